@@ -1,8 +1,8 @@
 //! The names and ACL categories of the Redis commands.
 //!
-//! The catalog lists all commands and subcommands of Redis 7.0, the few that Redis 7.2 added, and those that
-//! only Flotilla has. It includes commands that Flotilla does not implement, so that the rules of an existing
-//! `users.acl` are accepted, and apply as soon as such a command is added.
+//! The catalog lists all commands and subcommands of Redis 7.0, some that later versions added, and those
+//! that only Flotilla has. It includes commands that Flotilla does not implement, so that the rules of an
+//! existing `users.acl` are accepted, and apply as soon as such a command is added.
 
 use std::sync::LazyLock;
 
@@ -35,7 +35,7 @@ const ROWS: &[(&str, &str)] = &[
         zrevrangebyscore zscan zunion"),
     ("read list fast", "llen"),
     ("read list slow", "lindex lpos lrange"),
-    ("read hash fast", "hexists hget hlen hmget hstrlen"),
+    ("read hash fast", "hexists hexpiretime hget hlen hmget hpexpiretime hpttl hstrlen httl"),
     ("read hash slow", "hgetall hkeys hrandfield hscan hvals"),
     ("read string fast", "get mget strlen"),
     ("read string slow", "getrange lcs substr"),
@@ -60,7 +60,9 @@ const ROWS: &[(&str, &str)] = &[
     ("write list fast", "lpop lpush lpushx rpop rpush rpushx"),
     ("write list slow", "linsert lmove lmpop lrem lset ltrim rpoplpush"),
     ("write list slow blocking", "blmove blmpop blpop brpop brpoplpush"),
-    ("write hash fast", "hdel hincrby hincrbyfloat hmset hset hsetnx"),
+    ("write hash fast",
+        "hdel hexpire hexpireat hgetdel hgetex hincrby hincrbyfloat hmset hpersist hpexpire hpexpireat hset \
+        hsetex hsetnx"),
     ("write string fast", "append decr decrby getdel getex getset incr incrby incrbyfloat setnx"),
     ("write string slow", "mset msetnx psetex set setex setrange"),
     ("write bitmap slow", "bitfield bitop setbit"),

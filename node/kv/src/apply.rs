@@ -106,7 +106,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
             Command::Key(command) => command.apply(self),
             Command::Typed(typed) => typed.apply(self),
             Command::Install(install) => install.apply(self),
+            Command::Stage(stage) => stage.apply(self),
             Command::CleanUp => Ok(self.clean_up()),
+            Command::FindDue => Ok(self.find_due()),
             Command::Transaction { watched, .. } => self.transaction(watched, steps),
             Command::Once { mark, command } => {
                 let write = DecodedWrite::marked(*mark, *command).map_err(|_| Failure::Undecodable)?;
@@ -120,7 +122,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             Command::Atomic { bytes_max, .. } => self.atomic(steps, *bytes_max),
         };
         if self.notices.is_on {
-            crate::events::add(&mut self.notices, noticed, command);
+            crate::events::add(&mut self.notices, noticed, command, self.counters.clock);
         }
         outcome
     }

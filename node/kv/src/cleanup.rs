@@ -16,23 +16,27 @@ use std::cell::OnceCell;
 impl<S: State + ?Sized> Applier<'_, S> {
     /// Deletes up to `most` expired keys. Returns `true` if the deadline index has shrunk.
     pub(crate) fn purge_up_to(&mut self, most: usize) -> bool {
-        let locks = OnceCell::new();
-        self.purge_unless(most, |state, key| {
-            locks.get_or_init(|| Locks::load(state)).holder(key).is_some()
-        })
+        self.purge_unless(most, lock_check())
+    }
+
+    /// Deletes some member rows of deleted collections. Returns `true` if more can be deleted at once.
+    pub(crate) fn sweep_members(&mut self) -> bool {
+        self.sweep_unless(lock_check())
     }
 
     /// Takes one step of each kind of cleanup, and answers whether another step has work to do.
     pub(crate) fn clean_up(&mut self) -> Bytes {
         // The sweep goes first, because a prefetch cannot see the collections that this purge will delete.
-        self.sweep_members();
+        let has_garbage = self.sweep_members();
         let has_purged = self.purge_up_to(CLEANED_KEYS_MAX);
         self.store_history();
         self.keep_up_history();
+
         let clock = self.counters.clock;
         // A purge without progress has found only locked collections, so repeating it at once is useless.
-        let has_more = (has_purged && self.counters.next_expiry <= clock)
-            || self.counters.has_garbage == Some(true)
+        let has_more = (has_purged
+            && (self.counters.next_expiry <= clock || self.counters.has_garbage == Some(true)))
+            || has_garbage
             || (1..=clock).contains(&self.counters.answers_until)
             || self
                 .spans
@@ -40,6 +44,12 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 .is_some_and(|spans| spans.upkeep_due(clock) <= clock);
         answer::integer(has_more.into())
     }
+}
+
+/// Returns a function that says whether a key is locked. It loads the locks when it is first called.
+pub(crate) fn lock_check<S: State + ?Sized>() -> impl Fn(&S, &[u8]) -> bool {
+    let locks = OnceCell::new();
+    move |state, key| locks.get_or_init(|| Locks::load(state)).holder(key).is_some()
 }
 
 #[cfg(test)]

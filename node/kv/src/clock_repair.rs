@@ -14,6 +14,8 @@
 //! applied, and a timestamp with a different number has no effect.
 
 use crate::keyspace::applier::Applier;
+use crate::keyspace::due;
+use crate::keyspace::head::{Summary, with_shifted_fields};
 use crate::keyspace::span::Span;
 use crate::keyspace::split::rows_of;
 use crate::keyspace::state::{State, deadline_row, user_key, user_row};
@@ -194,7 +196,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// Shifts the deadlines of a bounded number of keys, starting at `from`. Returns the key at which to
     /// continue, or `None` if no key is left.
     fn move_deadlines(&mut self, from: &[u8], shift_ms: i64) -> Option<Vec<u8>> {
-        if self.counters.next_expiry == u64::MAX && self.counters.uncounted.is_none() {
+        if self.counters.next_expiry == u64::MAX
+            && self.counters.first_due.is_none()
+            && self.counters.uncounted.is_none()
+        {
             return None;
         }
         let (start, [(_, end), _]) = (user_row(from), rows_of(self.span));
@@ -207,25 +212,33 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 return ControlFlow::Break(());
             }
             examined += 1;
-            let record = Record::decode(head.clone()).expect("rows are checked when they are read");
-            if let Some(deadline) = record.deadline {
+            if due::has_any_deadline(head) {
                 bytes += row.len() + length;
-                rows.push((Bytes::copy_from_slice(row), deadline));
+                rows.push(Bytes::copy_from_slice(row));
             }
             ControlFlow::Continue(())
         });
-        for (row, old) in rows {
-            let new = old.saturating_add_signed(shift_ms).min(DEADLINE_MAX);
+        for row in rows {
             let record = self.state.get(&row).and_then(Record::decode);
-            let record = record.expect("the row was read a moment ago");
+            let mut record = record.expect("the row was read a moment ago");
             let key = user_key(&row).expect("only user rows lie between the bounds");
-            self.state.delete(&deadline_row(old, key));
-            self.state.put(deadline_row(new, key), Bytes::new());
-            self.counters.next_expiry = self.counters.next_expiry.min(new);
+            if let Some(old) = record.deadline {
+                let new = old.saturating_add_signed(shift_ms).min(DEADLINE_MAX);
+                self.state.delete(&deadline_row(old, key));
+                self.state.put(deadline_row(new, key), Bytes::new());
+                self.counters.next_expiry = self.counters.next_expiry.min(new);
+                record.deadline = Some(new);
+            }
+            if record.is_collection
+                && let Some(head) = with_shifted_fields(&record.value, shift_ms)
+            {
+                let [old, new] = [&record.value, &head].map(|head| Summary::decode(head)?.due);
+                due::change(self.state, &mut self.counters, key, old, new);
+                record.value = head;
+            }
             // Keep the key's version, so that a compare-and-set or a WATCH does not fail because of the
             // repair.
-            let deadline = Some(new);
-            self.state.put(row, Record { deadline, ..record }.to_row());
+            self.state.put(row, record.to_row());
         }
         next_key
     }

@@ -14,14 +14,14 @@
 //! that it accesses, and stops with `Failure::NeedsProgram` when its budget is spent (`program.rs`).
 
 mod context;
+mod hiding;
 mod map;
 pub(crate) mod named;
 mod operate;
-mod rewrite;
 mod sample;
 mod stored;
 
 pub(crate) use context::{Context, Outcome, Stop};
-pub(crate) use map::{Collection, Interval};
+pub(crate) use map::{Collection, Interval, TIMED_FAMILY, time_in};
 pub use operate::Effect;
 pub(crate) use operate::Operate;

@@ -12,6 +12,7 @@ use crate::feature_level::{BASE_LEVEL, WINDOW_LEVEL};
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::install::{INSTALL, Install};
 use crate::keyspace::span::Span;
+use crate::keyspace::staged::Stage;
 use crate::limits::JOINED_ANSWER_BYTES_MAX;
 use crate::operands::{Mark, Step, Watched, WindowMark};
 use crate::query::Query;
@@ -27,6 +28,8 @@ const ATOMIC: u32 = 22;
 pub(crate) const TYPED: u32 = 23;
 pub(crate) const WINDOWED: u32 = 25;
 const CLEAN_UP: u32 = 26;
+pub(crate) const STAGE: u32 = 27;
+const FIND_DUE: u32 = 28;
 
 const _: () = assert_distinct(&[
     StringCommand::NUMBERS,
@@ -40,6 +43,8 @@ const _: () = assert_distinct(&[
         INSTALL,
         WINDOWED,
         CLEAN_UP,
+        STAGE,
+        FIND_DUE,
     ],
 ]);
 
@@ -54,9 +59,14 @@ pub enum Command<'a> {
     Typed(Typed<'a>),
     /// The result of a program.
     Install(Install<'a>),
+    /// Some rows of a large collection that a program will install.
+    Stage(Stage<'a>),
     /// Deletes some expired keys, members of deleted collections and old changes of feeds (`cleanup.rs`).
     /// Answers `Integer`: 1 if another such command has work to do at once, and 0 otherwise.
     CleanUp,
+    /// Answers `Values` with the encoded commands that reap some due collections, or `Nil` if none is due
+    /// (`reaping.rs`).
+    FindDue,
     /// Runs its steps atomically if no watched key has changed. Answers `Many` with one answer for each step,
     /// or `Nil` if a watched key has changed.
     Transaction {
@@ -122,7 +132,9 @@ impl<'a> Command<'a> {
             Command::Key(command) => command.encode(),
             Command::Typed(typed) => encode(&(TYPED, typed)),
             Command::Install(install) => encode(&(INSTALL, install)),
+            Command::Stage(stage) => encode(&(STAGE, stage)),
             Command::CleanUp => encode(&CLEAN_UP),
+            Command::FindDue => encode(&FIND_DUE),
             Command::Transaction { watched, steps } => encode(&(TRANSACTION, watched, steps)),
             Command::Once { mark, command } => encode(&(ONCE, mark, command)),
             Command::Windowed { mark, command } => encode(&(WINDOWED, mark, command)),
@@ -169,7 +181,9 @@ impl<'a> Command<'a> {
             ATOMIC => decode(fields).map(|(steps, bytes_max)| Command::Atomic { steps, bytes_max }),
             TYPED => decode(fields).map(Command::Typed),
             INSTALL => decode(fields).map(Command::Install),
+            STAGE => decode(fields).map(Command::Stage),
             CLEAN_UP => decode(fields).map(|()| Command::CleanUp),
+            FIND_DUE => decode(fields).map(|()| Command::FindDue),
             _ => Err(Undecodable),
         }
     }
@@ -191,8 +205,16 @@ impl<'a> Command<'a> {
             Command::Key(command) => return command.info(),
             Command::Typed(typed) => return typed.info(),
             Command::Install(install) => return install.info(),
+            Command::Stage(stage) => {
+                return CommandInfo {
+                    keys: Keys::one(stage.key, Access::Write),
+                    growth: Growth::Payload,
+                    answer: AnswerSize::Short,
+                    level: WINDOW_LEVEL,
+                };
+            }
             // The command names no key, so neither a lock nor a fence delays it.
-            Command::CleanUp => {
+            Command::CleanUp | Command::FindDue => {
                 return CommandInfo {
                     keys: Keys::list(&[], Access::Write),
                     growth: Growth::None,
@@ -255,6 +277,8 @@ impl<'a> Step<'a> {
                 | Command::Exec { .. }
                 | Command::Atomic { .. }
                 | Command::Install(_)
+                | Command::Stage(_)
+                | Command::FindDue
                 | Command::CleanUp
                 | Command::Once { .. }
                 | Command::Windowed { .. } => Err(Undecodable),

@@ -6,11 +6,12 @@
 use crate::command::Command;
 use crate::keyspace::database;
 use crate::keyspace::notices::{News, Notices};
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::operands::Lifetime;
-use crate::types::hash::HashOperation;
+use crate::types::hash::{FieldAction, HashOperation};
 use crate::types::keys::KeyCommand;
 use crate::types::list::{End, ListOperation};
+use crate::types::reap::ReapOperation;
 use crate::types::set::{Combination, SetOperation};
 use crate::types::sorted_set::{SetOperator, SortedSetOperation, Window};
 use crate::types::stream::{GroupChange, StreamOperation};
@@ -22,8 +23,8 @@ const DELETED: News = News::Event('g', "del");
 /// The events of one change.
 type Events = [Option<News>; 2];
 
-/// Adds the events for the notices from the index `first` on, which `command` has caused.
-pub(crate) fn add(notices: &mut Notices, first: usize, command: &Command<'_>) {
+/// Adds the events for the notices from the index `first` on, which `command` has caused at the time `now`.
+pub(crate) fn add(notices: &mut Notices, first: usize, command: &Command<'_>, now: u64) {
     for at in first..notices.list.len() {
         let (key, news) = notices.list[at].clone();
         let events = match command {
@@ -31,7 +32,7 @@ pub(crate) fn add(notices: &mut Notices, first: usize, command: &Command<'_>) {
             Command::String(_) if news == News::Deleted => [Some(DELETED), None],
             Command::String(command) => of_string(command),
             Command::Key(command) => [of_key(command, news), None],
-            Command::Typed(typed) => of_typed(typed, &key, news),
+            Command::Typed(typed) => of_typed(typed, &key, news, now),
             _ => return,
         };
         let new = (news == News::Created).then_some(News::Event('n', "new"));
@@ -92,12 +93,29 @@ fn of_key(command: &KeyCommand<'_>, news: News) -> Option<News> {
     Some(News::Event('g', name))
 }
 
-fn of_typed(typed: &Typed<'_>, key: &[u8], news: News) -> Events {
+fn of_typed(typed: &Typed<'_>, key: &[u8], news: News, now: u64) -> Events {
     let is_key = |at: usize| typed.keys.get(at).is_some_and(|named| named.0 == key);
     let (class, name) = match &typed.operation {
         TypedOperation::List(operation @ ListOperation::Move(..)) if is_key(0) && is_key(1) => {
             return [false, true].map(|is_source| Some(News::Event('l', of_list(operation, is_source)?)));
         }
+        TypedOperation::Fields(operation) => {
+            let is_set = matches!(operation.action, FieldAction::Set(..));
+            let name = match operation.lifetime.deadline(now, None).flatten() {
+                Some(deadline) if deadline <= now => "hdel",
+                Some(_) => "hexpire",
+                None if is_set => "hset",
+                None => "hpersist",
+            };
+            if is_set && name != "hset" && news != News::Deleted {
+                return ["hset", name].map(|name| Some(News::Event('h', name)));
+            }
+            ('h', Some(name))
+        }
+        TypedOperation::Reap(operation) => (
+            'h',
+            (*operation == ReapOperation::ExpiredFields).then_some("hexpired"),
+        ),
         TypedOperation::Hash(operation) => ('h', Some(of_hash(operation))),
         TypedOperation::List(operation) => ('l', of_list(operation, is_key(0))),
         TypedOperation::Set(operation) => ('s', of_set(operation, is_key(0))),

@@ -12,7 +12,7 @@
 pub const BASE_LEVEL: u16 = 8;
 
 /// The level of release 0.1.3, which adds `Command::Windowed`, `Command::CleanUp`, batches of reads, DUMP and
-/// RESTORE, and the entries of `spans/mirror.rs`.
+/// RESTORE, staged collections, heads with a due time, and the entries of `spans/mirror.rs`.
 pub const WINDOW_LEVEL: u16 = 9;
 
 /// The highest level that this build can apply.

@@ -9,8 +9,9 @@ use crate::encoding::encode;
 use crate::feature_level::BASE_LEVEL;
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::Applier;
-use crate::keyspace::change::Change;
+use crate::keyspace::change::{Change, Content};
 use crate::keyspace::state::State;
+use crate::limits::STAGED_KEPT_MS;
 use crate::operands::Watched;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -55,9 +56,13 @@ impl<'a> Install<'a> {
         }
     }
 
-    /// Returns `true` if the changes may be installed, given the current version of each key. Fails if the command
-    /// is malformed.
-    pub(crate) fn holds(&self, version: impl Fn(&[u8]) -> Option<u64>) -> Result<bool, Failure> {
+    /// Returns `true` if the changes may be installed, given the current version of each key and the clock of
+    /// its range. Fails if the command is malformed.
+    pub(crate) fn holds(
+        &self,
+        version: impl Fn(&[u8]) -> Option<u64>,
+        clock: impl Fn(&[u8]) -> u64,
+    ) -> Result<bool, Failure> {
         let is_checked = |change: &Change<'_>| {
             self.checks
                 .binary_search_by_key(&change.key, |check| check.key)
@@ -69,17 +74,24 @@ impl<'a> Install<'a> {
                 .changes
                 .iter()
                 .all(|change| change.is_valid() && is_checked(change));
+        let is_late = |change: &Change<'_>| match change.content {
+            Content::Staged { until, .. } => {
+                !(1..=STAGED_KEPT_MS.into()).contains(&until.saturating_sub(clock(change.key.0)))
+            }
+            _ => false,
+        };
         match is_valid {
             true => Ok(self
                 .checks
                 .iter()
-                .all(|check| version(check.key.0) == check.version)),
+                .all(|check| version(check.key.0) == check.version)
+                && !self.changes.iter().any(is_late)),
             false => Err(Failure::Undecodable),
         }
     }
 
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
-        if !self.holds(|key| applier.version(key))? {
+        if !self.holds(|key| applier.version(key), |_| applier.counters.clock)? {
             return Ok(answer::nil());
         }
         self.changes.iter().for_each(|change| applier.install(change));

@@ -48,6 +48,7 @@
 //! | `0x00` | internal rows, such as the clock, the counters, the locks and the windows of gateways | the group |
 //! | `0x01` | the index of keys by deadline | the group |
 //! | `0x02` | the index of changes by version | the group |
+//! | `0x03` | the index of collections by due time | the group |
 //! | `0x10` | user keys, each with a [`record::Record`] | the key span |
 //! | `0x11` | the stored answers to [`Command::Once`] | the key span |
 //! | `0x12` | the changes that feeds keep | the key span |
@@ -84,6 +85,7 @@ pub mod prefetch;
 pub mod program;
 pub mod query;
 pub mod read_batch;
+mod reaping;
 pub mod record;
 pub mod spans;
 pub mod touched;
@@ -100,13 +102,14 @@ pub use growth::growth;
 pub use install::Install;
 pub use keyspace::applier::Applier;
 pub use keyspace::change::{Change, CollectionChange, Content};
-pub use keyspace::overlay::Direction;
 pub use keyspace::segments::range_stats;
 pub use keyspace::span::Span;
 pub use keyspace::split::InheritedState;
+pub use keyspace::staged::Stage;
+pub use keyspace::state::Direction;
 pub use keyspace::state::{FeedUsage, RangeStats, State, clock, next_expiry};
 pub use keyspace::tag::tag;
-pub use keyspace::{database, glob, head, members, notices, span, split, state, tag, window_rows};
+pub use keyspace::{database, due, glob, head, members, notices, span, split, state, tag, window_rows};
 pub use operands::{Expect, Lifetime, Mark, Operation, Step, Watched, WindowMark};
 pub use query::expiring::Expiring;
 pub use query::multi_get::MultiGet;

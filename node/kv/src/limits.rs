@@ -158,11 +158,36 @@ pub const BUDGET_BYTES: usize = 1 << 20;
 pub const PROGRAM_BUDGET_PARTS: usize = 4 << 20;
 /// The number of rows that one batch of programs may change. Every replica installs them without interruption.
 pub const PROGRAM_CHANGED_ROWS_MAX: usize = 256 << 10;
-/// The number of removed elements from which a program considers copying the others instead.
-pub const REWRITE_REMOVED_MIN: u64 = 16 << 10;
-
-/// The maximum size of the member rows that a program copies instead of removing the others, in bytes.
-pub const REWRITTEN_BYTES_MAX: u64 = 14 << 20;
+/// The number of elements from which a clean-up hides them instead of deleting their rows.
+pub const HIDDEN_ELEMENTS_MIN: u64 = 16 << 10;
+/// The estimated size of the removed rows from which a clean-up hides fewer elements too, in bytes.
+pub const HIDDEN_BYTES_MIN: u64 = 8 << 20;
+/// The maximum number of hidden intervals of one collection.
+pub const HIDDEN_INTERVALS_MAX: usize = 32;
+/// The size up to which the rest of a sorted set is copied after a large clean-up, in bytes.
+pub const REWRITTEN_BYTES_MAX: usize = 1 << 20;
+/// The number of elements or fields that one entry reaps.
+pub const REAPED_ELEMENTS_MAX: usize = 1024;
+/// The size of the reaped elements at which that entry stops early, in bytes.
+pub const REAPED_BYTES_SOFT: usize = 1 << 20;
+/// The number of due collections that one `Command::FindDue` examines.
+pub const DUE_COLLECTIONS_MAX: usize = 2048;
+/// The number of small hashes that one entry reaps.
+pub const REAPED_HASHES_MAX: usize = 64;
+/// The number of elements for which one `Command::FindDue` returns entries.
+pub const DUE_ELEMENTS_SOFT: usize = 8 * REAPED_ELEMENTS_MAX;
+/// The number of rows from which a copy of a collection is staged. It leaves room in the entry for other
+/// changes.
+pub const STAGED_ROWS_MIN: u64 = PROGRAM_CHANGED_ROWS_MAX as u64 - 1024;
+/// The size from which a copy of a collection is staged, in bytes.
+pub const STAGED_BYTES_MIN: u64 = 14 << 20;
+/// The time for which staged rows are kept after their last piece, in milliseconds.
+pub const STAGED_KEPT_MS: u32 = 120_000;
+/// The time beyond which a promise to keep staged rows must stem from a clock that was repaired since, in
+/// milliseconds.
+pub const STAGED_KEPT_MS_MAX: u64 = 30 * STAGED_KEPT_MS as u64;
+/// The latest deadline that a command may give to a field of a hash. It is the limit of Redis.
+pub const FIELD_DEADLINE_MAX: u64 = (1 << 46) - 1;
 
 /// The number of bytes that one command of a program may process.
 pub const PROGRAM_BUDGET_BYTES: usize = 128 << 20;

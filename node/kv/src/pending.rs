@@ -10,12 +10,12 @@
 use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
 use crate::info::{Access, Keys};
+use crate::keyspace::due;
 use crate::keyspace::state::{State, user_row};
 use crate::limits::LOOKED_KEYS_MAX;
 use crate::query::Query;
 use crate::query::multi_get::MultiGet;
 use crate::read_batch;
-use crate::record::Record;
 use multiraft::{Entry, Index, Payload, Unapplied};
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, DefaultHasher, Hasher};
@@ -146,12 +146,11 @@ fn keys_of_one(query: &[u8]) -> Option<Vec<Slice<'_>>> {
     (keys.len() <= LOOKED_KEYS_MAX).then_some(keys)
 }
 
-/// Returns `true` if the row of `key` has a deadline, whether it has passed or not.
+/// Returns `true` if `key` or one of its fields has a deadline, whether it has passed or not.
 pub fn has_deadline<S: State + ?Sized>(state: &S, key: Slice<'_>) -> bool {
-    state.head(&user_row(key.0)).is_some_and(|(head, _)| {
-        let record = Record::decode(head).expect("rows are checked when they are read");
-        record.deadline.is_some()
-    })
+    state
+        .head(&user_row(key.0))
+        .is_some_and(|(head, _)| due::has_any_deadline(&head))
 }
 
 #[cfg(test)]

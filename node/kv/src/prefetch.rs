@@ -7,6 +7,7 @@
 //! before the batch, in which rows that are not loaded yet appear absent. A row that it misses is read from
 //! the disk when the entry is applied.
 
+use crate::cleanup::lock_check;
 use crate::command::{Command, DecodedStep};
 use crate::decoded::DecodedWrite;
 use crate::encoding::Slice;
@@ -14,10 +15,12 @@ use crate::info::{Keys, NamedKeys};
 use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
 use crate::keyspace::applier::KeyLookup;
 use crate::keyspace::budget::Budget;
+use crate::keyspace::due;
 use crate::keyspace::members::{self, Sweep};
 use crate::keyspace::rows::{count_down, heads};
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
+use crate::keyspace::staged::Stage;
 use crate::keyspace::state::{Counters, State, deadline_row, deadline_rows, read_deadline_row, user_row_key};
 use crate::keyspace::window_rows::WindowRows;
 use crate::limits::{CLEANED_KEYS_MAX, COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEPT_MAX};
@@ -161,6 +164,17 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         if let Command::Typed(typed) = command {
             return self.typed(typed);
         }
+        if let Command::Stage(Stage {
+            key,
+            generation: Some(generation),
+            ..
+        }) = command
+        {
+            self.state.get(&members::garbage_row(key.0, *generation));
+        }
+        if let Command::FindDue = command {
+            return drop(due::read(self.state, self.span, &self.counters));
+        }
         if let Command::CleanUp = command {
             return self.clean_up();
         }
@@ -260,7 +274,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
 
     fn garbage(&mut self) {
         if self.counters.has_garbage == Some(true) && self.may_scan() {
-            Sweep::next(self.state, self.span);
+            Sweep::next(self.state, self.span, self.counters.clock, lock_check());
         }
     }
 

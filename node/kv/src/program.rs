@@ -16,8 +16,13 @@
 
 mod cache;
 mod routing;
+mod rows;
+mod staging;
+#[cfg(test)]
+mod tests;
 mod workspace;
 
+pub use crate::keyspace::budget::BulkSizes;
 pub use cache::{FetchedHead, Source};
 pub use routing::{
     Involvement, ReservationEffect, awaited, count_reads, involvement, is_install, is_marked,

@@ -16,6 +16,7 @@ pub(crate) mod keys;
 pub mod list;
 pub mod member_scan;
 mod ranks;
+pub mod reap;
 pub mod set;
 pub mod sort;
 pub mod sorted_set;

@@ -44,7 +44,11 @@ pub fn rdb_seeds() -> Vec<Vec<u8>> {
 pub fn sample_file(length: u64) -> Vec<u8> {
     let mut writer = Writer::of_file();
     for (key, elements) in samples(length) {
-        writer.begin(&key, if key.kind == Kind::String { 1 } else { length });
+        writer.begin(
+            &key,
+            if key.kind == Kind::String { 1 } else { length },
+            key.kind == Kind::Hash,
+        );
         elements.into_iter().for_each(|element| writer.add(element));
         assert!(writer.end());
     }
@@ -58,7 +62,11 @@ pub fn samples(length: u64) -> Vec<(Key, Vec<Element>)> {
         let element = |at: u64| match kind {
             Kind::String | Kind::List | Kind::Set => Element::Item(text(at)),
             Kind::SortedSet => Element::Scored(text(at), at as f64 / 3.0),
-            Kind::Hash => Element::Field(text(at), Bytes::from_static(b"\xff")),
+            Kind::Hash => Element::Field(
+                text(at),
+                Bytes::from_static(b"\xff"),
+                (at % 2 == 1).then_some(at << 33),
+            ),
             Kind::Stream => Element::Entry((at << 31, 9 - at % 10), vec![text(at % 2), text(at)]),
         };
         let mut elements: Vec<_> = (1..=if kind == Kind::String { 1 } else { length })

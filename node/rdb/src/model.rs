@@ -77,8 +77,8 @@ pub enum Element {
     Item(Bytes),
     /// A member of a sorted set with its score, which is never NaN.
     Scored(Bytes, f64),
-    /// A field of a hash with its value.
-    Field(Bytes, Bytes),
+    /// A field of a hash with its value and its deadline.
+    Field(Bytes, Bytes, Option<u64>),
     /// An entry of a stream with its fields, each of which its value follows.
     Entry(EntryId, Vec<Bytes>),
     /// The counters of a stream.
@@ -95,7 +95,7 @@ impl Element {
         };
         match self {
             Element::Item(string) | Element::Scored(string, _) => add((0, 0), string),
-            Element::Field(name, value) => add(add((0, 0), name), value),
+            Element::Field(name, value, _) => add(add((0, 0), name), value),
             Element::Entry(_, fields) => fields.iter().fold((0, 0), add),
             Element::Counters(_) => (0, 0),
             // Each pending entry is stored with the name of its consumer.

@@ -53,12 +53,15 @@ fn compact_encodings_are_expanded_and_other_types_are_reported() {
     let shown = all.filter_map(|event| match event {
         Event::Element(Element::Item(item)) => Some(item.escape_ascii().to_string()),
         Event::Element(Element::Scored(_, score)) => Some(score.to_string()),
+        Event::Element(Element::Field(_, _, deadline)) => {
+            deadline.map(|deadline| format!("until {deadline}"))
+        }
         Event::Unsupported(kind) => Some(kind.to_owned()),
         _ => None,
     });
     assert_eq!(
         shown.collect::<Vec<_>>().join(", "),
-        "aaaaaaaaaaaaaaaaaaaa, -1, 7, 2, a, b, -1, hashes whose fields have deadlines, keys of modules, arrays, \
+        "aaaaaaaaaaaaaaaaaaaa, -1, 7, 2, a, b, -1, until 1, keys of modules, arrays, \
          libraries of functions"
     );
 }

@@ -21,6 +21,7 @@ pub(crate) fn read(
         kind,
         encoding,
         unsupported: None,
+        first_deadline: 0,
     };
     reader.emit(Event::Begin(Key { kind, ..key }))?;
     reader.read(input)?;
@@ -63,6 +64,8 @@ struct ValueReader<'v> {
     encoding: u8,
     /// The reason why the value cannot be represented, once one is found.
     unsupported: Option<&'static str>,
+    /// The time from which the deadlines of a hash's fields are counted.
+    first_deadline: u64,
 }
 
 impl ValueReader<'_> {
@@ -73,7 +76,7 @@ impl ValueReader<'_> {
     fn read(&mut self, input: &mut Input<'_>) -> Result<(), Error> {
         if matches!(self.encoding, n::HASH_EXPIRING | n::HASH_EXPIRING_LISTPACK) {
             // Such a hash begins with the earliest deadline of its fields.
-            input.time()?;
+            self.first_deadline = input.time()?;
         }
         match self.encoding {
             _ if self.kind == Kind::Stream => stream::read(input, self.encoding, &mut |element| {
@@ -103,22 +106,29 @@ impl ValueReader<'_> {
         }
     }
 
-    fn note_deadline(&mut self, has_deadline: bool) {
-        if has_deadline {
-            self.unsupported = Some("hashes whose fields have deadlines");
-        }
-    }
-
     /// Reads one element whose strings follow each other in the input.
     fn plain(&mut self, input: &mut Input<'_>) -> Result<(), Error> {
-        self.note_deadline(self.encoding == n::HASH_EXPIRING && input.number()? > 0);
+        let offset = if self.encoding == n::HASH_EXPIRING {
+            input.number()?.checked_sub(1)
+        } else {
+            None
+        };
         let name = input.string()?;
         let element = match self.kind {
-            Kind::Hash => Element::Field(name, input.string()?),
+            Kind::Hash if self.encoding == n::VALKEY_HASH_EXPIRING => Element::Field(
+                name,
+                input.string()?,
+                Some(input.time()?).filter(|time| *time > 0),
+            ),
+            Kind::Hash => Element::Field(
+                name,
+                input.string()?,
+                offset.map(|offset| self.first_deadline.saturating_add(offset)),
+            ),
             Kind::SortedSet => Element::Scored(name, self.score(input)?),
             _ => Element::Item(name),
         };
-        self.note_deadline(self.encoding == n::VALKEY_HASH_EXPIRING && input.time()? > 0);
+
         self.emit(Event::Element(element))
     }
 
@@ -150,15 +160,18 @@ impl ValueReader<'_> {
         Ok(())
     }
 
-    fn packed_element(&mut self, list: &mut PackedList) -> Option<Element> {
+    fn packed_element(&self, list: &mut PackedList) -> Option<Element> {
         let name = list.string()?;
-        let element = match self.kind {
-            Kind::Hash => Element::Field(name, list.string()?),
+        Some(match self.kind {
+            Kind::Hash if self.encoding == n::HASH_EXPIRING_LISTPACK => Element::Field(
+                name,
+                list.string()?,
+                u64::try_from(list.integer()?).ok().filter(|time| *time > 0),
+            ),
+            Kind::Hash => Element::Field(name, list.string()?, None),
             Kind::SortedSet => Element::Scored(name, parse_score(&list.string()?)?),
             _ => Element::Item(name),
-        };
-        self.note_deadline(self.encoding == n::HASH_EXPIRING_LISTPACK && list.integer()? > 0);
-        Some(element)
+        })
     }
 }
 

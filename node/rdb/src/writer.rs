@@ -1,8 +1,9 @@
 //! Writes files and payloads of DUMP in version 9, with the plainest encodings and without compression.
 //!
 //! Version 9 has no room for the counters from which a consumer group's lag is computed, so Redis estimates
-//! them. A transaction stores its answers on all replicas, so the payload for a given value must never
-//! change.
+//! them. A hash whose fields have deadlines gets the encoding of Redis 7.4, which that version and later ones
+//! accept in a file of any version. A transaction stores its answers on all replicas, so the payload for a
+//! given value must never change.
 
 use crate::model::{Element, EntryId, Group, Key, Kind};
 use crate::numbers;
@@ -23,6 +24,7 @@ pub struct Writer {
     is_file: bool,
     database: Option<u16>,
     kind: Kind,
+    has_deadlines: bool,
     /// The number of the current key's elements that were announced, and that were written.
     counts: (u64, u64),
     /// The entries of a stream that do not fill a listpack yet.
@@ -40,6 +42,7 @@ impl Writer {
             is_file: false,
             database: None,
             kind: Kind::String,
+            has_deadlines: false,
             counts: (0, 0),
             entries: Vec::new(),
             groups: Vec::new(),
@@ -55,9 +58,10 @@ impl Writer {
         }
     }
 
-    /// Begins a key that has `length` elements, apart from a stream's counters and groups.
-    pub fn begin(&mut self, key: &Key, length: u64) {
-        (self.kind, self.counts) = (key.kind, (length, 0));
+    /// Begins a key that has `length` elements, apart from a stream's counters and groups. `has_deadlines`
+    /// must be set for a hash whose fields have any.
+    pub fn begin(&mut self, key: &Key, length: u64, has_deadlines: bool) {
+        (self.kind, self.counts, self.has_deadlines) = (key.kind, (length, 0), has_deadlines);
         if self.is_file && self.database.replace(key.database) != Some(key.database) {
             self.out.put_u8(numbers::DATABASE);
             self.number(key.database.into());
@@ -71,12 +75,17 @@ impl Writer {
             Kind::List => (numbers::LIST, Some(length)),
             Kind::Set => (numbers::SET, Some(length)),
             Kind::SortedSet => (numbers::SORTED_SET, Some(length)),
+            Kind::Hash if has_deadlines => (numbers::HASH_EXPIRING, Some(length)),
             Kind::Hash => (numbers::HASH, Some(length)),
             Kind::Stream => (numbers::STREAM, Some(length.div_ceil(LISTPACK_ENTRIES as u64))),
         };
         self.out.put_u8(encoding);
         if self.is_file {
             self.string(&key.name);
+        }
+        if has_deadlines {
+            // Deadlines are stored as their distance from this time, plus 1.
+            self.out.put_u64_le(1);
         }
         if let Some(count) = count {
             self.number(count);
@@ -92,7 +101,10 @@ impl Writer {
                 self.string(&name);
                 self.out.put_f64_le(score);
             }
-            Element::Field(name, value) => {
+            Element::Field(name, value, deadline) => {
+                if self.has_deadlines {
+                    self.number(deadline.map_or(0, |deadline| deadline.max(1)));
+                }
                 self.string(&name);
                 self.string(&value);
             }

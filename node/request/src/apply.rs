@@ -167,6 +167,8 @@ pub struct Expiries {
     pub wall: WallClock,
     /// Notified when a split is applied, so that the recount of its parts starts without delay.
     pub split_applied: tokio::sync::Notify,
+    /// Whether a collection on this node has had a due time since the start of the process.
+    pub has_due_times: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -345,6 +347,9 @@ impl Machine {
     fn publish_changes(&mut self, group: GroupId, (last_change, was_fenced, had_feeds): (u64, bool, bool)) {
         let local = self.groups.get_mut(&group);
         let local = local.expect("groups are opened before they apply");
+        if local.cleanup.has_due_times() {
+            self.watch.expiries.has_due_times.store(true, Ordering::Relaxed);
+        }
         let updates = local.locks.take_updates();
         if !updates.is_empty() {
             self.installs.note(&updates, self.now);

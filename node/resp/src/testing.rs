@@ -338,7 +338,11 @@ fn input(record: Option<&Record>) -> Input<'_> {
         length: record.value.len() as u64,
         value: Slice(&record.value),
     });
-    Input { row, skew_ms: 0 }
+    Input {
+        row,
+        skew_ms: 0,
+        locked_at: 0,
+    }
 }
 
 /// Returns the encoded command that makes a transaction's change to a key that has this `record`.

@@ -826,9 +826,8 @@ including the command's name. A negative arity is a minimum, so -2 means at leas
 const DIFFERENCES_INTRODUCTION: &str = "
 ## Differences from Redis 7.0.15
 
-A command that the tables above do not list is missing. That includes the geospatial commands, `FUNCTION`,
-`MIGRATE`, `SWAPDB`, `LCS`, `MONITOR` and the commands of replication. There are no keyspace
-notifications, and no key is ever evicted.
+A command that the tables above do not list is missing. That includes `FUNCTION`, `MIGRATE`, `SWAPDB`, `LCS`,
+`MONITOR` and the commands of replication. No key is ever evicted.
 
 | command | difference |
 |---|---|

@@ -184,6 +184,14 @@ pub enum Bug {
     InstallIgnoresVersions,
     /// Deleting or replacing a large collection leaves no garbage row, so its members are never swept.
     DeleteOrphansMembers,
+    /// Reaping a hidden interval also deletes the elements that were written into it.
+    ReapDropsShadows,
+    /// The sweeper deletes staged rows before the time that the range has promised.
+    SweepTakesStagedRows,
+    /// A write to a sorted set leaves the root of its index unchanged.
+    RanksMissWrites,
+    /// A collection with rows to reap does not enter the index of due times.
+    DueTimesAreLost,
     /// A transaction across ranges locks keys that a program has reserved.
     LocksPassReservations,
     /// A reservation ends after a second although its program renews it.
@@ -254,7 +262,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 118] = [
+    pub const ALL: [Bug; 122] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -340,6 +348,10 @@ impl Bug {
         Bug::GatewayIgnoresAges,
         Bug::InstallIgnoresVersions,
         Bug::DeleteOrphansMembers,
+        Bug::ReapDropsShadows,
+        Bug::SweepTakesStagedRows,
+        Bug::RanksMissWrites,
+        Bug::DueTimesAreLost,
         Bug::LocksPassReservations,
         Bug::RenewalsAreIgnored,
         Bug::ProgramSkipsSettling,
@@ -489,6 +501,10 @@ impl Bug {
                 | Bug::GatewayIgnoresAges
                 | Bug::InstallIgnoresVersions
                 | Bug::DeleteOrphansMembers
+                | Bug::ReapDropsShadows
+                | Bug::SweepTakesStagedRows
+                | Bug::RanksMissWrites
+                | Bug::DueTimesAreLost
                 | Bug::LocksPassReservations
                 | Bug::RenewalsAreIgnored
                 | Bug::ProgramSkipsSettling

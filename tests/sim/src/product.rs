@@ -13,6 +13,7 @@ use super::machine::{
 use super::spans::bugs::drop_history;
 use super::spans::observer::{Frontier, ObservedRange};
 use super::transactions::bugs::{FaultyRange, delete_windows};
+use super::transactions::indexed::{BOARD, FIELDS};
 use super::transactions::operation::is_list_or_account;
 use super::transactions::queues::is_queue;
 use bytes::Bytes;
@@ -325,8 +326,14 @@ impl Product {
         self.rows.scan(group, &[], None, &mut |key, value| {
             checksum = fold(fold(checksum, key), value);
             // The counters, the intents and the commit records share their first byte.
-            let is_followed = user_key(key).is_some_and(|key| is_list_or_account(key) || is_queue(key));
-            if is_followed || key.starts_with(&intent[..1]) || kv::members::is_of_collection(key) {
+            let is_followed = user_key(key).is_some_and(|key| {
+                is_list_or_account(key) || is_queue(key) || key.ends_with(BOARD) || key.ends_with(FIELDS)
+            });
+            if is_followed
+                || key.starts_with(&intent[..1])
+                || key.starts_with(&[kv::due::DUE])
+                || kv::members::is_of_collection(key)
+            {
                 rows.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             }
             ControlFlow::Continue(())

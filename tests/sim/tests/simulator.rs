@@ -259,6 +259,34 @@ fn splits_and_merges_wait_for_transactions() {
 }
 
 #[test]
+fn indexes_stay_exact_through_splits_merges_and_crashes() {
+    let (settings, mut sum) = (
+        Settings {
+            faults_of: Some(Bug::RanksMissWrites),
+            ..Settings::default()
+        },
+        Totals::default(),
+    );
+    for seed in 1..=RUNS {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+        if ![
+            sum.states_with_ranks,
+            sum.states_with_shadows,
+            sum.splits,
+            sum.merges,
+            sum.crashes,
+        ]
+        .contains(&0)
+        {
+            return;
+        }
+    }
+    panic!("a case did not happen in {RUNS} runs: {sum}");
+}
+
+#[test]
 fn queues_keep_their_elements_and_every_case_happens() {
     let settings = Settings {
         faults_of: Some(Bug::DeleteOrphansMembers),
@@ -273,6 +301,8 @@ fn queues_keep_their_elements_and_every_case_happens() {
             sum.queues_across_ranges,
             sum.installs_outdated,
             sum.large_queues_swept,
+            sum.staged_across_ranges,
+            sum.states_with_shadows,
         ];
         if !of_queues.contains(&0) && ![sum.kept_answers, sum.splits, sum.merges, sum.crashes].contains(&0) {
             return assert_eq!(report.hash, run(seed, &settings).hash, "seed {seed}");
@@ -560,6 +590,10 @@ finds! {
     a_read_that_ignores_ages_breaks_the_constant_sum: GatewayIgnoresAges, "constant_sum", 20;
     an_install_that_ignores_versions_breaks_members_exact: InstallIgnoresVersions, "members_exact", 5;
     members_without_a_garbage_row_break_no_orphans: DeleteOrphansMembers, "no_orphans", 5;
+    a_reap_that_drops_shadows_breaks_members_exact: ReapDropsShadows, "members_exact", 10;
+    an_early_sweep_of_staged_rows_breaks_members_exact: SweepTakesStagedRows, "members_exact", 20;
+    ranks_that_miss_writes_break_indexes_exact: RanksMissWrites, "indexes_exact", 5;
+    lost_due_times_break_indexes_exact: DueTimesAreLost, "indexes_exact", 5;
     a_lock_that_passes_a_reservation_breaks_reservations_hold: LocksPassReservations, "reservations_hold", 5;
     an_ignored_renewal_breaks_reservations_hold: RenewalsAreIgnored, "reservations_hold", 5;
     a_program_that_settles_no_write_breaks_cleanup_is_final: ProgramSkipsSettling, "cleanup_is_final", 10;

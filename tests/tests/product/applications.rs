@@ -1,5 +1,6 @@
 //! Tests that a cluster looks like one Redis to applications with large values, backlogs and caches.
 
+pub(crate) mod fields;
 mod geo;
 mod notices;
 mod sizes;

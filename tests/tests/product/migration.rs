@@ -14,7 +14,7 @@ use std::sync::mpsc::{TryRecvError, channel};
 const DEBIAN: &str = "redis-server";
 
 /// Starts a cluster with several ranges, and waits until it uses its feature level.
-fn start(nodes: usize) -> Site {
+pub(crate) fn start(nodes: usize) -> Site {
     let site = Site::start(nodes);
     site.split("i,l9,s,x");
     for node in &site.cluster.nodes {
@@ -28,18 +28,18 @@ fn start(nodes: usize) -> Site {
     site
 }
 
-fn port(site: &Site) -> u16 {
+pub(crate) fn port(site: &Site) -> u16 {
     site.cluster.nodes[0].resp_port
 }
 
 #[track_caller]
-fn ok(site: &Site, line: &str) -> String {
+pub(crate) fn ok(site: &Site, line: &str) -> String {
     let outcome = site.run(line);
     assert_eq!(outcome.code, Some(0), "{line}: {outcome:?}");
     outcome.stdout
 }
 
-fn follow(site: &Site, arguments: &str) -> Process {
+pub(crate) fn follow(site: &Site, arguments: &str) -> Process {
     let follower = site.spawn(&format!("import --follow {arguments}"));
     follower.wait_for_remark("following the source");
     follower
@@ -85,7 +85,9 @@ fn reads_padded_trailers(server: &mut redis::Connection) -> bool {
     let payload: Vec<u8> = ask(link, "DUMP probe", b"");
     let restored = redis::cmd("RESTORE").arg(("probe", 0, payload)).exec(server);
     ask::<()>(server, "DEL probe", b"");
-    restored.is_ok()
+    restored
+        .inspect_err(|error| assert_eq!(error.detail(), Some("Bad data format")))
+        .is_ok()
 }
 
 fn move_files(program: &str) {

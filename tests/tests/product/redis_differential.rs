@@ -324,7 +324,10 @@ fn commands_are_described_as_in_redis() {
         b"xgroup",
         b"xinfo",
     ];
-    for name in names.into_iter().filter(|name| !others.contains(&&name[..])) {
+    for name in names
+        .into_iter()
+        .filter(|name| !others.contains(&&name[..]) && !crate::applications::fields::is_field_command(name))
+    {
         let [theirs, ours] = pair.ask(&vec![b"COMMAND".to_vec(), b"INFO".to_vec(), name]);
         let ours = ours.strip_suffix(LEFT_OUT).expect("they are left out");
         assert!(

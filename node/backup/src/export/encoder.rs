@@ -23,10 +23,10 @@ enum Output {
 }
 
 impl Output {
-    fn begin(&mut self, key: Key, length: u64) {
+    fn begin(&mut self, key: Key, length: u64, has_deadlines: bool) {
         match self {
             Output::Lines(collection, _) => *collection = CollectionWriter::new(key),
-            Output::Rdb(writer) => writer.begin(&key, length),
+            Output::Rdb(writer) => writer.begin(&key, length, has_deadlines),
         }
     }
 
@@ -97,13 +97,14 @@ impl Encoder {
             kind,
         };
         let Some(piece) = entry.collection else {
-            self.output.begin(key(Kind::String), 1);
+            self.output.begin(key(Kind::String), 1, false);
             self.output.add(Element::Item(entry.value));
             return self.output.end();
         };
         if piece.from.is_empty() {
-            let (kind, length) = self.open.insert(ElementReader::new(&entry.value)?).describe();
-            self.output.begin(key(kind), length);
+            let (kind, length, has_deadlines) =
+                self.open.insert(ElementReader::new(&entry.value)?).describe();
+            self.output.begin(key(kind), length, has_deadlines);
         }
         let reader = self.open.as_mut()?;
         let elements = piece

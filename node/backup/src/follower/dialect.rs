@@ -72,14 +72,17 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
     }
 }
 
-/// Returns a command of Redis 7.0 with the same effect, if the command `name` needs one and has one.
+/// Returns a command of Flotilla with the same effect, if the command `name` needs one and has one.
 fn plain_form(name: &[u8], words: &[Bytes]) -> Option<Vec<Bytes>> {
     let renamed =
         |name: &'static str, rest: &[Bytes]| Some([&[name.into(), words[1].clone()], rest].concat());
     match (name, words.get(2..)?) {
-        // Redis 8 sends this form for HINCRBYFLOAT.
-        (b"hsetex", [option, _, _, pairs @ ..]) if is(option, "keepttl") => renamed("HSET", pairs),
-        (b"hgetdel", [_, _, fields @ ..]) => renamed("HDEL", fields),
+        (b"hsetex", _) => Some(without_options(
+            words,
+            2,
+            &[("nx", 0), ("xx", 0), ("fnx", 0), ("fxx", 0)],
+            &[("pxat", 1), ("keepttl", 0)],
+        )),
         // Since 7.2, Redis uses only the low 32 bits of the index in a short list.
         (b"lset", [index, element]) => renamed(
             "LSET",
@@ -140,7 +143,10 @@ mod tests {
     #[test]
     fn newer_forms_become_those_of_redis_7() {
         for (sent, plain) in [
-            ("HSETEX k KEEPTTL FIELDS 1 f 1.5", "HSET k f 1.5"),
+            (
+                "HSETEX k nx PXAT 9 FNX FIELDS 1 xx 1",
+                "HSETEX k PXAT 9 FIELDS 1 xx 1",
+            ),
             (
                 "xadd k MAXLEN = 5 LIMIT 9 1-1 limit 3",
                 "xadd k MAXLEN = 5 1-1 limit 3",

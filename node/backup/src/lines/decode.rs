@@ -1,6 +1,6 @@
 //! Decodes the JSON object of one key, and words what is wrong with a malformed one.
 
-use super::elements::integer_of;
+use super::elements::{DEADLINE_MIN, integer_of};
 use super::plain::CollectionLine;
 use super::{Entry, data, elements};
 use base64::Engine;
@@ -12,9 +12,6 @@ use flotilla_rdb::{Key, Kind};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The earliest deadline that is accepted, which is in 1973. A smaller number is a time in seconds or a time to
-/// live, and its key would otherwise be dropped as expired.
-const DEADLINE_MIN: u64 = 100_000_000_000;
 /// The number of characters of a wrong value that a message quotes.
 const QUOTED_CHARS_MAX: usize = 40;
 

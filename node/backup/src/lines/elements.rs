@@ -10,6 +10,10 @@ use serde_json::Value;
 use std::fmt;
 use std::marker::PhantomData;
 
+/// The earliest deadline that is accepted, which is in 1973. A smaller number is a time in seconds or a time
+/// to live, and its key would otherwise be dropped as expired.
+pub(super) const DEADLINE_MIN: u64 = 100_000_000_000;
+
 /// Appends the JSON value for some `elements` of a collection of the type `kind` to `out`.
 pub(super) fn write(kind: Kind, elements: Vec<Element>, out: &mut Vec<u8>) {
     let (mut items, mut scores, mut fields) = (Vec::new(), Vec::new(), Vec::new());
@@ -18,7 +22,9 @@ pub(super) fn write(kind: Kind, elements: Vec<Element>, out: &mut Vec<u8>) {
         match element {
             Element::Item(item) => items.push(Text(item)),
             Element::Scored(name, score) => scores.push((Text(name), Score(score))),
-            Element::Field(name, value) => fields.push((Text(name), Text(value))),
+            Element::Field(name, value, deadline) => {
+                fields.push((Text(name), FieldValue(Text(value), deadline)))
+            }
             Element::Entry(id, fields) => stream.entries.push(EntryJson {
                 id: IdText(id),
                 fields: fields.into_iter().map(Text).collect(),
@@ -59,10 +65,10 @@ pub(super) fn read(kind: Kind, line: &str) -> serde_json::Result<Vec<Element>> {
             .into_iter()
             .map(|(name, score)| Element::Scored(name.0, score.0))
             .collect(),
-        Kind::Hash => value::<Pairs<Text>>(line)?
+        Kind::Hash => value::<Pairs<FieldValue>>(line)?
             .0
             .into_iter()
-            .map(|(name, value)| Element::Field(name.0, value.0))
+            .map(|(name, FieldValue(value, deadline))| Element::Field(name.0, value.0, deadline))
             .collect(),
         Kind::Stream => value::<StreamJson>(line)?.into_elements(),
     })
@@ -92,6 +98,50 @@ impl<'de> Deserialize<'de> for Text {
         bytes
             .map(Text)
             .ok_or_else(|| D::Error::custom(r#"expected a string in quotes or {"base64":TEXT}"#))
+    }
+}
+
+/// The value of a hash's field, which is a [`Text`] or `{"value":TEXT,"deadline":TIME}`.
+struct FieldValue(Text, Option<u64>);
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ExpiringJson<T> {
+    value: T,
+    deadline: Count,
+}
+
+impl Serialize for FieldValue {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            FieldValue(value, None) => value.serialize(serializer),
+            FieldValue(value, Some(deadline)) => ExpiringJson {
+                value,
+                deadline: Count(DEADLINE_MIN.max(*deadline)),
+            }
+            .serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for FieldValue {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<FieldValue, D::Error> {
+        let json = Value::deserialize(deserializer)?;
+        if json.get("value").or(json.get("deadline")).is_none() {
+            return Ok(FieldValue(
+                Text::deserialize(json).map_err(D::Error::custom)?,
+                None,
+            ));
+        }
+        match ExpiringJson::deserialize(json).map_err(D::Error::custom)? {
+            ExpiringJson {
+                value,
+                deadline: Count(deadline @ DEADLINE_MIN..),
+            } => Ok(FieldValue(value, Some(deadline))),
+            _ => Err(D::Error::custom(
+                "the `deadline` of a field must be a time in milliseconds since 1970",
+            )),
+        }
     }
 }
 

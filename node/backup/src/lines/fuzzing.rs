@@ -77,6 +77,7 @@ pub fn lines_seeds() -> Vec<Vec<u8>> {
     let windows = "\u{feff}{\"key\":\"\u{1f980}\",\"value\":\"\"}\r\n\r\n".encode_utf16();
     let plain = [
         r#"{"key":"h","type":"hash","value":[[{"base64":"/w=="},"b"]]}"#,
+        r#"{"key":"e","type":"hash","value":{"a":"1","b":{"value":"2","deadline":4102444800000}}}"#,
         r#"{"key":"z","type":"zset","value":{"a":1.5},"piece":1,"more":true}"#,
         r#"{"key":"z","type":"zset","value":{"b":"inf"},"piece":2}"#,
         r#"{"key":"x","type":"stream","value":{"entries":[{"id":"1-1","fields":["a","b"]}]}}"#,

@@ -148,7 +148,7 @@ impl CollectionReader {
             open => return Err(incomplete(&open.map_or(key, |(open, _)| open).name)),
         }
         for element in elements {
-            if let Element::Item(name) | Element::Scored(name, _) | Element::Field(name, _) = &element
+            if let Element::Item(name) | Element::Scored(name, _) | Element::Field(name, ..) = &element
                 && key.kind != Kind::List
                 && !self.names.insert(xxh3_128(name))
             {

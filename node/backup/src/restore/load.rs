@@ -8,6 +8,7 @@ use crate::target::{Limits, Routes, now_ms};
 use crate::{Progress, RateLimit, Result};
 use flotilla_client::protocol::collections::{Piece, PieceTotals};
 use flotilla_client::protocol::spans::{KeySpan, Record, split_stored_key};
+use flotilla_kv::head::with_shifted_fields;
 use futures_util::future::Either;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::future::ready;
@@ -64,6 +65,11 @@ impl Deadlines {
     fn apply(self, mut record: Record) -> Option<Record> {
         let shifted = |deadline: u64| deadline.saturating_add(self.shift_ms).min(DEADLINE_MAX);
         record.deadline = record.deadline.map(shifted);
+        if record.collection.is_some()
+            && let Some(head) = with_shifted_fields(&record.value, self.shift_ms.cast_signed())
+        {
+            record.value = head;
+        }
         record
             .deadline
             .is_none_or(|deadline| deadline > self.now_ms)

@@ -153,10 +153,16 @@ impl<'c> Context<'c> {
         self.budget.spend(1, 0)?;
         let row = self.state.get(&user_row_key(key));
         let record = row.map(|row| Record::decode(row).expect("rows are checked when they are read"));
-        match record.as_ref().and_then(|record| record.deadline) {
-            Some(deadline) if deadline <= self.clock => Ok(None),
+        let has_expired = self.has_passed(record.as_ref().and_then(|record| record.deadline))?;
+        Ok(record.filter(|_| !has_expired))
+    }
+
+    /// Returns `true` if there is a `deadline`, and the group clock has reached it.
+    pub(crate) fn has_passed(&self, deadline: Option<u64>) -> Result<bool, Stop> {
+        match deadline {
+            Some(deadline) if deadline <= self.clock => Ok(true),
             Some(deadline) if deadline <= self.stamp => Err(Stop::AdvanceClock),
-            _ => Ok(record),
+            _ => Ok(false),
         }
     }
 

@@ -5,10 +5,11 @@ use crate::answer::Failure;
 use crate::encoding::Slice;
 use crate::keyspace::budget::Budget;
 use crate::keyspace::head::{BodyReader, Kind, Summary};
+use crate::keyspace::hidden::{HiddenIntervals, flip};
 use crate::keyspace::members;
-use crate::keyspace::overlay::{self, Direction};
+use crate::keyspace::overlay;
 use crate::keyspace::row_key::{RowKey, join};
-use crate::keyspace::state::{State, Visit};
+use crate::keyspace::state::{Direction, State, Visit};
 use crate::limits::{PACKED_BYTES_MAX, PACKED_PARTS_MAX, PART_BYTES_MAX, PASSED_PER_PART};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -16,6 +17,14 @@ use std::ops::{Bound, ControlFlow};
 
 /// The number of parts in the first and in the largest page that [`Collection::iter`] reads.
 const PAGE_PARTS: (usize, usize) = (8, 256);
+
+/// The family of a hash whose parts begin with a deadline (`types/hash/deadlines.rs`).
+pub(crate) const TIMED_FAMILY: u8 = 2;
+
+/// Returns the deadline in a part of that family.
+pub(crate) fn time_in(part: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(*part.get(1..)?.first_chunk()?))
+}
 
 /// A half-open interval of parts within one family.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,16 +73,20 @@ pub(crate) struct Collection<'c> {
     pub(super) key: RowKey,
     pub(super) deadline: Option<u64>,
     /// Whether saving the collection changes its key.
-    pub(super) is_changed: bool,
+    pub(crate) is_changed: bool,
     state: &'c dyn State,
     pub(super) budget: &'c Budget,
-    kind: Kind,
+    pub(super) kind: Kind,
     exists: bool,
     meta: Bytes,
     /// The start of the keys of the member rows, or `None` if there are none.
     prefix: Option<RowKey>,
     pub(super) member_bytes: u64,
     extents: RefCell<Extents>,
+    pub(super) hidden: HiddenIntervals,
+    /// The time by which the deadlines of a hash's fields are later than their parts say
+    /// (`head::with_shifted_fields`).
+    pub(crate) shift_ms: i64,
     /// The changes of the member rows, by part. For a packed collection, these are all parts.
     changes: PartChanges,
 }
@@ -94,34 +107,21 @@ impl<'c> Collection<'c> {
             prefix: None,
             member_bytes: 0,
             extents: RefCell::new(Extents::new()),
+            hidden: HiddenIntervals::default(),
+            shift_ms: 0,
             changes: PartChanges::new(),
         }
     }
 
     /// Returns a handle without parts, which has the key and the deadline of this one, and replaces it when
     /// it is saved.
-    pub(super) fn successor(&self) -> Self {
+    pub(crate) fn successor(&self) -> Self {
         Collection {
             deadline: self.deadline,
             is_changed: true,
             exists: self.exists,
             ..Collection::empty(self.state, self.budget, &self.key, self.kind)
         }
-    }
-
-    /// Returns the number of the rows that saving the collection changes, the size of their keys, and that of
-    /// their values.
-    pub(super) fn changed_rows(&self) -> [usize; 3] {
-        let prefix = members::prefix_key(&self.key, 0).len();
-        self.changes
-            .iter()
-            .fold([0; 3], |[rows, keys, values], (part, value)| {
-                [
-                    rows + 1,
-                    keys + prefix + part.len(),
-                    values + value.as_ref().map_or(0, Bytes::len),
-                ]
-            })
     }
 
     /// Fills an empty handle from the key's stored `head`.
@@ -141,6 +141,21 @@ impl<'c> Collection<'c> {
         self.changes.reserve(packed.len() + 2);
         for (part, value) in packed {
             self.changes.insert(Part::from_slice(part.0), Some(share(value)));
+        }
+        if let Some(due) = summary.due {
+            self.hidden = body.field();
+            self.shift_ms = self
+                .due()
+                .map_or(0, |stored| due.wrapping_sub(stored).cast_signed());
+        }
+    }
+
+    /// Returns a lower bound for the time from which the collection has rows to reap, or `None` if it will
+    /// have none.
+    pub(crate) fn due(&self) -> Option<u64> {
+        match self.kind {
+            Kind::Hash => Some(time_in(&self.extent(TIMED_FAMILY)?.0)?.saturating_add_signed(self.shift_ms)),
+            _ => (!self.hidden.is_empty()).then_some(0),
         }
     }
 
@@ -178,9 +193,11 @@ impl<'c> Collection<'c> {
 
     /// Returns the value of `part` without charging for it. The caller must bound such reads.
     pub(crate) fn peek(&self, part: &[u8]) -> Option<Bytes> {
-        match (self.changes.get(part), &self.prefix) {
+        let shadow = self.hidden.position(part).map(|_| flip(part));
+        let stored = shadow.as_deref().unwrap_or(part);
+        match (self.changes.get(stored), &self.prefix) {
             (Some(value), _) => value.clone(),
-            (None, Some(prefix)) if self.may_hold(part) => self.state.get(&join(prefix, part)),
+            (None, Some(prefix)) if self.may_hold(part) => self.state.get(&join(prefix, stored)),
             (None, _) => None,
         }
     }
@@ -219,6 +236,18 @@ impl<'c> Collection<'c> {
 
     /// Replaces the value of `part`, which must be `old`, without charging for it.
     pub(crate) fn set(&mut self, part: &[u8], old: Option<&Bytes>, new: Option<Bytes>) {
+        if new.is_some() && !self.is_packed() {
+            widen(self.extents.get_mut(), part);
+        }
+        let Some(at) = self.hidden.position(part) else {
+            return self.set_stored(part, old, new);
+        };
+        self.hidden.0[at].has_shadows = true;
+        self.set_stored(&flip(part), old, new);
+    }
+
+    /// Changes a row as [`Self::set`] does, but ignores the extents and the hidden intervals.
+    pub(super) fn set_stored(&mut self, part: &[u8], old: Option<&Bytes>, new: Option<Bytes>) {
         self.is_changed = true;
         if self.is_packed() && new.is_none() {
             self.changes.remove(part);
@@ -229,9 +258,6 @@ impl<'c> Collection<'c> {
                 |value: Option<&Bytes>| value.map_or(0, |value| prefix.len() + part.len() + value.len());
             self.member_bytes =
                 (self.member_bytes + size(new.as_ref()) as u64).saturating_sub(size(old) as u64);
-            if new.is_some() {
-                widen(self.extents.get_mut(), part);
-            }
         }
         self.changes.insert(Part::from_slice(part), new);
     }
@@ -251,6 +277,29 @@ impl<'c> Collection<'c> {
         let mut parts = self.changes.range(bounds).map(|(part, _)| part);
         let low = parts.next()?;
         Some(copy(low, parts.next_back().unwrap_or(low)))
+    }
+
+    /// Moves one end of the extent of `family` to its first part in `direction`, without charging for it.
+    pub(crate) fn shrink_extent(&self, family: u8, direction: Direction) {
+        let Some((low, high)) = self.extent(family).filter(|_| !self.is_packed()) else {
+            return;
+        };
+        let mut first = None;
+        self.scan(
+            (&low, &Interval::after(&high)),
+            direction,
+            false,
+            &mut |part, _| {
+                first = Some(Part::from_slice(part));
+                ControlFlow::Break(())
+            },
+        );
+        let mut extents = self.extents.borrow_mut();
+        match (first, direction) {
+            (None, _) => extents.remove(&family),
+            (Some(first), Direction::Forward) => extents.insert(family, (first, high)),
+            (Some(first), Direction::Backward) => extents.insert(family, (low, first)),
+        };
     }
 
     /// Returns the first part of `interval` in `direction`, with its value.
@@ -279,7 +328,7 @@ impl<'c> Collection<'c> {
             interval.end.as_slice().min(&after_high[..]),
         );
         let (mut found, mut spent) = (Vec::new(), Ok(()));
-        self.scan(start, end, direction, &mut |part, value| {
+        self.scan((start, end), direction, false, &mut |part, value| {
             spent = self.budget.spend(1, part.len() + value.len());
             found.push((Bytes::copy_from_slice(part), value.clone()));
             match spent.is_ok() && found.len() < count {
@@ -304,12 +353,58 @@ impl<'c> Collection<'c> {
         Ok(found)
     }
 
-    fn scan(&self, start: &[u8], end: &[u8], direction: Direction, visit: Visit<'_>) {
+    /// Visits the parts between an inclusive and an exclusive bound. `is_passing` selects [`State::pass`].
+    pub(super) fn scan(
+        &self,
+        (start, end): (&[u8], &[u8]),
+        direction: Direction,
+        is_passing: bool,
+        visit: Visit<'_>,
+    ) {
+        if self.hidden.is_empty() {
+            return self.scan_stored((start, end), direction, is_passing, visit);
+        }
+        let (mut stretches, mut flow) = (self.hidden.stretches(start, end), ControlFlow::Continue(()));
+        if direction == Direction::Backward {
+            stretches.reverse();
+        }
+        for (start, end, has_shadows) in stretches {
+            let convert = |part: &[u8]| {
+                if has_shadows {
+                    flip(part)
+                } else {
+                    RowKey::from_slice(part)
+                }
+            };
+            self.scan_stored(
+                (&convert(start), &convert(end)),
+                direction,
+                is_passing,
+                &mut |stored, value| {
+                    flow = visit(&convert(stored), value);
+                    flow
+                },
+            );
+            if flow.is_break() {
+                return;
+            }
+        }
+    }
+
+    /// Visits rows as [`Self::scan`] does, but ignores the hidden intervals.
+    pub(super) fn scan_stored(
+        &self,
+        (start, end): (&[u8], &[u8]),
+        direction: Direction,
+        is_passing: bool,
+        visit: Visit<'_>,
+    ) {
         let below = |visit: Visit<'_>| {
             let Some(prefix) = &self.prefix else { return };
             let [start, end] = [start, end].map(|part| join(prefix, part));
             let visit: Visit<'_> = &mut |row, value| visit(&row[prefix.len()..], value);
             match direction {
+                _ if is_passing => self.state.pass((&start, &end), direction, visit),
                 Direction::Forward => self
                     .state
                     .scan(Bound::Included(&start), Bound::Excluded(&end), visit),
@@ -324,7 +419,7 @@ impl<'c> Collection<'c> {
     }
 
     /// Visits the first `count` parts from `start` (inclusive) to `end` (exclusive), each with its position,
-    /// and returns their number. It is cheaper than [`Self::take`], because it needs no values.
+    /// and returns their number. It is cheaper than [`Self::take`], because it copies nothing.
     pub(crate) fn pass(
         &self,
         (start, end): (&[u8], &[u8]),
@@ -340,29 +435,14 @@ impl<'c> Collection<'c> {
         };
         let after_high = join(&high, &[0]);
         let (start, end, mut passed) = (start.max(&low), end.min(&after_high), 0);
-        let below = |visit: Visit<'_>| {
-            let Some(prefix) = &self.prefix else { return };
-            let [start, end] = [start, end].map(|part| join(prefix, part));
-            self.state.scan_heads(
-                Bound::Included(&start),
-                Bound::Excluded(&end),
-                &mut |row, head, _| visit(&row[prefix.len()..], head),
-            );
-        };
-        overlay::scan(
-            &self.changes,
-            (Bound::Included(start), Bound::Excluded(end)),
-            Direction::Forward,
-            below,
-            &mut |part, _| {
-                visit(passed, part);
-                passed += 1;
-                match passed < count {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                }
-            },
-        );
+        self.scan((start, end), Direction::Forward, false, &mut |part, _| {
+            visit(passed, part);
+            passed += 1;
+            match passed < count {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        });
         self.budget.spend(1 + passed as usize / PASSED_PER_PART, 0)?;
         Ok(passed)
     }
@@ -425,6 +505,7 @@ impl<'c> Collection<'c> {
             generation: u64::from(!is_packed),
             member_bytes: self.member_bytes,
             length: self.length,
+            due: self.due(),
         };
         let (packed, members) = match is_packed {
             true => (self.changes, PartChanges::new()),
@@ -434,6 +515,7 @@ impl<'c> Collection<'c> {
             summary,
             is_new,
             meta: self.meta,
+            hidden: self.hidden,
             extents: self.extents.into_inner(),
             packed,
             members,

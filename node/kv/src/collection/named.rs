@@ -7,8 +7,9 @@
 use super::map::{Collection, Interval};
 use crate::answer::Failure;
 use crate::encoding::Slice;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::head::Kind;
 use crate::keyspace::row_key::{RowKey, join};
+use crate::keyspace::state::Direction;
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, Bytes};
 use xxhash_rust::xxh3::xxh3_64;
@@ -68,6 +69,10 @@ fn position(hash: u64) -> RowKey {
     join(&[FAMILY], &hash.to_be_bytes()[8 - HASH_BYTES..])
 }
 
+fn part_of(name: &[u8]) -> RowKey {
+    part_with(&position(xxh3_64(name)), name)
+}
+
 fn hash_in(part: &[u8]) -> u64 {
     let hash = part.iter().skip(1).take(HASH_BYTES);
     hash.fold(0, |hash, byte| hash << 8 | u64::from(*byte))
@@ -88,19 +93,64 @@ fn from_hash(hash: u64) -> Interval {
 impl Collection<'_> {
     fn part_of(&self, name: &[u8]) -> Result<RowKey, Failure> {
         self.budget.spend(0, name.len())?;
-        Ok(part_with(&position(xxh3_64(name)), name))
+        Ok(part_of(name))
+    }
+
+    /// Returns `false` if the member with this `part` and `stored` value belongs to a sorted set that has
+    /// hidden its ordered part (`types/sorted_set/order.rs`).
+    fn is_visible(&self, part: &[u8], stored: &[u8]) -> bool {
+        if self.hidden.is_empty() || self.kind != Kind::SortedSet {
+            return true;
+        }
+        let score = &stored[stored.len().saturating_sub(8)..];
+        let ordered = [
+            &[FAMILY + 1],
+            score,
+            part.get(1 + HASH_BYTES..).unwrap_or_default(),
+        ]
+        .concat();
+        self.hidden
+            .position(&ordered)
+            .is_none_or(|at| self.hidden.0[at].has_shadows && self.peek(&ordered).is_some())
+    }
+
+    /// Iterates over the members in `interval`.
+    fn named_in(&self, interval: Interval) -> impl Iterator<Item = Result<Member, Failure>> {
+        self.iter(interval, Direction::Forward)
+            .filter(|row| {
+                row.as_ref()
+                    .map_or(true, |(part, stored)| self.is_visible(part, stored))
+            })
+            .map(|row| row.map(member))
+    }
+
+    /// Deletes the row of the member `name` if `is_due` accepts its value, and returns the size of that row.
+    /// It charges nothing, and leaves `length` alone.
+    pub(crate) fn reap_named(&mut self, name: &[u8], is_due: impl FnOnce(&[u8]) -> bool) -> usize {
+        let part = part_of(name);
+        let stored = self
+            .peek(&part)
+            .filter(|stored| is_due(&value_in(name, stored.clone())));
+        stored
+            .inspect(|stored| self.remove_seen(&part, stored))
+            .map_or(0, |stored| part.len() + stored.len())
     }
 
     /// Returns the value of the member `name`.
     pub(crate) fn get_named(&self, name: &[u8]) -> Result<Option<Bytes>, Failure> {
         let part = self.part_of(name)?;
-        Ok(self.get(&part)?.map(|stored| value_in(name, stored)))
+        Ok(self
+            .get(&part)?
+            .filter(|stored| self.is_visible(&part, stored))
+            .map(|stored| value_in(name, stored)))
     }
 
     /// Sets the value of the member `name`, and returns its old value. Counts a new member in `length`.
     pub(crate) fn put_named(&mut self, name: &[u8], value: &[u8]) -> Result<Option<Bytes>, Failure> {
         let part = self.part_of(name)?;
-        let old = self.put(&part, value_with(name, value))?;
+        let old = self
+            .put(&part, value_with(name, value))?
+            .filter(|stored| self.is_visible(&part, stored));
         self.length += u64::from(old.is_none());
         Ok(old.map(|stored| value_in(name, stored)))
     }
@@ -108,25 +158,34 @@ impl Collection<'_> {
     /// Removes the member `name`, and returns its value. Subtracts it from `length`.
     pub(crate) fn remove_named(&mut self, name: &[u8]) -> Result<Option<Bytes>, Failure> {
         let part = self.part_of(name)?;
-        let old = self.remove(&part)?;
+        let old = self
+            .get(&part)?
+            .filter(|stored| self.is_visible(&part, stored))
+            .inspect(|stored| self.remove_seen(&part, stored));
         self.length = self.length.saturating_sub(u64::from(old.is_some()));
         Ok(old.map(|stored| value_in(name, stored)))
     }
 
     /// Iterates over all members in the order of their hashes, which is the same in every collection.
     pub(crate) fn all_named(&self) -> impl Iterator<Item = Result<Member, Failure>> {
-        self.iter(from_hash(0), Direction::Forward)
-            .map(|stored| stored.map(member))
+        self.named_in(from_hash(0))
     }
 
     /// Returns up to `count` different members that follow the position `random`, wrapping around at the end.
     pub(crate) fn named_from(&self, random: u64, count: usize) -> Result<Vec<Member>, Failure> {
         let later = from_hash(random);
-        let mut found = self.take(&later, Direction::Forward, count)?;
         let earlier = Interval {
             start: vec![FAMILY],
-            end: later.start,
+            end: later.start.clone(),
         };
+        if !self.hidden.is_empty() {
+            return self
+                .named_in(later)
+                .chain(self.named_in(earlier))
+                .take(count)
+                .collect();
+        }
+        let mut found = self.take(&later, Direction::Forward, count)?;
         found.extend(self.take(&earlier, Direction::Forward, count - found.len())?);
         Ok(found.into_iter().map(member).collect())
     }
@@ -149,6 +208,9 @@ impl Collection<'_> {
                 return Ok((hash, found));
             }
             last = Some(hash);
+            if !self.is_visible(&stored.0, &stored.1) {
+                continue;
+            }
             let (name, value) = member(stored);
             if pattern.map_or(Ok(true), |pattern| self.budget.matches(pattern.0, &name))? {
                 found.push((name, value));

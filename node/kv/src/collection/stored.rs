@@ -7,6 +7,7 @@ use crate::encoding::Slice;
 use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::change::CollectionChange;
 use crate::keyspace::head::{self, Summary};
+use crate::keyspace::hidden::HiddenIntervals;
 use crate::keyspace::small_map::SmallMap;
 use crate::keyspace::state::State;
 use bytes::Bytes;
@@ -27,6 +28,7 @@ pub(super) struct StoredCollection {
     pub(super) is_new: bool,
     pub(super) meta: Bytes,
     pub(super) extents: Extents,
+    pub(super) hidden: HiddenIntervals,
     /// All parts of a packed collection, none of which is marked as removed.
     pub(super) packed: PartChanges,
     /// The changes of a large collection's member rows.
@@ -77,7 +79,12 @@ impl StoredCollection {
             let parts = self.packed.iter();
             parts.map(|(part, value)| (Slice(part), Slice(value.as_deref().unwrap_or_default())))
         };
-        (Slice(&self.meta), Sequence(extents), Sequence(packed))
+        (
+            Slice(&self.meta),
+            Sequence(extents),
+            Sequence(packed),
+            Trailer(self.summary.due.map(|_| &self.hidden)),
+        )
     }
 
     fn change<'a>(&'a self, head: &'a [u8]) -> CollectionChange<'a> {
@@ -103,5 +110,17 @@ struct Sequence<F>(F);
 impl<F: Fn() -> I, I: Iterator<Item: Serialize>> Serialize for Sequence<F> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0())
+    }
+}
+
+/// A value that serializes as its content, or as nothing.
+struct Trailer<T>(Option<T>);
+
+impl<T: Serialize> Serialize for Trailer<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.0 {
+            Some(content) => content.serialize(serializer),
+            None => serializer.serialize_unit(),
+        }
     }
 }

@@ -3,18 +3,20 @@
 //! An import or a restore may store any collection that `CollectionChange::is_valid` accepts, even if its head and its
 //! members contradict each other. No request may panic on such a collection.
 
+use crate::head::{self, Kind, Summary};
 use crate::limits::PACKED_BYTES_MAX;
 use crate::query::fetch::Members;
 use crate::record::Record;
 use crate::state::user_row;
-use crate::types::hash::HashOperation;
+use crate::types::hash::{FieldAction, FieldOperation, HashOperation};
 use crate::types::list::{End, ListOperation};
+use crate::types::reap::ReapOperation;
 use crate::types::set::SetOperation;
 use crate::types::sorted_set::{AddOptions, SortedSetOperation};
 use crate::types::stream::{Attempt, GroupChange, Id, NewId, Position, Read, Reader, StreamOperation};
 use crate::{
     Answer, Applier, Change, CollectionChange, Command, Content, Direction, Effect, Install, KeyCommand,
-    Query, Slice, Typed, TypedOperation, Watched, evaluate, head::Kind, members,
+    Lifetime, Query, Slice, Stage, Typed, TypedOperation, Watched, evaluate, members,
 };
 use bytes::Bytes;
 use multiraft::{Queried, Stamp};
@@ -28,7 +30,7 @@ const NOW: Stamp = Stamp(1_000);
 /// The names of the members in the seeds. The first one is also the name of a stream's group and of its consumer.
 const NAMES: [Slice<'_>; 3] = [Slice(&[1]), Slice(b"2"), Slice(b"three")];
 /// For each variant of `TypedOperation`, the type that it works on and the number of its operations that have seeds.
-const OPERATIONS: [(Kind, u8); 10] = [
+const OPERATIONS: [(Kind, u8); 12] = [
     (Kind::Hash, 17),
     (Kind::List, 13),
     (Kind::SortedSet, 18),
@@ -39,7 +41,12 @@ const OPERATIONS: [(Kind, u8); 10] = [
     (Kind::Stream, 15),
     (Kind::Hash, 1),
     (Kind::SortedSet, 4),
+    (Kind::Hash, 4),
+    (Kind::Hash, 2),
 ];
+
+/// The first variant of `TypedOperation` whose seeds have fields with deadlines.
+const FIELDS: u8 = 10;
 
 /// Installs the collection with which `data` begins, and runs the rest as a query and twice as a command. Checks that
 /// every answer can be decoded. Returns `true` if the collection and the request are valid.
@@ -51,10 +58,15 @@ pub fn collection(data: &[u8]) -> bool {
     if apply(&mut rows, &install(&change, None).encode()) != Answer::Done {
         return false;
     }
-    if let Queried::Answer(answer) = evaluate(&rows, request, NOW) {
+    if let Queried::Answer(answer) = evaluate(&rows, request, Stamp(NOW.0 + 1)) {
         Answer::decode(answer).expect("a query answers with an answer");
     }
-    (0..2).for_each(|_| drop(apply(&mut rows, request)));
+    for reap in [ReapOperation::HiddenRows, ReapOperation::ExpiredFields] {
+        apply(&mut rows, request);
+        let mut applier = Applier::begin(&mut rows);
+        applier.command(Stamp(NOW.0 + 1), &encode(&KEYS[..1], reap));
+        applier.finish();
+    }
     Command::decode(request).is_ok() || Query::decode(request).is_ok()
 }
 
@@ -156,7 +168,7 @@ fn consume() -> [TypedOperation<'static>; 2] {
 }
 
 /// Returns an encoded collection with three members. It stays large once it has had a long member.
-fn sample(kind: Kind, is_large: bool) -> Vec<u8> {
+fn sample(kind: Kind, is_large: bool, has_deadlines: bool) -> Vec<u8> {
     let (mut rows, long) = (Rows::new(), vec![7; PACKED_BYTES_MAX]);
     let mut operations = Vec::new();
     for (number, name) in (1..).zip(NAMES) {
@@ -171,6 +183,21 @@ fn sample(kind: Kind, is_large: bool) -> Vec<u8> {
     for operation in operations {
         apply(&mut rows, &encode(&KEYS[..1], operation));
     }
+    if has_deadlines {
+        for (field, ms) in [(NAMES[0], 9000), (NAMES[1], 1)] {
+            apply(
+                &mut rows,
+                &encode(
+                    &KEYS[..1],
+                    FieldOperation {
+                        action: FieldAction::Get,
+                        lifetime: Lifetime::After(ms),
+                        fields: vec![field],
+                    },
+                ),
+            );
+        }
+    }
     let record = Record::decode(rows[&user_row(KEYS[0].0)].clone()).expect("a key's row is a record");
     let members = rows
         .iter()
@@ -179,6 +206,26 @@ fn sample(kind: Kind, is_large: bool) -> Vec<u8> {
         head: Slice(&record.value),
         is_new: true,
         members: members.collect(),
+    }
+    .encode()
+}
+
+/// Returns an encoded collection in which all but the last part of the last family are hidden.
+fn with_hidden_rows(sample: &[u8]) -> Vec<u8> {
+    let change = CollectionChange::decode(sample).expect("it was just encoded");
+    let (summary, mut body) = head::decode_head(change.head.0).expect("it is valid");
+    let (low, high) = body.extents[body.extents.len() - 1];
+    body.hidden.add(low.0.to_vec(), high.0.to_vec());
+    let head = head::encode(
+        &Summary {
+            due: Some(0),
+            ..summary
+        },
+        &(&body, &body.hidden),
+    );
+    CollectionChange {
+        head: Slice(&head),
+        ..change
     }
     .encode()
 }
@@ -194,7 +241,7 @@ fn operation(kind: Kind, numbers: [u8; 2]) -> Bytes {
 
 /// Returns seed inputs with the requests of programs and with every operation, on packed and on large collections.
 pub fn collection_seeds() -> Vec<Vec<u8>> {
-    let ([key, to], list) = (KEYS, sample(Kind::List, true));
+    let ([key, to], list) = (KEYS, sample(Kind::List, true, false));
     let members = Members {
         key,
         version: 1,
@@ -223,13 +270,33 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
         .encode(),
     ];
     let mut seeds: Vec<Vec<u8>> = requests.map(|request| [&list[..], &request].concat()).into();
+
     for (number, (kind, count)) in (0..).zip(OPERATIONS) {
-        let samples = [true, false].map(|is_large| sample(kind, is_large));
+        let samples = [true, false].map(|is_large| sample(kind, is_large, number >= FIELDS));
         let variants = (0..count).zip(samples.iter().cycle());
         seeds.extend(
             variants.map(|(variant, sample)| [&sample[..], &operation(kind, [number, variant])].concat()),
         );
     }
+    for (number, kind) in [(1, Kind::List), (2, Kind::SortedSet)] {
+        seeds.push(
+            [
+                &with_hidden_rows(&sample(kind, true, false))[..],
+                &operation(kind, [number, 0]),
+            ]
+            .concat(),
+        );
+    }
+    let stage = Command::Stage(Stage {
+        key,
+        generation: None,
+        keep_ms: 1,
+        members: vec![(to, to)],
+    });
+    seeds.extend(
+        [stage, Command::FindDue]
+            .map(|command| [&sample(Kind::Hash, true, true)[..], &command.encode()].concat()),
+    );
     seeds
 }
 
@@ -239,7 +306,7 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
 pub(crate) fn collection_cases() -> Vec<(Rows, Vec<u8>)> {
     let mut cases = Vec::new();
     for (number, (kind, count)) in (0..).zip(OPERATIONS) {
-        for sample in [true, false].map(|is_large| sample(kind, is_large)) {
+        for sample in [true, false].map(|is_large| sample(kind, is_large, number >= FIELDS)) {
             let (mut rows, change) = (
                 Rows::new(),
                 CollectionChange::decode(&sample).expect("it is valid"),

@@ -4,6 +4,7 @@
 //! rows, so a command never accesses the rows directly.
 
 use super::budget::Budget;
+use super::due;
 use super::head::{Summary, weight};
 use super::notices::{News, Notices};
 use super::row_key::RowKey;
@@ -144,6 +145,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 next = next.min(later);
             } else if let Some(found) = found {
                 self.uncount(&found.row, found.weight().expect("it has a deadline"));
+                self.move_due(&found, None);
                 self.discard_members(&found);
                 self.counters.version += 1;
                 self.state.delete(&found.row);
@@ -235,6 +237,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     /// Replaces a key's row with `record`, which has this `deadline`.
     pub(super) fn replace(&mut self, found: &KeyLookup, deadline: Option<u64>, record: Bytes) {
         self.retire(found, deadline);
+        self.move_due(found, due::time_in(&record));
         if self.notices.is_on {
             self.notices.add(found.key(), found.news(&record));
         }
@@ -259,6 +262,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         if let Some(old) = self.state.replace_head(&row, record) {
             let old = KeyLookup::new(row, Some(old), self.counters.clock);
             self.retire(&old, None);
+            self.move_due(&old, None);
             self.discard_members(&old);
         }
     }
@@ -283,6 +287,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             self.discard_members(found);
             self.uncount(&found.row, bytes);
             self.move_deadline(found, None);
+            self.move_due(found, None);
             self.state.delete(&found.row);
             self.record_removal(found.key(), found.live.is_none());
             self.notices.add(
@@ -294,6 +299,11 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 },
             );
         }
+    }
+
+    fn move_due(&mut self, found: &KeyLookup, to: Option<u64>) {
+        let old = found.stored_summary.and_then(|summary| summary.due);
+        due::change(self.state, &mut self.counters, found.key(), old, to);
     }
 
     fn move_deadline(&mut self, found: &KeyLookup, to: Option<u64>) {

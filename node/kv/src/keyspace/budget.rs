@@ -3,9 +3,28 @@
 use super::glob;
 use crate::answer::Failure;
 use crate::limits::{
-    BUDGET_BYTES, BUDGET_PARTS, BUDGET_PARTS_MAX, PROGRAM_BUDGET_BYTES, PROGRAM_BUDGET_PARTS,
+    BUDGET_BYTES, BUDGET_PARTS, BUDGET_PARTS_MAX, HIDDEN_ELEMENTS_MIN, PROGRAM_BUDGET_BYTES,
+    PROGRAM_BUDGET_PARTS, STAGED_ROWS_MIN,
 };
 use std::cell::Cell;
+
+/// The sizes from which a program changes a collection without putting each row into its log entry.
+#[derive(Clone, Copy, Debug)]
+pub struct BulkSizes {
+    /// The number of elements from which a clean-up hides them (`hidden.rs`).
+    pub hidden_elements: u64,
+    /// The number of rows from which a copy is staged (`staged.rs`).
+    pub staged_rows: u64,
+}
+
+impl Default for BulkSizes {
+    fn default() -> BulkSizes {
+        BulkSizes {
+            hidden_elements: HIDDEN_ELEMENTS_MIN,
+            staged_rows: STAGED_ROWS_MIN,
+        }
+    }
+}
 
 /// The work that a request may still do: the parts that it may access, and the bytes that it may read, write, hash or
 /// compare. The bytes also bound its answer.
@@ -14,6 +33,8 @@ pub(crate) struct Budget {
     parts: Cell<usize>,
     bytes: Cell<usize>,
     is_program: bool,
+    /// The sizes of a program whose cluster has the feature level for hiding and staging.
+    pub(crate) bulk: Option<BulkSizes>,
 }
 
 impl Budget {
@@ -22,6 +43,7 @@ impl Budget {
             parts: Cell::new(parts),
             bytes: Cell::new(bytes),
             is_program,
+            bulk: None,
         }
     }
 
@@ -33,8 +55,11 @@ impl Budget {
     }
 
     /// Returns the budget of one command of a program.
-    pub(crate) fn of_program() -> Budget {
-        Budget::new(PROGRAM_BUDGET_PARTS, PROGRAM_BUDGET_BYTES, true)
+    pub(crate) fn of_program(bulk: Option<BulkSizes>) -> Budget {
+        Budget {
+            bulk,
+            ..Budget::new(PROGRAM_BUDGET_PARTS, PROGRAM_BUDGET_BYTES, true)
+        }
     }
 
     /// Returns a budget without a limit, for work outside a node.

@@ -28,13 +28,20 @@ pub enum Content<'a> {
     String(#[serde(borrow)] Slice<'a>),
     /// The key holds a collection.
     Collection(CollectionChange<'a>),
+    /// The key holds a collection whose member rows are staged (`staged.rs`).
+    Staged {
+        /// The whole new head, with the generation of those rows.
+        head: Slice<'a>,
+        /// The time until which the range keeps them.
+        until: u64,
+    },
 }
 
 impl Content<'_> {
     /// Returns `true` if installing the content writes more than a head: a string or a member.
     pub(crate) fn writes_values(&self) -> bool {
         match self {
-            Content::Deleted => false,
+            Content::Deleted | Content::Staged { .. } => false,
             Content::String(_) => true,
             Content::Collection(change) => change.members.iter().any(|(_, value)| value.is_some()),
         }
@@ -60,6 +67,12 @@ impl Change<'_> {
             Content::Deleted => true,
             Content::String(value) => value.0.len() as u64 <= VALUE_BYTES_MAX,
             Content::Collection(change) => change.is_valid(),
+            Content::Staged { head, .. } => CollectionChange {
+                head: *head,
+                is_new: false,
+                members: Vec::new(),
+            }
+            .is_valid(),
         };
         is_valid && self.deadline.is_none_or(|deadline| deadline <= DEADLINE_MAX)
     }
@@ -83,8 +96,10 @@ impl<'a> CollectionChange<'a> {
             return false;
         };
         let has_one_form = match summary.is_packed() {
-            true => self.is_new && self.members.is_empty() && summary.member_bytes == 0,
-            false => body.packed.is_empty(),
+            true => {
+                self.is_new && self.members.is_empty() && summary.member_bytes == 0 && body.hidden.is_empty()
+            }
+            false => body.packed.is_empty() && body.hidden.is_valid(),
         };
         has_one_form
             && summary.member_bytes.max(summary.length) <= MEMBER_BYTES_MAX

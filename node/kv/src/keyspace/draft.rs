@@ -5,10 +5,10 @@
 //! all answers are known to fit within the transaction's size limits.
 
 use crate::keyspace::applier::{Applier, whole};
-use crate::keyspace::overlay::{self, Direction};
+use crate::keyspace::overlay;
 use crate::keyspace::row_key::RowKey;
 use crate::keyspace::small_map::SmallMap;
-use crate::keyspace::state::{State, Visit, VisitHeads};
+use crate::keyspace::state::{Direction, State, Visit, VisitHeads};
 use bytes::Bytes;
 use std::cell::Cell;
 use std::ops::Bound;
@@ -144,6 +144,24 @@ impl State for Draft<'_> {
         overlay::scan(&self.changed, (start, end), Direction::Backward, below, visit);
     }
 
+    fn pass(&self, (start, end): (&[u8], &[u8]), direction: Direction, visit: Visit<'_>) {
+        let below = |visit: Visit<'_>| self.below.pass((start, end), direction, visit);
+        overlay::scan(
+            &self.changed,
+            (Bound::Included(start), Bound::Excluded(end)),
+            direction,
+            below,
+            visit,
+        );
+    }
+
+    fn share(&mut self, from: &[u8], to: &[u8]) {
+        self.below.share(from, to);
+        for (row, value) in overlay::with_prefix(&self.changed, from, to) {
+            self.changed.insert(RowKey::from_slice(&row), value);
+        }
+    }
+
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         match self.changed.get(key) {
             Some(value) => value.as_ref().map(|row| (row.clone(), row.len())),
@@ -197,6 +215,14 @@ impl<S: State + ?Sized> State for &mut S {
 
     fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
         (**self).scan_back(start, end, visit);
+    }
+
+    fn pass(&self, bounds: (&[u8], &[u8]), direction: Direction, visit: Visit<'_>) {
+        (**self).pass(bounds, direction, visit);
+    }
+
+    fn share(&mut self, from: &[u8], to: &[u8]) {
+        (**self).share(from, to);
     }
 
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {

@@ -1,13 +1,16 @@
 //! The head of a collection, which is the value of its key's row.
 //!
-//! A head begins with a [`Summary`] of fixed size, so that deleting or counting a key reads only the start of its
-//! row. A [`Body`] in postcard follows.
+//! A head begins with a short [`Summary`], so that deleting or counting a key reads only the start of its
+//! row. A [`Body`] in postcard follows. If the collection has a due time, a flag in the summary says so, that
+//! time ends the summary, and the hidden intervals follow the body. Release 0.1.2 rejects such a head.
 
+use super::hidden::HiddenIntervals;
 use crate::buffer;
 use crate::encoding::{Slice, decode};
 use crate::record::Record;
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// The data type of a collection. The numbers are stored, so they must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,20 +55,29 @@ pub struct Summary {
     pub member_bytes: u64,
     /// The number of fields, members, elements or entries.
     pub length: u64,
+    /// The time from which the collection has rows to reap, if it will have any (`keyspace/due.rs`).
+    pub due: Option<u64>,
 }
 
 impl Summary {
-    /// The size of an encoded summary.
+    /// The size of an encoded summary without a due time.
     const BYTES: usize = 1 + 3 * 8;
+    /// The bit of the stored `member_bytes` that announces a due time.
+    const HAS_DUE: u64 = 1 << 63;
 
     /// Decodes the start of a head. Returns `None` if it is malformed.
     pub fn decode(mut head: &[u8]) -> Option<Summary> {
         let kind = head.try_get_u8().ok()?;
+        let (generation, flagged) = (head.try_get_u64().ok()?, head.try_get_u64().ok()?);
         Some(Summary {
             kind: Kind::ALL.into_iter().find(|known| *known as u8 == kind)?,
-            generation: head.try_get_u64().ok()?,
-            member_bytes: head.try_get_u64().ok()?,
+            generation,
+            member_bytes: flagged & !Summary::HAS_DUE,
             length: head.try_get_u64().ok()?,
+            due: match flagged & Summary::HAS_DUE {
+                0 => None,
+                _ => Some(head.try_get_u64().ok()?),
+            },
         })
     }
 
@@ -79,14 +91,29 @@ impl Summary {
         self.generation == 0
     }
 
-    pub(crate) fn encode(&self) -> [u8; Summary::BYTES] {
-        let mut encoded = [0; Summary::BYTES];
+    /// Returns the first deadline among the fields of a hash, if it has one.
+    pub(crate) fn first_field_deadline(&self) -> Option<u64> {
+        self.due.filter(|_| self.kind == Kind::Hash)
+    }
+
+    fn encoded_bytes(&self) -> usize {
+        Summary::BYTES + 8 * usize::from(self.due.is_some())
+    }
+
+    /// Decodes the summary in the start of a key's row. Returns `None` if the row holds a string.
+    pub(crate) fn in_row(start: &[u8]) -> Option<Summary> {
+        Summary::decode(Record::head_in(start)?)
+    }
+
+    pub(crate) fn encode(&self) -> SmallVec<[u8; 64]> {
+        let mut encoded = [0; 64];
         let mut bytes = &mut encoded[..];
         bytes.put_u8(self.kind as u8);
         bytes.put_u64(self.generation);
-        bytes.put_u64(self.member_bytes);
+        bytes.put_u64(self.member_bytes | self.due.map_or(0, |_| Summary::HAS_DUE));
         bytes.put_u64(self.length);
-        encoded
+        bytes.put_u64(self.due.unwrap_or_default());
+        SmallVec::from_buf_and_len(encoded, self.encoded_bytes())
     }
 }
 
@@ -101,6 +128,9 @@ pub struct Body<'a> {
     pub extents: Vec<(Slice<'a>, Slice<'a>)>,
     /// The parts of a packed collection in ascending order, each with its value.
     pub packed: Vec<(Slice<'a>, Slice<'a>)>,
+    /// The intervals whose rows a clean-up has left behind.
+    #[serde(skip)]
+    pub hidden: HiddenIntervals,
 }
 
 /// Reads the fields of a stored [`Body`] in their order, without allocating. It panics if they are malformed.
@@ -144,7 +174,12 @@ pub(crate) fn encode_row(
 
 /// Decodes a whole head. Returns `None` if it is malformed.
 pub fn decode_head(head: &[u8]) -> Option<(Summary, Body<'_>)> {
-    Some((Summary::decode(head)?, decode(body_of(head)).ok()?))
+    let summary = Summary::decode(head)?;
+    let body = match summary.due {
+        None => decode(body_of(head)),
+        Some(_) => decode(body_of(head)).map(|(body, hidden)| Body { hidden, ..body }),
+    };
+    Some((summary, body.ok()?))
 }
 
 /// Returns a copy of a valid `head` in which `change` has changed the summary.
@@ -156,14 +191,29 @@ pub fn with_summary(head: &[u8], change: impl FnOnce(&mut Summary)) -> Bytes {
     [&summary.encode()[..], body_of(head)].concat().into()
 }
 
+/// Returns `head` with the deadlines of all its fields moved by `by_ms`, or `None` if that changes nothing.
+/// They are stored relative to the due time, so no member row changes.
+pub fn with_shifted_fields(head: &[u8], by_ms: i64) -> Option<Bytes> {
+    let due = Summary::decode(head)?
+        .first_field_deadline()
+        .filter(|_| by_ms != 0)?;
+    Some(with_summary(head, |summary| {
+        summary.due = Some(due.saturating_add_signed(by_ms))
+    }))
+}
+
+/// Returns `true` if `head` has a due time, so that storing it needs `WINDOW_LEVEL`.
+pub fn has_due_time(head: &[u8]) -> bool {
+    Summary::decode(head).is_some_and(|summary| summary.due.is_some())
+}
+
 /// Returns the encoded body of a head.
 pub(crate) fn body_of(head: &[u8]) -> &[u8] {
-    head.get(Summary::BYTES..).unwrap_or_default()
+    Summary::decode(head).map_or(&[], |summary| &head[summary.encoded_bytes()..])
 }
 
 /// Returns the size that a key counts towards its range, without its row key. `start` is the start of its row, whose
 /// full size is `length`.
 pub(crate) fn weight(start: &[u8], length: usize) -> usize {
-    let summary = Record::head_in(start).and_then(Summary::decode);
-    length + summary.map_or(0, |summary| summary.member_bytes as usize)
+    length + Summary::in_row(start).map_or(0, |summary| summary.member_bytes as usize)
 }

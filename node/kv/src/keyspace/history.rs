@@ -270,6 +270,17 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
+    /// Invalidates the earlier positions of the segment of `key`, because its change is too large to be
+    /// recorded.
+    pub(super) fn record_gap(&mut self, key: &[u8]) {
+        if let Some(spans) = &mut self.spans
+            && let Some(at) = spans.feed_position(key)
+        {
+            Rc::make_mut(spans).segments[at].floor = self.counters.version;
+            self.counters.spans.get_or_insert_default().last_change = self.counters.version;
+        }
+    }
+
     fn record(&mut self, key: &[u8], kind: u8, [deadline, value]: [&[u8]; 2]) {
         self.recorded.push(RecordedChange {
             key: Bytes::copy_from_slice(key),

@@ -3,7 +3,8 @@
 //! | row key | value |
 //! |---|---|
 //! | `13 key* generation part` | A *member row* holds the value of one part. |
-//! | `14 key* generation` | A *garbage row* names a deleted collection, and holds the part at which its sweep continues. |
+//! | `14 key* generation` | A *garbage row* names a deleted collection, and holds the part at which its sweep
+//! continues. For staged rows, it holds `ff` and a time (`staged.rs`). |
 //!
 //! Both kinds sort by key, so they follow their keys in a split or a merge. Deleting a collection only writes a
 //! garbage row, so it takes the same time at any size. Upkeep entries then delete the member rows in steps.
@@ -15,7 +16,7 @@ use super::head::{Summary, body_of};
 use super::row_key::{RowKey, join};
 use super::span::Span;
 use super::state::State;
-use crate::limits::SWEPT_MEMBERS_MAX;
+use crate::limits::{STAGED_KEPT_MS_MAX, SWEPT_MEMBERS_MAX};
 use crate::record::Record;
 use bytes::Bytes;
 use std::ops::{Bound, ControlFlow};
@@ -55,6 +56,21 @@ pub(crate) fn prefix_key(key: &[u8], generation: u64) -> RowKey {
     escaped::row(MEMBER, key, &generation.to_be_bytes())
 }
 
+/// Returns the key of the garbage row for one generation of `key`.
+pub(crate) fn garbage_row(key: &[u8], generation: u64) -> RowKey {
+    escaped::row(GARBAGE, key, &generation.to_be_bytes())
+}
+
+/// Returns the value of the garbage row for staged rows that are kept `until` that time.
+pub(super) fn staged_mark(until: u64) -> Bytes {
+    [&[0xff], &until.to_be_bytes()[..]].concat().into()
+}
+
+/// Returns the time in the value of a garbage row, if its rows are staged.
+pub fn staged_until(value: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(value.strip_prefix(&[0xff])?.try_into().ok()?))
+}
+
 /// Returns the exclusive end of the member rows that begin with `prefix`. No family byte is `ff`.
 pub fn end_of(prefix: &[u8]) -> Bytes {
     [prefix, &[0xff]].concat().into()
@@ -73,11 +89,18 @@ pub(crate) struct Sweep {
     deleted: Vec<Bytes>,
     /// The garbage row whose sweep is unfinished, and the part at which it continues.
     unfinished: Option<(Bytes, Bytes)>,
+    /// Whether staged rows were left alone.
+    has_staged: bool,
 }
 
 impl Sweep {
     /// Reads the rows of the next step.
-    pub(crate) fn next<S: State + ?Sized>(state: &S, span: Span<'_>) -> Sweep {
+    pub(crate) fn next<S: State + ?Sized>(
+        state: &S,
+        span: Span<'_>,
+        clock: u64,
+        is_locked: impl Fn(&S, &[u8]) -> bool,
+    ) -> Sweep {
         let (mut sweep, (start, end)) = (Sweep::default(), garbage_rows(span));
         let mut start = Bound::Included(start);
         while sweep.unfinished.is_none() {
@@ -88,7 +111,16 @@ impl Sweep {
                 ControlFlow::Break(())
             });
             let Some((garbage, part)) = first else { break };
-            sweep.add(state, &garbage, &part);
+            match staged_until(&part) {
+                None => sweep.add(state, &garbage, &part),
+                Some(until)
+                    if (1..=STAGED_KEPT_MS_MAX).contains(&until.saturating_sub(clock))
+                        || split(&garbage).is_some_and(|(key, ..)| is_locked(state, &key)) =>
+                {
+                    sweep.has_staged = true
+                }
+                Some(_) => sweep.add(state, &garbage, &Bytes::new()),
+            }
             start = Bound::Excluded(garbage);
         }
         sweep
@@ -131,7 +163,32 @@ impl<S: State + ?Sized> Applier<'_, S> {
             Content::Deleted => self.remove(&found),
             Content::String(value) => self.write_until(&found, change.deadline, value.0),
             Content::Collection(collection) => self.write_collection(&found, change.deadline, collection),
+            Content::Staged { head, .. } => self.adopt(&found, change.deadline, head.0),
         }
+    }
+
+    /// Gives a key the staged rows that `head` names.
+    fn adopt(&mut self, found: &KeyLookup, deadline: Option<u64>, head: &[u8]) {
+        let summary = Summary::decode(head).expect("changes are checked before they are installed");
+        let row = garbage_row(found.key(), summary.generation);
+        if self
+            .state
+            .get(&row)
+            .and_then(|mark| staged_until(&mark))
+            .is_none()
+            || self.is_too_late(found.key(), deadline)
+        {
+            return self.remove(found);
+        }
+        self.state.delete(&row);
+        self.discard_members(found);
+        self.counters.version += 1;
+        self.record_gap(found.key());
+        self.write_head(
+            found,
+            deadline,
+            Record::encode_as(true, self.counters.version, deadline, &[head]),
+        );
     }
 
     /// Writes a collection with the given deadline, or deletes the key if that deadline has already passed.
@@ -209,22 +266,29 @@ impl<S: State + ?Sized> Applier<'_, S> {
             self.note_changed_collection(found.key());
         }
         if let Some(generation) = found.generation() {
-            let row = escaped::row(GARBAGE, found.key(), &generation.to_be_bytes());
-            self.state.put_borrowed(&row, Bytes::new());
+            self.state
+                .put_borrowed(&garbage_row(found.key(), generation), Bytes::new());
             self.counters.has_garbage = Some(true);
         }
     }
 
-    /// Deletes some member rows of deleted collections.
-    pub(crate) fn sweep_members(&mut self) {
+    /// Deletes some member rows of deleted collections, and returns `true` if more can be deleted at once.
+    /// Staged rows stay if `is_locked` returns `true` for their key.
+    pub(crate) fn sweep_unless(&mut self, is_locked: impl Fn(&S, &[u8]) -> bool) -> bool {
         if self.counters.has_garbage != Some(true) {
-            return;
+            return false;
         }
-        let Sweep { deleted, unfinished } = Sweep::next(self.state, self.span);
+        let Sweep {
+            deleted,
+            unfinished,
+            has_staged,
+        } = Sweep::next(self.state, self.span, self.counters.clock, is_locked);
         deleted.iter().for_each(|row| self.state.delete(row));
-        self.counters.has_garbage = Some(unfinished.is_some());
-        if let Some((garbage, part)) = unfinished {
-            self.state.put(garbage, part);
-        }
+        self.counters.has_garbage = Some(unfinished.is_some() || has_staged);
+        let Some((garbage, part)) = unfinished else {
+            return false;
+        };
+        self.state.put(garbage, part);
+        true
     }
 }

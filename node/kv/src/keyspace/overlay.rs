@@ -1,9 +1,8 @@
 //! Scans rows together with uncommitted changes, in either direction.
 
 use super::small_map::SmallMap;
-use super::state::{Visit, is_empty};
+use super::state::{Direction, Visit, is_empty};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -36,15 +35,6 @@ impl<K: Ord + Borrow<[u8]>> Overlay for SmallMap<K, Option<Bytes>> {
     ) -> impl DoubleEndedIterator<Item = (&[u8], &Option<Bytes>)> {
         self.range(bounds).map(|(row, new)| (row.borrow(), new))
     }
-}
-
-/// The order in which a scan visits rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Direction {
-    /// Ascending order.
-    Forward,
-    /// Descending order.
-    Backward,
 }
 
 /// Visits the rows between `bounds` as they are after `changes`. `below` scans the same bounds without the changes.
@@ -87,4 +77,12 @@ pub(crate) fn scan(
     if flow.is_continue() {
         let _ = changed.try_for_each(|(row, new)| show(row, new.as_ref()));
     }
+}
+
+/// Returns the changes of the rows that begin with `from`, in each of which `to` has replaced that prefix.
+pub(crate) fn with_prefix(changes: &impl Overlay, from: &[u8], to: &[u8]) -> Vec<(Bytes, Option<Bytes>)> {
+    let later = changes.between((Bound::Included(from), Bound::Unbounded));
+    later
+        .map_while(|(row, new)| Some(([to, row.strip_prefix(from)?].concat().into(), new.clone())))
+        .collect()
 }

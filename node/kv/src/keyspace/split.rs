@@ -12,6 +12,7 @@
 //! later, and a request for the number of keys takes longer, because it must count the remaining keys.
 
 use crate::keyspace::applier::Applier;
+use crate::keyspace::due;
 use crate::keyspace::head::weight;
 use crate::keyspace::inheritance;
 pub use crate::keyspace::rows::rows_of;
@@ -51,6 +52,7 @@ impl InheritedState {
         uncounted.save(parent);
         let counters = Counters {
             next_expiry: u64::MAX,
+            first_due: None,
             ..uncounted
         };
         let windows = WindowRows::inherited(parent, counters.clock, children);
@@ -115,12 +117,13 @@ impl<S: State + ?Sized> Applier<'_, S> {
         uncounted.is_none_or(|from| user_key(row) < Some(&from[..]))
     }
 
-    /// Counts the next keys that a split or a merge left uncounted, and adds them to the deadline index.
+    /// Counts the next keys that a split or a merge left uncounted, and adds them to the indexes of deadlines
+    /// and due times.
     pub(crate) fn count_some(&mut self) {
         let Some(from) = self.counters.uncounted.take() else {
             return;
         };
-        let (mut keys, mut size, mut deadlines) = (0, 0, Vec::new());
+        let (mut keys, mut size, mut deadlines, mut due_times) = (0, 0, Vec::new(), Vec::new());
         let (mut next, start) = (None, user_row(&from));
         // Stop at the range's end, because later rows may belong to a neighbour that is being merged in.
         let end = self.span.end.map(user_row);
@@ -137,6 +140,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 keys += 1;
                 size += (row.len() + weight(head, length)) as u64;
                 let record = Record::decode(head.clone()).expect("rows are checked when they are read");
+                due_times.extend(due::time_in(head).map(|time| (time, key.to_vec())));
                 let deadline = record.deadline;
                 deadlines.extend(deadline.map(|deadline| (deadline, deadline_row(deadline, key))));
                 ControlFlow::Continue(())
@@ -144,6 +148,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.counters.keys += keys as u64;
         self.counters.bytes += size;
         self.counters.uncounted = next;
+        for (time, key) in due_times {
+            due::change(self.state, &mut self.counters, &key, None, Some(time));
+        }
         for (deadline, row) in deadlines {
             self.counters.next_expiry = self.counters.next_expiry.min(deadline);
             if self.state.get(&row).is_none() {

@@ -10,8 +10,18 @@
 use super::row_key::{RowKey, join};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::Stamp;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
+
+/// The order in which a scan visits rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Direction {
+    /// Ascending order.
+    Forward,
+    /// Descending order.
+    Backward,
+}
 
 /// A scan callback. It receives a row's key and value, and returns whether the scan continues.
 pub type Visit<'v> = &'v mut (dyn FnMut(&[u8], &Bytes) -> ControlFlow<()> + 'v);
@@ -54,6 +64,21 @@ pub trait State {
             ControlFlow::Continue(())
         });
         let _ = rows.iter().rev().try_for_each(|(key, value)| visit(key, value));
+    }
+
+    /// Visits the member rows from an inclusive to an exclusive bound, of which there may be millions. A
+    /// program does not keep them in memory.
+    fn pass(&self, (start, end): (&[u8], &[u8]), direction: Direction, visit: Visit<'_>) {
+        match direction {
+            Direction::Forward => self.scan(Bound::Included(start), Bound::Excluded(end), visit),
+            Direction::Backward => self.scan_back(Bound::Included(start), Bound::Excluded(end), visit),
+        }
+    }
+
+    /// Makes the member rows with the prefix `to` a copy of those with the prefix `from`, without reading
+    /// them (`staged.rs`).
+    fn share(&mut self, _from: &[u8], _to: &[u8]) {
+        unreachable!("only the budget of a program allows it");
     }
 
     /// Returns the head of the row at `key`, which is a prefix of the row, and the row's full length.
@@ -136,6 +161,10 @@ impl<S: State + ?Sized> State for ReadOnly<'_, S> {
         self.0.scan_back(start, end, visit);
     }
 
+    fn pass(&self, bounds: (&[u8], &[u8]), direction: Direction, visit: Visit<'_>) {
+        self.0.pass(bounds, direction, visit);
+    }
+
     fn put(&mut self, _key: Bytes, _value: Bytes) {
         unreachable!("the view is only read");
     }
@@ -181,6 +210,8 @@ pub struct RangeStats {
     pub next_expiry: Option<u64>,
     /// A lower bound for the deadlines in the deadline index, or `None` if the index is empty.
     pub first_deadline: Option<u64>,
+    /// A lower bound for the due times of collections, or `None` if none has one.
+    pub first_due: Option<u64>,
     /// The total size of the range's user keys and values in bytes, or `None` while they are being recounted.
     pub bytes: Option<u64>,
     /// The average size of a key with its value, in bytes.
@@ -240,6 +271,9 @@ const SUMMARY_BYTES: usize = 3 + 2 * 8;
 /// The byte that begins the counters row of a range that has had member rows. A byte for `has_garbage` follows, and
 /// then the row in one of the other formats.
 const WITH_MEMBERS: u8 = 0x81;
+/// The byte that begins the counters row of a range with due times. `first_due` follows, and then the row in
+/// one of the other formats.
+const WITH_DUE: u8 = 0x82;
 
 /// Returns the row key under which the user key `key` is stored.
 pub fn user_row(key: &[u8]) -> Bytes {
@@ -312,6 +346,8 @@ pub struct Counters {
     /// Whether the range may have member rows of deleted collections (`members.rs`). It is `None` until the range or
     /// one of its predecessors has had a member row (`inheritance.rs`).
     pub(crate) has_garbage: Option<bool>,
+    /// A lower bound for the times in the index of `due.rs`, or `None` if that index is empty.
+    pub(crate) first_due: Option<u64>,
 }
 
 /// The facts about a range's feeds and fences that save most requests from reading them.
@@ -365,6 +401,7 @@ impl Counters {
         RangeStats {
             next_expiry: self.next_stamp_due(),
             first_deadline: (self.next_expiry != u64::MAX).then_some(self.next_expiry),
+            first_due: self.first_due,
             bytes: self.uncounted.is_none().then_some(self.bytes),
             row_bytes: self.bytes / self.keys.max(1),
             steps: 0,
@@ -376,8 +413,8 @@ impl Counters {
     }
 
     /// Returns the time at which the group next needs a timestamp: when a key may expire, when all stored
-    /// answers have expired, or when its history needs upkeep. Returns 0 during a recount, because some keys may
-    /// be missing from the deadline index, and while deleted collections are not swept.
+    /// answers have expired, or when its history or a collection needs upkeep. Returns 0 during a recount,
+    /// because some keys may be missing from the deadline index, and while deleted collections are not swept.
     pub(crate) fn next_stamp_due(&self) -> Option<u64> {
         let answers = (self.answers_until > 0).then_some(self.answers_until);
         let keys = (self.next_expiry != u64::MAX).then_some(self.next_expiry);
@@ -388,7 +425,12 @@ impl Counters {
         match self.uncounted {
             Some(_) => Some(0),
             None if self.has_garbage == Some(true) => Some(0),
-            None => keys.into_iter().chain(answers).chain(history).min(),
+            None => keys
+                .into_iter()
+                .chain(answers)
+                .chain(history)
+                .chain(self.first_due)
+                .min(),
         }
     }
 
@@ -400,6 +442,12 @@ impl Counters {
     }
 
     fn decode(row: &Bytes) -> Counters {
+        if row.starts_with(&[WITH_DUE]) {
+            return Counters {
+                first_due: Some((&row[1..]).get_u64()),
+                ..Counters::decode(&row.slice(1 + 8..))
+            };
+        }
         if let [WITH_MEMBERS, has_garbage, ..] = row[..] {
             return Counters {
                 has_garbage: Some(has_garbage != 0),
@@ -442,6 +490,7 @@ impl Counters {
             answers_until: if format > 4 { number(5) } else { 0 },
             spans: None,
             has_garbage: None,
+            first_due: None,
         };
         match (is_old, counters.keys) {
             (false, _) => Counters {
@@ -463,6 +512,10 @@ impl Counters {
         let keeps_answers = self.answers_until > 0;
         let variable_bytes = uncounted.map_or(0, <[u8]>::len) + self.spans.map_or(0, |_| SUMMARY_BYTES);
         let mut row = BytesMut::with_capacity(3 + 6 * 8 + variable_bytes);
+        if let Some(first_due) = self.first_due {
+            row.put_u8(WITH_DUE);
+            row.put_u64(first_due);
+        }
         if let Some(has_garbage) = self.has_garbage {
             row.put_slice(&[WITH_MEMBERS, has_garbage.into()]);
         }
@@ -495,6 +548,7 @@ impl Default for Counters {
             answers_until: 0,
             spans: None,
             has_garbage: None,
+            first_due: None,
         }
     }
 }

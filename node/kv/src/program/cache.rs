@@ -5,10 +5,10 @@
 
 use crate::answer::Page;
 use crate::encoding::Slice;
-use crate::keyspace::head::Summary;
+use crate::keyspace::head::{Summary, with_shifted_fields};
 use crate::keyspace::members;
-use crate::keyspace::overlay::Direction;
-use crate::keyspace::state::{Visit, user_key};
+use crate::keyspace::staged::Stage;
+use crate::keyspace::state::{Direction, Visit, user_key};
 use crate::limits::FETCHED_PARTS;
 use crate::query::fetch::Members;
 use crate::record::Record;
@@ -26,6 +26,17 @@ pub trait Source {
 
     /// Returns the answer to `Query::Members`. Fails if the key has another version.
     fn members(&self, read: Members<'_>) -> Option<Page>;
+
+    /// Returns a page as [`Self::members`] does, which the workspace will not keep.
+    fn passing_members(&self, read: Members<'_>) -> Option<Page> {
+        self.members(read)
+    }
+
+    /// Sends a piece of a large copy, and returns its [`Stage::receipt`]. Only a workspace with `bulk` sizes
+    /// calls it.
+    fn stage(&self, _piece: Stage<'_>) -> Option<(u64, u64)> {
+        None
+    }
 
     /// Returns the value of one part of the collection at `key`. The outer `None` means that the workspace
     /// should fetch a page with [`Self::members`] instead.
@@ -71,6 +82,24 @@ impl FetchedKey {
     }
 }
 
+/// Moves the deadlines of a hash's fields from one clock to another, which is `by_ms` ahead.
+pub(super) fn shift_fields(mut record: Record, by_ms: i64) -> Record {
+    if record.is_collection
+        && let Some(head) = with_shifted_fields(&record.value, by_ms)
+    {
+        record.value = head;
+    }
+    record
+}
+
+/// An interval of member rows, all of which are at hand.
+struct Stretch {
+    low: Bytes,
+    high: Bytes,
+    /// The rows in the order of the scan, if the cache does not keep them.
+    passing: Vec<(Bytes, Bytes)>,
+}
+
 /// The fetched rows of one attempt of a program.
 pub(super) struct Cache<'s> {
     source: &'s dyn Source,
@@ -109,10 +138,9 @@ impl<'s> Cache<'s> {
             let deadline = head.record.as_ref().and_then(|record| record.deadline);
             let deadline =
                 shift(deadline, head.skew_ms.saturating_neg()).map(|deadline| deadline.max(time + 1));
-            let row = head
-                .record
-                .clone()
-                .map(|record| Record { deadline, ..record }.to_row());
+            let row = head.record.clone().map(|record| {
+                shift_fields(Record { deadline, ..record }, head.skew_ms.saturating_neg()).to_row()
+            });
             let page_parts = FETCHED_PARTS.0;
             self.keys.insert(
                 key,
@@ -142,13 +170,20 @@ impl<'s> Cache<'s> {
                 return value;
             }
             let end = members::end_of(&row[..row.len() - part.len()]);
-            self.fetch(row, &end, Direction::Forward)?;
+            self.fetch(row, &end, Direction::Forward, false)?;
         }
         self.members.get(row).cloned()
     }
 
     /// Visits the member rows from `start` (inclusive) to `end` (exclusive), which belong to one collection.
-    pub(super) fn scan(&mut self, (start, end): (&[u8], &[u8]), direction: Direction, visit: Visit<'_>) {
+    /// If `is_passing` is set, only the first pages are kept.
+    pub(super) fn scan(
+        &mut self,
+        (start, end): (&[u8], &[u8]),
+        direction: Direction,
+        is_passing: bool,
+        visit: Visit<'_>,
+    ) {
         let (mut start, mut end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
         while start < end {
             let edge = if direction == Direction::Forward {
@@ -156,13 +191,20 @@ impl<'s> Cache<'s> {
             } else {
                 &end
             };
-            let known = self.known_around(edge, direction);
-            let Some((low, high)) = known.or_else(|| self.fetch(&start, &end, direction)) else {
+            let known = self.known_around(edge, direction).map(|(low, high)| Stretch {
+                low,
+                high,
+                passing: Vec::new(),
+            });
+            let Some(Stretch { low, high, passing }) =
+                known.or_else(|| self.fetch(&start, &end, direction, is_passing))
+            else {
                 return;
             };
             let (low, high) = (low.max(start.clone()), high.min(end.clone()));
             let mut rows = self.members.range(low.clone()..high.clone());
             let flow = match direction {
+                _ if !passing.is_empty() => passing.iter().try_for_each(|(row, value)| visit(row, value)),
                 Direction::Forward => rows.try_for_each(|(row, value)| visit(row, value)),
                 Direction::Backward => rows.rev().try_for_each(|(row, value)| visit(row, value)),
             };
@@ -188,7 +230,7 @@ impl<'s> Cache<'s> {
 
     /// Fetches the first page of the rows from `start` to `end` in `direction`, and returns the interval that has
     /// become known. Returns `None` if the collection has no stored rows because the program has created it.
-    fn fetch(&mut self, start: &[u8], end: &[u8], direction: Direction) -> Option<(Bytes, Bytes)> {
+    fn fetch(&mut self, start: &[u8], end: &[u8], direction: Direction, is_passing: bool) -> Option<Stretch> {
         let (key, generation, part) = members::split(start)?;
         let prefix = &start[..start.len() - part.len()];
         let fetched = self.keys.get_mut(&key[..])?;
@@ -213,7 +255,8 @@ impl<'s> Cache<'s> {
                 start = previous.map_or(start.clone(), |(_, high)| start.max(high.clone()));
             }
         }
-        let page = self.source.members(Members {
+        let is_passing = is_passing && fetched.page_parts == FETCHED_PARTS.1;
+        let read = Members {
             key: Slice(&key),
             version: fetched.head.record.as_ref()?.version,
             start: Slice(&start[prefix.len()..]),
@@ -221,7 +264,12 @@ impl<'s> Cache<'s> {
             direction,
             count: fetched.page_parts,
             holder: None,
-        })?;
+        };
+        let page = if is_passing {
+            self.source.passing_members(read)
+        } else {
+            self.source.members(read)
+        }?;
         fetched.page_parts = FETCHED_PARTS.1.min(2 * fetched.page_parts);
         match (page.next, direction) {
             (None, _) => {}
@@ -229,9 +277,18 @@ impl<'s> Cache<'s> {
             (Some(last), Direction::Backward) => start = [prefix, &last].concat().into(),
         }
         let rows = page.rows.into_iter();
-        self.members
-            .extend(rows.map(|(part, value)| ([prefix, &part].concat().into(), value.unwrap_or_default())));
-        self.known.insert(start.clone(), end.clone());
-        Some((start, end))
+        let rows = rows.map(|(part, value)| ([prefix, &part].concat().into(), value.unwrap_or_default()));
+        let mut passing = Vec::new();
+        if is_passing {
+            passing.extend(rows);
+        } else {
+            self.members.extend(rows);
+            self.known.insert(start.clone(), end.clone());
+        }
+        Some(Stretch {
+            low: start,
+            high: end,
+            passing,
+        })
     }
 }

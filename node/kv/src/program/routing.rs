@@ -1,7 +1,7 @@
 //! Recognizes the requests that concern collections or reservations. Every request passes these functions, so they
 //! decode only those whose first bytes match.
 
-use crate::command::{Command, EXEC, ONCE, TYPED, WINDOWED};
+use crate::command::{Command, EXEC, ONCE, STAGE, TYPED, WINDOWED};
 use crate::encoding::{FORMAT, Slice};
 use crate::install::INSTALL;
 use crate::operands::Step;
@@ -86,7 +86,8 @@ pub fn is_marked(payload: &[u8]) -> bool {
     matches!(number(payload), Some(ONCE | WINDOWED))
 }
 
-/// Returns `true` if an encoded command is an `Install`, with or without a mark.
+/// Returns `true` if an encoded command is a `Stage`, or an `Install` with or without a mark. Reservations do
+/// not delay these.
 pub fn is_install(payload: &[u8]) -> bool {
     match number(payload) {
         Some(ONCE | WINDOWED) => match Command::decode(payload) {
@@ -95,7 +96,7 @@ pub fn is_install(payload: &[u8]) -> bool {
             }
             _ => false,
         },
-        number => number == Some(INSTALL),
+        number => matches!(number, Some(INSTALL | STAGE)),
     }
 }
 

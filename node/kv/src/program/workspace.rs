@@ -3,21 +3,23 @@
 //! Only the rows of keys and member rows exist here. Writes to all other rows are ignored, because each range
 //! maintains its own counters, index of deadlines, garbage rows and history when it installs the changes.
 
-use super::cache::{Cache, FetchedKey, Source};
+use super::cache::{Cache, FetchedKey, Source, shift_fields};
+use super::rows::Rows;
+use super::staging;
 use crate::answer::{self, Failure};
 use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
 use crate::info::Keys;
 use crate::install::Install;
 use crate::keyspace::applier::Applier;
-use crate::keyspace::budget::Budget;
+use crate::keyspace::budget::{Budget, BulkSizes};
 use crate::keyspace::change::{Change, CollectionChange, Content};
 use crate::keyspace::head::{Summary, weight};
 use crate::keyspace::members;
 use crate::keyspace::notices::{Notices, NoticesMark};
-use crate::keyspace::overlay::{self, Changes, Direction};
-use crate::keyspace::state::{Counters, State, Visit, user_key, user_rows};
-use crate::limits::REWRITE_REMOVED_MIN;
+use crate::keyspace::overlay::Changes;
+use crate::keyspace::state::{Counters, user_key, user_row_key, user_rows};
+use crate::limits::HIDDEN_ELEMENTS_MIN;
 use crate::operands::{Step, Watched};
 use crate::query::Query;
 use crate::record::Record;
@@ -27,11 +29,12 @@ use crate::types::typed::{Typed, TypedOperation};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 /// The version from which a workspace counts. No range reaches it, so a key that a program has changed differs from
 /// every watched version, and a new collection's generation differs from every stored one.
 const FIRST_VERSION: u64 = 1 << 63;
+/// A number of versions that no request uses up.
+const REQUEST_VERSIONS_MAX: u64 = 1 << 32;
 
 /// The keys that a batch of programs has fetched, and the changes that it has made to them.
 pub struct Workspace<'s> {
@@ -43,15 +46,11 @@ pub struct Workspace<'s> {
     /// The notices of the commands, and their state at the last checkpoint.
     pub notices: Notices,
     noticed: NoticesMark,
-}
-
-struct Rows<'s> {
-    cache: RefCell<Cache<'s>>,
-    changes: Changes,
-    /// The total size of `changes` in bytes.
-    changed_bytes: usize,
-    /// For each row that was changed since the last checkpoint, its entry in `changes` at that time.
-    undo: BTreeMap<Bytes, Option<Option<Bytes>>>,
+    /// The sizes from which commands hide and stage rows. It must be `None` unless the cluster has
+    /// `WINDOW_LEVEL`.
+    pub bulk: Option<BulkSizes>,
+    /// The result of `staging::stage` for each key that holds a large copy.
+    staged: BTreeMap<Bytes, (Bytes, u64)>,
 }
 
 impl<'s> Workspace<'s> {
@@ -64,6 +63,7 @@ impl<'s> Workspace<'s> {
             changes: Changes::new(),
             changed_bytes: 0,
             undo: BTreeMap::new(),
+            shared: BTreeMap::new(),
         };
         Workspace {
             rows,
@@ -72,6 +72,8 @@ impl<'s> Workspace<'s> {
             sampled: None,
             notices: Notices::default(),
             noticed: NoticesMark::default(),
+            bulk: None,
+            staged: BTreeMap::new(),
         }
     }
 
@@ -101,14 +103,48 @@ impl<'s> Workspace<'s> {
         }
         self.rows.cache.get_mut().ranked.clear();
         note_ranked(&decoded, self.rows.cache.get_mut());
+        let copies = self.rows.shared.len();
         let mut applier = Applier::begin(&mut self.rows);
-        applier.budget = replayed_at.map_or_else(Budget::of_program, |_| Budget::unlimited());
+        applier.budget = replayed_at.map_or(Budget::of_program(self.bulk), |_| Budget::unlimited());
         applier.replayed_at = replayed_at;
         applier.counters = Counters::of_copies(self.source.time(), self.version);
         applier.notices = std::mem::take(&mut self.notices);
         let answer = applier.step(&decoded);
         (self.version, self.notices) = (applier.counters.version, applier.notices);
+        if self.rows.shared.len() > copies {
+            // A transaction that fails returns its versions, but the generation of a copy must not be used
+            // again.
+            self.version += REQUEST_VERSIONS_MAX;
+        }
         answer
+    }
+
+    /// Returns the keys that hold large copies, each with its head.
+    fn copies(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        self.rows.shared.keys().filter_map(|prefix| {
+            let (key, generation, _) = members::split(prefix)?;
+            let record = Record::decode(self.rows.changes.get(&user_row_key(&key)[..])?.clone()?)?;
+            let record = shift_fields(record, self.rows.cache.borrow().keys.get(&key[..])?.head.skew_ms);
+            (Summary::of(&record)?.generation == generation).then(|| (key.into(), record.value))
+        })
+    }
+
+    /// Returns `true` if [`Self::stage`] has work to do, which can take long.
+    pub fn needs_staging(&self) -> bool {
+        self.copies().next().is_some()
+    }
+
+    /// Sends the rows of large copies to their ranges, for as long as `is_wanted` returns `true`. The changes
+    /// may be installed only if it returns `true` and the source has not failed.
+    pub fn stage(&mut self, is_wanted: &dyn Fn() -> bool) -> bool {
+        let stage = |(key, head): (Bytes, Bytes)| {
+            staging::stage(&self.rows, self.source, (&key, &head), is_wanted).map(|staged| (key, staged))
+        };
+        let Some(staged) = self.copies().map(stage).collect() else {
+            return false;
+        };
+        self.staged = staged;
+        true
     }
 
     /// Notes that the workspace serves independent programs, one of which has declared these fetched `keys`.
@@ -165,9 +201,23 @@ impl<'s> Workspace<'s> {
                 .expect("a key is fetched before it is changed");
             let old = fetched.head.record.as_ref().map(Record::to_row);
             let size = |row: Option<&Bytes>| row.map_or(0, |row| weight(row, row.len()) as i64);
-            growth += size(value.as_ref()) - size(old.as_ref());
+            let summary = |row: &Option<Bytes>| Summary::in_row(row.as_ref()?);
+            growth += match summary(&old).zip(summary(value)) {
+                // A hidden interval makes the head longer, but a full disk must accept it.
+                Some((old, new)) if new.due.is_some() && new.length < old.length => {
+                    new.member_bytes as i64 - old.member_bytes as i64
+                }
+                _ => size(value.as_ref()) - size(old.as_ref()),
+            };
             if value.is_some() || old.is_some() {
-                changed.push((key, fetched, value.clone().and_then(Record::decode)));
+                changed.push((
+                    key,
+                    fetched,
+                    value
+                        .clone()
+                        .and_then(Record::decode)
+                        .map(|record| shift_fields(record, fetched.head.skew_ms)),
+                ));
             }
         }
         let changes = changed
@@ -220,6 +270,21 @@ impl<'s> Workspace<'s> {
         let content = match record.map(|record| (Slice(&record.value), Summary::of(record))) {
             None => Content::Deleted,
             Some((value, None)) => Content::String(value),
+            Some((_, Some(summary)))
+                if self
+                    .rows
+                    .shared
+                    .contains_key(&members::prefix_key(key, summary.generation)[..]) =>
+            {
+                let (head, until) = self
+                    .staged
+                    .get(key)
+                    .expect("a large copy is staged before it is installed");
+                Content::Staged {
+                    head: Slice(head),
+                    until: *until,
+                }
+            }
             Some((head, Some(summary))) => {
                 let is_kept = fetched
                     .summary()
@@ -268,11 +333,11 @@ fn note_ranked(step: &DecodedStep<'_>, cache: &mut Cache<'_>) {
 }
 
 /// Returns `true` if `new` replaces a collection with one that has many fewer elements
-/// (`collection/rewrite.rs`).
+/// (`types/sorted_set/removal.rs`).
 fn is_clean_up(old: &FetchedKey, new: &CollectionChange<'_>) -> bool {
     old.summary()
         .zip(Summary::decode(new.head.0))
-        .is_some_and(|(old, new)| new.length + REWRITE_REMOVED_MIN <= old.length)
+        .is_some_and(|(old, new)| new.length + HIDDEN_ELEMENTS_MIN <= old.length)
 }
 
 fn checks<'c>(cache: &'c Cache<'_>) -> Vec<Watched<'c>> {
@@ -285,70 +350,4 @@ fn checks<'c>(cache: &'c Cache<'_>) -> Vec<Watched<'c>> {
 
 fn version_of(fetched: &FetchedKey) -> Option<u64> {
     fetched.head.record.as_ref().map(|record| record.version)
-}
-
-impl Rows<'_> {
-    fn set(&mut self, row: Bytes, value: Option<Bytes>) {
-        if user_key(&row).is_some() || members::is_member(&row) {
-            let old = self.set_entry(row.clone(), Some(value));
-            self.undo.entry(row).or_insert(old);
-        }
-    }
-
-    /// Sets or removes the entry of `row` in `changes`, and returns the old one.
-    fn set_entry(&mut self, row: Bytes, entry: Option<Option<Bytes>>) -> Option<Option<Bytes>> {
-        let length = row.len();
-        let size = |entry: &Option<Option<Bytes>>| {
-            entry
-                .as_ref()
-                .map_or(0, |value| length + value.as_ref().map_or(0, Bytes::len))
-        };
-        self.changed_bytes += size(&entry);
-        let old = match entry {
-            Some(value) => self.changes.insert(row, value),
-            None => self.changes.remove(&row),
-        };
-        self.changed_bytes -= size(&old);
-        old
-    }
-
-    fn scan_members(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, direction: Direction, visit: Visit<'_>) {
-        if let (Bound::Included(first), Bound::Excluded(after)) = (start, end)
-            && members::is_member(first)
-        {
-            let below = |visit: Visit<'_>| self.cache.borrow_mut().scan((first, after), direction, visit);
-            overlay::scan(&self.changes, (start, end), direction, below, visit);
-        }
-    }
-}
-
-impl State for Rows<'_> {
-    fn get(&self, key: &[u8]) -> Option<Bytes> {
-        match self.changes.get(key) {
-            Some(value) => value.clone(),
-            None => self.cache.borrow_mut().get(key),
-        }
-    }
-
-    fn put(&mut self, key: Bytes, value: Bytes) {
-        self.set(key, Some(value));
-    }
-
-    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
-        let old = self.get(key);
-        self.set(Bytes::copy_from_slice(key), Some(value));
-        old
-    }
-
-    fn delete(&mut self, key: &[u8]) {
-        self.set(Bytes::copy_from_slice(key), None);
-    }
-
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
-        self.scan_members(start, end, Direction::Forward, visit);
-    }
-
-    fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
-        self.scan_members(start, end, Direction::Backward, visit);
-    }
 }

@@ -2,10 +2,10 @@
 
 use crate::answer::{self, Page};
 use crate::encoding::Slice;
+
 use crate::keyspace::head::Summary;
 use crate::keyspace::members;
-use crate::keyspace::overlay::Direction;
-use crate::keyspace::state::{State, Visit};
+use crate::keyspace::state::{Direction, State, Visit};
 use crate::limits::{LOOK_BYTES_MAX, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX};
 use crate::query::{AdvanceClock, Reader};
 use bytes::Bytes;
@@ -83,7 +83,15 @@ impl<S: State + ?Sized> Reader<'_, S> {
             if bytes >= LOOK_BYTES_MAX {
                 break;
             }
-            rows.push(self.row_looking(key.0, &mut bytes)?);
+            let row = self.row_looking(key.0, &mut bytes)?;
+            // The program will take fields of this hash as expired, so the log must do so too.
+            let first = row
+                .as_deref()
+                .and_then(|row| Summary::in_row(row)?.first_field_deadline());
+            if self.clock < self.stamp && first.is_some_and(|first| first <= self.stamp) {
+                return Err(AdvanceClock);
+            }
+            rows.push(row);
         }
         rows.push(Some(Bytes::copy_from_slice(&self.stamp.to_le_bytes())));
         Ok(answer::values(&rows))

@@ -5,9 +5,10 @@
 
 use crate::encoding::{Slice, decode, encode_as};
 use crate::keyspace::change::{Change, CollectionChange};
+use crate::keyspace::head::has_due_time;
 pub use crate::keyspace::history::{Effect, Event};
-use crate::keyspace::overlay::Direction;
 use crate::keyspace::segments::{Feed, KeySpan, Segment};
+use crate::keyspace::state::Direction;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -237,12 +238,25 @@ fn decode_body<'a, T: Deserialize<'a>>(payload: &'a [u8]) -> Option<T> {
 impl<'a> Write<'a> {
     /// Returns the payload of a log entry that holds this write.
     pub fn encode(&self) -> Bytes {
-        encode_as(FORMAT, self)
+        match self.loads_due_times() {
+            true => encode_as(FORMAT, &(self, true)),
+            false => encode_as(FORMAT, self),
+        }
     }
 
     /// Decodes the payload of a log entry. Returns `None` if it is not exactly one write.
     pub fn decode(payload: &'a [u8]) -> Option<Write<'a>> {
-        decode_body(payload)
+        let (write, rest) = postcard::take_from_bytes::<Write<'a>>(payload.strip_prefix(&[FORMAT])?).ok()?;
+        (rest == &[1][..write.loads_due_times().into()]).then_some(write)
+    }
+
+    /// Returns `true` if a piece has a head with a due time, which replicas of 0.1.2 reject. Such a write
+    /// ends with one more byte. A gateway of 0.1.2 does not add it, so all replicas reject its write alike.
+    fn loads_due_times(&self) -> bool {
+        let (Action::LoadCollections { pieces, .. } | Action::Import(pieces)) = &self.action else {
+            return false;
+        };
+        pieces.iter().any(|piece| has_due_time(piece.change.head.0))
     }
 
     /// Returns `true` if the write should be rejected while disk space is short. A write that frees space or

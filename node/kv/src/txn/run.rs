@@ -51,6 +51,8 @@ pub struct Input<'a> {
     pub row: Option<Row<'a>>,
     /// The number of milliseconds by which the clock of the key's range is ahead of the home's.
     pub skew_ms: i64,
+    /// The clock of the key's range when it granted the lock.
+    pub locked_at: u64,
 }
 
 /// The result of running a transaction.
@@ -203,13 +205,18 @@ impl Transaction {
 
     /// Returns the effects of `install`, which carries its changes and needs only the versions of the locked keys.
     fn check(&self, install: &Install<'_>, inputs: &[Input<'_>]) -> Effects {
-        let holds = install.holds(|key| {
-            let at = self
-                .keys
-                .binary_search_by(|(locked, _)| locked[..].cmp(key))
-                .ok()?;
-            Some(inputs[at].row?.version)
-        });
+        let input = |key: &[u8]| {
+            Some(
+                inputs[self
+                    .keys
+                    .binary_search_by(|(locked, _)| locked[..].cmp(key))
+                    .ok()?],
+            )
+        };
+        let holds = install.holds(
+            |key| Some(input(key)?.row?.version),
+            |key| input(key).map_or(u64::MAX, |input| input.locked_at),
+        );
         Effects {
             answer: holds.map_or_else(
                 answer::failed,
@@ -251,7 +258,7 @@ struct RowCopy {
 }
 
 impl RowCopy {
-    fn new(&Input { row, skew_ms }: &Input<'_>, clock: u64) -> RowCopy {
+    fn new(&Input { row, skew_ms, .. }: &Input<'_>, clock: u64) -> RowCopy {
         let head = row.and_then(|row| {
             let deadline = shift(row.deadline, skew_ms.saturating_neg());
             let head = Record::encode_as(row.is_collection, row.version, deadline, &[row.value.0]);

@@ -401,10 +401,12 @@ fn rename(deadline: u64, skew_of_b_ms: i64) -> (Answer, Vec<Option<Option<u64>>>
     };
     let inputs = [
         Input {
+            locked_at: 0,
             row: Some(row),
             skew_ms: 0,
         },
         Input {
+            locked_at: 0,
             row: None,
             skew_ms: skew_of_b_ms,
         },

@@ -10,7 +10,7 @@ use crate::encoding::Slice;
 use crate::feature_level::WINDOW_LEVEL;
 use crate::keyspace::change::{CollectionChange, Content};
 use crate::keyspace::head::decode_head;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::operands::Lifetime;
 use crate::tree::Tree;
 use bytes::Bytes;
@@ -65,7 +65,7 @@ impl Operate for DumpOperation<'_> {
                 context.save_string(key, Bytes::copy_from_slice(value.0), u64::MAX)?
             }
             Ok(Content::Collection(change)) => restore_collection(context, key, change)?,
-            Ok(Content::Deleted) => return Err(Failure::Undecodable.into()),
+            Ok(Content::Deleted | Content::Staged { .. }) => return Err(Failure::Undecodable.into()),
             Err(error) => return Err(Stop::Error(Bytes::copy_from_slice(error.0))),
         }
         context.set_saved_deadline(
@@ -112,7 +112,7 @@ fn dump(context: &Context<'_>, key: &[u8]) -> Outcome {
     if record.is_collection {
         dump_collection(context, key, &record.value, &mut writer)?;
     } else {
-        writer.begin(&Key::default(), 1);
+        writer.begin(&Key::default(), 1, false);
         writer.add(Element::Item(record.value));
     }
     match writer.end() {
@@ -123,13 +123,14 @@ fn dump(context: &Context<'_>, key: &[u8]) -> Outcome {
 
 fn dump_collection(context: &Context<'_>, key: &[u8], head: &Bytes, writer: &mut Writer) -> Result<(), Stop> {
     let mut reader = ElementReader::new(head).ok_or(Failure::Undecodable)?;
-    let (kind, length) = reader.describe();
+    let (kind, length, has_deadlines) = reader.describe();
     writer.begin(
         &Key {
             kind,
             ..Key::default()
         },
         length,
+        has_deadlines,
     );
     if let Some((_, collection)) = context
         .open_any(key)?
@@ -140,7 +141,7 @@ fn dump_collection(context: &Context<'_>, key: &[u8], head: &Bytes, writer: &mut
             families.flat_map(|family| collection.iter(Interval::prefixed(&[family]), Direction::Forward))
         {
             let (part, value) = row?;
-            if let Some(element) = reader.take(part, value) {
+            if let Some(element) = reader.take_part(part, value) {
                 writer.add(element);
             }
         }

@@ -3,15 +3,17 @@
 //! Imports, exports, DUMP and RESTORE use this module. Both directions work in steps, so that a collection
 //! need not fit into memory.
 
-use super::hash;
+use super::hash::{self, deadlines};
 use super::list::{self, End};
 use super::sorted_set::order;
 use super::stream::elements::{self as stream, Groups};
 use crate::collection::named::{self, Member};
-use crate::collection::{Collection, Context, Stop};
+use crate::collection::{Collection, Context, Stop, TIMED_FAMILY};
 use crate::keyspace::budget::Budget;
 use crate::keyspace::head::{Kind, Summary, decode_head};
+use crate::keyspace::hidden::HiddenIntervals;
 use crate::keyspace::state::Counters;
+use crate::limits::FIELD_DEADLINE_MAX;
 use bytes::Bytes;
 use flotilla_rdb::{self as rdb, Element};
 use std::collections::BTreeMap;
@@ -69,7 +71,14 @@ fn add(collection: &mut Collection<'_>, kind: Kind, element: &Element) -> Result
         (Kind::List, Element::Item(item)) => list::push(collection, End::Right, item.clone())?,
         (Kind::Set, Element::Item(member)) => drop(collection.put_named(member, b"")?),
         (Kind::SortedSet, Element::Scored(name, score)) => order::put(collection, name, *score)?,
-        (Kind::Hash, Element::Field(name, value)) => hash::put(collection, name, value)?,
+        (Kind::Hash, Element::Field(name, value, deadline)) => {
+            hash::put(collection, name, value)?;
+            deadlines::set(
+                collection,
+                name,
+                deadline.map(|deadline| deadline.min(FIELD_DEADLINE_MAX)),
+            )?;
+        }
         _ => return Err("an element does not match the type of its key".into()),
     }
     Ok(())
@@ -79,10 +88,12 @@ fn add(collection: &mut Collection<'_>, kind: Kind, element: &Element) -> Result
 pub struct ElementReader {
     summary: Summary,
     meta: Bytes,
-    /// The parts in the head.
+    hidden: HiddenIntervals,
+    /// The parts in the head, or all parts if the order of the member rows is not theirs.
     packed: Vec<(Bytes, Bytes)>,
-    /// The fields of a small hash, which are sorted at the end.
+    /// The fields of a hash that must wait for their order or their deadlines.
     fields: Vec<Member>,
+    deadlines: BTreeMap<Bytes, u64>,
     groups: Groups,
 }
 
@@ -99,21 +110,39 @@ impl ElementReader {
             meta: head.slice_ref(body.meta.0),
             packed: packed.collect(),
             fields: Vec::new(),
+            deadlines: BTreeMap::new(),
+            hidden: body.hidden,
             groups: Groups::default(),
         })
     }
 
-    /// Returns the collection's type and its length.
-    pub fn describe(&self) -> (rdb::Kind, u64) {
+    /// Returns the collection's type, its length, and whether it has fields with deadlines.
+    pub fn describe(&self) -> (rdb::Kind, u64, bool) {
         let kind = rdb::Kind::ALL
             .into_iter()
             .find(|kind| kind.name() == self.summary.kind.name());
-        (kind.unwrap_or_default(), self.summary.length)
+        (
+            kind.unwrap_or_default(),
+            self.summary.length,
+            self.summary.first_field_deadline().is_some(),
+        )
     }
 
     /// Takes the next member row, and returns its element unless it has none or that must wait for
     /// [`Self::finish`].
-    pub fn take(&mut self, part: Bytes, value: Bytes) -> Option<Element> {
+    pub fn take(&mut self, mut part: Bytes, value: Bytes) -> Option<Element> {
+        if !self.hidden.is_empty() {
+            part = self.hidden.visible(&part)?.into_vec().into();
+        }
+        if self.hidden.has_shadows() && self.summary.kind != Kind::SortedSet {
+            self.packed.push((part, value));
+            return None;
+        }
+        self.take_part(part, value)
+    }
+
+    /// Takes the next part as [`Self::take`] takes a row.
+    pub(super) fn take_part(&mut self, part: Bytes, value: Bytes) -> Option<Element> {
         match (self.summary.kind, *part.first()?) {
             (Kind::Stream, _) => self.groups.take(part, value),
             (Kind::List, 0) => Some(Element::Item(value)),
@@ -124,8 +153,14 @@ impl ElementReader {
             }
             (Kind::Hash, 0) => {
                 self.fields.push(named::member((part, value)));
-                let (name, value) = self.fields.pop_if(|_| self.meta.is_empty())?;
-                Some(Element::Field(name, value))
+                let (name, value) = self
+                    .fields
+                    .pop_if(|_| self.meta.is_empty() && self.summary.due.is_none())?;
+                Some(Element::Field(name, value, None))
+            }
+            (Kind::Hash, TIMED_FAMILY) => {
+                self.deadlines.extend([deadlines::timed_field((part, value))]);
+                None
             }
             _ => None,
         }
@@ -133,16 +168,21 @@ impl ElementReader {
 
     /// Returns the remaining elements, after the last member row.
     pub fn finish(mut self) -> Vec<Element> {
+        self.packed.sort();
         let packed = std::mem::take(&mut self.packed).into_iter();
         let mut elements: Vec<_> = packed
-            .filter_map(|(part, value)| self.take(part, value))
+            .filter_map(|(part, value)| self.take_part(part, value))
             .collect();
+        let first = self.deadlines.values().min().copied().zip(self.summary.due);
         hash::sort_fields(&self.meta, &mut self.fields);
-        elements.extend(
-            self.fields
-                .into_iter()
-                .map(|(name, value)| Element::Field(name, value)),
-        );
+        elements.extend(self.fields.into_iter().map(|(name, value)| {
+            let deadline = self
+                .deadlines
+                .get(&name)
+                .zip(first)
+                .map(|(time, (first, due))| due.saturating_add(time - first));
+            Element::Field(name, value, deadline)
+        }));
         if self.summary.kind == Kind::Stream {
             elements.extend(self.groups.finish(&self.meta));
         }

@@ -11,7 +11,7 @@ use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome,
 use crate::encoding::Slice;
 use crate::feature_level::WINDOW_LEVEL;
 use crate::keyspace::head::Kind;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::tree::Tree;
 use bytes::Bytes;
 use libm::{asin, cos, sin};

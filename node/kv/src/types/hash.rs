@@ -1,23 +1,25 @@
 //! Hashes, which map fields to values.
 //!
 //! Each field is a named member (`collection/named.rs`) that holds the field's value.
-//!
-//! Redis lists the fields of a small hash in the order of their insertion, and applications rely on that. So the head
-//! of a small hash holds a fingerprint of each field's name in that order. A hash that outgrows `ORDERED_FIELDS_MAX`
-//! drops the fingerprints for good. If two names have the same fingerprint, only their order is affected.
+
+pub(super) mod deadlines;
+mod expiry;
+mod order;
+
+pub use expiry::{FieldAction, FieldOperation};
+pub(super) use order::{put, sort_fields};
 
 use super::member_scan::MemberScan;
 use super::string::{float, number};
 use crate::answer::Failure;
 use crate::collection::named::Member;
-use crate::collection::{Collection, Context, Effect, Operate, Outcome};
+use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
-use crate::limits::ORDERED_FIELDS_MAX;
+
 use crate::tree::Tree;
-use bytes::Bytes;
+
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
 /// An operation on one hash. New variants must be appended, because their order defines the log's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +65,32 @@ pub enum HashOperation<'a> {
     Scan(MemberScan<'a>),
 }
 
+impl HashOperation<'_> {
+    /// Removes the expired fields that the operation names, or that it could draw.
+    fn drop_expired(&self, context: &Context<'_>, hash: &mut Collection<'_>) -> Result<(), Stop> {
+        match self {
+            _ if !deadlines::may_have_expired(context, hash) => Ok(()),
+            Self::Set(pairs) | Self::SetMany(pairs) => {
+                deadlines::drop_expired(context, hash, pairs.iter().map(|(field, _)| field.0))
+            }
+            Self::Delete(fields) | Self::GetMany(fields) => {
+                deadlines::drop_expired(context, hash, fields.iter().map(|field| field.0))
+            }
+            Self::Get(field)
+            | Self::SetIfAbsent(field, _)
+            | Self::Increment(field, _)
+            | Self::IncrementFloat(field, _)
+            | Self::Exists(field)
+            | Self::ValueLength(field) => deadlines::drop_expired(context, hash, [field.0]),
+            Self::RandomField | Self::RandomFields { .. } => {
+                let fields = deadlines::expired(context, hash)?;
+                deadlines::drop_expired(context, hash, fields.iter().map(|field| &field[..]))
+            }
+            Self::GetAll | Self::Fields | Self::Values | Self::Length | Self::Scan(_) => Ok(()),
+        }
+    }
+}
+
 impl Operate for HashOperation<'_> {
     fn effect(&self) -> Effect {
         match self {
@@ -88,6 +116,7 @@ impl Operate for HashOperation<'_> {
 
     fn run(&self, context: &Context<'_>) -> Outcome {
         let mut hash = context.open(context.key(0)?, Kind::Hash)?;
+        self.drop_expired(context, &mut hash)?;
         let answer = match self {
             Self::Set(pairs) => Tree::count(put_all(&mut hash, pairs)?),
             Self::SetMany(pairs) => put_all(&mut hash, pairs).map(|_| Tree::Done)?,
@@ -100,7 +129,9 @@ impl Operate for HashOperation<'_> {
             }
             Self::Delete(fields) => {
                 let before = hash.length;
-                fields.iter().try_for_each(|field| remove(&mut hash, field.0))?;
+                fields
+                    .iter()
+                    .try_for_each(|field| deadlines::remove(&mut hash, field.0))?;
                 Tree::count(before - hash.length)
             }
             Self::Increment(field, increment) => add_integer(&mut hash, field.0, *increment)?,
@@ -114,10 +145,13 @@ impl Operate for HashOperation<'_> {
             }
             Self::Exists(field) => hash.get_named(field.0)?.is_some().into(),
             Self::ValueLength(field) => Tree::count(hash.get_named(field.0)?.map_or(0, |value| value.len())),
-            Self::Length => Tree::count(hash.length),
-            Self::GetAll => Tree::Map(all(&hash)?.collect()),
-            Self::Fields => Tree::Array(all(&hash)?.map(|(field, _)| field).collect()),
-            Self::Values => Tree::Array(all(&hash)?.map(|(_, value)| value).collect()),
+            Self::Length => Tree::count(
+                hash.length
+                    .saturating_sub(deadlines::expired(context, &hash)?.len() as u64),
+            ),
+            Self::GetAll => Tree::Map(all(context, &hash)?.collect()),
+            Self::Fields => Tree::Array(all(context, &hash)?.map(|(field, _)| field).collect()),
+            Self::Values => Tree::Array(all(context, &hash)?.map(|(_, value)| value).collect()),
             Self::RandomField => Tree::optional(context.sample(&hash, 1)?.pop().map(|(field, _)| field)),
             Self::RandomFields { count, with_values } => {
                 let pairs = context.sample(&hash, *count)?.into_iter().map(trees);
@@ -127,66 +161,29 @@ impl Operate for HashOperation<'_> {
                 }
             }
             Self::Scan(scan) => scan.run(&hash, |page| {
-                ordered(&hash, page).flat_map(<[Tree; 2]>::from).collect()
+                let mut live = Vec::new();
+                for member in page {
+                    if !deadlines::has_expired(context, &hash, &member.0)? {
+                        live.push(member);
+                    }
+                }
+                Ok(ordered(&hash, live).flat_map(<[Tree; 2]>::from).collect())
             })?,
         };
+        deadlines::update_due(&hash);
         context.save(hash);
         Ok(answer)
     }
 }
 
-type Fingerprint = [u8; 4];
-
-fn fingerprint(field: &[u8]) -> Fingerprint {
-    (xxh3_64(field) as u32).to_be_bytes()
-}
-
-/// Returns the fingerprints of the fields in the order of their insertion. It is empty if the hash has dropped them.
-fn order<'h>(hash: &'h Collection<'_>) -> &'h [Fingerprint] {
-    hash.meta().as_chunks().0
-}
-
-pub(super) fn put(hash: &mut Collection<'_>, field: &[u8], value: &[u8]) -> Result<(), Failure> {
-    let is_ordered = order(hash).len() as u64 == hash.length;
-    if hash.put_named(field, value)?.is_none() && is_ordered {
-        match order(hash).len() < ORDERED_FIELDS_MAX {
-            true => hash.set_meta([&hash.meta()[..], &fingerprint(field)].concat()),
-            false => hash.set_meta(Bytes::new()),
-        }
-    }
-    Ok(())
-}
-
-/// Sets the fields, and returns the number of new ones.
+/// Sets the fields without deadlines, and returns the number of new ones.
 fn put_all(hash: &mut Collection<'_>, pairs: &[(Slice<'_>, Slice<'_>)]) -> Result<u64, Failure> {
     let before = hash.length;
-    pairs
-        .iter()
-        .try_for_each(|(field, value)| put(hash, field.0, value.0))?;
+    for (field, value) in pairs {
+        put(hash, field.0, value.0)?;
+        deadlines::set(hash, field.0, None)?;
+    }
     Ok(hash.length - before)
-}
-
-fn remove(hash: &mut Collection<'_>, field: &[u8]) -> Result<(), Failure> {
-    if hash.remove_named(field)?.is_some()
-        && let Some(at) = rank(order(hash), field)
-    {
-        let order = order(hash);
-        hash.set_meta([&order[..at], &order[at + 1..]].concat().into_flattened());
-    }
-    Ok(())
-}
-
-/// Returns the position of `field` in the order of insertion, if the hash keeps that order.
-fn rank(order: &[Fingerprint], field: &[u8]) -> Option<usize> {
-    let wanted = fingerprint(field);
-    order.iter().position(|known| *known == wanted)
-}
-
-/// Sorts `fields` into the order of their insertion, given the `meta` of their hash.
-pub(super) fn sort_fields(meta: &[u8], fields: &mut [Member]) {
-    if let order @ [_, ..] = meta.as_chunks().0 {
-        fields.sort_by_cached_key(|(field, _)| rank(order, field));
-    }
 }
 
 fn trees((field, value): Member) -> (Tree, Tree) {
@@ -199,8 +196,16 @@ fn ordered(hash: &Collection<'_>, mut pairs: Vec<Member>) -> impl Iterator<Item 
     pairs.into_iter().map(trees)
 }
 
-fn all(hash: &Collection<'_>) -> Result<impl Iterator<Item = (Tree, Tree)> + use<>, Failure> {
-    Ok(ordered(hash, hash.all_named().collect::<Result<_, _>>()?))
+fn all(
+    context: &Context<'_>,
+    hash: &Collection<'_>,
+) -> Result<impl Iterator<Item = (Tree, Tree)> + use<>, Stop> {
+    let (expired, mut fields) = (
+        deadlines::expired(context, hash)?,
+        hash.all_named().collect::<Result<Vec<_>, _>>()?,
+    );
+    fields.retain(|(field, _)| !expired.contains(field));
+    Ok(ordered(hash, fields))
 }
 
 fn add_integer(hash: &mut Collection<'_>, field: &[u8], increment: i64) -> Outcome {

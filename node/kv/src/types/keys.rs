@@ -10,7 +10,7 @@ use crate::keyspace::head::{Summary, body_of};
 use crate::keyspace::members;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{State, user_row, user_rows};
-use crate::limits::{FLUSH_KEYS_MAX, PROGRAM_CHANGED_ROWS_MAX};
+use crate::limits::{FLUSH_KEYS_MAX, PROGRAM_CHANGED_ROWS_MAX, STAGED_BYTES_MIN};
 use crate::operands::Lifetime;
 use crate::record::Record;
 use bytes::Bytes;
@@ -186,7 +186,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if key != to {
             let members = self.members_of(&found, old, to)?;
             self.remove(&found);
-            self.write_copy(&target, old, &members);
+            self.write_copy(&target, (&found, old), members.as_deref());
         }
         Ok(answer::integer(1))
     }
@@ -199,18 +199,29 @@ impl<S: State + ?Sized> Applier<'_, S> {
             return Ok(answer::integer(0));
         };
         let members = self.members_of(&found, old, to)?;
-        self.write_copy(&target, old, &members);
+        self.write_copy(&target, (&found, old), members.as_deref());
         Ok(answer::integer(1))
     }
 
     /// Returns the parts and values in the member rows of a key that exists with this `record`, and charges for
-    /// copying them to the key `to`.
+    /// copying them to the key `to`. Returns `None` if they are so many that a program stages them.
     fn members_of(
         &self,
         found: &KeyLookup,
         record: &Record,
         to: &[u8],
-    ) -> Result<Vec<(Bytes, Bytes)>, Failure> {
+    ) -> Result<Option<Vec<(Bytes, Bytes)>>, Failure> {
+        let is_staged = |rows: u64, bytes: u64| {
+            self.budget
+                .bulk
+                .is_some_and(|sizes| rows >= sizes.staged_rows || bytes >= STAGED_BYTES_MIN)
+        };
+        if Summary::of(record)
+            .is_some_and(|summary| !summary.is_packed() && is_staged(summary.length, summary.member_bytes))
+        {
+            return Ok(None);
+        }
+        let (new_prefix, mut bytes) = (members::prefix_key(to, 0).len(), 0);
         let is_too_long = |summary: Summary| summary.length > PROGRAM_CHANGED_ROWS_MAX as u64;
         if self.replayed_at.is_none() && Summary::of(record).is_some_and(is_too_long) {
             return Err(self.budget.exhaust());
@@ -229,17 +240,39 @@ impl<S: State + ?Sized> Applier<'_, S> {
                         .budget
                         .spend(1, to.len() + row.len() - prefix.len() + value.len());
                     rows.push((Bytes::copy_from_slice(&row[prefix.len()..]), value.clone()));
-                    spent.map_or(ControlFlow::Break(()), ControlFlow::Continue)
+                    bytes += (new_prefix + row.len() - prefix.len() + value.len()) as u64;
+                    match spent.is_err() || is_staged(rows.len() as u64, bytes) {
+                        true => ControlFlow::Break(()),
+                        false => ControlFlow::Continue(()),
+                    }
                 },
             );
         }
-        spent.map(|()| rows)
+        spent.map(|()| (!is_staged(rows.len() as u64, bytes)).then_some(rows))
     }
 
-    /// Gives the key `target` the value and the deadline of `record`, and these `members`.
-    fn write_copy(&mut self, target: &KeyLookup, record: &Record, members: &[(Bytes, Bytes)]) {
+    /// Gives the key `target` the value and the deadline of `record`, and these `members`. Without them, it
+    /// shares the rows of `source`.
+    fn write_copy(
+        &mut self,
+        target: &KeyLookup,
+        (source, record): (&KeyLookup, &Record),
+        members: Option<&[(Bytes, Bytes)]>,
+    ) {
         let Some(mut summary) = Summary::of(record) else {
             return self.write(target, record.deadline, &[&record.value]);
+        };
+        let Some(members) = members else {
+            let change = CollectionChange {
+                head: Slice(&record.value),
+                is_new: true,
+                members: Vec::new(),
+            };
+            self.write_collection(target, record.deadline, &change);
+            return self.state.share(
+                &members::prefix_key(source.key(), summary.generation),
+                &members::prefix_key(target.key(), self.counters.version),
+            );
         };
         let prefix = members::prefix(target.key(), 0).len();
         let sizes = members
@@ -303,7 +336,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
 /// Returns `true` if `condition` allows replacing the deadline `old` with `new`. No deadline counts as later
 /// than any other.
-fn permits(condition: ExpireCondition, old: Option<u64>, new: Option<u64>) -> bool {
+pub(super) fn permits(condition: ExpireCondition, old: Option<u64>, new: Option<u64>) -> bool {
     let new = new.unwrap_or(u64::MAX);
     !(condition.none && old.is_some()
         || condition.some && old.is_none()

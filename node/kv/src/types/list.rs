@@ -9,7 +9,7 @@ use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::tree::Tree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -257,16 +257,24 @@ fn pop(list: &mut Collection<'_>, end: End, count: u64) -> Result<Vec<Row>, Fail
 
 /// Removes the elements whose indexes are not among `kept`.
 fn trim(list: &mut Collection<'_>, kept: Range<u64>) -> Result<(), Failure> {
-    let length = list.length;
-    let is_rewritten = list.rewrite(kept.end - kept.start, |old, new| {
-        let mut rows = old
-            .at_ranks(FAMILY, kept.clone(), Direction::Forward)?
-            .into_iter();
-        rows.try_for_each(|(part, element)| add(new, position_of(&part), element))
-    })?;
-    if !is_rewritten {
-        pop(list, End::Left, kept.start)?;
-        pop(list, End::Right, length - kept.end)?;
+    for (end, count) in [(End::Left, kept.start), (End::Right, list.length - kept.end)] {
+        match (list.should_hide(count), end) {
+            (false, _) => drop(pop(list, end, count)?),
+            (true, End::Left) => list.hide(
+                &Interval {
+                    end: list.bound_at(FAMILY, count),
+                    ..all()
+                },
+                count,
+            )?,
+            (true, End::Right) => list.hide(
+                &Interval {
+                    start: list.bound_at(FAMILY, list.length - count),
+                    ..all()
+                },
+                count,
+            )?,
+        }
     }
     Ok(())
 }

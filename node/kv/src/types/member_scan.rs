@@ -29,7 +29,7 @@ impl MemberScan<'_> {
     pub(super) fn run(
         &self,
         collection: &Collection<'_>,
-        list: impl FnOnce(Vec<Member>) -> Vec<Tree>,
+        list: impl FnOnce(Vec<Member>) -> Result<Vec<Tree>, Stop>,
     ) -> Result<Tree, Stop> {
         let (next, members) = match *self {
             _ if !collection.exists() => (0, Vec::new()),
@@ -42,7 +42,7 @@ impl MemberScan<'_> {
         };
         Ok(Tree::Array(vec![
             Tree::Bulk(next.to_string().into()),
-            Tree::Array(list(members)),
+            Tree::Array(list(members)?),
         ]))
     }
 }

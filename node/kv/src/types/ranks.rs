@@ -4,7 +4,7 @@
 
 use crate::answer::Failure;
 use crate::collection::{Collection, Interval};
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use bytes::Bytes;
 use std::ops::Range;
 

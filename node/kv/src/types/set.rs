@@ -101,7 +101,7 @@ impl Operate for SetOperation<'_> {
             Self::RandomMembers(count) => {
                 Tree::Array(names(context.sample(&open()?, *count)?).map(Tree::Bulk).collect())
             }
-            Self::Scan(scan) => scan.run(&open()?, |page| listed(names(page).collect()))?,
+            Self::Scan(scan) => scan.run(&open()?, |page| Ok(listed(names(page).collect())))?,
             Self::Combine(combination) => {
                 let members = combination.of(open_all(context, context.keys())?)?;
                 Tree::Set(listed(members.into_iter().collect()))

@@ -3,6 +3,7 @@
 //! The patterns of BY and GET form the names of other keys from the elements. Those keys may lie in any range, so such
 //! an operation always runs as a program. They belong to the database of the sorted key.
 
+use super::hash::deadlines::has_expired;
 use super::list::{self, End};
 use super::sorted_set::{names_at_ranks, parse_lenient};
 use crate::answer::Failure;
@@ -10,7 +11,7 @@ use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::database;
 use crate::keyspace::head::Kind;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::tree::Tree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -183,9 +184,14 @@ fn look_up(
     let key = database::key(number, &name);
     let found = match field {
         None => context.string(&key),
-        Some(field) => context
-            .open(&key, Kind::Hash)
-            .and_then(|hash| Ok(hash.get_named(field)?)),
+        Some(field) => {
+            context
+                .open(&key, Kind::Hash)
+                .and_then(|hash| match has_expired(context, &hash, field)? {
+                    true => Ok(None),
+                    false => Ok(hash.get_named(field)?),
+                })
+        }
     };
     let value = match found {
         Err(Stop::Failed(Failure::WrongType)) => None,

@@ -7,6 +7,7 @@
 mod combine;
 pub(crate) mod index;
 pub(super) mod order;
+pub(super) mod removal;
 mod selection;
 
 pub use combine::{Aggregate, Combination, CombinedOutput, SetOperator};
@@ -20,7 +21,7 @@ use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::feature_level::{BASE_LEVEL, WINDOW_LEVEL};
 use crate::keyspace::head::Kind;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::limits::PACKED_PARTS_MAX;
 use crate::tree::Tree;
 use bytes::Bytes;
@@ -157,7 +158,7 @@ impl Operate for SortedSetOperation<'_> {
                 names.iter().try_for_each(|name| order::remove(set, name.0))?;
                 Ok(Tree::count(before - set.length))
             }),
-            Self::RemoveRange(window) => remove_range(context, open()?, window),
+            Self::RemoveRange(window) => removal::remove_range(context, open()?, window),
             Self::Pop(direction, count) => update(&|set| {
                 let popped = order::pop(set, *direction, count.unwrap_or(1))?;
                 Ok(match count {
@@ -258,21 +259,6 @@ fn add(set: &mut Collection<'_>, options: AddOptions, members: &[(Score, Slice<'
     } else {
         Tree::count(counted)
     })
-}
-
-fn remove_range<'c>(context: &Context<'c>, mut set: Collection<'c>, window: &Window<'_>) -> Outcome {
-    let before = set.length;
-    if set.exists() && window.covers(&set)? {
-        set = context.create(context.key(0)?, Kind::SortedSet);
-    } else if !window.remove_by_rewriting(&mut set)? {
-        for row in Selection::of(window.clone()).rows(&set)? {
-            order::remove_row(&mut set, row)?;
-        }
-    }
-    let removed = before - set.length;
-    index::update(&mut set)?;
-    context.save(set);
-    Ok(Tree::count(removed))
 }
 
 fn pop_first(context: &Context<'_>, direction: Direction, count: Option<u64>) -> Outcome {

@@ -30,7 +30,7 @@ pub use storage::ParsedArguments;
 
 use crate::collection::{Context, Effect, Operate, Outcome};
 use crate::encoding::Slice;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
 use storage::{Stream, accept};

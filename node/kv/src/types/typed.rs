@@ -6,9 +6,10 @@
 use super::bitfield::BitfieldOperation;
 use super::dump::DumpOperation;
 use super::geo::GeoOperation;
-use super::hash::HashOperation;
+use super::hash::{FieldOperation, HashOperation};
 use super::hyperloglog::HyperLogLogOperation;
 use super::list::ListOperation;
+use super::reap::ReapOperation;
 use super::set::SetOperation;
 use super::sort::SortOperation;
 use super::sorted_set::SortedSetOperation;
@@ -83,6 +84,10 @@ data_types! {
     Dump(DumpOperation<'a>),
     /// An operation on the positions in a sorted set.
     Geo(GeoOperation<'a>),
+    /// An operation on the deadlines of a hash's fields.
+    Fields(FieldOperation<'a>),
+    /// The deletion of expired fields or hidden rows.
+    Reap(ReapOperation),
 }
 
 impl<'a> Typed<'a> {

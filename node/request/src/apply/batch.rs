@@ -91,6 +91,7 @@ impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
                 RangeStats {
                     next_expiry: None,
                     first_deadline: None,
+                    first_due: None,
                     bytes: None,
                     row_bytes: 0,
                     steps: 0,

@@ -12,6 +12,7 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct CleanupFigures {
     first_deadline: AtomicU64,
+    first_due: AtomicU64,
     is_counting: AtomicBool,
     cleanable_rows: AtomicU64,
 }
@@ -20,7 +21,13 @@ impl CleanupFigures {
     pub(super) fn publish(&self, stats: &RangeStats) {
         self.first_deadline
             .store(stats.first_deadline.unwrap_or(NEVER), Ordering::Relaxed);
+        self.first_due
+            .store(stats.first_due.unwrap_or(NEVER), Ordering::Relaxed);
         self.is_counting.store(stats.bytes.is_none(), Ordering::Relaxed);
+    }
+
+    pub(super) fn has_due_times(&self) -> bool {
+        self.first_due.load(Ordering::Relaxed) != NEVER
     }
 
     pub(super) fn stop_counting(&self) {
@@ -39,6 +46,8 @@ impl CleanupFigures {
 pub struct DueWork {
     /// The time since the deadline of the oldest expired key that is still stored, if there may be one.
     pub overdue: Option<Duration>,
+    /// Whether a collection may have expired fields or hidden rows.
+    pub must_reap: bool,
     /// Whether the range is counting its keys after a split or a merge.
     pub is_counting: bool,
     /// Whether a repair of the range's clock is unfinished.
@@ -78,6 +87,7 @@ impl Expiries {
         let first_deadline = timers.cleanup.first_deadline.load(Ordering::Relaxed);
         (next <= time).then(|| DueWork {
             overdue: time.checked_sub(first_deadline).map(Duration::from_millis),
+            must_reap: timers.cleanup.first_due.load(Ordering::Relaxed) <= time,
             is_counting: timers.cleanup.is_counting.load(Ordering::Relaxed),
             is_repairing: timers.is_repairing.load(Ordering::Relaxed),
             cleanable_rows: timers.cleanup.cleanable_rows.load(Ordering::Relaxed),

@@ -1,5 +1,7 @@
 //! The commands on hashes.
 
+mod expiry;
+
 use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
 use super::members;
 use crate::protocol::reply::Refused;
@@ -10,19 +12,31 @@ use flotilla_kv::{Slice, float};
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "hdel" -3 [write fast] (1 1 1 Write) hash "Delete fields." => hdel;
     "hexists" 3 [readonly fast] (1 1 1 Metadata) hash "Check whether a field exists." => hexists;
+    "hexpire" -6 [write fast] (1 1 1 Write) hash "Set the time to live of fields in seconds." => expiry::expire;
+    "hexpireat" -6 [write fast] (1 1 1 Write) hash "Set the deadline of fields in seconds." => expiry::expire;
+    "hexpiretime" -5 [readonly fast] (1 1 1 Read) hash "Return the deadlines of fields in seconds." => expiry::inspect;
     "hget" 3 [readonly fast] (1 1 1 Read) hash "Return the value of a field." => hget;
     "hgetall" 2 [readonly] (1 1 1 Read) hash "Return all fields and their values." => hgetall;
+    "hgetdel" -5 [write fast] (1 1 1 ReadWrite) hash "Return the values of fields, and delete them." => expiry::hgetdel;
+    "hgetex" -5 [write fast] (1 1 1 ReadWrite) hash "Return the values of fields, and change their deadlines." => expiry::hgetex;
     "hincrby" 4 [write denyoom fast] (1 1 1 ReadWrite) hash "Add an integer to a field." => hincrby;
     "hincrbyfloat" 4 [write denyoom fast] (1 1 1 ReadWrite) hash "Add a floating-point number to a field." => hincrbyfloat;
     "hkeys" 2 [readonly] (1 1 1 Read) hash "Return all fields." => hkeys;
     "hlen" 2 [readonly fast] (1 1 1 Metadata) hash "Return the number of fields." => hlen;
     "hmget" -3 [readonly fast] (1 1 1 Read) hash "Return the values of several fields." => hmget;
     "hmset" -4 [write denyoom fast] (1 1 1 Write) hash "Set the values of fields, and reply OK." => hmset;
+    "hpersist" -5 [write fast] (1 1 1 Write) hash "Remove the deadlines of fields." => expiry::hpersist;
+    "hpexpire" -6 [write fast] (1 1 1 Write) hash "Set the time to live of fields in milliseconds." => expiry::expire;
+    "hpexpireat" -6 [write fast] (1 1 1 Write) hash "Set the deadline of fields in milliseconds." => expiry::expire;
+    "hpexpiretime" -5 [readonly fast] (1 1 1 Read) hash "Return the deadlines of fields in milliseconds." => expiry::inspect;
+    "hpttl" -5 [readonly fast] (1 1 1 Read) hash "Return the time to live of fields in milliseconds." => expiry::inspect;
     "hrandfield" -2 [readonly] (1 1 1 Read) hash "Return random fields." => hrandfield;
     "hscan" -3 [readonly] (1 1 1 Read) hash "Iterate over the fields and their values." => hscan;
     "hset" -4 [write denyoom fast] (1 1 1 Write) hash "Set the values of fields." => hset;
+    "hsetex" -6 [write denyoom fast] (1 1 1 Write) hash "Set the values and the deadlines of fields." => expiry::hsetex;
     "hsetnx" 4 [write denyoom fast] (1 1 1 Write) hash "Set a field unless it exists." => hsetnx;
     "hstrlen" 3 [readonly fast] (1 1 1 Metadata) hash "Return the length of a field's value." => hstrlen;
+    "httl" -5 [readonly fast] (1 1 1 Read) hash "Return the time to live of fields in seconds." => expiry::inspect;
     "hvals" 2 [readonly] (1 1 1 Read) hash "Return all values." => hvals;
 };
 

@@ -17,9 +17,10 @@ use crate::limits::{
     LATER_PROGRAM_TIME_MAX,
 };
 use bytes::Bytes;
+use flotilla_kv::feature_level::WINDOW_LEVEL;
 use flotilla_kv::limits::KEYS_AT_ONCE_MAX;
 use flotilla_kv::notices::News;
-use flotilla_kv::program::Workspace;
+use flotilla_kv::program::{BulkSizes, Workspace};
 use flotilla_kv::{Answer, Command, Install, Slice, Watched};
 use flotilla_service::once::Marker;
 use flotilla_service::{Kind, Request, Service, Source, Target};
@@ -37,6 +38,9 @@ const INSTALL_DELAY_MAX: Duration = Duration::from_millis(150);
 
 /// The number of conflicts after which a script gives up the keys that it has found by scouting.
 const SCOUTED_RETRIES_MAX: u64 = 4;
+
+/// The number of times that a program which has passed or staged many rows gets a new deadline.
+const LONG_RETRIES_MAX: u64 = 3;
 
 /// The result of a batch.
 pub(super) struct BatchResult {
@@ -68,10 +72,29 @@ pub(super) fn run(
         install_delay_max: INSTALL_DELAY_MAX,
         round_trips_max: Some(FIRST_ROUND_TRIPS),
         may_index: true,
+        likely_limit: None,
         retries: 0,
         stalled_at: None,
     };
-    let result = batch.repeat(holders);
+    let result = batch.repeat(holders).map_err(|outcome| {
+        // Each attempt of a script that scouts is short, but a retry by its client would run out of time
+        // again.
+        let is_late = batch
+            .jobs
+            .first()
+            .is_some_and(|first| first.job.deadline <= Instant::now());
+        match batch.likely_limit {
+            Some(limit)
+                if is_late
+                    && [Limit::Overloaded, Limit::Time]
+                        .map(Limit::outcome)
+                        .contains(&outcome) =>
+            {
+                limit.outcome()
+            }
+            _ => outcome,
+        }
+    });
 
     let finished = batch.jobs.len() as u64;
     batch
@@ -99,6 +122,8 @@ struct Batch<'b> {
     /// The number of round trips after which the first program scouts, or `None` if it must not.
     round_trips_max: Option<usize>,
     may_index: bool,
+    /// The limit to report if a script that has scouted runs out of time.
+    likely_limit: Option<Limit>,
     retries: u64,
     stalled_at: Option<Bytes>,
 }
@@ -129,6 +154,7 @@ impl Batch<'_> {
                 }
                 Fault::Reserved => reservations = Some(reserve()),
                 Fault::Scouted => {
+                    self.likely_limit = Some(Limit::Time);
                     self.defer_from(1);
                     self.round_trips_max = self.round_trips_max.map(|most| 2 * most);
                     reservations = reservations.map(|_| reserve());
@@ -145,7 +171,8 @@ impl Batch<'_> {
                 Fault::Stalled(_) | Fault::Failed(_) | Fault::TooMuch
                     if self.has_scouted() && Instant::now() < self.jobs[0].job.deadline =>
                 {
-                    self.round_trips_max = None
+                    self.round_trips_max = None;
+                    self.likely_limit = matches!(fault, Fault::TooMuch).then_some(Limit::Fetched);
                 }
                 Fault::Stalled(key) => {
                     self.defer_from(0);
@@ -198,12 +225,16 @@ impl Batch<'_> {
             .collect();
         keys.extend(std::mem::take(&mut self.found_keys));
         let mut workspace = Workspace::new(&remote, &keys);
+        workspace.bulk = self.service.allows(WINDOW_LEVEL).then(BulkSizes::default);
         if self.jobs.len() > 1 {
             workspace.sample(&self.jobs[0].job.keys);
         }
         let journal = self.service.journal().filter(|journal| journal.wants_events());
         workspace.notices.is_on = journal.is_some();
         let limit = self.run_programs(&mut workspace, &remote);
+        if !workspace.stage(&|| self.jobs[0].job.program.is_wanted()) {
+            remote.fail::<()>(Fault::Changed);
+        }
         let ended = match (remote.fault.take(), limit) {
             (Some(fault), _) => Err(fault),
             (None, Some(limit)) => outcome_of(limit, &workspace, &remote).map(Err),
@@ -214,6 +245,10 @@ impl Batch<'_> {
                 None => self.conclude(&workspace, &remote, false).map(Ok),
             },
         };
+        // A long walk or copy may start again, for example after a change of leader.
+        if ended.is_err() && self.retries + u64::from(self.jobs[0].stalls) < LONG_RETRIES_MAX {
+            self.jobs[0].job.deadline = remote.deadline();
+        }
         if let (Some(journal), Ok(Ok(()))) = (journal, &ended) {
             // The ranges report which keys have changed, but do not know the commands.
             workspace
@@ -244,7 +279,9 @@ impl Batch<'_> {
             let is_late = now > started + waited + BATCH_TIME_SOFT || waited > BATCH_WAIT_SOFT;
             if remote.has_failed() {
                 break;
-            } else if at > 0 && (is_late || workspace.changed().1 > BATCH_BYTES_SOFT) {
+            } else if at > 0
+                && (is_late || workspace.changed().1 > BATCH_BYTES_SOFT || workspace.needs_staging())
+            {
                 self.defer_from(at);
                 break;
             }
@@ -277,6 +314,11 @@ impl Batch<'_> {
                 self.jobs[at].stalled_at = Some(key.clone());
             }
             match result {
+                Ok(()) if at > 0 && workspace.needs_staging() => {
+                    workspace.roll_back();
+                    self.defer_from(at);
+                    break;
+                }
                 Ok(()) | Err(Limit::Interrupted) => {}
                 Err(limit) => {
                     workspace.roll_back();
@@ -300,7 +342,7 @@ impl Batch<'_> {
             return Err(Fault::Changed);
         }
         if let Some(install) = workspace.install() {
-            return self.install(install, workspace.shortest_lifetime_ms());
+            return self.install(remote, install, workspace.shortest_lifetime_ms());
         }
         let versions = workspace.versions();
         // A write that ended as unknown must not take effect after a later one, even if that finds nothing to change.
@@ -318,7 +360,7 @@ impl Batch<'_> {
             || (!is_one_moment && has_reserved && needs_locks())
         {
             return self
-                .install(workspace.check(), None)
+                .install(remote, workspace.check(), None)
                 .map_err(|fault| match fault {
                     Fault::Failed(Outcome::Unknown) => {
                         Fault::Failed(Outcome::Refused(Refusal::NotLeader(None)))
@@ -336,15 +378,19 @@ impl Batch<'_> {
     ///
     /// The deadlines count from the programs' time, so a late `Install` would make keys expire early. It is therefore
     /// withdrawn if it cannot reach its logs soon, or if its response is lost. The programs then run again at a later time.
-    fn install(&mut self, payload: Bytes, lifetime_ms: Option<u64>) -> Result<(), Fault> {
+    fn install(
+        &mut self,
+        remote: &RemoteRows<'_>,
+        payload: Bytes,
+        lifetime_ms: Option<u64>,
+    ) -> Result<(), Fault> {
         let key = Command::decode(&payload)
             .ok()
             .and_then(|command| command.routing_key());
         let key = Bytes::copy_from_slice(key.expect("a check has a key"));
         let now = Instant::now();
-        let timeout = self.jobs[0]
-            .job
-            .deadline
+        let timeout = remote
+            .deadline()
             .saturating_duration_since(now)
             .max(INSTALL_TIMEOUT_MIN);
         let delay_max = lifetime_ms.map(|ms| Duration::from_millis(ms / 100).max(self.install_delay_max));

@@ -17,7 +17,7 @@ use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
 use flotilla_kv::program::{FetchedHead, Source, Workspace};
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
-use flotilla_kv::{Answer, Query, Slice};
+use flotilla_kv::{Answer, Command, Query, Slice, Stage};
 use flotilla_service::once::now_ms;
 use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{Outcome, Refusal};
@@ -31,6 +31,8 @@ const SKEW_IGNORED: Duration = Duration::from_millis(50);
 const TELLING_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The running time after which a program first checks whether its keys have changed.
 const FIRST_CHECK_AFTER: Duration = Duration::from_millis(30);
+/// The longest time for which one attempt may pass or stage rows beyond its deadline.
+const EXTENSION_MAX: Duration = Duration::from_secs(15 * 60);
 /// The memory that a fetched row uses in addition to its key and its value, in bytes.
 const ROW_BYTES: usize = 128;
 
@@ -101,6 +103,8 @@ pub(super) struct RemoteRows<'s> {
     pub(super) head_reads: Cell<usize>,
     /// The time spent waiting for responses.
     pub(super) waited: Cell<Duration>,
+    /// The time by which passing and staging rows has postponed the deadline.
+    extension: Cell<Duration>,
     bytes: Cell<usize>,
     pub(super) memory: &'s Memory,
     /// The charge for `bytes`.
@@ -132,9 +136,20 @@ impl<'s> RemoteRows<'s> {
             head_reads: Cell::new(0),
             waited: Cell::default(),
             bytes: Cell::new(0),
+            extension: Cell::default(),
             memory,
             charge: Cell::default(),
         }
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        self.timing.deadline + self.extension.get()
+    }
+
+    /// Gives the next request of a walk or a copy, whose size has no limit, a whole timeout.
+    fn extend_deadline(&self) {
+        let needed = (Instant::now() + self.timing.timeout).saturating_duration_since(self.timing.deadline);
+        self.extension.set(needed.min(EXTENSION_MAX));
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -165,7 +180,7 @@ impl<'s> RemoteRows<'s> {
         let target = Target::Keys(Bytes::copy_from_slice(query.routing_key()?));
         let sent = Instant::now();
         let outcome = self.request(target, query.encode(), Duration::MAX)?;
-        let is_late = self.timing.deadline < sent + TELLING_TIMEOUT_MIN && self.was_slow_at(sent);
+        let is_late = self.deadline() < sent + TELLING_TIMEOUT_MIN && self.was_slow_at(sent);
         match &outcome {
             Outcome::Answered(bytes) => match Answer::decode(bytes.clone()) {
                 Some(Answer::Failed(_)) | None => self.fail(Fault::Failed(outcome)),
@@ -187,9 +202,7 @@ impl<'s> RemoteRows<'s> {
     }
 
     fn wait_for_read(&self, target: Target, payload: Bytes, yields_after: Duration) -> Option<Outcome> {
-        let Timing {
-            deadline, patience, ..
-        } = self.timing;
+        let (deadline, patience) = (self.deadline(), self.timing.patience);
         let sent = Instant::now();
         if self.has_failed() {
             return None;
@@ -385,6 +398,43 @@ impl Source for RemoteRows<'_> {
         };
         self.count(page.rows.len() * (ROW_BYTES + read.key.0.len()))?;
         Some(page)
+    }
+
+    fn passing_members(&self, read: Members<'_>) -> Option<Page> {
+        self.extend_deadline();
+        let kept = self.bytes.get();
+        self.members(read).inspect(|_| self.bytes.set(kept))
+    }
+
+    fn stage(&self, piece: Stage<'_>) -> Option<(u64, u64)> {
+        let (target, payload) = (
+            Target::Key(Bytes::copy_from_slice(piece.key.0)),
+            Command::Stage(piece).encode(),
+        );
+        self.extend_deadline();
+        while let Some(timeout) = self
+            .deadline()
+            .checked_duration_since(Instant::now())
+            .filter(|_| !self.has_failed())
+        {
+            let request = Request {
+                target: target.clone(),
+                kind: Kind::Write,
+                payload: payload.clone(),
+                timeout,
+            };
+            let outcome = Pending::new(None, |ticket| self.service.submit(request, ticket)).wait();
+            let answer = match &outcome {
+                Outcome::Answered(answer) => Answer::decode(answer.clone()),
+                Outcome::Refused(_) => None,
+                Outcome::Unknown => continue,
+            };
+            return match answer {
+                None | Some(Answer::Failed(_)) => self.fail(Fault::Failed(outcome)),
+                Some(answer) => Stage::receipt(&answer).or_else(|| self.fail(Fault::Changed)),
+            };
+        }
+        self.fail(Fault::Failed(Outcome::Refused(Refusal::Overloaded)))
     }
 
     fn suggest_index(&self, key: &[u8]) {

@@ -28,6 +28,9 @@ const FORMS: &str = "
     sort a alpha store z; sort_ro a alpha; touch a z; ttl a; type a; unlink a z; wait 0 0;
     hdel a f; hexists a f; hget a f; hgetall a; hincrby a f 1; hincrbyfloat a f 1; hkeys a; hlen a; hmget a f x;
     hmset a f 1; hrandfield a; hrandfield a -3 withvalues; hscan a 0; hset a f 1; hsetnx a f 1; hstrlen a f; hvals a;
+    hexpire a 9 nx fields 1 f; hexpireat a 9 fields 1 f; hpexpire a 9 fields 1 f; hpexpireat a 9 fields 1 f;
+    httl a fields 1 f; hpttl a fields 1 f; hexpiretime a fields 1 f; hpexpiretime a fields 1 f; hpersist a fields 1 f;
+    hgetdel a fields 1 f; hgetex a ex 9 fields 1 f; hsetex a fxx px 9 fields 1 f x;
     pfadd a x; pfcount a z; pfmerge a z; blmove a z left left 0.001; blmpop 0.001 2 a z left; blpop a z 0.001;
     brpop a 0.001; brpoplpush a z 0.001; lindex a 0; linsert a before f x; llen a; lmove a z left right;
     lmpop 2 a z left count 2; lpop a; lpop a 2; lpos a f; lpos a f count 0; lpush a x; lpushx a x; lrange a 0 -1;

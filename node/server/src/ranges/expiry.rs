@@ -1,8 +1,9 @@
 //! Proposes the upkeep entries of the ranges that this node leads.
 //!
-//! There are two queues, so that neither kind of work waits for the other:
+//! There are three queues, so that no kind of work waits for another:
 //!
 //! * **Cleanup** deletes expired keys, the members of deleted collections and the old changes of feeds.
+//! * **Reaping** deletes the expired fields of hashes, and the rows that large clean-ups have hidden.
 //! * **Steps** count a range's keys after a split or a merge, or repair its clock.
 //!
 //! The ranges of a queue take turns, several at a time, until their work is done. A turn of cleanup proposes
@@ -11,7 +12,7 @@
 //! requests by only one entry.
 
 use bytes::Bytes;
-use flotilla_kv::limits::{CLEANED_KEYS_MAX, PURGE_KEYS_MAX};
+use flotilla_kv::limits::{CLEANED_KEYS_MAX, PURGE_KEYS_MAX, REAPED_ELEMENTS_MAX};
 use flotilla_kv::{Answer, Command, StringCommand};
 use flotilla_request::apply::{DueWork, Expiries};
 use flotilla_request::time::every;
@@ -22,12 +23,15 @@ use multiraft::host::HostClock;
 use multiraft::{Clock, GroupId, Outcome};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 /// The interval between two searches for ranges that need upkeep.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between two searches for collections to reap. A hash exists until its last field is reaped.
+const REAP_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay of the next search while a new range may be electing its leader, and the pause after a failure.
 const SOON: Duration = Duration::from_millis(50);
 /// The number of searches after a split that follow each other with that delay.
@@ -44,6 +48,8 @@ const TURN_ENTRIES_MAX: usize = 64;
 /// The number of entries in one turn while the cluster's feature level lacks `Command::CleanUp`. An empty
 /// batch purges few keys, but deletes as many members.
 const TURN_BATCHES_MAX: usize = 16;
+/// The number of entries in one turn that reap the same collection.
+const TURN_REAPS_MAX: usize = 16;
 /// The number of turns after which a range waits for the next search, while the cluster's feature level lacks
 /// `Command::CleanUp`. The answer to an empty batch does not show whether it has made progress.
 const BATCH_TURNS_MAX: usize = 100;
@@ -80,9 +86,9 @@ impl RangeTasks {
 }
 
 impl Cleaner {
-    /// Serves both queues until the future is dropped.
+    /// Serves all queues until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.run_cleanup(), self.run_steps());
+        tokio::join!(self.run_cleanup(), self.run_reaping(), self.run_steps());
     }
 
     async fn run_cleanup(self: &Arc<Self>) {
@@ -102,6 +108,22 @@ impl Cleaner {
                     group,
                     self.clone().clean_up(group, work.cleanable_rows, turns.clone()),
                 );
+            }
+        }
+    }
+
+    async fn run_reaping(self: &Arc<Self>) {
+        let turns = Arc::new(Semaphore::new(CLEANING_RANGES_MAX));
+        let (mut tasks, mut interval) = (RangeTasks::default(), every(REAP_INTERVAL));
+        loop {
+            interval.tick().await;
+            if self.expiries.has_due_times.load(Ordering::Relaxed) {
+                for (group, work) in self.due(needs_reaping) {
+                    tasks.start(
+                        group,
+                        self.clone().reap(group, work.cleanable_rows, turns.clone()),
+                    );
+                }
             }
         }
     }
@@ -145,7 +167,7 @@ impl Cleaner {
                 true => entries.min(TURN_BATCHES_MAX),
                 false => entries,
             };
-            let answers = self.propose(group, &payload, entries).await;
+            let answers = self.propose(group, vec![payload.clone(); entries]).await;
             covered = work.cleanable_rows;
             if answers.contains(&Answer::Integer(0)) {
                 return;
@@ -157,32 +179,56 @@ impl Cleaner {
         }
     }
 
-    /// Proposes the steps of a recount or a clock repair, until it is complete or a step fails.
-    async fn step(self: Arc<Self>, group: GroupId, turns: Arc<Semaphore>) {
+    /// Reaps the due collections of a range until none is left, or none can be written. `covered` is as for
+    /// [`Self::clean_up`].
+    async fn reap(self: Arc<Self>, group: GroupId, mut covered: u64, turns: Arc<Semaphore>) {
         loop {
             let _turn = turns.acquire().await;
-            let is_due = self.due_in(group).is_some_and(|work| needs_step(&work));
-            if !is_due || self.propose(group, &empty_batch(), 1).await.is_empty() {
+            let Some(work) = self.due_in(group).filter(needs_reaping) else {
+                return;
+            };
+            let Some(Answer::Values(commands)) =
+                self.propose(group, vec![Command::FindDue.encode()]).await.pop()
+            else {
+                return;
+            };
+            let entries = entries_for(work.cleanable_rows.saturating_sub(covered), REAPED_ELEMENTS_MAX)
+                .min(TURN_REAPS_MAX)
+                .max(commands.len());
+            covered = work.cleanable_rows;
+            let payloads = commands.iter().flatten().cloned().cycle().take(entries).collect();
+            if self.propose(group, payloads).await.is_empty() && !commands.is_empty() {
                 return;
             }
         }
     }
 
-    /// Proposes `count` entries at once, and returns the answers of those that have succeeded.
-    async fn propose(&self, group: GroupId, payload: &Bytes, count: usize) -> Vec<Answer> {
-        let submit = |_| {
+    /// Proposes the steps of a recount or a clock repair, until it is complete or a step fails.
+    async fn step(self: Arc<Self>, group: GroupId, turns: Arc<Semaphore>) {
+        loop {
+            let _turn = turns.acquire().await;
+            let is_due = self.due_in(group).is_some_and(|work| needs_step(&work));
+            if !is_due || self.propose(group, vec![empty_batch()]).await.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Proposes entries at once, and returns the answers of those that have succeeded.
+    async fn propose(&self, group: GroupId, payloads: Vec<Bytes>) -> Vec<Answer> {
+        let submit = |payload| {
             let (ticket, outcome) = oneshot_ticket();
             let request = Request {
                 target: Target::Group(group),
                 kind: Kind::Write,
-                payload: payload.clone(),
+                payload,
                 timeout: TIMEOUT,
             };
             self.service.submit(request, ticket);
             outcome
         };
         let mut answers = Vec::new();
-        for outcome in (0..count).map(submit).collect::<Vec<_>>() {
+        for outcome in payloads.into_iter().map(submit).collect::<Vec<_>>() {
             if let Ok(Outcome::Answered(answer)) = outcome.await {
                 answers.extend(Answer::decode(answer).filter(|answer| !matches!(answer, Answer::Failed(_))));
             }
@@ -200,6 +246,10 @@ impl Cleaner {
         self.view.leads(group)?;
         self.expiries.due_in(group, self.clock.now(), self.clock.stamp())
     }
+}
+
+fn needs_reaping(work: &DueWork) -> bool {
+    work.must_reap && !work.is_repairing
 }
 
 fn needs_step(work: &DueWork) -> bool {

@@ -4,6 +4,7 @@
 //! A rewrite depends only on the entry and the state, so the replicas of a range still agree. The bugs of reservations
 //! rewrite the reads of programs instead, on their way to a router.
 
+use super::indexed::BOARD;
 use super::operation::is_list;
 use crate::bugs::Bug;
 use bytes::Bytes;
@@ -54,7 +55,20 @@ impl FaultyRange<'_> {
             id: entry.id,
             payload: Payload::Command(*stamp, payload),
         };
+        let before = matches!(
+            self.bug,
+            Bug::ReapDropsShadows | Bug::SweepTakesStagedRows | Bug::RanksMissWrites | Bug::DueTimesAreLost
+        )
+        .then(|| self.copy());
         let answer = self.apply_all(&payloads.into_iter().map(with_payload).collect::<Vec<_>>());
+        if let Some(before) = before {
+            self.spoil_collections(&before);
+        }
+        if self.bug == Bug::SweepTakesStagedRows
+            && matches!(Command::decode(payload), Ok(Command::Stage(piece)) if !piece.members.is_empty())
+        {
+            self.apply_all(&[with_payload(Command::CleanUp.encode())]);
+        }
         if self.bug == Bug::DeleteOrphansMembers {
             let (start, end) = kv::members::garbage_rows(kv::Span::ALL);
             self.copy()
@@ -81,6 +95,39 @@ impl FaultyRange<'_> {
         match self.bug == Bug::ReadsIgnoreLocks && is_locked {
             true => kv::evaluate(&self.copy(), query, stamp),
             false => queried,
+        }
+    }
+
+    /// Changes the rows that an entry has written, given the rows `before` it.
+    fn spoil_collections(&mut self, before: &BTreeMap<Bytes, Bytes>) {
+        let after = self.copy();
+        let is_moved = |value: &Bytes| {
+            before.iter().any(|(row, old)| {
+                old == value
+                    && !after.contains_key(row)
+                    && kv::members::split(row).is_some_and(|(.., part)| part.first() > Some(&0))
+            })
+        };
+        for (row, value) in after
+            .iter()
+            .filter(|(row, value)| before.get(*row) != Some(value))
+        {
+            match self.bug {
+                Bug::ReapDropsShadows if is_moved(value) => self.rows.delete(self.group, row),
+                Bug::DueTimesAreLost if row[0] == kv::due::DUE => self.rows.delete(self.group, row),
+                Bug::SweepTakesStagedRows
+                    if kv::members::is_of_collection(row) && kv::members::staged_until(value).is_some() =>
+                {
+                    self.rows
+                        .put(self.group, row, [&value[..1], &[0; 8]].concat().into())
+                }
+                Bug::RanksMissWrites if row.ends_with(BOARD) && kv::state::user_key(row).is_some() => {
+                    if let Some(spoiled) = before.get(row).and_then(|old| with_meta_of(old, value)) {
+                        self.rows.put(self.group, row, spoiled);
+                    }
+                }
+                _ => {}
+            }
         }
     }
 
@@ -170,6 +217,24 @@ impl FaultyRange<'_> {
         }
         answer
     }
+}
+
+/// Returns the row `new` of a collection with the `meta` of the row `old`, if that has the same length.
+fn with_meta_of(old: &Bytes, new: &Bytes) -> Option<Bytes> {
+    let meta = |row: &Bytes| {
+        Some(
+            kv::head::decode_head(&Record::decode(row.clone())?.value)?
+                .1
+                .meta
+                .0
+                .to_vec(),
+        )
+    };
+    let (old, own) = meta(old)
+        .zip(meta(new))
+        .filter(|(old, own)| !own.is_empty() && old.len() == own.len())?;
+    let at = new.windows(own.len()).position(|window| window == own)?;
+    Some([&new[..at], &old, &new[at + own.len()..]].concat().into())
 }
 
 /// Returns the keys of all slots and floors of a range.

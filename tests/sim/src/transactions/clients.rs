@@ -373,7 +373,9 @@ impl World {
         match (&program.next, program.computing) {
             (ProgramStep::End, _) => self.end_operation(id, None),
             (ProgramStep::Install(..), time @ 1..) => self.later(time, ClientEvent::Computed(id)),
-            (ProgramStep::Fetch(_) | ProgramStep::Install(..), _) => self.send_copy(id),
+            (ProgramStep::Fetch(_) | ProgramStep::Stage(_) | ProgramStep::Install(..), _) => {
+                self.send_copy(id)
+            }
         }
     }
 

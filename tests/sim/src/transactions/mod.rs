@@ -28,6 +28,7 @@ mod cleanups;
 mod clients;
 mod cut_links;
 mod dated;
+pub(crate) mod indexed;
 mod marker;
 pub(super) mod operation;
 mod program;
@@ -82,8 +83,11 @@ impl Options {
                 (self.splits, self.merges, self.safety) = (every(60, 60), every(100, 100), 700 * MS);
             }
             Bug::GatewayIgnoresAges => (workload.banking, self.safety) = (1000, SECOND),
-            Bug::InstallIgnoresVersions => workload.queueing = 900,
-            Bug::DeleteOrphansMembers => {
+            Bug::InstallIgnoresVersions | Bug::ReapDropsShadows | Bug::SweepTakesStagedRows => {
+                workload.queueing = 900
+            }
+            Bug::DeleteOrphansMembers | Bug::RanksMissWrites | Bug::DueTimesAreLost => {
+                workload.indexing = if bug == Bug::DeleteOrphansMembers { 0 } else { 900 };
                 (self.splits, self.merges, self.crashes) = (every(100, 60), every(100, 100), every(400, 100));
                 (workload.queueing, self.safety) = (900, SECOND);
             }

@@ -75,7 +75,7 @@ pub(super) enum Operation {
         is_dated: bool,
     },
     /// Changes queues, with one command or as a program.
-    Queue(QueueOperation, Option<Program>),
+    Queue(QueueOperation, Option<Box<Program>>),
 }
 
 /// The results of an operation that took effect.
@@ -140,7 +140,7 @@ impl Operation {
     /// Returns the program that runs the operation, if any.
     pub(super) fn program(&self) -> Option<&Program> {
         match self {
-            Operation::Queue(_, program) => program.as_ref(),
+            Operation::Queue(_, program) => program.as_deref(),
             _ => None,
         }
     }
@@ -173,7 +173,10 @@ impl Operation {
             Operation::Queue(operation, None) => (operation.key.clone(), (Kind::Write, operation.encode())),
             Operation::Queue(_, Some(program)) => next_request(program),
         };
-        if let Some(mark) = mark.filter(|_| kind == Kind::Write) {
+        let is_piece = self
+            .program()
+            .is_some_and(|program| matches!(program.next, ProgramStep::Stage(_)));
+        if let Some(mark) = mark.filter(|_| kind == Kind::Write && !is_piece) {
             let command = Slice(&payload);
             payload = Command::Once { mark, command }.encode();
         }
@@ -227,16 +230,10 @@ impl Operation {
                 balances.collect::<Option<_>>().map(Results::Balances)
             }
             (Operation::Queue(_, None), _) => numbers_in(answer).map(Results::Queue),
-            (
-                Operation::Queue(
-                    _,
-                    Some(Program {
-                        next: ProgramStep::Install(_, answer),
-                        ..
-                    }),
-                ),
-                Answer::Done,
-            ) => numbers_in(answer).map(Results::Queue),
+            (Operation::Queue(_, Some(program)), Answer::Done) => match &program.next {
+                ProgramStep::Install(_, answer) => numbers_in(answer).map(Results::Queue),
+                _ => None,
+            },
             _ => None,
         }
     }
@@ -250,7 +247,7 @@ fn next_request(program: &Program) -> (Bytes, (Kind, Bytes)) {
             query,
             Query::decode(query).ok().and_then(|query| query.routing_key()),
         ),
-        ProgramStep::Install(command, _) => (
+        ProgramStep::Stage(command) | ProgramStep::Install(command, _) => (
             Kind::Write,
             command,
             Command::decode(command)

@@ -3,13 +3,14 @@
 //! The workspace blocks while it fetches rows, which a simulated client cannot do. So the command runs again from its
 //! start after each answer, until it needs no further row.
 
+use super::queues::is_queue;
 use crate::clock::Nanos;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
-use flotilla_kv::program::{FetchedHead, Source, Workspace};
+use flotilla_kv::program::{BulkSizes, FetchedHead, Source, Workspace};
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
-use flotilla_kv::{Answer, Query, Slice, Step};
+use flotilla_kv::{Answer, Command, Query, Slice, Stage, Step};
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 
@@ -26,7 +27,9 @@ pub(super) struct Program {
     pub(super) holder: Option<u64>,
     /// The time for which the program computes before it sends its `Install`.
     pub(super) computing: Nanos,
-    /// The answer to each encoded query.
+    /// The time for which staged rows are kept, if the program stages and hides rows at any size.
+    keep_ms: Option<u32>,
+    /// The answer to each encoded query or piece.
     fetched: BTreeMap<Bytes, Answer>,
     /// The next step.
     pub(super) next: ProgramStep,
@@ -37,6 +40,8 @@ pub(super) struct Program {
 pub(super) enum ProgramStep {
     /// This encoded query must be answered.
     Fetch(Bytes),
+    /// This encoded piece must be staged.
+    Stage(Bytes),
     /// This encoded command must be applied, and the program then has this answer.
     Install(Bytes, Box<Answer>),
     /// The program ends without a change.
@@ -46,8 +51,8 @@ pub(super) enum ProgramStep {
 /// One run of a program's command.
 struct Run<'p> {
     program: &'p Program,
-    /// The first query that has no answer yet.
-    missing: OnceCell<Bytes>,
+    /// The first request that has no answer yet.
+    missing: OnceCell<ProgramStep>,
     /// Whether the run has fetched keys. Like the gateway, it waits only for its first keys, which it takes in key order.
     has_keys: Cell<bool>,
 }
@@ -58,12 +63,14 @@ impl Program {
         declared: Vec<Bytes>,
         holder: Option<u64>,
         computing: Nanos,
+        keep_ms: Option<u32>,
     ) -> Program {
         let mut program = Program {
             command,
             declared,
             holder,
             computing,
+            keep_ms,
             fetched: BTreeMap::new(),
             next: ProgramStep::End,
         };
@@ -74,7 +81,8 @@ impl Program {
     /// Continues with the answer to the request in `next`. The answer `Nil` means that a key has changed or is reserved, and ends
     /// the program.
     pub(super) fn advance(&mut self, answer: Answer) {
-        if let ProgramStep::Fetch(query) = std::mem::replace(&mut self.next, ProgramStep::End)
+        if let ProgramStep::Fetch(query) | ProgramStep::Stage(query) =
+            std::mem::replace(&mut self.next, ProgramStep::End)
             && answer != Answer::Nil
         {
             self.fetched.insert(query, answer);
@@ -91,7 +99,7 @@ impl Program {
     pub(super) fn awaited_key(&self) -> Option<Bytes> {
         match &self.next {
             ProgramStep::Fetch(query) => reserved_by(query),
-            ProgramStep::Install(..) | ProgramStep::End => None,
+            ProgramStep::Stage(_) | ProgramStep::Install(..) | ProgramStep::End => None,
         }
     }
 
@@ -102,10 +110,15 @@ impl Program {
             has_keys: Cell::new(false),
         };
         let mut workspace = Workspace::new(&run, &self.declared);
+        workspace.bulk = self.keep_ms.map(|_| BulkSizes {
+            hidden_elements: 1,
+            staged_rows: 1,
+        });
         let answer = workspace.run(Step::Write(Slice(&self.command)));
         let answer = Answer::decode(answer).expect("a workspace answers with an answer");
+        workspace.stage(&|| true);
         match run.missing.get() {
-            Some(query) => ProgramStep::Fetch(query.clone()),
+            Some(step) => step.clone(),
             None => (workspace.install()).map_or(ProgramStep::End, |install| {
                 ProgramStep::Install(install, Box::new(answer))
             }),
@@ -126,10 +139,13 @@ fn reserved_by(query: &Bytes) -> Option<Bytes> {
 
 impl Run<'_> {
     fn read(&self, query: &Query<'_>) -> Option<&Answer> {
-        let query = query.encode();
-        let answer = self.program.fetched.get(&query);
+        self.answer(query.encode(), ProgramStep::Fetch)
+    }
+
+    fn answer(&self, request: Bytes, step: fn(Bytes) -> ProgramStep) -> Option<&Answer> {
+        let answer = self.program.fetched.get(&request);
         if answer.is_none() {
-            self.missing.get_or_init(|| query);
+            self.missing.get_or_init(|| step(request));
         }
         answer
     }
@@ -152,7 +168,14 @@ impl Source for Run<'_> {
     }
 
     fn members(&self, read: Members<'_>) -> Option<Page> {
-        let (holder, count) = (self.program.holder, PAGE_PARTS);
+        let (holder, count) = (
+            self.program.holder,
+            if is_queue(read.key.0) {
+                PAGE_PARTS
+            } else {
+                u32::MAX
+            },
+        );
         let Answer::Page(page) = self.read(&Query::Members(Members {
             holder,
             count,
@@ -162,6 +185,14 @@ impl Source for Run<'_> {
             panic!("a read of members is answered with a page");
         };
         Some(page.clone())
+    }
+
+    fn stage(&self, piece: Stage<'_>) -> Option<(u64, u64)> {
+        let piece = Command::Stage(Stage {
+            keep_ms: self.program.keep_ms?,
+            ..piece
+        });
+        Stage::receipt(self.answer(piece.encode(), ProgramStep::Stage)?)
     }
 
     /// Returns 0, because no queue has a deadline.

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use flotilla_history::rng::Rng;
 use flotilla_kv::limits::PACKED_BYTES_MAX;
 use flotilla_kv::types::list::{End, ListOperation};
-use flotilla_kv::{Answer, Command, KeyCommand, Slice, StringCommand, Tree, Typed};
+use flotilla_kv::types::reap::ReapOperation;
+use flotilla_kv::{Answer, Command, KeyCommand, Slice, StringCommand, Tree, Typed, TypedOperation};
 
 const QUEUE: &[u8] = b" queue";
 
@@ -58,6 +59,14 @@ pub(crate) enum QueueChange {
     Move(Bytes),
     /// Replaces this queue.
     Rename(Bytes),
+    /// Removes these numbers of elements from the left and from the right end. A program may hide them.
+    Trim(u64, u64),
+    /// Changes no element, but deletes hidden rows.
+    Reap,
+    /// Changes no queue, but corrects the index of due times.
+    FindDue,
+    /// Runs this encoded command on a key that is no queue (`indexed.rs`).
+    Other(Bytes),
     Delete,
     /// Changes no queue, but sweeps the members of the deleted queues in the range.
     Upkeep,
@@ -75,11 +84,14 @@ impl QueueOperation {
     pub(super) fn draw(rng: &mut Rng, keys: &[u8], id: u64) -> QueueOperation {
         let [key, other] = [(); 2].map(|()| Bytes::from([&keys::name(rng.pick(keys))[..], QUEUE].concat()));
         let (end, count) = (rng.pick(&[End::Left, End::Right]), rng.between(1, 4));
-        let change = match rng.below(16) {
+        let change = match rng.below(23) {
             0..6 => QueueChange::Push(end, (0..count).map(|at| id * NUMBERS_EACH + at).collect()),
             6..9 => QueueChange::Pop(end, count),
             9..13 => QueueChange::Move(other),
-            13 => QueueChange::Rename(other),
+            16..19 => QueueChange::Trim(rng.below(3), rng.below(2)),
+            19 => QueueChange::Reap,
+            21 => QueueChange::FindDue,
+            13 | 20 => QueueChange::Rename(other),
             14 => QueueChange::Delete,
             _ => QueueChange::Upkeep,
         };
@@ -96,7 +108,7 @@ impl QueueOperation {
 
     /// Returns `true` if the operation is an upkeep entry, which names no key and has no mark.
     pub(super) fn is_upkeep(&self) -> bool {
-        matches!(self.change, QueueChange::Upkeep)
+        matches!(self.change, QueueChange::Upkeep | QueueChange::FindDue)
     }
 
     /// Encodes the operation as a command.
@@ -114,6 +126,13 @@ impl QueueOperation {
                 let (to, absent) = (Slice(to), false);
                 KeyCommand::Rename { key, to, absent }.encode()
             }
+            QueueChange::Trim(left, right) => typed(
+                vec![key],
+                ListOperation::Trim(left.cast_signed(), -1 - right.cast_signed()),
+            ),
+            QueueChange::Reap => typed(vec![key], ReapOperation::HiddenRows),
+            QueueChange::FindDue => Command::FindDue.encode(),
+            QueueChange::Other(command) => command.clone(),
             QueueChange::Delete => KeyCommand::Delete { keys: vec![key] }.encode(),
             QueueChange::Upkeep => StringCommand::Batch {
                 operations: Vec::new(),
@@ -123,7 +142,8 @@ impl QueueOperation {
     }
 }
 
-fn typed<'a>(keys: Vec<Slice<'a>>, operation: ListOperation<'a>) -> Bytes {
+/// Encodes an operation as a command.
+pub(super) fn typed<'a>(keys: Vec<Slice<'a>>, operation: impl Into<TypedOperation<'a>>) -> Bytes {
     let (seed, operation) = (0, operation.into());
     Command::Typed(Typed {
         keys,

@@ -1,5 +1,6 @@
 //! The workload of the transaction clients: the options that a seed determines, and the random operations.
 
+use super::indexed::{self, FIELDS};
 use super::operation::{ListStep, NUMBERS_EACH, Operation, account_key, balance, list_key, list_read};
 use super::program::Program;
 use super::queues::QueueOperation;
@@ -25,6 +26,8 @@ pub(crate) struct Workload {
     queues: Vec<u8>,
     /// The share of operations, in permille, that use the queues.
     pub(crate) queueing: u64,
+    /// The share of those operations, in permille, that use a collection with an index instead.
+    pub(super) indexing: u64,
     /// The share of the other operations, in permille, that use the accounts.
     pub(super) banking: u64,
     /// The share of the operations on lists, in permille, that are plain requests for one key.
@@ -93,6 +96,7 @@ impl Workload {
             gateway: rng.pick(&[100, 300, 600]),
             disturbed: rng.pick(&[0, 50, 200]),
             lagging: rng.pick(&[0, 50, 300]),
+            indexing: rng.pick(&[0, 0, 0, 200]),
         }
     }
 
@@ -104,6 +108,7 @@ impl Workload {
             lists: spread.clone(),
             queues: spread[..3].to_vec(),
             queueing: 0,
+            indexing: 0,
             accounts: spread,
             banking: 0,
             plain: 400,
@@ -162,15 +167,25 @@ impl Workload {
             true => rng.between(1100 * MS, 1500 * MS),
             false => rng.pick(&[0, 0, 10 * MS]),
         };
-        Program::new(operation.encode(), declared, holder, computing)
+        Program::new(
+            operation.encode(),
+            declared,
+            holder,
+            computing,
+            rng.pick(&[None, Some(10), Some(300), Some(300)]),
+        )
     }
 
     /// Draws an operation. `id` must be unique.
     pub(super) fn operation(&self, rng: &mut Rng, id: u64) -> Operation {
         if self.queueing > 0 && rng.chance(self.queueing) {
-            let operation = QueueOperation::draw(rng, &self.queues, id);
-            let is_program = !operation.is_upkeep() && rng.chance(PROGRAMS);
-            let program = is_program.then(|| self.program(rng, &operation));
+            let operation = match rng.chance(self.indexing) {
+                true => indexed::draw(rng, &self.queues),
+                false => QueueOperation::draw(rng, &self.queues, id),
+            };
+            let is_program =
+                !operation.is_upkeep() && !operation.key.ends_with(FIELDS) && rng.chance(PROGRAMS);
+            let program = is_program.then(|| Box::new(self.program(rng, &operation)));
             return Operation::Queue(operation, program);
         }
         if rng.chance(self.banking) {

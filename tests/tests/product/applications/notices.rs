@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, channel};
 
 /// A connection in RESP3, with the messages that it has been pushed.
-struct Listener(Connection, Receiver<PushInfo>);
+pub(super) struct Listener(Connection, Receiver<PushInfo>);
 
 impl Listener {
-    fn new(port: u16, line: &str) -> Listener {
+    pub(super) fn new(port: u16, line: &str) -> Listener {
         let (mut link, (sender, pushes)) = (
             redis::Client::open(format!("redis://127.0.0.1:{port}/?protocol=resp3"))
                 .and_then(|client| client.get_connection())
@@ -49,7 +49,7 @@ impl Listener {
     }
 
     /// Waits for `count` messages, and returns them sorted.
-    fn wait_for(&mut self, count: usize, cause: &str) -> Vec<String> {
+    pub(super) fn wait_for(&mut self, count: usize, cause: &str) -> Vec<String> {
         let mut all = Vec::new();
         wait_until(&format!("{count} messages follow {cause}"), || {
             all.extend(self.take());

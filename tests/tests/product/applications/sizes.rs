@@ -101,12 +101,15 @@ fn values_of_eight_mebibytes_work_and_refusals_are_logged_once() {
 }
 
 #[test]
-fn clean_ups_remove_more_rows_than_one_entry_can_change() {
+fn clean_ups_and_renames_change_more_rows_than_one_entry_holds() {
     let mut twins = Twins::start();
     twins.fill(140_000, "'zadd', 'z', i, i");
     twins.fill(270_000, "'rpush', 'l', i");
     twins.fill(270_000, "'xadd', 'x', i + 1, 'f', i");
     twins.run("XGROUP CREATE x g 0; XREADGROUP GROUP g c COUNT 300 STREAMS x >; EXPIREAT z 4102444800; EXPIREAT l 4102444800; EXPIREAT x 4102444800");
+    twins.run("MULTI; RPUSH l last; RENAME l a; LPOP a; EXEC; COPY a l; MOVE a 1; SELECT 1; LTRIM a 100000 100009; SELECT 0");
+    twins.eval("redis.call('rename', 'z', 'y') return redis.call('zrem', 'y', 5)");
+    twins.run("RENAME y z");
     twins.run("ZREMRANGEBYSCORE z (70 139000; LTRIM l -900 -8; XTRIM x MINID 269500; ZADD z 500 500; LPUSH l a; RPUSH l b; XADD x 300000 f v; XACK x g 7; XLEN x; XINFO GROUPS x");
     twins.assert_same();
     for (arguments, line) in [
@@ -118,6 +121,20 @@ fn clean_ups_remove_more_rows_than_one_entry_can_change() {
         twins.fill(20_000, arguments);
         twins.run(line);
     }
+    twins.assert_same();
+}
+
+#[test]
+fn a_clean_up_may_both_remove_and_keep_more_than_one_entry_holds() {
+    let mut twins = Twins::start();
+    twins.fill(80_000, "'zadd', 'z', i, string.format('%099d%099d', 0, i)");
+    let size = |twins: &mut Twins| ask::<u64>(&mut twins.links[1], "MEMORY USAGE z", b"");
+    let (before, old) = (size(&mut twins), format!("{:0198}", 7));
+    twins.run(&format!("MULTI; ZREMRANGEBYSCORE z 0 40000; ZSCORE z {old}; ZADD z 7 {old} 1 a 39999 b; ZPOPMIN z; ZCARD z; EXEC"));
+    twins.run("ZRANGE z 0 3; ZRANK z b; ZCOUNT z 0 60000");
+    flotilla_tests::cluster::wait_until("the hidden rows are reaped", || {
+        size(&mut twins) < before * 51 / 100
+    });
     twins.assert_same();
 }
 

@@ -1,6 +1,7 @@
 //! Compares users and their rights with those of a real redis-server.
 
 use super::{Generator, Pair, Redis, TestedGateway, Words, elements, escaped, line, seed, sorted, words};
+use crate::applications::fields::is_field_command;
 use flotilla_access::CommandId;
 use flotilla_access::catalog::Category;
 
@@ -72,7 +73,8 @@ fn split(command: &str) -> Words {
 
 /// Returns the commands and subcommands that Redis 7.0 knows too.
 fn catalog() -> impl Iterator<Item = CommandId> {
-    CommandId::all().filter(|id| !NOT_IN_REDIS.contains(&id.name()))
+    CommandId::all()
+        .filter(|id| !NOT_IN_REDIS.contains(&id.name()) && !is_field_command(id.name().as_bytes()))
 }
 
 #[test]

@@ -17,12 +17,13 @@ use crate::answer::Failure;
 use crate::collection::{Collection, Interval};
 use crate::keyspace::head::decode_head;
 use crate::keyspace::members;
-use crate::keyspace::overlay::Direction;
 use crate::keyspace::row_key::{RowKey, join};
+use crate::keyspace::state::Direction;
 use crate::limits::{BUILT_LEAVES_MAX, INDEX_NODE_BYTES, LEAF_MEMBERS};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 const FAMILY: u8 = 2;
@@ -114,22 +115,19 @@ impl<'a> Index<'a> {
 
     /// Returns the number of ordered parts that are less than `bound`.
     pub(super) fn rank(&self, set: &Collection<'_>, bound: &[u8]) -> Result<u64, Failure> {
-        let (start, before) = self.descend(set, |entries, _| position(entries, bound));
-        Ok(before.saturating_add(set.pass((&start, bound), LEAF_MEMBERS_MAX, |_, _| {})?))
+        let (start, ranks) = self.descend(set, |entries, _| position(entries, bound));
+        Ok(ranks
+            .start
+            .saturating_add(set.pass((&start, bound), LEAF_MEMBERS_MAX, |_, _| {})?))
     }
 
     /// Returns the interval of the ordered parts from `rank` on.
     pub(super) fn seek(&self, set: &Collection<'_>, rank: u64) -> Result<Interval, Failure> {
-        let (start, before) = self.descend(set, |entries, mut end| {
-            entries
-                .iter()
-                .take_while(|entry| {
-                    end = end.saturating_add(entry.members);
-                    end <= rank
-                })
-                .count()
-        });
-        let (mut found, skipped) = (start.to_vec(), rank.saturating_sub(before).min(LEAF_MEMBERS_MAX));
+        let (start, ranks) = self.leaf_at(set, rank);
+        let (mut found, skipped) = (
+            start.to_vec(),
+            rank.saturating_sub(ranks.start).min(LEAF_MEMBERS_MAX),
+        );
         set.pass((&start, END), skipped + 1, |at, part| {
             if at == skipped {
                 found = part.to_vec()
@@ -141,14 +139,31 @@ impl<'a> Index<'a> {
         })
     }
 
-    /// Returns the start of a leaf, and the number of members before it. `choose` gets the entries of each
+    /// Returns the start and the ranks of the leaf that has `rank`.
+    fn leaf_at(&self, set: &Collection<'_>, rank: u64) -> (RowKey, Range<u64>) {
+        self.descend(set, |entries, mut end| {
+            entries
+                .iter()
+                .take_while(|entry| {
+                    end = end.saturating_add(entry.members);
+                    end <= rank
+                })
+                .count()
+        })
+    }
+
+    /// Returns the start and the ranks of a leaf. `choose` gets the entries of each
     /// node on the way and the number of members before them, and returns a position.
-    fn descend(&self, set: &Collection<'_>, choose: impl Fn(&[Entry<'_>], u64) -> usize) -> (RowKey, u64) {
-        let (mut start, mut before) = (RowKey::from_slice(START), 0);
+    fn descend(
+        &self,
+        set: &Collection<'_>,
+        choose: impl Fn(&[Entry<'_>], u64) -> usize,
+    ) -> (RowKey, Range<u64>) {
+        let (mut start, mut before, mut members) = (RowKey::from_slice(START), 0, 0);
         let mut enter = |entries: &[Entry<'_>]| {
             let at = choose(entries, before);
             let entry = entries.get(at)?;
-            before = before.saturating_add(total(&entries[..at]));
+            (before, members) = (before.saturating_add(total(&entries[..at])), entry.members);
             if at > 0 && entry.start.starts_with(START) {
                 start = RowKey::from_slice(&entry.start);
             }
@@ -158,7 +173,7 @@ impl<'a> Index<'a> {
         std::iter::successors(first, |node| enter(&decode(set.peek(&part_of(*node)).as_ref())))
             .take(DEPTH_MAX)
             .for_each(drop);
-        (start, before)
+        (start, before..before.saturating_add(members))
     }
 }
 
@@ -168,6 +183,28 @@ pub(super) fn note(set: &mut Collection<'_>, part: &[u8], change: i64) {
     if !set.meta().is_empty() {
         set.uncounted.push((RowKey::from_slice(part), change));
     }
+}
+
+/// Notes that `set` is about to hide `count` ordered parts from `start` on, with one change for each of their
+/// leaves. An incomplete index is dropped.
+pub(super) fn note_hidden(set: &mut Collection<'_>, start: &[u8], count: u64) -> Result<(), Failure> {
+    let Some(index) = Index::of(set) else {
+        set.set_meta(Bytes::new());
+        return Ok(());
+    };
+    let (mut rank, mut changes) = (index.rank(set, start)?, Vec::new());
+    let end = rank.saturating_add(count);
+    while rank < end {
+        let (start, ranks) = index.leaf_at(set, rank);
+        // A node is missing if the program has failed to fetch it.
+        if ranks.end <= rank {
+            break;
+        }
+        changes.push((start, -(ranks.end.min(end) - rank).cast_signed()));
+        rank = ranks.end;
+    }
+    set.uncounted = changes;
+    Ok(())
 }
 
 /// Counts the changes of an operation in the index of `set`, if it has one. Each node is written at most

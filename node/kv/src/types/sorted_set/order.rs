@@ -7,8 +7,8 @@
 use super::index::{self, Index};
 use crate::answer::Failure;
 use crate::collection::{Collection, Interval, named};
-use crate::keyspace::overlay::Direction;
 use crate::keyspace::row_key::{RowKey, join};
+use crate::keyspace::state::Direction;
 use crate::limits::LEAF_MEMBERS;
 use crate::types::ranks::Row;
 use bytes::Bytes;
@@ -136,9 +136,10 @@ pub(super) fn remove(set: &mut Collection<'_>, name: &[u8]) -> Result<(), Failur
 
 /// Removes the member whose ordered part a scan has returned, and returns that member.
 pub(super) fn remove_row(set: &mut Collection<'_>, row: Row) -> Result<ScoredMember, Failure> {
-    remove_part(set, &row.0, &row.1);
-    let member = scored(row);
+    let member = scored(row.clone());
+    // The name goes first, because in a hidden interval it counts only while its ordered part exists.
     set.remove_named(&member.0)?;
+    remove_part(set, &row.0, &row.1);
     Ok(member)
 }
 

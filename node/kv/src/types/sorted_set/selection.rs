@@ -1,10 +1,11 @@
 //! Selects consecutive members of a sorted set by their ranks, their scores or their names.
 
+use super::index::Index;
 use super::order::{self, FAMILY, Score};
 use crate::answer::Failure;
 use crate::collection::{Collection, Interval};
 use crate::encoding::Slice;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::limits::LEAF_MEMBERS;
 use crate::types::ranks::{Row, ranks_between};
 use serde::{Deserialize, Serialize};
@@ -82,8 +83,7 @@ impl<'a> Selection<'a> {
             Window::Ranks(start, stop) => {
                 return order::at_ranks(set, ranks_between(start, stop, set.length), self.direction);
             }
-            Window::Scores(min, max) => between_scores(min, max),
-            Window::Names(min, max) => between_names(set, min, max)?,
+            _ => self.window.interval(set)?,
         };
         order::page(set, interval, self.direction, self.offset, self.count)
     }
@@ -97,48 +97,35 @@ impl Window<'_> {
                 let ranks = ranks_between(start, stop, set.length);
                 Ok(ranks.end - ranks.start)
             }
-            Window::Scores(min, max) => order::count(set, between_scores(min, max)),
-            Window::Names(min, max) => order::count(set, between_names(set, min, max)?),
+            _ => order::count(set, self.interval(set)?),
         }
     }
 
-    /// Removes the members in the window with [`Collection::rewrite`], and returns its result.
-    pub(super) fn remove_by_rewriting(&self, set: &mut Collection<'_>) -> Result<bool, Failure> {
-        if !set.may_rewrite() {
-            return Ok(false);
-        }
-        let removed = self.count(set)?;
-        set.rewrite(set.length.saturating_sub(removed), |old, new| {
-            let before = |window: Interval| {
-                order::count(
-                    old,
-                    Interval {
-                        end: window.start,
-                        ..order::all()
-                    },
-                )
-            };
-            let first = match *self {
-                Window::Ranks(start, stop) => ranks_between(start, stop, old.length).start,
-                Window::Scores(min, max) => before(between_scores(min, max))?,
-                Window::Names(min, max) => before(between_names(old, min, max)?)?,
-            };
-            for ranks in [0..first, first + removed..old.length] {
-                let rows = old.at_ranks(FAMILY, ranks, Direction::Forward)?;
-                rows.into_iter()
-                    .map(order::scored)
-                    .try_for_each(|(name, score)| order::put(new, &name, score))?;
+    /// Returns the interval of the window's ordered parts. Without an index, it may walk through half of the
+    /// set.
+    pub(super) fn interval(&self, set: &Collection<'_>) -> Result<Interval, Failure> {
+        let bound = |rank| match Index::of(set).filter(|_| rank < set.length) {
+            Some(index) => index.seek(set, rank).map(|later| later.start),
+            None => Ok(set.bound_at(FAMILY, rank)),
+        };
+        match *self {
+            Window::Ranks(start, stop) => {
+                let ranks = ranks_between(start, stop, set.length);
+                Ok(Interval {
+                    start: bound(ranks.start)?,
+                    end: bound(ranks.end)?,
+                })
             }
-            Ok(())
-        })
+            Window::Scores(min, max) => Ok(between_scores(min, max)),
+            Window::Names(min, max) => between_names(set, min, max),
+        }
     }
 
     /// Returns `true` if the extent of the set shows that all its members lie in the window.
     pub(super) fn covers(&self, set: &Collection<'_>) -> Result<bool, Failure> {
         let interval = match *self {
             Window::Ranks(..) => return Ok(self.count(set)? == set.length),
-            Window::Scores(min, max) => between_scores(min, max),
-            Window::Names(min, max) => between_names(set, min, max)?,
+            _ => self.interval(set)?,
         };
         Ok(set
             .extent(FAMILY)

@@ -1,11 +1,11 @@
 //! Adds, reads, deletes and trims the entries of a stream.
 
 use super::id::{Id, IdRange};
-use super::storage::{AccessResult, ENTRIES, OWNED, PENDING, Stream, at_most, decode, encode};
-use crate::collection::{Interval, Outcome, Stop};
+use super::storage::{AccessResult, ENTRIES, Stream, at_most, decode, encode};
+use crate::collection::{Outcome, Stop};
 use crate::encoding::Slice;
-use crate::keyspace::overlay::Direction;
-use crate::limits::{PROGRAM_CHANGED_ROWS_MAX, REWRITE_REMOVED_MIN, STREAM_TRIM_STEP};
+use crate::keyspace::state::Direction;
+use crate::limits::STREAM_TRIM_STEP;
 use crate::tree::Tree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -142,9 +142,18 @@ impl Stream<'_> {
             return Ok(0);
         };
         let ids = IdRange { first: Id::MIN, last };
-        if self.parts.may_rewrite() && allowed(due) >= REWRITE_REMOVED_MIN.max(length / 2) {
-            let deleted = allowed(due.min(self.parts.count(ids.interval(&[ENTRIES]))?));
-            if self.keep_newest(length - deleted)? {
+        if self.parts.should_hide(allowed(due)) {
+            let mut interval = ids.interval(&[ENTRIES]);
+            let matching = self
+                .parts
+                .count_far(&interval, due.min(trim.limit.unwrap_or(u64::MAX)));
+            let deleted = allowed(due.min(matching));
+            if self.parts.should_hide(deleted) {
+                if !matches!((trim.threshold, trim.limit), (Threshold::MinId(_), None)) {
+                    interval.end = self.parts.bound_at(ENTRIES, deleted);
+                }
+                self.parts.hide(&interval, deleted)?;
+                self.meta.first = self.edge(Direction::Forward)?;
                 return Ok(deleted);
             }
         }
@@ -161,41 +170,6 @@ impl Stream<'_> {
             self.meta.first = self.edge(Direction::Forward)?;
         }
         Ok(deleted)
-    }
-
-    /// Keeps the newest `kept` entries and all groups with `Collection::rewrite`, and returns its result.
-    fn keep_newest(&mut self, kept: u64) -> AccessResult<bool> {
-        let all = |family| Interval::prefixed(&[family]);
-        // Each pending entry has two parts, which would have to be copied too.
-        let pending_max =
-            at_most(self.parts.length.saturating_sub(2 * kept)).min(PROGRAM_CHANGED_ROWS_MAX) / 2;
-        if self
-            .parts
-            .take(&all(PENDING), Direction::Forward, pending_max + 1)?
-            .len()
-            > pending_max
-        {
-            return Ok(false);
-        }
-        let is_rewritten = self.parts.rewrite(kept, |old, new| {
-            for family in ENTRIES..=OWNED {
-                let count = if family == ENTRIES {
-                    at_most(kept)
-                } else {
-                    usize::MAX
-                };
-                for (part, value) in old.take(&all(family), Direction::Backward, count)? {
-                    new.put(&part, value)?;
-                }
-            }
-            new.length = kept;
-            new.set_meta(old.meta().clone());
-            Ok(())
-        })?;
-        if is_rewritten {
-            self.meta.first = self.edge(Direction::Forward)?;
-        }
-        Ok(is_rewritten)
     }
 
     /// Returns the ID of the first entry in `direction`, or `Id::MIN` if there is none.

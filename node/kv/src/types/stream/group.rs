@@ -7,7 +7,7 @@ use super::id::{Id, IdRange};
 use super::storage::{AccessResult, CONSUMERS, GROUPS, OWNED, PENDING, Stream, at_most, decode, encode};
 use crate::collection::{Interval, Stop, named};
 use crate::keyspace::database;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

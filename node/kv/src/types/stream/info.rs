@@ -6,7 +6,7 @@ use super::id::IdRange;
 use super::storage::{AccessResult, Stream};
 use crate::collection::Outcome;
 use crate::encoding::Slice;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::limits::STREAM_TRIM_STEP;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};

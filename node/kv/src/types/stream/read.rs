@@ -10,7 +10,7 @@ use super::storage::{AccessResult, ParsedArguments, Stream, accept};
 use crate::answer::Failure;
 use crate::collection::{Context, Outcome, Stop};
 use crate::encoding::Slice;
-use crate::keyspace::overlay::Direction;
+use crate::keyspace::state::Direction;
 use crate::tree::Tree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -89,7 +89,8 @@ impl Selection<'_> {
         all.map(|(node, range)| (*node, range.period)).collect()
     }
 
-    pub(super) fn into_cut(self, id: CutId, time_ms: u64) -> Cut {
+    /// Returns the cut, or `None` if it would need staged rows that no key holds yet.
+    pub(super) fn into_cut(self, id: CutId, time_ms: u64) -> Option<Cut> {
         let ranges = self.ranges.iter().map(|(node, range)| {
             let span = range
                 .bounds
@@ -110,16 +111,16 @@ impl Selection<'_> {
                 time_ms: range.time_ms,
             }
         });
-        Cut {
+        Some(Cut {
             id,
             time_ms,
             ranges: ranges.collect(),
-            pending: self.pending(time_ms),
-        }
+            pending: self.pending(time_ms)?,
+        })
     }
 
     /// Returns the changes that a commit record holds for a branch whose intent is still there, in key order.
-    fn pending(&self, time_ms: u64) -> Vec<KeyEvent> {
+    fn pending(&self, time_ms: u64) -> Option<Vec<KeyEvent>> {
         let intents = self.ranges.iter().flat_map(|(_, range)| &range.intents);
         let numbers: BTreeMap<(Attempt, &[u8]), u64> = intents
             .map(|intent| ((intent.attempt, &intent.first_key[..]), intent.number))
@@ -136,14 +137,16 @@ impl Selection<'_> {
         let changes = open
             .flat_map(|branch| branch.changes)
             .filter(|change| self.span.contains(change.key.0));
-        let mut events: Vec<KeyEvent> = changes.map(|change| event_of(&change, time_ms)).collect();
+        let mut events: Vec<KeyEvent> = changes
+            .map(|change| event_of(&change, time_ms))
+            .collect::<Option<_>>()?;
         events.sort_by(|one, other| one.key.cmp(&other.key));
-        events
+        Some(events)
     }
 }
 
-fn event_of(change: &Change<'_>, time_ms: u64) -> KeyEvent {
-    KeyEvent {
+fn event_of(change: &Change<'_>, time_ms: u64) -> Option<KeyEvent> {
+    Some(KeyEvent {
         key: Bytes::copy_from_slice(change.key.0),
         version: 0,
         time_ms,
@@ -154,6 +157,7 @@ fn event_of(change: &Change<'_>, time_ms: u64) -> KeyEvent {
             },
             Content::Collection(collection) => collection_effect(collection, change.deadline),
             Content::Deleted => Effect::Deleted,
+            Content::Staged { .. } => return None,
         },
-    }
+    })
 }

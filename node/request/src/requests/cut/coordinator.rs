@@ -51,7 +51,9 @@ impl Shared {
         let cut = async {
             let selection = self.select(&held, &span, fences)?;
             self.release(&nodes, id, selection.periods()).await?;
-            let mut cut = selection.into_cut(id, time_ms);
+            let mut cut = selection.into_cut(id, time_ms).ok_or_else(|| {
+                SpanRefusal::CutFailed("a large collection is being renamed or copied".to_owned())
+            })?;
             fences::leave_out(&mut cut.ranges, fences);
             match !pin || self.view.pins().describe(&cut) {
                 true => Ok(cut),

@@ -121,7 +121,11 @@ pub(super) fn run(transaction: &Transaction, branches: &[Branch<'_>], home: usiz
     let home = branches[home].granted();
     let inputs = branches.iter().map(Branch::granted).flat_map(|grant| {
         let skew_ms = grant.skew_ms(home, now);
-        grant.rows().into_iter().map(move |row| Input { row, skew_ms })
+        grant.rows().into_iter().map(move |row| Input {
+            row,
+            skew_ms,
+            locked_at: grant.clock,
+        })
     });
     transaction.run(home.clock_at(now), &inputs.collect::<Vec<_>>())
 }

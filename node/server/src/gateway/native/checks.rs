@@ -157,6 +157,15 @@ impl Checks<'_> {
     /// Checks the keys and the strings that a restore or an import writes.
     fn records(&self, records: &[Record]) -> CheckResult {
         for record in records {
+            if record.collection.is_some()
+                && kv::head::has_due_time(&record.value)
+                && !self.service.allows(kv::feature_level::WINDOW_LEVEL)
+            {
+                return Err(bad_request(
+                    "a collection needs release 0.1.3 on all nodes: finish the upgrade, or wait a few seconds if \
+                     the nodes have just started, and repeat the command",
+                ));
+            }
             let (database, key) = kv::database::split(&record.key);
             let keys = KeyChecks {
                 limits: self.limits,

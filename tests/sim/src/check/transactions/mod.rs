@@ -14,7 +14,10 @@
 //! | `nothing_left` | After all faults have ended, every intent and every record is deleted. |
 //! | `members_exact` | A queue holds exactly the elements that its committed changes give, and a pop returns the right ones. |
 //! | `no_orphans` | Each member row belongs to a key or to a garbage row, and a range with garbage rows asks for upkeep. |
+//! | `indexes_exact` | The ranks of a sorted set agree with its rows, and a collection with rows to reap is
+//! in the index of due times. |
 
+mod indexes;
 mod queues;
 mod values;
 
@@ -212,6 +215,12 @@ impl Transactions {
             })?;
             self.intents[found.expect("just checked")].committed = Some(changes_of(branch));
             all.extend(changes_of(branch));
+            self.totals.staged_across_ranges += u64::from(
+                branch
+                    .changes
+                    .iter()
+                    .any(|change| matches!(change.content, flotilla_kv::Content::Staged { .. })),
+            );
         }
         if let Some((once, answer)) = commit.kept.filter(|(once, _)| self.queues.has(once.mark.number)) {
             self.totals.queues_across_ranges += u64::from(self.queues.on_logged(once.mark.number, answer.0)?);
@@ -354,6 +363,7 @@ impl Transactions {
         }
         let is_locked = |key: &[u8]| self.stored_locks[&group].holder(key).is_some();
         self.queues.on_state(state, is_locked)?;
+        indexes::check(state, &mut self.totals)?;
         self.compare(state)
     }
 

@@ -94,7 +94,11 @@ impl Queues {
                 self.expected.insert(to, queue);
             }
             QueueChange::Delete => queue.clear(),
-            QueueChange::Upkeep => {}
+            QueueChange::Trim(left, right) => {
+                queue.truncate(queue.len().saturating_sub(right as usize));
+                queue.drain(..queue.len().min(left as usize));
+            }
+            QueueChange::Upkeep | QueueChange::FindDue | QueueChange::Reap | QueueChange::Other(_) => {}
         }
         Vec::new()
     }
@@ -126,6 +130,7 @@ impl Queues {
     pub(super) fn on_state(&mut self, state: &State, is_locked: impl Fn(&[u8]) -> bool) -> Verdict {
         let (group, id, span) = (state.group, state.applied, state.range.span());
         let mut large = generations(state, members::member_rows(span));
+        large.retain(|(key, _), _| is_queue(key));
         let before = self.large.len();
         self.large
             .retain(|seen| !span.contains(&seen.0) || large.contains_key(seen));
@@ -159,17 +164,17 @@ impl Queues {
     }
 }
 
-/// The values of member rows or garbage rows, by key and generation.
-type Generations = BTreeMap<(Bytes, u64), Vec<Bytes>>;
+/// The parts and values of member rows or garbage rows, by key and generation.
+type Generations = BTreeMap<(Bytes, u64), Vec<(Bytes, Bytes)>>;
 
 fn generations(state: &State, (start, end): (Bytes, Bytes)) -> Generations {
     let mut found = Generations::new();
     for (row, value) in state.rows.range(start..end) {
-        let (key, generation, _) = members::split(row).expect("only such rows lie between the bounds");
+        let (key, generation, part) = members::split(row).expect("only such rows lie between the bounds");
         found
             .entry((key.into(), generation))
             .or_default()
-            .push(value.clone());
+            .push((row.slice_ref(part), value.clone()));
     }
     found
 }
@@ -180,7 +185,11 @@ fn elements(key: Bytes, row: &Bytes, large: &mut Generations) -> Option<VecDeque
     let record = Record::decode(row.clone())?;
     let (summary, body) = decode_head(&record.value)?;
     let rows = large.remove(&(key, summary.generation)).unwrap_or_default();
-    let values = (body.packed.iter().map(|(_, value)| value.0)).chain(rows.iter().map(|value| &value[..]));
+    let rows: BTreeMap<_, _> = rows
+        .iter()
+        .filter_map(|(part, value)| Some((body.hidden.visible(part)?, value)))
+        .collect();
+    let values = (body.packed.iter().map(|(_, value)| value.0)).chain(rows.values().map(|value| &value[..]));
     let numbers: VecDeque<u64> = values.map(number_of).collect::<Option<_>>()?;
     (summary.length > 0 && summary.length == numbers.len() as u64).then_some(numbers)
 }

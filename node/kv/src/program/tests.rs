@@ -1,0 +1,348 @@
+//! Compares programs that hide and stage rows with programs that change them one by one.
+
+use super::{BulkSizes, FetchedHead, Source, Workspace};
+use crate::answer::Page;
+use crate::head::Summary;
+use crate::limits::STAGED_KEPT_MS;
+use crate::query::fetch::Members;
+use crate::record::Record;
+use crate::state::user_row;
+use crate::types::dump::DumpOperation;
+use crate::types::elements::ElementReader;
+use crate::types::list::{End, ListOperation};
+use crate::types::sorted_set::{AddOptions, ScoreBound, Selection, SortedSetOperation, Window};
+use crate::types::stream::{Id, NewId, StreamOperation, Threshold, Trim};
+use crate::{
+    Answer, Applier, Command, Direction, KeyCommand, Slice, Stage, Step, Typed, TypedOperation, members,
+};
+use bytes::Bytes;
+use multiraft::Stamp;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64;
+
+const KEY: Slice<'_> = Slice(b"key");
+const OTHER: Slice<'_> = Slice(b"longer key");
+
+#[derive(Default)]
+struct TestRange {
+    rows: RefCell<BTreeMap<Bytes, Bytes>>,
+    now: Cell<u64>,
+    bulk: Option<BulkSizes>,
+}
+
+impl Source for TestRange {
+    fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
+        Some(
+            keys.iter()
+                .map(|key| FetchedHead {
+                    record: self.record(key),
+                    skew_ms: 0,
+                })
+                .collect(),
+        )
+    }
+
+    fn members(&self, read: Members<'_>) -> Option<Page> {
+        Some(Members { count: 30, ..read }.page(
+            &*self.rows.borrow(),
+            Summary::of(&self.record(read.key.0)?)?.generation,
+        ))
+    }
+
+    fn stage(&self, piece: Stage<'_>) -> Option<(u64, u64)> {
+        Stage::receipt(&self.apply(&Command::Stage(piece).encode()))
+    }
+
+    fn time(&self) -> u64 {
+        1
+    }
+}
+
+impl TestRange {
+    fn with_bulk() -> TestRange {
+        TestRange {
+            bulk: Some(BulkSizes {
+                hidden_elements: 20,
+                staged_rows: 50,
+            }),
+            ..TestRange::default()
+        }
+    }
+
+    fn record(&self, key: &[u8]) -> Option<Record> {
+        Record::decode(self.rows.borrow().get(&user_row(key))?.clone())
+    }
+
+    fn apply(&self, command: &[u8]) -> Answer {
+        let mut rows = self.rows.borrow_mut();
+        let mut applier = Applier::begin(&mut *rows);
+        let answer = applier.command(Stamp(self.now.get()), command);
+        applier.finish();
+        Answer::decode(answer).unwrap()
+    }
+
+    /// Runs `commands` as one program, and returns their answers and its `Install`.
+    fn prepare(&self, commands: &[Bytes]) -> (Vec<Bytes>, Option<Bytes>) {
+        let mut workspace = Workspace::new(self, &[]);
+        workspace.bulk = self.bulk;
+        let answers = commands
+            .iter()
+            .map(|command| workspace.run(Step::Write(Slice(command))))
+            .collect();
+        assert!(workspace.stage(&|| true));
+        (answers, workspace.install())
+    }
+
+    fn run(&self, commands: &[Bytes]) -> Vec<Bytes> {
+        let (answers, install) = self.prepare(commands);
+        assert!(install.is_none_or(|install| self.apply(&install) == Answer::Done));
+        answers
+    }
+
+    /// Takes one step of cleanup, and returns `true` if another one is needed.
+    fn clean_up(&self) -> bool {
+        let answer = self.apply(&Command::FindDue.encode());
+        if let Answer::Values(reaps) = &answer {
+            reaps.iter().flatten().for_each(|reap| drop(self.apply(reap)));
+        }
+        self.apply(&Command::CleanUp.encode()) != Answer::Integer(0) || answer != Answer::Nil
+    }
+
+    /// Returns the elements that an export finds, and checks the size in the head.
+    fn export(&self) -> Vec<String> {
+        let Some(record) = self.record(KEY.0) else {
+            return Vec::new();
+        };
+        let (summary, mut reader) = (
+            Summary::of(&record).unwrap(),
+            ElementReader::new(&record.value).unwrap(),
+        );
+        let (prefix, rows) = (members::prefix(KEY.0, summary.generation), self.rows.borrow());
+        let rows = rows.range(prefix.clone()..members::end_of(&prefix));
+        assert_eq!(
+            summary.member_bytes,
+            rows.clone()
+                .map(|(row, value)| (row.len() + value.len()) as u64)
+                .sum::<u64>()
+        );
+        let elements: Vec<_> = rows
+            .filter_map(|(row, value)| reader.take(row.slice(prefix.len()..), value.clone()))
+            .collect();
+        let mut elements: Vec<_> = elements
+            .into_iter()
+            .chain(reader.finish())
+            .map(|element| format!("{element:?}"))
+            .collect();
+        if summary.kind == crate::head::Kind::SortedSet {
+            elements.sort();
+        }
+        elements
+    }
+
+    /// Returns the number of member rows and garbage rows, without those of an index.
+    fn member_rows(&self) -> usize {
+        self.rows
+            .borrow()
+            .keys()
+            .filter_map(|row| members::split(row))
+            .filter(|(.., part)| part.first() != Some(&2))
+            .count()
+    }
+}
+
+fn typed<'a>(operation: impl Into<TypedOperation<'a>>) -> Bytes {
+    Command::Typed(Typed {
+        keys: vec![KEY],
+        seed: 0,
+        operation: operation.into(),
+    })
+    .encode()
+}
+
+fn rename(key: Slice<'_>, to: Slice<'_>) -> Bytes {
+    KeyCommand::Rename {
+        key,
+        to,
+        absent: false,
+    }
+    .encode()
+}
+
+fn transaction(commands: &[Bytes]) -> Bytes {
+    Command::Exec {
+        watched: Vec::new(),
+        steps: commands
+            .iter()
+            .map(|command| Step::Write(Slice(command)))
+            .collect(),
+        bytes_max: u64::MAX,
+    }
+    .encode()
+}
+
+/// Draws commands, given a function that returns a number below its argument, and some names.
+type Draw = fn(&dyn Fn(i64) -> i64, &[Slice<'_>]) -> Vec<Bytes>;
+
+/// Runs the same random programs on two ranges.
+fn compare(draw: Draw) {
+    let (plain, bulk, counter, mut hidden) =
+        (TestRange::default(), TestRange::with_bulk(), Cell::new(0_u64), 0);
+    let below =
+        |end: i64| (xxh3_64(&counter.replace(counter.get() + 1).to_le_bytes()) >> 1).cast_signed() % end;
+    for round in 0..60 {
+        let mut commands = Vec::new();
+        for _ in 0..=below(4) {
+            let names: Vec<_> = (0..=below(2000))
+                .map(|_| below(5000))
+                .map(|name| format!("{name:0width$}", width = if name % 90 == 0 { 300 } else { 1 }))
+                .collect();
+            commands.extend(draw(
+                &below,
+                &names
+                    .iter()
+                    .map(|name| Slice(name.as_bytes()))
+                    .collect::<Vec<_>>(),
+            ));
+            if below(15) == 0 {
+                commands.extend([rename(KEY, OTHER), rename(OTHER, KEY)]);
+            }
+        }
+        commands.extend((round % 5 == 0).then(|| typed(DumpOperation::Dump)));
+        if below(2) == 0 {
+            commands = vec![transaction(&commands)];
+        }
+        for (found, expected) in bulk.run(&commands).into_iter().zip(plain.run(&commands)) {
+            let show = |answer: &Bytes| format!("{:?}", Answer::decode(answer.clone()));
+            assert!(
+                found == expected,
+                "round {round}: {:.500} instead of {:.500}",
+                show(&found),
+                show(&expected)
+            );
+        }
+        hidden += u32::from(
+            bulk.record(KEY.0)
+                .is_some_and(|record| crate::head::has_due_time(&record.value)),
+        );
+        if below(2) == 0 {
+            bulk.clean_up();
+            bulk.apply(&typed(SortedSetOperation::Index));
+        }
+        assert!(
+            bulk.export() == plain.export(),
+            "the elements differ in round {round}"
+        );
+    }
+    while plain.clean_up() || bulk.clean_up() {}
+    assert!(hidden > 8, "{hidden}");
+    assert_eq!(
+        (bulk.member_rows(), crate::next_expiry(&*bulk.rows.borrow())),
+        (plain.member_rows(), None)
+    );
+}
+
+#[test]
+fn a_list_behaves_as_if_its_hidden_rows_were_gone() {
+    compare(|below, names| {
+        let end = [End::Left, End::Right][below(2) as usize];
+        vec![typed(match below(7) {
+            0..3 => ListOperation::Push(end, names.to_vec()),
+            3 | 4 => ListOperation::Trim(below(1500), -1 - below(1500)),
+            5 => ListOperation::Insert {
+                side: end,
+                pivot: names[0],
+                element: KEY,
+            },
+            _ => ListOperation::Pop(end, Some(100)),
+        })]
+    });
+}
+
+#[test]
+fn a_sorted_set_behaves_as_if_its_hidden_rows_were_gone() {
+    use SortedSetOperation::*;
+    compare(|below, names| {
+        let (low, rank) = (below(12) - 2, below(2000));
+        let bound = |score: i64| ScoreBound {
+            score: (score as f64).into(),
+            is_exclusive: below(2) == 0,
+        };
+        let window = match below(2) {
+            0 => Window::Ranks(rank, rank + below(2000)),
+            _ => Window::Scores(bound(low), bound(low + below(8))),
+        };
+        let write = match below(7) {
+            0..4 => Add(
+                AddOptions::default(),
+                names
+                    .iter()
+                    .map(|name| ((below(10) as f64).into(), *name))
+                    .collect(),
+            ),
+            4 | 5 => RemoveRange(window),
+            _ if rank % 2 == 0 => Pop(Direction::Forward, Some(300)),
+            _ => Remove(names.to_vec()),
+        };
+        let selection = Selection {
+            window: Window::Ranks(rank, rank + 9),
+            direction: Direction::Backward,
+            offset: 0,
+            count: 0,
+        };
+        [
+            write,
+            Rank(Direction::Forward, names[0]),
+            Range(selection, true),
+            Scan {
+                cursor: 0,
+                pattern: Some(Slice(b"1*")),
+                count: u64::MAX,
+            },
+        ]
+        .map(typed)
+        .into()
+    });
+}
+
+#[test]
+fn a_stream_behaves_as_if_its_hidden_rows_were_gone() {
+    compare(|below, names| {
+        let add = |name: &Slice<'_>| {
+            typed(StreamOperation::Add {
+                id: NewId::Automatic,
+                fields: vec![*name; 2],
+                trim: None,
+                creates: true,
+            })
+        };
+        let threshold = match below(2) {
+            0 => Threshold::MaxLength(below(2000) as u64),
+            _ => Threshold::MinId(Id {
+                ms: 1,
+                sequence: below(20_000) as u64,
+            }),
+        };
+        let trim = typed(StreamOperation::Trim(Trim {
+            threshold,
+            limit: (below(2) == 0).then(|| below(900) as u64),
+        }));
+        names.iter().step_by(8).map(add).chain([trim]).collect()
+    });
+}
+
+#[test]
+fn staged_rows_are_kept_for_their_time_and_a_later_install_changes_nothing() {
+    for (delay, answer) in [(STAGED_KEPT_MS - 1, Answer::Done), (STAGED_KEPT_MS, Answer::Nil)] {
+        let range = TestRange::with_bulk();
+        range.run(&[typed(ListOperation::Push(End::Left, vec![KEY; 9000]))]);
+        let install = range.prepare(&[rename(KEY, OTHER)]).1.unwrap();
+        assert!(install.len() < 200 && range.record(OTHER.0).is_none());
+        range.now.set(delay.into());
+        while range.clean_up() {}
+        assert_eq!(range.apply(&install), answer);
+        range.run(&[rename(OTHER, KEY)]);
+        while range.clean_up() {}
+        assert_eq!((range.export().len(), range.member_rows()), (9000, 9000));
+    }
+}

@@ -1,0 +1,88 @@
+//! Checks `indexes_exact` on the rows of one range.
+
+use crate::check::{Verdict, require};
+use crate::machine::State;
+use crate::report::Totals;
+use flotilla_kv::head::{Kind, decode_head};
+use flotilla_kv::record::Record;
+use flotilla_kv::state::user_key;
+use flotilla_kv::types::sorted_set::SortedSetOperation;
+use flotilla_kv::{self as kv, Answer, Direction, Query, Slice, Tree, Typed, members};
+use multiraft::{Queried, Stamp};
+
+const NAME: &str = "indexes_exact";
+/// The length of a part's family and its score or deadline.
+const PREFIX_BYTES: usize = 9;
+
+pub(super) fn check(state: &State, totals: &mut Totals) -> Verdict {
+    for (row, value) in &state.rows {
+        let Some(key) = user_key(row).filter(|key| state.range.span().contains(key)) else {
+            continue;
+        };
+        let Some(record) = Record::decode(value.clone()).filter(|record| record.is_collection) else {
+            continue;
+        };
+        let (summary, body) = decode_head(&record.value).expect("a collection has a head");
+        let prefix = members::prefix(key, summary.generation);
+        let rows = state
+            .rows
+            .range(prefix.clone()..members::end_of(&prefix))
+            .map(|(row, _)| &row[prefix.len()..]);
+        let mut parts: Vec<_> = rows
+            .chain(body.packed.iter().map(|(part, _)| part.0))
+            .filter_map(|part| body.hidden.visible(part))
+            .collect();
+        parts.sort();
+        let family = |family: u8| parts.iter().filter(move |part| part[0] == family);
+        let due = match summary.kind {
+            Kind::Hash => family(2)
+                .next()
+                .and_then(|part| Some(u64::from_be_bytes(*part[1..].first_chunk()?))),
+            _ => (!body.hidden.is_empty()).then_some(0),
+        };
+        totals.states_with_shadows += u64::from(body.hidden.has_shadows());
+        let place = || format!("{} {}: {}", state.group, state.applied, key.escape_ascii());
+        require(
+            summary.due == due && due.is_none_or(|due| is_listed(state, key, due)),
+            NAME,
+            || {
+                format!(
+                    "{} is due at {due:?}, which its head or the index does not say",
+                    place()
+                )
+            },
+        )?;
+        if summary.kind == Kind::SortedSet {
+            totals.states_with_ranks += u64::from(!body.meta.0.is_empty());
+            for (rank, part) in family(1).enumerate().step_by(97) {
+                let found = rank_of(state, key, &part[PREFIX_BYTES..]);
+                require(found == Some(Answer::Tree(Tree::count(rank))), NAME, || {
+                    format!("{} gives {found:?} for the member at rank {rank}", place())
+                })?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns `true` if the range will find `key` at the time `due`, or is still rebuilding its index.
+fn is_listed(state: &State, key: &[u8], due: u64) -> bool {
+    let (stats, row) = (
+        kv::range_stats(&state.rows),
+        [&[kv::due::DUE], &due.to_be_bytes()[..], key].concat(),
+    );
+    stats.bytes.is_none()
+        || (state.rows.contains_key(&row[..]) && stats.first_due.is_some_and(|first| first <= due))
+}
+
+fn rank_of(state: &State, key: &[u8], name: &[u8]) -> Option<Answer> {
+    let query = Query::Typed(Typed {
+        keys: vec![Slice(key)],
+        seed: 0,
+        operation: SortedSetOperation::Rank(Direction::Forward, Slice(name)).into(),
+    });
+    match kv::evaluate(&state.rows, &query.encode(), Stamp(0)) {
+        Queried::Answer(answer) => Answer::decode(answer),
+        _ => None,
+    }
+}
