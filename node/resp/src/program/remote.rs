@@ -380,13 +380,26 @@ impl Source for RemoteRows<'_> {
         let named = self.keys.borrow().len();
         if self.scout.skips_fetch() {
             return match named <= self.scout.keys_max(named).min(TRANSACTION_KEYS_MAX) {
-                true => Some(vec![FetchedHead::default(); keys.len()]),
+                true => {
+                    let heads: Vec<_> = keys.iter().map(|key| self.scout.stand_in(key)).collect();
+                    self.count(
+                        heads
+                            .iter()
+                            .flat_map(|head| &head.record)
+                            .map(|record| record.value.len())
+                            .sum(),
+                    )
+                    .map(|()| heads)
+                }
                 false => self.fail(Fault::Scouted),
             };
         }
         let mut heads = Vec::with_capacity(keys.len());
         while heads.len() < keys.len() {
             heads.extend(self.first_heads(&keys[heads.len()..], waits)?);
+        }
+        if let ([key], [head], Some(_)) = (keys, &heads[..], self.running_since.get()) {
+            self.scout.sample(key, head);
         }
         Some(heads)
     }

@@ -165,6 +165,7 @@ fn scripts_and_transactions_visit_many_keys_and_keys_sees_a_scripts_changes() {
 
     twins.fill(70_000, "'set', 'job:' .. i, i + 1");
     let before = twins.reads();
+    twins.eval("for i = 0, 19999 do cjson.decode(redis.call('get', 'job:' .. i)) end");
     twins.eval(
         "local sum = 0 for i = 0, 69999 do sum = sum + (redis.call('get', 'job:' .. i) or 0) end return sum",
     );
