@@ -6,7 +6,7 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 defaults=(etcd redis sustained ranges threads types slow probe cost splits idle placement pipelines transactions backups cut
-    tls restart scrape)
+    tls restart scrape collections)
 
 # Sets `limit` to a section's timeout in seconds, which is at least twice its usual time, and `run` to its command.
 select_section() {
@@ -31,6 +31,7 @@ select_section() {
     tls) limit=240 run=("$here/access.py" "$data") ;;
     restart) limit=300 run=("$here/restart.py" "$FLOTILLA" "$data/node" 100 1024 3072) ;;
     scrape) limit=180 run=("$here/scrape.py" "$FLOTILLA") ;;
+    collections) limit=1200 run=("$here/large_collections.py" "$data") ;;
     deletes) limit=900 run=("$here/sustained.py" "$FLOTILLA" puts delete --gb 3 --settle-seconds 10) ;;
     library) limit=2700 run=(env SECONDS_EACH=1 IDLE=3 "$here/raft.sh") ;;
     *) echo "unknown section $1: use ${defaults[*]}, deletes or library" >&2 && exit 2 ;;
