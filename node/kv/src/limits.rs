@@ -197,6 +197,9 @@ pub const STREAM_TRIM_STEP: u64 = 100;
 /// The number of parts in the first and in the largest page that a program fetches from one collection. A leader
 /// reads the largest in about a millisecond.
 pub const FETCHED_PARTS: (u32, u32) = (8, 2048);
+/// The approximate size of the page that a program fetches for one member of a very large collection, in
+/// bytes.
+pub const LOOKUP_PAGE_BYTES: u64 = 32 << 10;
 /// The number of member rows of deleted collections that one upkeep entry deletes.
 pub const SWEPT_MEMBERS_MAX: usize = 4096;
 

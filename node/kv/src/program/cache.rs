@@ -9,7 +9,7 @@ use crate::keyspace::head::{Summary, with_shifted_fields};
 use crate::keyspace::members;
 use crate::keyspace::staged::Stage;
 use crate::keyspace::state::{Direction, Visit, user_key};
-use crate::limits::FETCHED_PARTS;
+use crate::limits::{FETCHED_PARTS, LOOKUP_PAGE_BYTES, PROGRAM_BUDGET_BYTES};
 use crate::query::fetch::Members;
 use crate::record::Record;
 use crate::txn::run::shift;
@@ -162,12 +162,17 @@ impl<'s> Cache<'s> {
         }
         if self.known_around(row, Direction::Forward).is_none() {
             let (key, generation, part) = members::split(row)?;
-            self.keys
-                .get(&key[..])?
+            let fetched = self.keys.get_mut(&key[..])?;
+            let summary = fetched
                 .summary()
                 .filter(|summary| summary.generation == generation)?;
             if let Some(value) = self.source.member(&key, part) {
                 return value;
+            }
+            // The neighbours of a member pay off only if the program may fetch the whole collection.
+            if summary.member_bytes > PROGRAM_BUDGET_BYTES as u64 {
+                let parts = LOOKUP_PAGE_BYTES.saturating_mul(summary.length) / summary.member_bytes;
+                fetched.page_parts = parts.clamp(1, fetched.page_parts.into()) as u32;
             }
             let end = members::end_of(&row[..row.len() - part.len()]);
             self.fetch(row, &end, Direction::Forward, false)?;

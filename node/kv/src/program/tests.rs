@@ -9,6 +9,7 @@ use crate::record::Record;
 use crate::state::user_row;
 use crate::types::dump::DumpOperation;
 use crate::types::elements::ElementReader;
+use crate::types::hash::HashOperation;
 use crate::types::list::{End, ListOperation};
 use crate::types::sorted_set::{AddOptions, ScoreBound, Selection, SortedSetOperation, Window};
 use crate::types::stream::{Id, NewId, StreamOperation, Threshold, Trim};
@@ -29,6 +30,7 @@ struct TestRange {
     rows: RefCell<BTreeMap<Bytes, Bytes>>,
     now: Cell<u64>,
     bulk: Option<BulkSizes>,
+    requested_parts: Cell<u32>,
 }
 
 impl Source for TestRange {
@@ -44,6 +46,7 @@ impl Source for TestRange {
     }
 
     fn members(&self, read: Members<'_>) -> Option<Page> {
+        self.requested_parts.set(self.requested_parts.get() + read.count);
         Some(Members { count: 30, ..read }.page(
             &*self.rows.borrow(),
             Summary::of(&self.record(read.key.0)?)?.generation,
@@ -345,4 +348,20 @@ fn staged_rows_are_kept_for_their_time_and_a_later_install_changes_nothing() {
         while range.clean_up() {}
         assert_eq!((range.export().len(), range.member_rows()), (9000, 9000));
     }
+}
+
+#[test]
+fn lookups_in_a_very_large_collection_fetch_few_neighbours() {
+    let (range, value) = (TestRange::default(), vec![0; 100_000]);
+    let names: Vec<_> = (0..1400_u32).map(u32::to_be_bytes).collect();
+    for name in &names {
+        range.apply(&typed(HashOperation::Set(vec![(Slice(name), Slice(&value))])));
+    }
+    let answers = range.run(&[typed(HashOperation::GetMany(
+        names[..20].iter().map(|name| Slice(name)).collect(),
+    ))]);
+    assert_eq!(
+        (answers[0].len() / value.len(), range.requested_parts.get()),
+        (20, 20)
+    );
 }
