@@ -9,12 +9,22 @@ use crate::limits::{
 use std::cell::Cell;
 
 /// The sizes from which a program changes a collection without putting each row into its log entry.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BulkSizes {
     /// The number of elements from which a clean-up hides them (`hidden.rs`).
     pub hidden_elements: u64,
     /// The number of rows from which a copy is staged (`staged.rs`).
     pub staged_rows: u64,
+}
+
+impl BulkSizes {
+    /// Returns the sizes for a program whose copies each fit into a log entry, but not together.
+    pub fn staging_all(self) -> BulkSizes {
+        BulkSizes {
+            staged_rows: 1,
+            ..self
+        }
+    }
 }
 
 impl Default for BulkSizes {

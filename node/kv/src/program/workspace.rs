@@ -25,6 +25,7 @@ use crate::query::Query;
 use crate::record::Record;
 use crate::txn::footprint::Footprint;
 use crate::txn::run::shift;
+use crate::types::keys::KeyCommand;
 use crate::types::typed::{Typed, TypedOperation};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -49,6 +50,8 @@ pub struct Workspace<'s> {
     /// The sizes from which commands hide and stage rows. It must be `None` unless the cluster has
     /// `WINDOW_LEVEL`.
     pub bulk: Option<BulkSizes>,
+    /// Whether a command has renamed or copied a key.
+    pub has_copied: bool,
     /// The result of `staging::stage` for each key that holds a large copy.
     staged: BTreeMap<Bytes, (Bytes, u64)>,
 }
@@ -73,13 +76,20 @@ impl<'s> Workspace<'s> {
             notices: Notices::default(),
             noticed: NoticesMark::default(),
             bulk: None,
+            has_copied: false,
             staged: BTreeMap::new(),
         }
     }
 
     /// Runs an encoded command or query that names its keys, and returns its encoded answer.
     pub fn run(&mut self, request: Step<'_>) -> Bytes {
-        self.run_at(request, None)
+        let answer = self.run_at(request, None);
+        // Copied rows count against the limit of a transaction, and staged ones do not.
+        if self.has_copied && answer == answer::failed(Failure::TooMuch) {
+            self.bulk = self.bulk.map(BulkSizes::staging_all);
+            return self.run_at(request, None);
+        }
+        answer
     }
 
     /// Runs an encoded command that another server has executed at the time `ms`, and returns its encoded
@@ -103,6 +113,7 @@ impl<'s> Workspace<'s> {
         }
         self.rows.cache.get_mut().ranked.clear();
         note_ranked(&decoded, self.rows.cache.get_mut());
+        self.has_copied |= is_copy(&decoded);
         let copies = self.rows.shared.len();
         let mut applier = Applier::begin(&mut self.rows);
         applier.budget = replayed_at.map_or(Budget::of_program(self.bulk), |_| Budget::unlimited());
@@ -309,6 +320,17 @@ impl<'s> Workspace<'s> {
             content,
             deadline,
         }
+    }
+}
+
+/// Returns `true` if `step` or one of its own steps renames or copies a key.
+fn is_copy(step: &DecodedStep<'_>) -> bool {
+    match step {
+        DecodedStep::Write(Command::Key(KeyCommand::Rename { .. } | KeyCommand::Copy { .. })) => true,
+        DecodedStep::Write(Command::Exec { steps, .. }) => {
+            steps.iter().flat_map(Step::decode).any(|step| is_copy(&step))
+        }
+        _ => false,
     }
 }
 

@@ -73,6 +73,7 @@ pub(super) fn run(
         round_trips_max: Some(FIRST_ROUND_TRIPS),
         may_index: true,
         likely_limit: None,
+        bulk: BulkSizes::default(),
         retries: 0,
         stalled_at: None,
     };
@@ -124,6 +125,7 @@ struct Batch<'b> {
     may_index: bool,
     /// The limit to report if a script that has scouted runs out of time.
     likely_limit: Option<Limit>,
+    bulk: BulkSizes,
     retries: u64,
     stalled_at: Option<Bytes>,
 }
@@ -225,7 +227,7 @@ impl Batch<'_> {
             .collect();
         keys.extend(std::mem::take(&mut self.found_keys));
         let mut workspace = Workspace::new(&remote, &keys);
-        workspace.bulk = self.service.allows(WINDOW_LEVEL).then(BulkSizes::default);
+        workspace.bulk = self.service.allows(WINDOW_LEVEL).then_some(self.bulk);
         if self.jobs.len() > 1 {
             workspace.sample(&self.jobs[0].job.keys);
         }
@@ -245,6 +247,9 @@ impl Batch<'_> {
                 None => self.conclude(&workspace, &remote, false).map(Ok),
             },
         };
+        if workspace.has_copied && self.begins_staging(&ended) {
+            return Err(Fault::Changed);
+        }
         // A long walk or copy may start again, for example after a change of leader.
         if ended.is_err() && self.retries + u64::from(self.jobs[0].stalls) < LONG_RETRIES_MAX {
             self.jobs[0].job.deadline = remote.deadline();
@@ -263,6 +268,17 @@ impl Batch<'_> {
             self.found_keys = remote.keys.take();
         }
         ended
+    }
+
+    /// Makes further attempts stage all copies if the last one has `ended` with too many changes. Returns
+    /// `true` if that is new.
+    fn begins_staging(&mut self, ended: &Result<Result<(), Outcome>, Fault>) -> bool {
+        let (Ok(Err(outcome)) | Err(Fault::Failed(outcome))) = ended else {
+            return false;
+        };
+        let all = self.bulk.staging_all();
+        [Limit::Changes.outcome(), Outcome::Refused(Refusal::TooLarge)].contains(outcome)
+            && std::mem::replace(&mut self.bulk, all) != all
     }
 
     /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any.

@@ -139,6 +139,20 @@ fn a_clean_up_may_both_remove_and_keep_more_than_one_entry_holds() {
 }
 
 #[test]
+fn copies_that_exceed_one_entry_only_together_are_staged() {
+    let mut twins = Twins::start();
+    for key in ["a", "z"] {
+        twins.eval(&format!(
+            "for i = 1, 120 do redis.call('rpush', '{key}', i .. string.rep('{key}', 100000)) end"
+        ));
+    }
+    twins.run("MULTI; RENAME a t; RENAME z a; RENAME t z; EXEC");
+    twins.eval("redis.call('copy', 'a', 'b') return redis.call('rename', 'z', 'c')");
+    twins.run("MULTI; LTRIM a 1 2; LTRIM b -3 -1; LTRIM c 60 61; EXEC");
+    twins.assert_same();
+}
+
+#[test]
 fn a_rank_takes_one_read_once_a_set_has_its_index() {
     let mut twins = Twins::start();
     twins.fill(40_000, "'zadd', 'z', i * 7919 % 1000, i");
