@@ -65,7 +65,7 @@ pub fn samples(length: u64) -> Vec<(Key, Vec<Element>)> {
             Kind::Hash => Element::Field(
                 text(at),
                 Bytes::from_static(b"\xff"),
-                (at % 2 == 1).then_some(at << 33),
+                (at % 2 == 1).then_some((1 << 42) + (at << 30)),
             ),
             Kind::Stream => Element::Entry((at << 31, 9 - at % 10), vec![text(at % 2), text(at)]),
         };
