@@ -106,7 +106,8 @@ impl WatchArguments {
             }
             WatchError::Compacted => Failure::new(Code::Conflict, message).hint(format!(
                 "{again}; if the watch fell behind, raise --keep-changes or --max-bytes with `flotilla feed add`. A \
-                 cursor also ends when the cluster is recovered, or when its data directories are put back"
+                 cursor also ends when the cluster is recovered, when its data directories are put back, or when \
+                 a large collection is renamed or copied"
             )),
             WatchError::OtherKeys => Failure::new(Code::Usage, message).hint(format!(
                 "pass the prefix and --database of the earlier watch, or {again}"
