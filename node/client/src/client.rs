@@ -72,6 +72,8 @@ pub struct Client {
     pub(crate) timeout: Duration,
     database: u16,
     exactly_once: bool,
+    /// Whether a request fails instead of waiting for a lost connection.
+    fails_fast: bool,
     /// The session for exactly-once writes, which the first such write creates.
     session: Arc<OnceLock<Session>>,
     /// The witness that checks the responses with positions.
@@ -169,6 +171,7 @@ impl Client {
             timeout: options.timeout.min(TIMEOUT_MAX),
             database: 0,
             exactly_once: options.exactly_once,
+            fails_fast: false,
             session: Arc::default(),
             witness: None,
             _task: Arc::new(Task(task.abort_handle())),
@@ -183,6 +186,15 @@ impl Client {
     pub fn with_timeout(&self, timeout: Duration) -> Client {
         Client {
             timeout: timeout.min(TIMEOUT_MAX),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client that shares this connection, but whose requests fail with [`Error::CannotConnect`]
+    /// instead of waiting while it reconnects. This suits a caller that has other connections to try.
+    pub fn failing_fast(&self) -> Client {
+        Client {
+            fails_fast: true,
             ..self.clone()
         }
     }
@@ -745,6 +757,7 @@ impl Client {
             match self.shared.enqueue(envelope) {
                 Ok(outstanding) => return Ok(outstanding),
                 Err(QueueError::Full) => return Err(Error::Refused(Reason::Overloaded)),
+                Err(QueueError::Down) if self.fails_fast => self.wait_until_up(Instant::now()).await?,
                 Err(QueueError::Down) => self.wait_until_up(deadline).await?,
                 Err(QueueError::BehindAbandoned) => {
                     timeout_at(deadline, settled).await.map_err(|_| Error::TimedOut)?;

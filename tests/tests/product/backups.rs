@@ -4,14 +4,15 @@
 mod follow;
 pub(crate) mod site;
 
-use flotilla_client::Transaction;
+use flotilla_backup::cut::Cluster;
 use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
-use flotilla_tests::cluster::wait_until;
+use flotilla_client::{Client, Transaction};
+use flotilla_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use rustix::process::Signal;
 use site::{Contents, Site, assert_fails};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The accounts between which the tests transfer. Each is in a range of its own, and their sum is always zero.
 const ACCOUNTS: [&str; 4] = ["account:a", "account:h", "account:p", "account:x"];
@@ -352,4 +353,23 @@ fn bad_input_is_refused_before_anything_is_written() {
         "fenced some of the keys (drill)",
     );
     assert_eq!(site.files("repository"), files);
+}
+
+#[test]
+fn a_read_whose_node_is_killed_moves_on_before_its_timeout() {
+    let (mut site, runtime) = (Site::start(3), tokio::runtime::Runtime::new().unwrap());
+    let client = runtime.block_on(Client::connect(site.options.clone())).unwrap();
+    let cluster = runtime.block_on(Cluster::new(client, site.options.clone()));
+    let responder = || {
+        let read = cluster.retry(Some(2), async |client| Ok(client.status().await?.node));
+        runtime.block_on(read).unwrap()
+    };
+    wait_until("node 2 has a direct connection", || {
+        runtime.block_on(cluster.refresh());
+        responder() == 2
+    });
+    site.cluster.nodes[1].kill();
+    let killed = Instant::now();
+    assert_ne!(responder(), 2);
+    assert!(killed.elapsed() < WAIT_TIMEOUT / 2, "{:?}", killed.elapsed());
 }

@@ -149,7 +149,12 @@ impl Cluster {
     {
         let (mut attempt, mut backoff, mut first_failure) = (0, BACKOFF_MIN, None);
         loop {
-            let error = match request(self.connection(preferred, attempt)).await {
+            let mut client = self.connection(preferred, attempt);
+            // If the node fails during the attempt, a read must not wait for the return of that node.
+            if client.is_up() {
+                client = client.failing_fast();
+            }
+            let error = match request(client).await {
                 Err(error) if error.is_transient() => error,
                 Err(SpanError::Request(error)) if self.awaits_level && error.is_unsupported() => error.into(),
                 outcome => return outcome,

@@ -18,7 +18,7 @@ pub(crate) type Contents = BTreeMap<(u16, String), (String, Option<u64>)>;
 pub(crate) struct Site {
     pub(crate) cluster: Cluster,
     pub(crate) client: blocking::Client,
-    options: ClientOptions,
+    pub(crate) options: ClientOptions,
     runtime: tokio::runtime::Runtime,
 }
 
