@@ -116,7 +116,11 @@ impl Program {
         });
         let answer = workspace.run(Step::Write(Slice(&self.command)));
         let answer = Answer::decode(answer).expect("a workspace answers with an answer");
-        workspace.stage(&|| true);
+        let is_staged = workspace.stage(&|| true);
+        assert!(
+            is_staged || run.missing.get().is_some(),
+            "staging has failed although all its requests were answered"
+        );
         match run.missing.get() {
             Some(step) => step.clone(),
             None => (workspace.install()).map_or(ProgramStep::End, |install| {
