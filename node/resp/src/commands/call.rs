@@ -233,8 +233,8 @@ impl<'a> Call<'a> {
 
     /// Returns an error if some node does not support the feature level `level`.
     fn check_level(&self, level: u16) -> Result<(), Refused> {
-        // The commands of a script run on this node, and only their results reach the ranges.
-        if level == BASE_LEVEL || self.session.is_script || self.node.service.allows(level) {
+        // The commands of a script run on this node, but an older replica may be unable to store their results.
+        if level == BASE_LEVEL || self.node.service.allows(level) {
             return Ok(());
         }
         let name = self.spec.name.to_uppercase();
