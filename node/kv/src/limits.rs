@@ -162,6 +162,9 @@ pub const PROGRAM_CHANGED_ROWS_MAX: usize = 256 << 10;
 pub const HIDDEN_ELEMENTS_MIN: u64 = 16 << 10;
 /// The estimated size of the removed rows from which a clean-up hides fewer elements too, in bytes.
 pub const HIDDEN_BYTES_MIN: u64 = 8 << 20;
+/// The number of members from which a clean-up of a sorted set above `HIDDEN_BYTES_MIN` hides them. The rows of
+/// their names are scattered, so a program would need a round trip for each.
+pub const HIDDEN_MEMBERS_MIN: u64 = 512;
 /// The maximum number of hidden intervals of one collection.
 pub const HIDDEN_INTERVALS_MAX: usize = 32;
 /// The size up to which the rest of a sorted set is copied after a large clean-up, in bytes.

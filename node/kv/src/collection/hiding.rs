@@ -6,9 +6,12 @@
 
 use super::map::{Collection, Interval};
 use crate::answer::Failure;
+use crate::keyspace::head::Kind;
 use crate::keyspace::hidden::{HiddenInterval, flip};
 use crate::keyspace::state::Direction;
-use crate::limits::{HIDDEN_BYTES_MIN, HIDDEN_INTERVALS_MAX, REAPED_BYTES_SOFT, REAPED_ELEMENTS_MAX};
+use crate::limits::{
+    HIDDEN_BYTES_MIN, HIDDEN_INTERVALS_MAX, HIDDEN_MEMBERS_MIN, REAPED_BYTES_SOFT, REAPED_ELEMENTS_MAX,
+};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
@@ -19,12 +22,14 @@ impl Collection<'_> {
     /// Returns `true` if `count` elements should be hidden instead of being removed one by one.
     pub(crate) fn should_hide(&self, count: u64) -> bool {
         let bytes = (self.member_bytes / self.length.max(1)).saturating_mul(count);
+        let is_scattered = self.kind == Kind::SortedSet && self.member_bytes >= HIDDEN_BYTES_MIN;
+        let is_costly = bytes >= HIDDEN_BYTES_MIN || (is_scattered && count >= HIDDEN_MEMBERS_MIN);
         !self.is_packed()
             && self.hidden.0.len() < HIDDEN_INTERVALS_MAX
             && self
                 .budget
                 .bulk
-                .is_some_and(|sizes| count >= sizes.hidden_elements || bytes >= HIDDEN_BYTES_MIN)
+                .is_some_and(|sizes| count >= sizes.hidden_elements || is_costly)
     }
 
     /// Removes the elements in `interval`, which must be `count`.

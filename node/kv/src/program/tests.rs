@@ -365,3 +365,30 @@ fn lookups_in_a_very_large_collection_fetch_few_neighbours() {
         (20, 20)
     );
 }
+
+#[test]
+fn a_medium_clean_up_of_a_large_sorted_set_does_not_fetch_the_names() {
+    let range = TestRange {
+        bulk: Some(BulkSizes::default()),
+        ..TestRange::default()
+    };
+    for first in (0..20_000).step_by(100) {
+        let names: Vec<_> = (first..first + 100)
+            .map(|at| (f64::from(at), format!("{at:<250}")))
+            .collect();
+        let members = names
+            .iter()
+            .map(|(score, name)| ((*score).into(), Slice(name.as_bytes())));
+        range.apply(&typed(SortedSetOperation::Add(
+            AddOptions::default(),
+            members.collect(),
+        )));
+    }
+    range.run(&[typed(SortedSetOperation::RemoveRange(Window::Ranks(0, 999)))]);
+    assert_eq!(range.export().len(), 19_000);
+    assert!(
+        range.requested_parts.get() < 20_000,
+        "{:?}",
+        range.requested_parts
+    );
+}
