@@ -9,12 +9,13 @@ use crate::record::Record;
 use crate::state::user_row;
 use crate::types::dump::DumpOperation;
 use crate::types::elements::ElementReader;
-use crate::types::hash::HashOperation;
+use crate::types::hash::{FieldAction, FieldOperation, HashOperation};
 use crate::types::list::{End, ListOperation};
 use crate::types::sorted_set::{AddOptions, ScoreBound, Selection, SortedSetOperation, Window};
 use crate::types::stream::{Id, NewId, StreamOperation, Threshold, Trim};
 use crate::{
-    Answer, Applier, Command, Direction, KeyCommand, Slice, Stage, Step, Typed, TypedOperation, members,
+    Answer, Applier, Command, Condition, Direction, KeyCommand, Lifetime, Slice, Stage, Step, Typed,
+    TypedOperation, members,
 };
 use bytes::Bytes;
 use multiraft::Stamp;
@@ -391,4 +392,25 @@ fn a_medium_clean_up_of_a_large_sorted_set_does_not_fetch_the_names() {
         "{:?}",
         range.requested_parts
     );
+}
+
+#[test]
+fn the_shortest_time_to_live_includes_those_of_fields() {
+    let set = |ms| {
+        typed(FieldOperation {
+            action: FieldAction::Set(Condition::Always, vec![KEY]),
+            lifetime: Lifetime::After(ms),
+            fields: vec![KEY],
+        })
+    };
+    let range = TestRange::default();
+    let mut workspace = Workspace::new(&range, &[]);
+    for (command, shortest) in [
+        (set(0), None),
+        (set(900), Some(900)),
+        (transaction(&[set(500)]), Some(500)),
+    ] {
+        workspace.run(Step::Write(Slice(&command)));
+        assert_eq!(workspace.shortest_lifetime_ms(), shortest);
+    }
 }

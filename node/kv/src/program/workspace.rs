@@ -52,6 +52,8 @@ pub struct Workspace<'s> {
     pub bulk: Option<BulkSizes>,
     /// Whether a command has renamed or copied a key.
     pub has_copied: bool,
+    /// The first future deadline that a command has requested for a field of a hash.
+    first_field_deadline: Option<u64>,
     /// The result of `staging::stage` for each key that holds a large copy.
     staged: BTreeMap<Bytes, (Bytes, u64)>,
 }
@@ -77,6 +79,7 @@ impl<'s> Workspace<'s> {
             noticed: NoticesMark::default(),
             bulk: None,
             has_copied: false,
+            first_field_deadline: None,
             staged: BTreeMap::new(),
         }
     }
@@ -114,6 +117,8 @@ impl<'s> Workspace<'s> {
         self.rows.cache.get_mut().ranked.clear();
         note_ranked(&decoded, self.rows.cache.get_mut());
         self.has_copied |= is_copy(&decoded);
+        let requested = field_deadline(&decoded, self.source.time());
+        self.first_field_deadline = self.first_field_deadline.into_iter().chain(requested).min();
         let copies = self.rows.shared.len();
         let mut applier = Applier::begin(&mut self.rows);
         applier.budget = replayed_at.map_or(Budget::of_program(self.bulk), |_| Budget::unlimited());
@@ -268,6 +273,7 @@ impl<'s> Workspace<'s> {
         let rows = self.rows.changes.range::<[u8], _>(user_rows());
         Some(
             rows.filter_map(new_deadline)
+                .chain(self.first_field_deadline)
                 .min()?
                 .saturating_sub(self.source.time()),
         )
@@ -331,6 +337,25 @@ fn is_copy(step: &DecodedStep<'_>) -> bool {
             steps.iter().flat_map(Step::decode).any(|step| is_copy(&step))
         }
         _ => false,
+    }
+}
+
+/// Returns the first deadline after `now` that `step` or one of its own steps requests for a field.
+fn field_deadline(step: &DecodedStep<'_>, now: u64) -> Option<u64> {
+    match step {
+        DecodedStep::Write(Command::Typed(Typed {
+            operation: TypedOperation::Fields(fields),
+            ..
+        })) => fields
+            .lifetime
+            .deadline(now, None)?
+            .filter(|deadline| *deadline > now),
+        DecodedStep::Write(Command::Exec { steps, .. }) => steps
+            .iter()
+            .flat_map(Step::decode)
+            .filter_map(|step| field_deadline(&step, now))
+            .min(),
+        _ => None,
     }
 }
 
