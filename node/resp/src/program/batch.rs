@@ -233,10 +233,9 @@ impl Batch<'_> {
         }
         let journal = self.service.journal().filter(|journal| journal.wants_events());
         workspace.notices.is_on = journal.is_some();
-        let limit = self.run_programs(&mut workspace, &remote);
-        if !workspace.stage(&|| self.jobs[0].job.program.is_wanted()) {
-            remote.fail::<()>(Fault::Changed);
-        }
+        let limit = self
+            .run_programs(&mut workspace, &remote)
+            .or_else(|| self.stage(&mut workspace, &remote));
         let ended = match (remote.fault.take(), limit) {
             (Some(fault), _) => Err(fault),
             (None, Some(limit)) => outcome_of(limit, &workspace, &remote).map(Err),
@@ -268,6 +267,17 @@ impl Batch<'_> {
             self.found_keys = remote.keys.take();
         }
         ended
+    }
+
+    /// Sends the rows of large copies to their ranges. Returns a limit if that has taken so long that a key
+    /// would expire much too early. Another attempt would take as long.
+    fn stage(&self, workspace: &mut Workspace<'_>, remote: &RemoteRows<'_>) -> Option<Limit> {
+        let started = workspace.needs_staging().then(Instant::now)?;
+        if !workspace.stage(&|| self.jobs[0].job.program.is_wanted()) {
+            return remote.fail(Fault::Changed);
+        }
+        let lifetime = Duration::from_millis(workspace.shortest_lifetime_ms()?);
+        (started.elapsed() > lifetime / 2).then_some(Limit::Lifetime)
     }
 
     /// Makes further attempts stage all copies if the last one has `ended` with too many changes. Returns

@@ -91,6 +91,8 @@ pub(crate) enum Limit {
     Reply,
     /// The program has published too much.
     Messages,
+    /// Staging a large copy has used up much of a time to live.
+    Lifetime,
     /// The node has too many messages on their way, or its programs hold too much memory.
     Overloaded,
     /// SCRIPT KILL has stopped the script.
@@ -107,6 +109,13 @@ impl Limit {
             Limit::Overloaded => return Outcome::Refused(Refusal::Overloaded),
             Limit::Killed => {
                 return error("ERR Script killed by user with SCRIPT KILL: nothing was changed".into());
+            }
+            Limit::Lifetime => {
+                return error(
+                    "ERR copying the collection took more than half of a time to live: nothing was changed, \
+                     set the time to live after the copy has returned"
+                        .into(),
+                );
             }
             Limit::Messages => format!("publishes more than {} MiB", PUBLISHED_BYTES_MAX >> 20),
             Limit::Time | Limit::Interrupted => "did not finish within the request timeout".to_owned(),

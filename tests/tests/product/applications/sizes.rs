@@ -107,6 +107,9 @@ fn clean_ups_and_renames_change_more_rows_than_one_entry_holds() {
     twins.fill(270_000, "'rpush', 'l', i");
     twins.fill(270_000, "'xadd', 'x', i + 1, 'f', i");
     twins.run("XGROUP CREATE x g 0; XREADGROUP GROUP g c COUNT 300 STREAMS x >; EXPIREAT z 4102444800; EXPIREAT l 4102444800; EXPIREAT x 4102444800");
+    let script = "redis.call('rename','l','a')redis.call('pexpire','a',5)";
+    let refusal = reply(&mut twins.links[1], &format!("EVAL {script} 0")).unwrap_err();
+    assert!(refusal.contains("half of a time to live"), "{refusal}");
     twins.run("MULTI; RPUSH l last; RENAME l a; LPOP a; EXEC; COPY a l; MOVE a 1; SELECT 1; LTRIM a 100000 100009; SELECT 0");
     twins.eval("redis.call('rename', 'z', 'y') return redis.call('zrem', 'y', 5)");
     twins.run("RENAME y z");
