@@ -177,7 +177,7 @@ pub const REAPED_BYTES_SOFT: usize = 1 << 20;
 pub const DUE_COLLECTIONS_MAX: usize = 2048;
 /// The number of small hashes that one entry reaps.
 pub const REAPED_HASHES_MAX: usize = 64;
-/// The number of elements for which one `Command::FindDue` returns entries.
+/// The number of hidden elements, and also of fields, for which one `Command::FindDue` returns entries.
 pub const DUE_ELEMENTS_SOFT: usize = 8 * REAPED_ELEMENTS_MAX;
 /// The number of rows from which a copy of a collection is staged. It leaves room in the entry for other
 /// changes.

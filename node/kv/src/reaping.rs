@@ -11,9 +11,7 @@ use crate::keyspace::applier::Applier;
 use crate::keyspace::due::{self, DueKey};
 use crate::keyspace::head::{Kind, Summary};
 use crate::keyspace::state::State;
-use crate::limits::{
-    DUE_ELEMENTS_SOFT, JOINED_ANSWER_BYTES_MAX, POSTPONED_EXPIRY_MS, REAPED_ELEMENTS_MAX, REAPED_HASHES_MAX,
-};
+use crate::limits::{JOINED_ANSWER_BYTES_MAX, POSTPONED_EXPIRY_MS, REAPED_HASHES_MAX};
 use crate::operands::Step;
 use crate::types::reap::ReapOperation;
 use crate::types::typed::Typed;
@@ -45,16 +43,13 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 }
 
-/// Returns the encoded commands for the first of these collections. Small hashes share their entries.
+/// Returns the encoded commands for these collections. Small hashes share their entries.
 fn commands(ready: Vec<(Bytes, Summary)>) -> Vec<Option<Bytes>> {
-    let (mut small, mut large, mut elements) = (Vec::new(), Vec::new(), 0);
+    let (mut small, mut large) = (Vec::new(), Vec::new());
     for (key, summary) in ready {
-        let (operation, count) = match summary.kind {
-            Kind::Hash => (
-                ReapOperation::ExpiredFields,
-                REAPED_ELEMENTS_MAX.min(summary.length as usize),
-            ),
-            _ => (ReapOperation::HiddenRows, REAPED_ELEMENTS_MAX),
+        let operation = match summary.kind {
+            Kind::Hash => ReapOperation::ExpiredFields,
+            _ => ReapOperation::HiddenRows,
         };
         let command = Command::Typed(Typed {
             keys: vec![Slice(&key)],
@@ -66,10 +61,6 @@ fn commands(ready: Vec<(Bytes, Summary)>) -> Vec<Option<Bytes>> {
             small.push(command)
         } else {
             large.push(command)
-        }
-        elements += count;
-        if elements >= DUE_ELEMENTS_SOFT {
-            break;
         }
     }
     let join = |commands: &[Bytes]| {

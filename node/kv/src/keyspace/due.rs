@@ -4,10 +4,10 @@
 //! that time, and the index has the row `03 time key`. Like the index of deadlines, this one is rebuilt by
 //! the recount after a split or a merge, and may keep stale rows until their time.
 
-use super::head::Summary;
+use super::head::{Kind, Summary};
 use super::span::Span;
 use super::state::{Counters, State, user_row_key};
-use crate::limits::{DUE_COLLECTIONS_MAX, REAPED_BYTES_SOFT};
+use crate::limits::{DUE_COLLECTIONS_MAX, DUE_ELEMENTS_SOFT, REAPED_BYTES_SOFT, REAPED_ELEMENTS_MAX};
 use crate::record::Record;
 use bytes::{Buf, Bytes};
 use std::ops::{Bound, ControlFlow};
@@ -56,7 +56,10 @@ pub(crate) struct DueKey {
     pub(crate) summary: Option<Summary>,
 }
 
-/// Returns the first rows whose time has come in the range of `span`, and the time of the next row.
+/// Returns the first rows whose time has come in the range of `span`, and the least time among the other rows.
+///
+/// Collections with hidden intervals have the time 0. They get a share of their own, because they stay due for
+/// many rounds and would otherwise delay the expiry of fields.
 pub(crate) fn read<S: State + ?Sized>(
     state: &S,
     span: Span<'_>,
@@ -83,10 +86,23 @@ pub(crate) fn read<S: State + ?Sized>(
             ControlFlow::Continue(())
         },
     );
-    for due in keys.iter_mut().filter(|due| span.contains(&due.key)) {
-        due.summary = state
-            .head(&user_row_key(&due.key))
-            .and_then(|(start, _)| Summary::in_row(&start));
-    }
+    let (mut hidden, mut expired) = (0, 0);
+    keys.retain_mut(|due| {
+        let elements = if due.time == 0 { &mut hidden } else { &mut expired };
+        if *elements >= DUE_ELEMENTS_SOFT {
+            next = Some(next.map_or(due.time, |next| next.min(due.time)));
+            return false;
+        }
+        if span.contains(&due.key) {
+            due.summary = state
+                .head(&user_row_key(&due.key))
+                .and_then(|(start, _)| Summary::in_row(&start));
+        }
+        *elements += due.summary.map_or(0, |summary| match summary.kind {
+            Kind::Hash => REAPED_ELEMENTS_MAX.min(summary.length as usize),
+            _ => REAPED_ELEMENTS_MAX,
+        });
+        true
+    });
     (keys, next)
 }

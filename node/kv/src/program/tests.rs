@@ -414,3 +414,32 @@ fn the_shortest_time_to_live_includes_those_of_fields() {
         assert_eq!(workspace.shortest_lifetime_ms(), shortest);
     }
 }
+
+#[test]
+fn many_collections_with_hidden_rows_do_not_delay_the_expiry_of_a_field() {
+    let range = TestRange::with_bulk();
+    for name in 0..20 {
+        let key = [name];
+        for operation in [
+            ListOperation::Push(End::Right, vec![OTHER; 500]),
+            ListOperation::Trim(0, 0),
+        ] {
+            let typed = Typed {
+                keys: vec![Slice(&key)],
+                seed: 0,
+                operation: operation.into(),
+            };
+            range.run(&[Command::Typed(typed).encode()]);
+        }
+    }
+    range.apply(&typed(FieldOperation {
+        action: FieldAction::Set(Condition::Always, vec![KEY]),
+        lifetime: Lifetime::Until(10),
+        fields: vec![KEY],
+    }));
+    range.now.set(10);
+    assert!(range.record(KEY.0).is_some() && range.clean_up());
+    assert!(range.record(KEY.0).is_none() && range.member_rows() > 1000);
+    while range.clean_up() {}
+    assert_eq!(range.member_rows(), 20);
+}
