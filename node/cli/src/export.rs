@@ -44,7 +44,7 @@ pub(super) struct ExportArguments {
 enum FileFormat {
     /// JSON lines.
     Jsonl,
-    /// A snapshot that Redis 5 or later and Valkey load.
+    /// A snapshot that Redis 5 or later and Valkey load. Deadlines of hash fields need Redis 7.4.
     Rdb,
     /// JSON lines whose collections are opaque, which Flotilla 0.1.2 can import. Deprecated.
     Opaque,

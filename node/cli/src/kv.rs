@@ -110,9 +110,9 @@ pub(super) enum KvCommand {
     /// A feed must cover the prefix (see `flotilla feed add`). Every change is printed once, and the changes of
     /// each key are printed in order. The command keeps retrying while the cluster is unavailable.
     ///
-    /// Each line has the type (`put`, `delete`, `expire`, `exists` or `listed`), the key and the value,
-    /// separated by tabs. With `-o json`, each line is one JSON object. After --limit or Ctrl-C, the command prints
-    /// its cursor on standard error, unless it has a cursor file.
+    /// Each line has the type (`put`, `update`, `delete`, `expire`, `exists`, `collection` or `listed`), the key
+    /// and the value, separated by tabs. With `-o json`, each line is one JSON object. After --limit or Ctrl-C,
+    /// the command prints its cursor on standard error, unless it has a cursor file.
     Watch(watch::WatchArguments),
 }
 
