@@ -18,15 +18,18 @@ fn leader(cluster: &Cluster) -> Option<u64> {
     serde_json::from_slice::<Value>(&output.stdout).ok()?["items"][0]["leader"].as_u64()
 }
 
-/// Appends `bytes` bytes to a key through `node`. Returns `true` if the write was acknowledged.
+/// Appends `bytes` bytes to the large value through `node`. Returns `true` if the write was acknowledged.
 fn append(node: &Node, bytes: usize) -> bool {
+    append_to(node, "key", bytes)
+}
+
+fn append_to(node: &Node, key: &str, bytes: usize) -> bool {
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/", node.resp_port)).expect("an address");
     let mut connection = client.get_connection().expect("a ready node takes connections");
     let mut command = redis::cmd("APPEND");
-    command
-        .arg("key")
-        .arg("x".repeat(bytes))
-        .exec(&mut connection)
+    let result = command.arg(key).arg("x".repeat(bytes)).exec(&mut connection);
+    result
+        .inspect_err(|error| eprintln!("APPEND {key}: {error}"))
         .is_ok()
 }
 
@@ -58,12 +61,22 @@ fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
     // After a restart, the value is only on the disk. It is too large to be read together with other rows, so
     // the next append needs a background read.
     assert!(cluster.nodes[0].stop().success());
-    wait_until("another node leads", || matches!(leader(&cluster), Some(2 | 3)));
     cluster.nodes[0].spawn();
     cluster.nodes[0].wait_ready();
     let behind = &cluster.nodes[0];
+    // The transfer at a stop can fail, and node 1 can then win the election after its restart.
+    wait_until("node 1 follows node 2", || {
+        run(
+            &cluster,
+            &format!("range transfer-leader {RANGE} --to 2 --wait=30s"),
+        );
+        append_to(behind, "other", 1) && leader(&cluster) == Some(2)
+    });
     disks.set(behind, InjectedFault::Loads, 1);
-    wait_until("the value is changed", || append(&cluster.nodes[2], 1));
+    wait_until("the value is changed", || {
+        assert_ne!(leader(&cluster), Some(1), "the stalled node leads again");
+        append(&cluster.nodes[2], 1)
+    });
     wait_until("the read hangs", || disks.met(behind, InjectedFault::Loads) > 0);
     cluster
 }
