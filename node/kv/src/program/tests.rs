@@ -32,6 +32,7 @@ struct TestRange {
     now: Cell<u64>,
     bulk: Option<BulkSizes>,
     requested_parts: Cell<u32>,
+    fetched_parts: Cell<usize>,
 }
 
 impl Source for TestRange {
@@ -48,10 +49,12 @@ impl Source for TestRange {
 
     fn members(&self, read: Members<'_>) -> Option<Page> {
         self.requested_parts.set(self.requested_parts.get() + read.count);
-        Some(Members { count: 30, ..read }.page(
+        let page = Members { count: 30, ..read }.page(
             &*self.rows.borrow(),
             Summary::of(&self.record(read.key.0)?)?.generation,
-        ))
+        );
+        self.fetched_parts.set(self.fetched_parts.get() + page.rows.len());
+        Some(page)
     }
 
     fn stage(&self, piece: Stage<'_>) -> Option<(u64, u64)> {
@@ -373,9 +376,9 @@ fn a_medium_clean_up_of_a_large_sorted_set_does_not_fetch_the_names() {
         bulk: Some(BulkSizes::default()),
         ..TestRange::default()
     };
-    for first in (0..20_000).step_by(100) {
+    for first in (0..1500).step_by(100) {
         let names: Vec<_> = (first..first + 100)
-            .map(|at| (f64::from(at), format!("{at:<250}")))
+            .map(|at| (f64::from(at), format!("{at:<10}").repeat(400)))
             .collect();
         let members = names
             .iter()
@@ -385,13 +388,9 @@ fn a_medium_clean_up_of_a_large_sorted_set_does_not_fetch_the_names() {
             members.collect(),
         )));
     }
-    range.run(&[typed(SortedSetOperation::RemoveRange(Window::Ranks(0, 999)))]);
-    assert_eq!(range.export().len(), 19_000);
-    assert!(
-        range.requested_parts.get() < 20_000,
-        "{:?}",
-        range.requested_parts
-    );
+    range.run(&[typed(SortedSetOperation::RemoveRange(Window::Ranks(0, 599)))]);
+    assert_eq!(Summary::of(&range.record(KEY.0).unwrap()).unwrap().length, 900);
+    assert!(range.fetched_parts.get() < 1000, "{:?}", range.fetched_parts);
 }
 
 #[test]
