@@ -85,9 +85,12 @@ fn reads_padded_trailers(server: &mut redis::Connection) -> bool {
     let payload: Vec<u8> = ask(link, "DUMP probe", b"");
     let restored = redis::cmd("RESTORE").arg(("probe", 0, payload)).exec(server);
     ask::<()>(server, "DEL probe", b"");
-    restored
-        .inspect_err(|error| assert_eq!(error.detail(), Some("Bad data format")))
-        .is_ok()
+    match restored.as_ref().map_err(redis::RedisError::detail) {
+        // An older server rejects the probe's version, but has the same encoding.
+        Ok(()) | Err(Some("DUMP payload version or checksum are wrong")) => true,
+        Err(Some("Bad data format")) => false,
+        Err(_) => panic!("{restored:?}"),
+    }
 }
 
 fn move_files(program: &str) {
