@@ -2,7 +2,8 @@
 //! applied. `worker::applying` describes the whole mechanism.
 
 use crate::limits::{
-    BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, PREFETCHED_WRITES, UNAPPLIED_BYTES_MAX,
+    BATCH_BYTES_SOFT, BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, PREFETCHED_WRITES,
+    UNAPPLIED_BYTES_MAX,
 };
 use crate::machine::LoadId;
 use crate::types::{Entry, Index};
@@ -45,7 +46,7 @@ impl GroupLoads {
                 2 => self.halvings,
                 _ => (self.halvings + 2).min((BATCH_ENTRIES_MAX / BATCH_ENTRIES_MIN).ilog2()),
             };
-            return &committed[..committed.len().min(self.batch_entries() as usize)];
+            return within_bytes(&committed[..committed.len().min(self.batch_entries() as usize)]);
         }
         match self.rounds {
             LOAD_ROUNDS_MAX => &committed[..1],
@@ -64,4 +65,16 @@ impl GroupLoads {
         self.rounds += 1;
         self.prefetches = PREFETCHED_WRITES;
     }
+}
+
+/// Shortens `batch` to `BATCH_BYTES_SOFT`, but not below `BATCH_ENTRIES_MIN` entries.
+fn within_bytes(batch: &[Entry]) -> &[Entry] {
+    let mut bytes = 0;
+    for (count, entry) in batch.iter().enumerate() {
+        if bytes >= BATCH_BYTES_SOFT && count >= BATCH_ENTRIES_MIN as usize {
+            return &batch[..count];
+        }
+        bytes += entry.cost();
+    }
+    batch
 }

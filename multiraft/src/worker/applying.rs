@@ -3,7 +3,7 @@
 //! A *load* is a read from the disk that the state machine runs in the background to fill its cache.
 //!
 //! * **Batches.** A group's entries are prepared and applied in batches of at most [`BATCH_ENTRIES_MAX`], so
-//!   that the rows of a batch fit into the state machine's cache together.
+//!   that the rows of a batch fit into the state machine's cache together. Long entries make shorter batches.
 //! * **Cached rows.** [`StateMachine::try_apply`] applies a batch up to the first entry that misses the cache.
 //! * **Loads.** [`StateMachine::prepare`] starts the reads that the rest of the batch needs. If it reports a
 //!   load, that rest goes back to its replica until the load has completed, and other groups continue. The

@@ -382,3 +382,17 @@ fn a_cold_read_that_may_overtake_starts_its_load_at_once() {
         [answered(0), None]
     );
 }
+
+#[test]
+fn long_entries_are_applied_in_shorter_batches() {
+    for (kib, batches) in [(1, &[100][..]), (6, &[43, 43, 14]), (9, &[32, 32, 32, 4])] {
+        let (mut trio, mut command) = (Trio::led_by_first(1), Tally::add(1).to_vec());
+        command.resize(kib << 10, 0);
+        for _ in 0..100 {
+            trio.propose(0, GROUP, Bytes::from(command.clone()));
+        }
+        trio.take_prepared(0);
+        trio.settle();
+        assert_eq!(trio.take_prepared(0), batches);
+    }
+}
