@@ -170,6 +170,8 @@ impl Requests {
     /// Creates the router and starts the thread that handles its deadlines and retries.
     pub fn start(wiring: Wiring) -> Requests {
         let requests = Requests::unattended(wiring);
+        let threads = &requests.shared.transactions.threads;
+        threads.add_permits(limits::TRANSACTION_THREADS_MAX);
         let keeps = requests.shared.clone();
         let deadline_timer = std::thread::Builder::new()
             .name(format!("requests-{}", keeps.node.0))
@@ -179,7 +181,7 @@ impl Requests {
         requests
     }
 
-    /// Creates the router without a timer thread. The caller must call [`Requests::process_deadlines`] every few
+    /// Creates the router without any threads. The caller must call [`Requests::process_deadlines`] every few
     /// milliseconds.
     pub fn unattended(wiring: Wiring) -> Requests {
         let shared = Arc::new_cyclic(|me| Shared {

@@ -85,6 +85,13 @@ pub const DRAIN_WAIT_MAX: Duration = Duration::from_secs(1);
 /// without a leader blocks the transaction's keys in other ranges.
 pub const LOCK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
+/// The size of a request from which its coordinator runs on a thread of its own. Such a request can
+/// have more than 10,000 keys.
+pub const LONG_TRANSACTION_BYTES: usize = 128 << 10;
+
+/// The maximum number of threads that coordinate long transactions. Further ones run as short ones do.
+pub const TRANSACTION_THREADS_MAX: usize = 16;
+
 /// The least time that a transaction waits for the outcome of its `Commit`, even beyond its deadline.
 pub const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 

@@ -28,9 +28,10 @@ use flotilla_kv::txn::protocol::{Attempt, Commit, Message, Reply, Resolve};
 use multiraft::Outcome;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use task::Response;
+use tokio::sync::Semaphore;
 
 /// The state of one node's transactions.
 pub(super) struct Transactions {
@@ -40,6 +41,8 @@ pub(super) struct Transactions {
     reserving: AtomicU64,
     tracked: Mutex<recovery::Watchlist>,
     alarms: Mutex<task::Alarms>,
+    /// One permit for each thread that long transactions may still start. The simulator has none.
+    pub(super) threads: Arc<Semaphore>,
 }
 
 /// The attempts that this process coordinates.
@@ -64,6 +67,7 @@ impl Transactions {
             reserving: AtomicU64::new(0),
             tracked: Mutex::default(),
             alarms: Mutex::default(),
+            threads: Arc::new(Semaphore::new(0)),
         }
     }
 

@@ -10,10 +10,12 @@
 //! if the home stays unreachable, or has meanwhile finished the attempt without this node.
 
 use super::branches::{self, Branch, Grant};
-use super::task::{Response, spawn};
+use super::task::{Response, spawn, spawn_long};
 use super::{confirmed, reply_of};
 use crate::requests::Shared;
-use crate::requests::limits::{COMMIT_TIMEOUT_MIN, FINISH_TIMEOUT, LOCK_TIMEOUT_MIN, LOCK_WAIT_NEEDED};
+use crate::requests::limits::{
+    COMMIT_TIMEOUT_MIN, FINISH_TIMEOUT, LOCK_TIMEOUT_MIN, LOCK_WAIT_NEEDED, LONG_TRANSACTION_BYTES,
+};
 use crate::requests::open::{LockWait, OpenRequest};
 use bytes::Bytes;
 use flotilla_kv::answer::{failed, is_failed, is_locked, is_wrong_range};
@@ -38,7 +40,10 @@ impl Shared {
 
     /// Runs `open` as a transaction, and answers it.
     pub(in crate::requests) fn coordinate(&self, open: OpenRequest) {
-        spawn(coordinate(self.arc(), open));
+        match open.request.payload.len() < LONG_TRANSACTION_BYTES {
+            true => spawn(coordinate(self.arc(), open)),
+            false => spawn_long(&self.transactions.threads, coordinate(self.arc(), open)),
+        }
     }
 }
 

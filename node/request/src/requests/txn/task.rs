@@ -1,7 +1,8 @@
 //! Runs futures without a runtime, and gives them requests and timers to wait for.
 //!
 //! A task is polled by the thread that delivers the outcome that it waits for. That saves a thread switch in
-//! each step of a transaction, and makes the order of steps deterministic in the simulator.
+//! each step of a transaction, and makes the order of steps deterministic in the simulator. That thread is
+//! usually a worker, so a task that computes for a long time gets a thread of its own.
 
 use super::lock;
 use crate::requests::Shared;
@@ -9,12 +10,13 @@ use bytes::Bytes;
 use flotilla_service::{Kind, Request, Source, Target, oneshot_ticket};
 use flotilla_telemetry::metrics::Api;
 use multiraft::{Outcome, Ticket};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 /// Polls `future` now, and again whenever it is woken.
 pub(in crate::requests) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
@@ -25,6 +27,42 @@ pub(in crate::requests) fn spawn(future: impl Future<Output = ()> + Send + 'stat
         wakes: AtomicUsize::new(0),
     };
     Arc::new(task).wake();
+}
+
+/// Runs `future` on a new thread, which takes one of the permits of `threads`. Falls back to [`spawn`] if no
+/// thread is available.
+pub(super) fn spawn_long(threads: &Arc<Semaphore>, future: impl Future<Output = ()> + Send + 'static) {
+    // The future follows through a channel, because a thread that fails to start drops its closure.
+    let (sender, receiver) = mpsc::channel();
+    let thread = threads.clone().try_acquire_owned().ok().map(|permit| {
+        thread::Builder::new().name("transaction".into()).spawn(move || {
+            receiver.into_iter().for_each(block_on);
+            drop(permit);
+        })
+    });
+    match thread {
+        Some(Ok(_)) => sender.send(future).expect("the thread waits for its future"),
+        _ => spawn(future),
+    }
+}
+
+fn block_on(future: impl Future<Output = ()>) {
+    let (mut future, waker) = (pin!(future), Waker::from(Arc::new(Unparker(thread::current()))));
+    while future
+        .as_mut()
+        .poll(&mut Context::from_waker(&waker))
+        .is_pending()
+    {
+        thread::park();
+    }
+}
+
+struct Unparker(Thread);
+
+impl Wake for Unparker {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
 }
 
 struct Task {
@@ -102,5 +140,29 @@ impl Shared {
             .collect();
         due.into_iter()
             .for_each(|(_, ticket)| ticket.answer(Outcome::Unknown));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_long_task_runs_on_the_waking_thread_only_if_no_other_is_available() {
+        let threads = Arc::new(Semaphore::new(1));
+        let tasks = [false, true].map(|runs_here| {
+            let ((wake, woken), (report, reported)) = (oneshot::channel(), oneshot::channel());
+            spawn_long(&threads, async move {
+                woken.await.unwrap();
+                report.send(thread::current().id()).unwrap();
+            });
+            (runs_here, wake, reported)
+        });
+        for (runs_here, wake, reported) in tasks {
+            wake.send(()).unwrap();
+            assert_eq!(reported.await.unwrap() == thread::current().id(), runs_here);
+        }
+        let returned = tokio::time::timeout(Duration::from_secs(60), threads.acquire()).await;
+        assert!(returned.is_ok(), "the thread ends with its task");
     }
 }
