@@ -4,8 +4,9 @@
 //! therefore fetches little, and a command that reads all members needs few requests.
 
 use crate::answer::Page;
+use crate::collection::TIMED_FAMILY;
 use crate::encoding::Slice;
-use crate::keyspace::head::{Summary, with_shifted_fields};
+use crate::keyspace::head::{Kind, Summary, decode_head, with_shifted_fields};
 use crate::keyspace::members;
 use crate::keyspace::staged::Stage;
 use crate::keyspace::state::{Direction, Visit, user_key};
@@ -92,6 +93,27 @@ pub(super) fn shift_fields(mut record: Record, by_ms: i64) -> Record {
     record
 }
 
+/// Narrows an interval of a hash's ordered deadlines to their extent in the stored `head`. Each changed
+/// deadline leaves a tombstone, so the leader must not scan outside that extent. Other intervals stay as
+/// they are.
+fn within_deadlines(head: &[u8], start: &[u8], end: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    let is_timed = start.first() == Some(&TIMED_FAMILY) && end <= &[TIMED_FAMILY + 1][..];
+    let hash = decode_head(head).filter(|(summary, _)| is_timed && summary.kind == Kind::Hash);
+    let Some((_, body)) = hash else {
+        return (start.to_vec(), end.to_vec());
+    };
+    let extent = body
+        .extents
+        .iter()
+        .find(|(low, _)| low.0.first() == Some(&TIMED_FAMILY));
+    extent.map_or_else(Default::default, |(low, high)| {
+        (
+            start.max(low.0).to_vec(),
+            end.to_vec().min([high.0, &[0]].concat()),
+        )
+    })
+}
+
 /// An interval of member rows, all of which are at hand.
 struct Stretch {
     low: Bytes,
@@ -174,7 +196,12 @@ impl<'s> Cache<'s> {
                 let parts = LOOKUP_PAGE_BYTES.saturating_mul(summary.length) / summary.member_bytes;
                 fetched.page_parts = parts.clamp(1, fetched.page_parts.into()) as u32;
             }
-            let end = members::end_of(&row[..row.len() - part.len()]);
+            let prefix = &row[..row.len() - part.len()];
+            let end = match (summary.kind, *part.first()?) {
+                // The page stays within its family, so that `within_deadlines` can narrow it.
+                (Kind::Hash, family @ ..=TIMED_FAMILY) => [prefix, &[family + 1]].concat().into(),
+                _ => members::end_of(prefix),
+            };
             self.fetch(row, &end, Direction::Forward, false)?;
         }
         self.members.get(row).cloned()
@@ -261,20 +288,23 @@ impl<'s> Cache<'s> {
             }
         }
         let is_passing = is_passing && fetched.page_parts == FETCHED_PARTS.1;
+        let record = fetched.head.record.as_ref()?;
+        let (first, after) =
+            within_deadlines(&record.value, &start[prefix.len()..], end.strip_prefix(prefix)?);
         let read = Members {
             key: Slice(&key),
-            version: fetched.head.record.as_ref()?.version,
-            start: Slice(&start[prefix.len()..]),
-            end: Slice(end.strip_prefix(prefix)?),
+            version: record.version,
+            start: Slice(&first),
+            end: Slice(&after),
             direction,
             count: fetched.page_parts,
             holder: None,
         };
-        let page = if is_passing {
-            self.source.passing_members(read)
-        } else {
-            self.source.members(read)
-        }?;
+        let page = match is_passing {
+            _ if first >= after => Page::default(),
+            true => self.source.passing_members(read)?,
+            false => self.source.members(read)?,
+        };
         fetched.page_parts = FETCHED_PARTS.1.min(2 * fetched.page_parts);
         match (page.next, direction) {
             (None, _) => {}

@@ -2,6 +2,7 @@
 
 use super::{BulkSizes, FetchedHead, Source, Workspace};
 use crate::answer::Page;
+use crate::collection::TIMED_FAMILY;
 use crate::head::Summary;
 use crate::limits::STAGED_KEPT_MS;
 use crate::query::fetch::Members;
@@ -33,6 +34,8 @@ struct TestRange {
     bulk: Option<BulkSizes>,
     requested_parts: Cell<u32>,
     fetched_parts: Cell<usize>,
+    /// The interval of parts of each read.
+    intervals: RefCell<Vec<std::ops::Range<Vec<u8>>>>,
 }
 
 impl Source for TestRange {
@@ -49,6 +52,9 @@ impl Source for TestRange {
 
     fn members(&self, read: Members<'_>) -> Option<Page> {
         self.requested_parts.set(self.requested_parts.get() + read.count);
+        self.intervals
+            .borrow_mut()
+            .push(read.start.0.to_vec()..read.end.0.to_vec());
         let page = Members { count: 30, ..read }.page(
             &*self.rows.borrow(),
             Summary::of(&self.record(read.key.0)?)?.generation,
@@ -441,4 +447,26 @@ fn many_collections_with_hidden_rows_do_not_delay_the_expiry_of_a_field() {
     assert!(range.record(KEY.0).is_none() && range.member_rows() > 1000);
     while range.clean_up() {}
     assert_eq!(range.member_rows(), 20);
+}
+
+#[test]
+fn a_program_does_not_read_across_the_former_deadlines_of_fields() {
+    let (range, names) = (
+        TestRange::default(),
+        (0..200_u32).map(u32::to_be_bytes).collect::<Vec<_>>(),
+    );
+    let set = |deadline| {
+        range.run(&[typed(FieldOperation {
+            action: FieldAction::Set(Condition::Always, vec![KEY; names.len()]),
+            lifetime: Lifetime::Until(deadline),
+            fields: names.iter().map(|name| Slice(name)).collect(),
+        })]);
+        range.intervals.take()
+    };
+    set(5000);
+    set(9000);
+    let (intervals, former) = (set(1000), [&[TIMED_FAMILY][..], &5000_u64.to_be_bytes()].concat());
+    assert!(!intervals.is_empty() && intervals.iter().all(|interval| !interval.contains(&former)));
+    let summary = Summary::of(&range.record(KEY.0).unwrap()).unwrap();
+    assert_eq!(summary.first_field_deadline(), Some(1000));
 }
