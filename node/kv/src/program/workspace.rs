@@ -115,10 +115,7 @@ impl<'s> Workspace<'s> {
             _ => return answer::failed(Failure::Undecodable),
         }
         self.rows.cache.get_mut().ranked.clear();
-        note_ranked(&decoded, self.rows.cache.get_mut());
-        self.has_copied |= is_copy(&decoded);
-        let requested = field_deadline(&decoded, self.source.time());
-        self.first_field_deadline = self.first_field_deadline.into_iter().chain(requested).min();
+        self.note(&decoded, true);
         let copies = self.rows.shared.len();
         let mut applier = Applier::begin(&mut self.rows);
         applier.budget = replayed_at.map_or(Budget::of_program(self.bulk), |_| Budget::unlimited());
@@ -133,6 +130,43 @@ impl<'s> Workspace<'s> {
             self.version += REQUEST_VERSIONS_MAX;
         }
         answer
+    }
+
+    /// Notes the copies, the deadlines of fields and the ranks that `step` and its own steps request.
+    /// Ranks count only if `may_index` is set.
+    fn note(&mut self, step: &DecodedStep<'_>, may_index: bool) {
+        match step {
+            DecodedStep::Write(Command::Key(KeyCommand::Rename { .. } | KeyCommand::Copy { .. })) => {
+                self.has_copied = true;
+            }
+            DecodedStep::Write(Command::Typed(Typed {
+                operation: TypedOperation::Fields(fields),
+                ..
+            })) => {
+                let now = self.source.time();
+                let requested = fields
+                    .lifetime
+                    .deadline(now, None)
+                    .flatten()
+                    .filter(|at| *at > now);
+                self.first_field_deadline = self.first_field_deadline.into_iter().chain(requested).min();
+            }
+            DecodedStep::Read(Query::Typed(typed)) | DecodedStep::Write(Command::Typed(typed))
+                if may_index
+                    && matches!(&typed.operation, TypedOperation::SortedSet(set) if set.uses_index()) =>
+            {
+                let key = typed.keys.last().map(|key| Bytes::copy_from_slice(key.0));
+                self.rows.cache.get_mut().ranked.extend(key);
+            }
+            DecodedStep::Write(Command::Exec { steps, watched, .. }) => {
+                // Building an index changes the key's version, which would abort a transaction that
+                // watches it.
+                for step in steps.iter().flat_map(Step::decode) {
+                    self.note(&step, may_index && watched.is_empty());
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Returns the keys that hold large copies, each with its head.
@@ -326,56 +360,6 @@ impl<'s> Workspace<'s> {
             content,
             deadline,
         }
-    }
-}
-
-/// Returns `true` if `step` or one of its own steps renames or copies a key.
-fn is_copy(step: &DecodedStep<'_>) -> bool {
-    match step {
-        DecodedStep::Write(Command::Key(KeyCommand::Rename { .. } | KeyCommand::Copy { .. })) => true,
-        DecodedStep::Write(Command::Exec { steps, .. }) => {
-            steps.iter().flat_map(Step::decode).any(|step| is_copy(&step))
-        }
-        _ => false,
-    }
-}
-
-/// Returns the first deadline after `now` that `step` or one of its own steps requests for a field.
-fn field_deadline(step: &DecodedStep<'_>, now: u64) -> Option<u64> {
-    match step {
-        DecodedStep::Write(Command::Typed(Typed {
-            operation: TypedOperation::Fields(fields),
-            ..
-        })) => fields
-            .lifetime
-            .deadline(now, None)?
-            .filter(|deadline| *deadline > now),
-        DecodedStep::Write(Command::Exec { steps, .. }) => steps
-            .iter()
-            .flat_map(Step::decode)
-            .filter_map(|step| field_deadline(&step, now))
-            .min(),
-        _ => None,
-    }
-}
-
-/// Notes the sorted sets in which `step` needs a rank.
-fn note_ranked(step: &DecodedStep<'_>, cache: &mut Cache<'_>) {
-    match step {
-        DecodedStep::Read(Query::Typed(Typed { keys, operation, .. }))
-        | DecodedStep::Write(Command::Typed(Typed { keys, operation, .. })) => {
-            if matches!(operation, TypedOperation::SortedSet(operation) if operation.uses_index()) {
-                cache
-                    .ranked
-                    .extend(keys.last().map(|key| Bytes::copy_from_slice(key.0)));
-            }
-        }
-        // Building an index changes the key's version, which would abort a transaction that watches it.
-        DecodedStep::Write(Command::Exec { steps, watched, .. }) if watched.is_empty() => steps
-            .iter()
-            .flat_map(Step::decode)
-            .for_each(|step| note_ranked(&step, cache)),
-        _ => {}
     }
 }
 
