@@ -113,7 +113,7 @@ impl Limit {
             Limit::Lifetime => {
                 return error(
                     "ERR copying the collection took more than half of a time to live: nothing was changed, \
-                     set the time to live after the copy has returned"
+                     extend the time to live first, or set it after the copy has returned"
                         .into(),
                 );
             }
