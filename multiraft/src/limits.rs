@@ -33,13 +33,16 @@ pub const LOAD_ROUNDS_MAX: u8 = 6;
 /// other from the state machine's cache before they are used.
 pub(crate) const BATCH_ENTRIES_MAX: u32 = 512;
 
-/// The size at which a batch ends once it has [`BATCH_ENTRIES_MIN`] entries. The worker checks its time only
+/// The size at which a batch ends once it has [`LONG_ENTRIES_MIN`] entries. The worker checks its time only
 /// between batches, and a long entry can hold much work.
-pub(crate) const BATCH_BYTES_SOFT: usize = 256 << 10;
+pub(crate) const BATCH_BYTES_SOFT: usize = 128 << 10;
+
+/// The number of entries that fit into a batch whatever their size, so that their disk loads still overlap.
+pub(crate) const LONG_ENTRIES_MIN: usize = 8;
 
 /// The lower bound for the size limit of a batch of committed entries. That limit shrinks while batches
 /// repeatedly wait for disk loads. The bound ensures that a group whose rows are always evicted from the
-/// cache still applies this many entries for each [`LOAD_ROUNDS_MAX`] waits.
+/// cache still applies this many short entries for each [`LOAD_ROUNDS_MAX`] waits.
 pub(crate) const BATCH_ENTRIES_MIN: u32 = 32;
 
 /// The limit for a follower's committed but unapplied bytes while its entries need disk loads. Above it, the

@@ -2,8 +2,8 @@
 //! applied. `worker::applying` describes the whole mechanism.
 
 use crate::limits::{
-    BATCH_BYTES_SOFT, BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, PREFETCHED_WRITES,
-    UNAPPLIED_BYTES_MAX,
+    BATCH_BYTES_SOFT, BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, LONG_ENTRIES_MIN,
+    PREFETCHED_WRITES, UNAPPLIED_BYTES_MAX,
 };
 use crate::machine::LoadId;
 use crate::types::{Entry, Index};
@@ -54,6 +54,13 @@ impl GroupLoads {
         }
     }
 
+    /// Returns `true` if `committed` is so short that the worker need not check its time while it applies it.
+    pub(crate) fn is_one_batch(&self, committed: &[Entry]) -> bool {
+        committed.len() <= BATCH_ENTRIES_MIN as usize
+            && self.rounds < LOAD_ROUNDS_MAX
+            && within_bytes(committed).len() == committed.len()
+    }
+
     pub(crate) fn batch_entries(&self) -> u32 {
         BATCH_ENTRIES_MAX >> self.halvings
     }
@@ -67,11 +74,11 @@ impl GroupLoads {
     }
 }
 
-/// Shortens `batch` to `BATCH_BYTES_SOFT`, but not below `BATCH_ENTRIES_MIN` entries.
+/// Shortens `batch` to `BATCH_BYTES_SOFT`, but not below `LONG_ENTRIES_MIN` entries.
 fn within_bytes(batch: &[Entry]) -> &[Entry] {
     let mut bytes = 0;
     for (count, entry) in batch.iter().enumerate() {
-        if bytes >= BATCH_BYTES_SOFT && count >= BATCH_ENTRIES_MIN as usize {
+        if bytes >= BATCH_BYTES_SOFT && count >= LONG_ENTRIES_MIN {
             return &batch[..count];
         }
         bytes += entry.cost();

@@ -30,9 +30,7 @@
 use super::clock::Clock;
 use super::{Worker, touch};
 use crate::group::{Group, GroupLoads};
-use crate::limits::{
-    APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, PREFETCHED_WRITES,
-};
+use crate::limits::{APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, LOAD_ROUNDS_MAX, PREFETCHED_WRITES};
 use crate::machine::{LoadId, SplitChild, StateMachine};
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
@@ -151,8 +149,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if committed.is_empty() {
             return;
         }
-        let is_one_batch = matches!(&committed[..], [(id, entries)]
-            if entries.len() <= BATCH_ENTRIES_MIN as usize && self.groups[id].loads.rounds < LOAD_ROUNDS_MAX);
+        let is_one_batch =
+            matches!(&committed[..], [(id, entries)] if self.groups[id].loads.is_one_batch(entries));
         let late = (!is_one_batch).then(|| clock.now() + APPLY_TIME_SOFT);
         let is_late = || late.is_some_and(|late| clock.now() >= late);
         for (at, (id, entries)) in committed.drain(..).enumerate() {

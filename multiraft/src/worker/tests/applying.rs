@@ -385,10 +385,10 @@ fn a_cold_read_that_may_overtake_starts_its_load_at_once() {
 
 #[test]
 fn long_entries_are_applied_in_shorter_batches() {
-    for (kib, batches) in [(1, &[100][..]), (6, &[43, 43, 14]), (9, &[32, 32, 32, 4])] {
+    for (kib, batches) in [(1, &[20][..]), (10, &[13, 7]), (40, &[8, 8, 4])] {
         let (mut trio, mut command) = (Trio::led_by_first(1), Tally::add(1).to_vec());
         command.resize(kib << 10, 0);
-        for _ in 0..100 {
+        for _ in 0..20 {
             trio.propose(0, GROUP, Bytes::from(command.clone()));
         }
         trio.take_prepared(0);
