@@ -112,6 +112,7 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
                 Ok(AcceptedConnection::Client(connection, name)) => {
                     serve_client(shared, connection, name).await
                 }
+                Err(_) if shared.stopping() => {} // The stop has interrupted the handshake.
                 Err(why) => {
                     if let Some((by, refusal)) = why.refusal() {
                         shared.refusals.count(by, refusal);

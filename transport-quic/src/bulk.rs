@@ -43,7 +43,7 @@ use crate::transport::Shared;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::bulk::{BULK_ANSWER_BYTES_MAX, BULK_HEADER_BYTES_MAX, BULK_PIECE_BYTES_MAX, refuse_bulk};
 use multiraft::{Bulk, BulkHandle, BulkOutcome, BulkReceiver, BulkSource};
-use quinn::{Connection, RecvStream};
+use quinn::{Connection, ConnectionError, ReadError, RecvStream};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -129,13 +129,30 @@ enum StreamFailure {
     #[error("{0}")]
     Write(#[from] quinn::WriteError),
     #[error("{0}")]
-    Connection(#[from] quinn::ConnectionError),
+    Connection(#[from] ConnectionError),
     #[error("no progress for {BULK_STALL_TIMEOUT:?}")]
     Stalled,
     #[error("no response within {BULK_ANSWER_TIMEOUT:?}")]
     NoAnswer,
     #[error("the peer violated the protocol")]
     Garbled,
+}
+
+impl StreamFailure {
+    /// Returns `true` if the sender has ended the stream on purpose, for example because it is stopping. The
+    /// sender reports the cause to its application.
+    fn is_withdrawal(&self, connection: &Connection) -> bool {
+        match self {
+            StreamFailure::Stalled | StreamFailure::Garbled => false,
+            StreamFailure::Frame(error) if error.is_violation() => false,
+            StreamFailure::Hello(error) if error.is_violation() => false,
+            StreamFailure::Frame(FrameError::Read(ReadError::Reset(_))) => true,
+            _ => matches!(
+                connection.close_reason(),
+                Some(ConnectionError::ApplicationClosed(_))
+            ),
+        }
+    }
 }
 
 /// Starts sending a bulk stream in the background, and returns a handle that can cancel it.
@@ -226,9 +243,13 @@ async fn transfer(
     let connection = match connect(shared, peer).await {
         Ok(greeted) => greeted.connection,
         Err(error) => {
-            // A failure to connect deserves a warning, because the link to the peer is up. It is not caused
-            // by a concurrency limit, and no other task logs it.
-            tracing::warn!(peer = peer.id.0, address = peer.address(), reason = %error, "cannot connect to send a bulk stream");
+            let (id, address) = (peer.id.0, peer.address());
+            // A stop is expected, and a lost link is logged elsewhere. Any other failure deserves a warning.
+            if shared.stopping() || peer.link().is_none() || error.may_be_stop() {
+                tracing::info!(peer = id, address, reason = %error, "cannot connect to send a bulk stream");
+            } else {
+                tracing::warn!(peer = id, address, reason = %error, "cannot connect to send a bulk stream");
+            }
             return BulkOutcome::NotSent(error.to_string());
         }
     };
@@ -403,6 +424,9 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: Arc<Peer>, connection: Conn
         Ok(()) => {
             // The sender closes the connection after it has read the response.
             let _ = timeout(BULK_GOODBYE_TIMEOUT, connection.closed()).await;
+        }
+        Err(reason) if reason.is_withdrawal(&connection) || shared.stopping() => {
+            tracing::info!(peer, %reason, "an incoming bulk stream was interrupted");
         }
         Err(reason) => tracing::warn!(peer, %reason, "an incoming bulk stream was interrupted"),
     }

@@ -14,11 +14,11 @@ use crate::limits::{
 use crate::link::{self, GreetedConnection, Link};
 use crate::node_name;
 use crate::peer::{LinkRejection, Peer, Process};
-use crate::refusal::{self, By, Refusal, describe, refusal_of_hello};
+use crate::refusal::{self, By, Code, Refusal, describe, refusal_of_hello};
 use crate::status::LinkState;
 use crate::transport::Shared;
 use crate::twins;
-use quinn::{Connection, ConnectionError};
+use quinn::{Connection, ConnectionError, TransportErrorCode};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
@@ -209,6 +209,21 @@ impl DialError {
             self.refusal(),
             None | Some((_, Refusal::Busy | Refusal::NotAMember))
         )
+    }
+
+    /// Returns `true` if the peer has closed the connection as it does when it stops. QUIC does not send the
+    /// application's code during a handshake. A closed endpoint refuses connections as a busy one does.
+    pub(crate) fn may_be_stop(&self) -> bool {
+        match self {
+            DialError::Connection(ConnectionError::ApplicationClosed(close)) => {
+                close.error_code == Code::Stopping.into()
+            }
+            DialError::Connection(ConnectionError::ConnectionClosed(close)) => matches!(
+                close.error_code,
+                TransportErrorCode::APPLICATION_ERROR | TransportErrorCode::CONNECTION_REFUSED
+            ),
+            _ => false,
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Stores each worker's counters after every turn, and sums them when the metrics are scraped.
 
+use crate::cluster::fitness::Fitness;
 use crate::transfers::TransferBoard;
 use flotilla_request::view::View;
 use flotilla_request::view::space_rejections::SpaceRejections;
@@ -21,6 +22,7 @@ const LOG_TARGET: &str = "flotilla::metrics::turns";
 /// The observer of all worker turns. It records their counters and passes changes of leadership to the view.
 pub(crate) struct Turns {
     view: View,
+    fitness: Arc<Fitness>,
     totals: Vec<Totals>,
     /// The workers share this, because a group may move from one worker to another.
     followed: Mutex<FollowedTerms>,
@@ -89,9 +91,10 @@ impl Totals {
 }
 
 impl Turns {
-    pub(crate) fn new(workers: usize, raft: &Raft, view: &View) -> Turns {
+    pub(crate) fn new(workers: usize, raft: &Raft, view: &View, fitness: &Arc<Fitness>) -> Turns {
         Turns {
             view: view.clone(),
+            fitness: fitness.clone(),
             totals: (0..workers).map(|_| Totals::default()).collect(),
             followed: Mutex::default(),
             seconds: raft.turn_duration.clone(),
@@ -135,6 +138,9 @@ impl Turns {
             // This is normal for a new range. The store has requested the checkpoint that a later attempt
             // needs.
             tracing::debug!(target: LOG_TARGET, %group, %peer, why, "a snapshot waits for a checkpoint");
+        } else if self.fitness.is_stopping() {
+            // When a whole cluster stops, the receiver can close its connections before this worker ends.
+            tracing::info!(target: LOG_TARGET, %group, %peer, why, "failed to send a snapshot while stopping");
         } else if SnapshotFailure::parse(why) != SnapshotFailure::NoSpace {
             tracing::warn!(target: LOG_TARGET, %group, %peer, why, "failed to send a snapshot to a replica; will retry");
         } else if let Some(waiting) = self.space_rejections.record(group, peer, Instant::now()) {

@@ -4,6 +4,7 @@
 //! `conformance.rs` tests the behaviour that every network implementation must have.
 
 use crate::hostile::{closed, member, say_hello};
+use crate::logs;
 use crate::parts::{Ca, Node, connect, pair, run, within};
 use bytes::Bytes;
 use multiraft::testing::{BulkRecorder, BulkRun, BulkSeen, BulkWatch};
@@ -101,6 +102,52 @@ fn a_stream_is_dropped_with_an_unknown_outcome_if_either_node_stops() {
             assert!(matches!(met, Some(BulkSeen::Dropped(_))), "{met:?}");
         }
     });
+}
+
+/// Starts two linked nodes. The IDs identify them in the log, so no other test may use them.
+async fn pair_with_ids(ids: [u64; 2]) -> [Node; 2] {
+    let ca = Ca::new();
+    let [sender, receiver] = ids.map(|id| Node::start(ca.node(id)));
+    receiver.add_peer(&sender);
+    sender.add_peer(&receiver);
+    within(sender.transport.up(NodeId(ids[1]))).await;
+    within(receiver.transport.up(NodeId(ids[0]))).await;
+    [sender, receiver]
+}
+
+#[test]
+fn a_stream_that_a_stop_or_its_sender_interrupts_causes_no_warning() {
+    run(async {
+        for (id, stopped) in [(710, Some(0)), (720, Some(1)), (730, None)] {
+            let nodes = pair_with_ids([id, id + 1]).await;
+            let (recorder, _seen) = takes_bulk(&nodes[1]);
+            recorder.hold(true);
+            let (handle, _watch) = send(&nodes[0], id + 1, 50_000_000);
+            until(|| nodes[1].transport.stats().bulk.received_bytes > 0).await;
+            match stopped {
+                Some(index) => within(nodes[index].transport.shutdown()).await,
+                None => handle.cancel(),
+            }
+            recorder.hold(false);
+            logs::expect(&["INFO", "bulk stream was interrupted", &format!("peer={id}")]).await;
+        }
+    });
+}
+
+#[test]
+fn a_stream_that_connects_during_a_stop_causes_no_warning() {
+    for round in 0..20 {
+        run(async {
+            let nodes = pair_with_ids([740, 741]).await;
+            let (_handle, watch) = send(&nodes[0], 741, 1);
+            // pace: the stop meets a different phase of the handshake in each round.
+            std::thread::sleep(Duration::from_micros(300) * (round / 2));
+            within(nodes[round as usize % 2].transport.shutdown()).await;
+            outcome(watch).await;
+        });
+    }
+    assert!(logs::find(&["cannot connect to send a bulk stream", "peer=741"]).is_some());
+    assert_eq!(logs::find(&["WARN", "bulk stream", "peer=74"]), None);
 }
 
 #[test]
@@ -225,6 +272,7 @@ fn garbage_on_a_bulk_stream_is_refused_and_nothing_is_taken() {
             assert!(matches!(seen.recv(), Ok(BulkSeen::Began(..))));
             assert_eq!(seen.recv().unwrap(), BulkSeen::Dropped(0));
         }
+        logs::expect(&["WARN", "bulk stream was interrupted", "violated the protocol"]).await;
     });
 }
 

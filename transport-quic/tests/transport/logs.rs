@@ -33,18 +33,25 @@ pub(crate) fn start() {
     });
 }
 
+fn text() -> String {
+    String::from_utf8_lossy(&LINES.lock().unwrap()).into_owned()
+}
+
+/// Returns the first log line that contains all of `parts`.
+pub(crate) fn find(parts: &[&str]) -> Option<String> {
+    let has_all = |line: &&str| parts.iter().all(|part| line.contains(part));
+    text().lines().find(has_all).map(str::to_owned)
+}
+
 /// Waits for a log line that contains all of `parts`.
 pub(crate) async fn expect(parts: &[&str]) {
     let begun = Instant::now();
-    loop {
-        let text = String::from_utf8_lossy(&LINES.lock().unwrap()).into_owned();
-        if text
-            .lines()
-            .any(|line| parts.iter().all(|part| line.contains(part)))
-        {
-            return;
-        }
-        assert!(begun.elapsed() < DEADLINE, "no line with {parts:?} in:\n{text}");
+    while find(parts).is_none() {
+        assert!(
+            begun.elapsed() < DEADLINE,
+            "no line with {parts:?} in:\n{}",
+            text()
+        );
         tokio::time::sleep(Duration::from_millis(5)).await; // pace: poll the log until the deadline.
     }
 }

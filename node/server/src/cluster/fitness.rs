@@ -42,6 +42,11 @@ impl Fitness {
         (before & bit != 0) != is_so
     }
 
+    /// Returns `true` once this node has begun to stop.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.condition().faults & Fault::Stopping as u8 != 0
+    }
+
     /// Records the recent duration of a log write.
     pub(crate) fn set_log_write(&self, took: Duration) {
         let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);

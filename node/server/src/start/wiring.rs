@@ -228,7 +228,7 @@ impl Core {
         let users = open_users(&plan.options, &opened, &cluster_file);
         let incoming = NetworkSinks::new(&intake, &cluster_info, &users);
         let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
-        let turns = Arc::new(Turns::new(workers, &metrics.raft, &view));
+        let turns = Arc::new(Turns::new(workers, &metrics.raft, &view, &cluster_info.fitness));
         let bootstrap = order_births(&view, &intake, bootstrap);
         let clock = intake.clock();
         let expiries = Expiries::begin(&clock, cluster_size(&cluster_file, id));
