@@ -3,7 +3,7 @@
 //! Each step writes just before the cut, because a node checks an idle link before it sends a write over it.
 
 use super::background::beside;
-use super::testbed::{FRAGILE_LEADER, HASTY, ORDINARY, PATIENT, Testbed, connect_to, script};
+use super::testbed::{FRAGILE_LEADER, HASTY, ORDINARY, PATIENT, PLAIN, Testbed, connect_to, script};
 use super::verdict::Finding;
 use crate::proxy::Faults;
 use redis::{Commands, cmd};
@@ -67,4 +67,29 @@ pub(super) fn pop_uses_relay(testbed: &Testbed) -> Result<(), Finding> {
             .then_some(())
             .ok_or_else(|| Finding::Inconclusive("the pop did not use the cut link".into()))
     })
+}
+
+/// Checks that a plain write whose response is lost returns `UNKNOWN`, and is not sent again through a relay.
+pub(super) fn plain_write_is_not_repeated(testbed: &Testbed) -> Result<(), Finding> {
+    let key = testbed.fragile_key("counter");
+    let mut connection = connect_to(testbed.node(PLAIN))?;
+    let () = connection.set(&key, 0)?;
+    testbed.links.set(FRAGILE_LEADER, PLAIN, &Faults::cut());
+    let written = cmd("INCR").arg(&key).query::<u64>(&mut connection);
+    let count: u64 = connect_to(testbed.node(PATIENT))?.get(&key)?;
+    match (count, written) {
+        (2.., _) => Err(Finding::Violation(format!(
+            "a plain write was repeated: one INCR has raised {key} from 0 to {count}"
+        ))),
+        (1, Err(error)) if error.code() == Some("UNKNOWN") => Ok(()),
+        (0, Ok(_)) => Err(Finding::Violation(format!(
+            "an acknowledged INCR of {key} is lost"
+        ))),
+        (1, Err(error)) if error.to_string().contains("nothing was changed") => Err(Finding::Violation(
+            format!("INCR took effect, but returned: {error}"),
+        )),
+        (_, written) => Err(Finding::Inconclusive(format!(
+            "INCR returned {written:?}, and left {count}"
+        ))),
+    }
 }

@@ -1,4 +1,4 @@
-//! The directed steps of the kill test, which check scripts, blocking pops and long reads.
+//! The directed steps of the kill test, which check scripts, blocking pops, long reads and retries.
 //!
 //! Each step needs a certain request to meet a certain fault or another client, which random faults achieve too rarely.
 //! The steps therefore run one after the other on a cluster of their own, whose ranges do not move.
@@ -31,7 +31,7 @@ use verdict::Finding;
 /// A function that makes one attempt of a step.
 type Step = fn(&Testbed) -> Result<(), Finding>;
 
-const STEPS: [(&str, Step); 9] = [
+const STEPS: [(&str, Step); 10] = [
     ("script beside transactions", contention::script_gets_its_turn),
     (
         "long MGET beside renames",
@@ -59,6 +59,7 @@ const STEPS: [(&str, Step); 9] = [
         "script beside an unavailable range",
         outages::healthy_range_runs_scripts,
     ),
+    ("plain write over a cut link", cuts::plain_write_is_not_repeated),
 ];
 
 /// Runs all directed steps, prints how long each took, and returns the descriptions of their failures.

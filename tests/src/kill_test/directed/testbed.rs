@@ -1,7 +1,7 @@
 //! The cluster of the directed steps, and the roles of its nodes and ranges.
 //!
-//! Clients use the first three nodes, which differ in their request timeouts. An outage suspends the other two, which
-//! takes the majority from the *fragile* range but not from the *stable* one.
+//! Most clients use the first three nodes, which differ in their request timeouts. An outage suspends the
+//! other two, which takes the majority from the *fragile* range but not from the *stable* one.
 
 use super::verdict::Finding;
 use crate::cluster::{Cluster, Links, Node, wait_until};
@@ -20,10 +20,12 @@ pub(super) const HASTY: usize = 1;
 pub(super) const ORDINARY: usize = 2;
 /// The index of the node that leads the fragile range.
 pub(super) const FRAGILE_LEADER: usize = 3;
+/// The index of the node that does not use exactly-once writes. Its requests outlast a cut link.
+pub(super) const PLAIN: usize = 4;
 /// The indexes of the nodes that an outage suspends.
-const SUSPENDED: [usize; 2] = [FRAGILE_LEADER, 4];
+const SUSPENDED: [usize; 2] = [FRAGILE_LEADER, PLAIN];
 /// The request timeout of each node.
-const TIMEOUTS: [&str; NODES] = ["30s", "1s", "4s", "5s", "5s"];
+const TIMEOUTS: [&str; NODES] = ["30s", "1s", "4s", "5s", "9s"];
 /// The time for which a client waits for a response.
 pub(super) const RESPONSE_MAX: Duration = Duration::from_secs(10);
 /// The flags of all nodes. They make a start cheap, and avoid elections on a busy machine.
@@ -72,6 +74,9 @@ impl Testbed {
         let prepare = |node: &mut Node| {
             node.add_flags(&FLAGS);
             node.add_flags(&["--limits-request-timeout", TIMEOUTS[node.id - 1]]);
+            if node.id - 1 == PLAIN {
+                node.add_flags(&["--resp-exactly-once=false"]);
+            }
         };
         let (cluster, links) = Cluster::start_behind_links(NODES, RANGES, prepare, seed);
         let (dir, node, mut listing) = (cluster.dir.path(), &cluster.nodes[PATIENT], Vec::new());
