@@ -98,8 +98,8 @@ pub(super) fn shift_fields(mut record: Record, by_ms: i64) -> Record {
 /// they are.
 fn within_deadlines(head: &[u8], start: &[u8], end: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let is_timed = start.first() == Some(&TIMED_FAMILY) && end <= &[TIMED_FAMILY + 1][..];
-    let hash = decode_head(head).filter(|(summary, _)| is_timed && summary.kind == Kind::Hash);
-    let Some((_, body)) = hash else {
+    let decoded = is_timed.then(|| decode_head(head)).flatten();
+    let Some((_, body)) = decoded.filter(|(summary, _)| summary.kind == Kind::Hash) else {
         return (start.to_vec(), end.to_vec());
     };
     let extent = body
