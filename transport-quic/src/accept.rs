@@ -148,7 +148,9 @@ async fn log_refusals(mut refusals: mpsc::Receiver<(SocketAddr, AcceptFailure)>)
             tracing::debug!(%address, %why, "connection not accepted");
             continue;
         };
-        if reason == Refusal::NotAMember && !is_persistent(&mut unknown_nodes, Instant::now()) {
+        let is_joining = reason == Refusal::NotAMember && !is_persistent(&mut unknown_nodes, Instant::now());
+        // A link can end while its peer connects for a bulk stream. The sender logs that refusal.
+        if is_joining || matches!(why, AcceptFailure::NotLinked(_)) {
             tracing::debug!(%address, %reason, %why, "connection refused");
             continue;
         }
@@ -185,7 +187,10 @@ async fn take(shared: &Arc<Shared>, incoming: Incoming) -> Result<AcceptedConnec
         if let Some(closed @ ConnectionError::ApplicationClosed(_)) = connection.close_reason() {
             return closed.into();
         }
-        connection.close(refused.code().into(), refused.to_string().as_bytes());
+        match shared.stopping() {
+            true => connection.close(Code::Stopping.into(), b"the node is stopping"),
+            false => connection.close(refused.code().into(), refused.to_string().as_bytes()),
+        }
         refused
     })
 }

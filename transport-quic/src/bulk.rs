@@ -43,7 +43,7 @@ use crate::transport::Shared;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::bulk::{BULK_ANSWER_BYTES_MAX, BULK_HEADER_BYTES_MAX, BULK_PIECE_BYTES_MAX, refuse_bulk};
 use multiraft::{Bulk, BulkHandle, BulkOutcome, BulkReceiver, BulkSource};
-use quinn::{Connection, ConnectionError, ReadError, RecvStream};
+use quinn::{Connection, RecvStream};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -121,15 +121,13 @@ impl BulkRoom {
 #[derive(Debug, Error)]
 enum StreamFailure {
     #[error("{0}")]
-    Dial(#[from] DialError),
-    #[error("{0}")]
     Hello(#[from] HelloError),
     #[error("{0}")]
     Frame(#[from] FrameError),
     #[error("{0}")]
     Write(#[from] quinn::WriteError),
     #[error("{0}")]
-    Connection(#[from] ConnectionError),
+    Connection(#[from] quinn::ConnectionError),
     #[error("no progress for {BULK_STALL_TIMEOUT:?}")]
     Stalled,
     #[error("no response within {BULK_ANSWER_TIMEOUT:?}")]
@@ -139,18 +137,17 @@ enum StreamFailure {
 }
 
 impl StreamFailure {
-    /// Returns `true` if the sender has ended the stream on purpose, for example because it is stopping. The
-    /// sender reports the cause to its application.
-    fn is_withdrawal(&self, connection: &Connection) -> bool {
+    /// Returns `true` if the stream was reset or its connection has ended. The sender reports the cause to
+    /// its application.
+    ///
+    /// The receiver cannot tell whether that happened on purpose, because quinn 0.11 sends no close frame
+    /// while its congestion window is full (quinn-rs/quinn#2785).
+    fn is_interruption(&self) -> bool {
         match self {
-            StreamFailure::Stalled | StreamFailure::Garbled => false,
-            StreamFailure::Frame(error) if error.is_violation() => false,
-            StreamFailure::Hello(error) if error.is_violation() => false,
-            StreamFailure::Frame(FrameError::Read(ReadError::Reset(_))) => true,
-            _ => matches!(
-                connection.close_reason(),
-                Some(ConnectionError::ApplicationClosed(_))
-            ),
+            StreamFailure::Frame(error) => !error.is_violation(),
+            StreamFailure::Hello(error) => !error.is_violation(),
+            StreamFailure::Write(_) | StreamFailure::Connection(_) => true,
+            StreamFailure::Stalled | StreamFailure::NoAnswer | StreamFailure::Garbled => false,
         }
     }
 }
@@ -425,7 +422,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: Arc<Peer>, connection: Conn
             // The sender closes the connection after it has read the response.
             let _ = timeout(BULK_GOODBYE_TIMEOUT, connection.closed()).await;
         }
-        Err(reason) if reason.is_withdrawal(&connection) || shared.stopping() => {
+        Err(reason) if reason.is_interruption() => {
             tracing::info!(peer, %reason, "an incoming bulk stream was interrupted");
         }
         Err(reason) => tracing::warn!(peer, %reason, "an incoming bulk stream was interrupted"),

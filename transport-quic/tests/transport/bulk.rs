@@ -117,8 +117,8 @@ async fn pair_with_ids(ids: [u64; 2]) -> [Node; 2] {
 
 #[test]
 fn a_stream_that_a_stop_or_its_sender_interrupts_causes_no_warning() {
-    run(async {
-        for (id, stopped) in [(710, Some(0)), (720, Some(1)), (730, None)] {
+    for (id, stopped) in [(710, Some(0)), (720, Some(1)), (730, None)] {
+        run(async {
             let nodes = pair_with_ids([id, id + 1]).await;
             let (recorder, _seen) = takes_bulk(&nodes[1]);
             recorder.hold(true);
@@ -130,8 +130,8 @@ fn a_stream_that_a_stop_or_its_sender_interrupts_causes_no_warning() {
             }
             recorder.hold(false);
             logs::expect(&["INFO", "bulk stream was interrupted", &format!("peer={id}")]).await;
-        }
-    });
+        });
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ struct Collector;
 impl io::Write for Collector {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         LINES.lock().unwrap().extend_from_slice(bytes);
+        eprint!("{}", String::from_utf8_lossy(bytes)); // The report of a failed test includes this output.
         Ok(bytes.len())
     }
 
@@ -33,25 +34,18 @@ pub(crate) fn start() {
     });
 }
 
-fn text() -> String {
-    String::from_utf8_lossy(&LINES.lock().unwrap()).into_owned()
-}
-
 /// Returns the first log line that contains all of `parts`.
 pub(crate) fn find(parts: &[&str]) -> Option<String> {
     let has_all = |line: &&str| parts.iter().all(|part| line.contains(part));
-    text().lines().find(has_all).map(str::to_owned)
+    let text = String::from_utf8_lossy(&LINES.lock().unwrap()).into_owned();
+    text.lines().find(has_all).map(str::to_owned)
 }
 
 /// Waits for a log line that contains all of `parts`.
 pub(crate) async fn expect(parts: &[&str]) {
     let begun = Instant::now();
     while find(parts).is_none() {
-        assert!(
-            begun.elapsed() < DEADLINE,
-            "no line with {parts:?} in:\n{}",
-            text()
-        );
+        assert!(begun.elapsed() < DEADLINE, "no line with {parts:?}");
         tokio::time::sleep(Duration::from_millis(5)).await; // pace: poll the log until the deadline.
     }
 }
