@@ -147,6 +147,12 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         trusted.into_iter().try_for_each(|root| roots.add(root))?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        // The first use of the random generator collects entropy for about 0.1 s of CPU time. On a busy
+        // machine, that could use up the timeout of the first connection.
+        provider
+            .secure_random
+            .fill(&mut [0])
+            .map_err(rustls::Error::from)?;
         let algorithms = provider.signature_verification_algorithms;
         let mut config = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
