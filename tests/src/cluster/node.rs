@@ -287,6 +287,18 @@ impl Node {
         self.pid()
             .is_none_or(|pid| state_of(pid).is_none_or(|state| state == 'Z'))
     }
+
+    /// Prints the state of the process and the end of its log, which is deleted with the test's directory.
+    fn report(&mut self) {
+        const LINES: usize = 20;
+        match self.ended() {
+            Some(status) => eprintln!("node {} has ended with {status}; its log ends with:", self.id),
+            None => eprintln!("node {} is running; its log ends with:", self.id),
+        }
+        let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        eprintln!("{}", lines[lines.len().saturating_sub(LINES)..].join("\n"));
+    }
 }
 
 /// Returns the state letter of a process, or `None` if it does not exist.
@@ -297,6 +309,9 @@ fn state_of(pid: u32) -> Option<char> {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        if self.is_running() && std::thread::panicking() {
+            self.report();
+        }
         if self.is_running() {
             self.kill();
         }
