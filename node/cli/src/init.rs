@@ -83,14 +83,20 @@ async fn init(connection: &ConnectArguments) -> Result<bool, Failure> {
     };
     let is_new = is_new.map_err(failure)?;
     if is_new {
-        wait_until_ready(connection, deadline).await?;
+        wait_until_ready(node, connection, deadline).await?;
     }
     Ok(is_new)
 }
 
 /// Waits until the node that has founded the cluster is ready, because the user may use the cluster as soon as this
 /// command reports success.
-async fn wait_until_ready(connection: &ConnectArguments, deadline: Instant) -> Result<(), Failure> {
+async fn wait_until_ready(
+    node: Client,
+    connection: &ConnectArguments,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    // The node waits for its clients to disconnect before it starts as a member.
+    drop(node);
     while !is_ready(connection, deadline).await? {
         if Instant::now() >= deadline {
             let why = "the cluster was initialized, but the node is not ready yet";
@@ -146,8 +152,11 @@ async fn member_elsewhere(options: ClientOptions) -> Option<String> {
 }
 
 async fn is_ready(connection: &ConnectArguments, deadline: Instant) -> Result<bool, Failure> {
-    let status = reach(connection, deadline).await?.status().await;
-    Ok(status.is_ok_and(|status| status.ready))
+    let hint = "the cluster was initialized: check the node's log, and run `flotilla status`";
+    let node = reach(connection, deadline)
+        .await
+        .map_err(|failure| failure.hint(hint))?;
+    Ok(node.status().await.is_ok_and(|status| status.ready))
 }
 
 /// Connects to the node. Retries until `deadline`, because the node may still be starting.

@@ -60,9 +60,7 @@ async fn found(connection: &ConnectArguments, deadline: Instant) -> Result<bool,
     let node = connect(connection).await?;
     let is_new = node.init().await.map_err(failure)?;
     if is_new {
-        // The node waits for its clients to disconnect before it starts as a member.
-        drop(node);
-        wait_until_ready(connection, deadline).await?;
+        wait_until_ready(node, connection, deadline).await?;
     }
     Ok(is_new)
 }
