@@ -5,6 +5,7 @@
 //! redb hides rows are counted and bounded. See "Known limits" in `RUNTIME.md`.
 
 use super::is_thorough;
+use super::panics::catch_panics;
 use super::world::{IDENTITY, Model, WORKERS, World, contents, options};
 use crate::database::tables::{
     CHUNKS, COLD, DATA, GROUPS, IDENTITY as IDENTITY_TABLE, OBJECTS, PAGES, PARTITIONS,
@@ -22,7 +23,6 @@ use crate::{Disk, ExitReason, Store};
 use multiraft::GroupId;
 use redb::{ReadableDatabase, ReadableTable};
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 /// The outcome of one flipped bit.
@@ -80,8 +80,12 @@ fn node() -> Arc<SimDisk> {
 }
 
 fn read_everything(disk: &SimDisk, known: Option<&NodeContents>) -> Result<NodeContents, Event> {
-    let read = || {
-        let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(WORKERS))?;
+    let (disk, scans) = (
+        disk.kill(),
+        known.map(|known| known.scans.clone()).unwrap_or_default(),
+    );
+    let read = move || {
+        let opened = Store::open_on(Arc::new(disk), IDENTITY, options(WORKERS))?;
         let mut everything = NodeContents {
             logs: opened.groups.iter().map(|found| format!("{found:?}")).collect(),
             gets: BTreeMap::new(),
@@ -89,10 +93,7 @@ fn read_everything(disk: &SimDisk, known: Option<&NodeContents>) -> Result<NodeC
         };
         for group in opened.groups.iter().map(|found| found.group) {
             let state = opened.store.state(worker_of(group, WORKERS));
-            let keys = known
-                .and_then(|known| known.scans.get(&group))
-                .into_iter()
-                .flatten();
+            let keys = scans.get(&group).into_iter().flatten();
             let values = keys.filter_map(|(key, _)| Some((key.clone(), state.get(group, key)?)));
             everything.gets.insert(group, values.collect());
             everything.scans.insert(group, contents(&state, group));
@@ -107,7 +108,7 @@ fn read_everything(disk: &SimDisk, known: Option<&NodeContents>) -> Result<NodeC
             Event::Misnamed
         }
     };
-    match catch_unwind(AssertUnwindSafe(read)) {
+    match catch_panics(read) {
         Ok(Ok(everything)) => Ok(everything),
         Ok(Err(refused)) => {
             let refused: crate::OpenError = refused;

@@ -19,6 +19,7 @@ mod members;
 mod memtable;
 mod node;
 mod offline;
+mod panics;
 mod pins;
 mod readers;
 mod reads;
