@@ -14,6 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const BYTES_MAX: usize = 128 << 20;
 /// The memory that a noted key uses in addition to its name and its clients, in bytes.
 const KEY_BYTES: usize = 96;
+/// The most keys that are noted for one command. Other connections wait for the table meanwhile.
+const READ_KEYS_MAX: usize = 1 << 17;
 
 /// The rule that selects the keys of which a client is told.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -132,14 +134,15 @@ impl Trackers {
         }
     }
 
-    /// Notes that the client `id` is about to read `keys`.
-    pub(crate) fn note_read<'k>(&self, id: u64, keys: impl Iterator<Item = &'k [u8]>) {
+    /// Notes that the client `id` is about to read `keys`. If they are too many, its whole cache is
+    /// invalidated after the reply.
+    pub(crate) fn note_read<'k>(&self, id: u64, mut keys: impl Iterator<Item = &'k [u8]>) {
         let table = &mut *self.table();
         let Some(tracker) = table.trackers.get_mut(&id) else {
             return;
         };
         tracker.has_cache = true;
-        for key in keys {
+        for key in keys.by_ref().take(READ_KEYS_MAX) {
             while table.bytes > BYTES_MAX
                 && let Some(other) = table.keys.keys().next().cloned()
             {
@@ -150,6 +153,9 @@ impl Trackers {
                 table.bytes += size_of::<u64>() + if ids.is_empty() { KEY_BYTES + key.len() } else { 0 };
                 ids.insert(at, id);
             }
+        }
+        if keys.next().is_some() {
+            table.trackers[&id].tell(None);
         }
     }
 

@@ -142,6 +142,14 @@ fn each_mode_of_tracking_selects_its_keys() {
 }
 
 #[test]
+fn a_read_of_too_many_keys_invalidates_the_cache() {
+    let cluster = Cluster::start(1, 1, &["--limits-request-timeout=30s"]);
+    let mut client = Listener::new(cluster.nodes[0].resp_port, "CLIENT TRACKING ON");
+    client.run(&format!("EXISTS{}", " a".repeat(131_073)));
+    assert_eq!(client.wait_for(1, "EXISTS")[0], "*");
+}
+
+#[test]
 fn a_cache_keeps_no_stale_value_when_leaders_die_with_their_journals() {
     let mut cluster = start(&["b", "c", "d", "e", "f"].map(|key| hex(key.as_bytes())));
     let (mut client, mut writer) = (
