@@ -137,8 +137,8 @@ enum StreamFailure {
 }
 
 impl StreamFailure {
-    /// Returns `true` if the stream was reset or its connection has ended. The sender reports the cause to
-    /// its application.
+    /// Returns `true` if the stream or its connection has ended early. The sender reports the cause to its
+    /// application.
     ///
     /// The receiver cannot tell whether that happened on purpose, because quinn 0.11 sends no close frame
     /// while its congestion window is full (quinn-rs/quinn#2785).

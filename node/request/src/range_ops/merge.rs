@@ -171,10 +171,10 @@ pub enum Refused {
     /// The clocks of the two ranges differ so much that merging would expire keys early.
     #[error("the clocks of the two ranges are seconds apart, and keys would expire early")]
     Clocks,
-    /// The range may hold more deleted elements, or more changes for its feeds, than a merge may copy.
+    /// The range still holds deleted elements, or keeps more changes for its feeds than a merge may copy.
     #[error(
         "the range is still removing deleted elements of collections, keeps more than 16 MiB of changes for \
-         its feeds, or is still counting them: try again later"
+         its feeds, or is still counting those changes: try again later"
     )]
     History,
 }
