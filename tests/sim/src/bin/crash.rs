@@ -6,6 +6,10 @@ use std::process::ExitCode;
 use std::time::Instant;
 use store_redb::testing::{AnyBug, Coverage, Failure, prove_seed, prove_seeds};
 
+/// A faster allocator, because the system's takes a fifth of a run's time.
+#[global_allocator]
+static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Test the store by recovering crash images and comparing them with a model.
 #[derive(Debug, Parser)]
 #[command(name = "crash")]
