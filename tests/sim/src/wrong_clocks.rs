@@ -23,6 +23,8 @@ const ERRORS_MS: [i64; 4] = [30_000, 240_000, 365 * 86_400_000, -3_600_000];
 /// The amount by which a group's clock may be ahead at the start of a run, because correct clocks differ by
 /// up to 3 s.
 const TOLERANCE_MS: u64 = 5000;
+/// The amount by which a repair sets a group's clock back.
+pub(super) const REPAIR_MS: u64 = 60_000;
 
 /// The state of the fault that restarts all nodes, some of them with a wrong wall clock.
 #[derive(Debug)]
@@ -179,7 +181,7 @@ impl World {
         };
         let worker = self.node(node).home(group);
         let seat = &self.nodes[at(node)].seats[worker];
-        let shift_ms = -60_000;
+        let shift_ms = -REPAIR_MS.cast_signed();
         let time = time_of(seat.machine.clock(group))
             .0
             .saturating_add_signed(shift_ms);
@@ -193,6 +195,7 @@ impl World {
             payload,
             ticket,
         });
+        self.checkers.on_clock_repair();
         self.transcript.note(self.now, "repair", &[node.0, group.0], || {
             format!("{node} {group} repairs its clock")
         });

@@ -330,6 +330,11 @@ fn passes_with_faults_of<const N: usize>(bug: Bug, counts: impl Fn(&Totals) -> [
 }
 
 #[test]
+fn due_times_stay_exact_through_repairs_of_clocks() {
+    passes_with_faults_of(Bug::DueTimesAreLost, |sum| [sum.states_with_shifted_fields]);
+}
+
+#[test]
 fn renewed_reservations_keep_transactions_and_writes_away() {
     passes_with_faults_of(Bug::RenewalsAreIgnored, |sum| {
         [sum.reservations, sum.renewals, sum.lock_waits]

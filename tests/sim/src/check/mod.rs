@@ -465,6 +465,11 @@ impl Checkers {
         self.keep_selected(history::on_balances(id, balances));
     }
 
+    /// Records that a leader has proposed to set its group's clock back.
+    pub(super) fn on_clock_repair(&mut self) {
+        self.transactions.totals.clock_repairs += 1;
+    }
+
     /// Checks that the recorded transactions are strictly serializable, also together with the backups.
     pub(super) fn check_history(&mut self) {
         self.keep_selected(self.history.check());

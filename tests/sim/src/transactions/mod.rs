@@ -90,6 +90,10 @@ impl Options {
                 workload.indexing = if bug == Bug::DeleteOrphansMembers { 0 } else { 900 };
                 (self.splits, self.merges, self.crashes) = (every(100, 60), every(100, 100), every(400, 100));
                 (workload.queueing, self.safety) = (900, SECOND);
+                if bug == Bug::DueTimesAreLost {
+                    // The repair of a clock moves due times too.
+                    (self.hazards.wrong_clocks, self.hazards.steps) = (true, None);
+                }
             }
             Bug::LocksPassReservations => (workload.queueing, self.safety) = (500, SECOND),
             Bug::RenewalsAreIgnored => {

@@ -3,6 +3,7 @@
 use crate::check::{Verdict, require};
 use crate::machine::State;
 use crate::report::Totals;
+use crate::wrong_clocks::REPAIR_MS;
 use flotilla_kv::head::{Kind, decode_head};
 use flotilla_kv::record::Record;
 use flotilla_kv::state::user_key;
@@ -42,15 +43,17 @@ pub(super) fn check(state: &State, totals: &mut Totals) -> Verdict {
         };
         totals.states_with_shadows += u64::from(body.hidden.has_shadows());
         let place = || format!("{} {}: {}", state.group, state.applied, key.escape_ascii());
+        require(is_due_at(summary.due, due, totals), NAME, || {
+            format!(
+                "{} is due at {due:?}, but its head says {:?}",
+                place(),
+                summary.due
+            )
+        })?;
         require(
-            summary.due == due && due.is_none_or(|due| is_listed(state, key, due)),
+            summary.due.is_none_or(|due| is_listed(state, key, due)),
             NAME,
-            || {
-                format!(
-                    "{} is due at {due:?}, which its head or the index does not say",
-                    place()
-                )
-            },
+            || format!("{} is due at {:?}, but is not in the index", place(), summary.due),
         )?;
         if summary.kind == Kind::SortedSet {
             totals.states_with_ranks += u64::from(!body.meta.0.is_empty());
@@ -63,6 +66,16 @@ pub(super) fn check(state: &State, totals: &mut Totals) -> Verdict {
         }
     }
     Ok(())
+}
+
+/// Returns `true` if the due time in a head matches the one that the collection's parts give. The repair of a
+/// clock moves only the time in the head, and the deadlines of fields are relative to that time.
+fn is_due_at(in_head: Option<u64>, in_parts: Option<u64>, totals: &mut Totals) -> bool {
+    let after_repairs = |repairs: u64| in_parts?.checked_sub(repairs * REPAIR_MS);
+    let is_shifted =
+        in_head.is_some() && (1..=totals.clock_repairs).any(|count| after_repairs(count) == in_head);
+    totals.states_with_shifted_fields += u64::from(is_shifted);
+    in_head == in_parts || is_shifted
 }
 
 /// Returns `true` if the range will find `key` at the time `due`, or is still rebuilding its index.
