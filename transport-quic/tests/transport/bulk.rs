@@ -5,7 +5,7 @@
 
 use crate::hostile::{closed, member, say_hello};
 use crate::logs;
-use crate::parts::{Ca, Node, connect, pair, run, within};
+use crate::parts::{Ca, Node, connect, pair, pair_with_ids, run, within};
 use bytes::Bytes;
 use multiraft::testing::{BulkRecorder, BulkRun, BulkSeen, BulkWatch};
 use multiraft::{Bulk, BulkHandle, BulkOutcome, NodeId, RaftNetwork};
@@ -104,17 +104,6 @@ fn a_stream_is_dropped_with_an_unknown_outcome_if_either_node_stops() {
     });
 }
 
-/// Starts two linked nodes. The IDs identify them in the log, so no other test may use them.
-async fn pair_with_ids(ids: [u64; 2]) -> [Node; 2] {
-    let ca = Ca::new();
-    let [sender, receiver] = ids.map(|id| Node::start(ca.node(id)));
-    receiver.add_peer(&sender);
-    sender.add_peer(&receiver);
-    within(sender.transport.up(NodeId(ids[1]))).await;
-    within(receiver.transport.up(NodeId(ids[0]))).await;
-    [sender, receiver]
-}
-
 #[test]
 fn a_stream_that_a_stop_or_its_sender_interrupts_causes_no_warning() {
     for (id, stopped) in [(710, Some(0)), (720, Some(1)), (730, None)] {
@@ -131,6 +120,12 @@ fn a_stream_that_a_stop_or_its_sender_interrupts_causes_no_warning() {
             recorder.hold(false);
             logs::expect(&["INFO", "bulk stream was interrupted", &format!("peer={id}")]).await;
         });
+        for peer in [id, id + 1] {
+            assert_eq!(
+                logs::find(&["WARN", "bulk stream", &format!("peer={peer}")]),
+                None
+            );
+        }
     }
 }
 

@@ -459,6 +459,17 @@ pub(crate) async fn pair(ca: &Ca) -> (Node, Node) {
     (one, two)
 }
 
+/// Starts two linked nodes. The IDs identify them in the log, so no other test may use them.
+pub(crate) async fn pair_with_ids(ids: [u64; 2]) -> [Node; 2] {
+    let ca = Ca::new();
+    let [sender, receiver] = ids.map(|id| Node::start(ca.node(id)));
+    receiver.add_peer(&sender);
+    sender.add_peer(&receiver);
+    within(sender.transport.up(NodeId(ids[1]))).await;
+    within(receiver.transport.up(NodeId(ids[0]))).await;
+    [sender, receiver]
+}
+
 /// Connects to `address` with a raw QUIC client, using the given ALPN protocol and optional client
 /// certificate.
 pub(crate) async fn connect(
