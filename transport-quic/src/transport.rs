@@ -625,6 +625,15 @@ impl Transport {
         self.shared.bulk.throttle.set_rate(bytes_per_second);
     }
 
+    /// Stops dialing, and no longer warns about lost connections. Existing links keep working until
+    /// [`Self::shutdown`].
+    ///
+    /// A process that stops several nodes calls this on all of them first, because the close frame of one
+    /// node may not reach the others.
+    pub fn prepare_shutdown(&self) {
+        self.shared.stop.send_replace(true);
+    }
+
     /// Closes all connections and fails all unanswered calls. Returns when the remote sides have been
     /// notified, or after two seconds at most.
     pub async fn shutdown(&self) {
@@ -645,7 +654,7 @@ impl Transport {
     }
 
     fn stop(&self) {
-        self.shared.stop.send_replace(true);
+        self.prepare_shutdown();
         self.shared
             .endpoint
             .close(Code::Stopping.into(), b"the node is stopping");

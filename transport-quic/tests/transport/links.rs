@@ -1,6 +1,7 @@
 //! Tests that links are established, deliver frames in order, and recover from restarts and socket errors.
 
-use crate::parts::{Ca, DEADLINE, Node, pair, run, within};
+use crate::logs;
+use crate::parts::{Ca, DEADLINE, Node, pair, pair_with_ids, run, within};
 use bytes::Bytes;
 use multiraft::{Lane, NodeId};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -238,4 +239,24 @@ fn a_port_that_only_returns_errors_is_abandoned_and_reported() {
         let why = within(node.transport.lost()).await;
         assert_eq!(node.transport.fault(), Some(why));
     });
+}
+
+#[test]
+fn a_lost_link_causes_a_warning_unless_a_shutdown_is_prepared() {
+    for (id, is_prepared) in [(750, false), (760, true)] {
+        run(async {
+            let [mut node, peer] = pair_with_ids([id, id + 1]).await;
+            if is_prepared {
+                node.transport.prepare_shutdown();
+            }
+            peer.send(id, Lane::Control, numbered(0));
+            expect_frames(&mut node, id + 1, 1, 1).await;
+            // A removal closes the link with another code than a stop does.
+            peer.transport.remove_peer(NodeId(id));
+            node.state(id + 1, |state| !matches!(state, LinkState::Up { .. }))
+                .await;
+        });
+        let warning = logs::find(&["WARN", "link lost", &format!("peer={}", id + 1)]);
+        assert_eq!(warning.is_none(), is_prepared, "{warning:?}");
+    }
 }

@@ -202,6 +202,7 @@ impl Cluster {
                 .iter()
                 .for_each(|node| drop(scope.spawn(|| node.drain())))
         });
+        self.nodes.iter().for_each(Node::expect_lost_links);
         let stopping = self
             .nodes
             .into_iter()

@@ -277,6 +277,11 @@ impl Node {
         self.end(&progress);
     }
 
+    /// Stops warning about lost links, because the other nodes are about to stop too.
+    pub(crate) fn expect_lost_links(&self) {
+        self.transport.prepare_shutdown();
+    }
+
     /// Stops everything and closes the store.
     pub(crate) fn stop(self) {
         let progress = Progress::begin(self.id, "stopping", "");
