@@ -9,11 +9,11 @@
 //! `store-redb/src/tests/space.rs` checks the same rules on a simulated disk.
 
 use crate::restores::tools::{Backup, Site, record};
+use flotilla_history::rng::Rng;
 use flotilla_tests::cluster::{Cluster, Node, ask, command_for, flotilla, wait_until};
 use redis::{Connection, ConnectionLike, RedisError, RedisResult, Value};
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::hash::{DefaultHasher, Hasher};
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -123,17 +123,13 @@ struct Load {
 
 /// Returns a value that depends on the key, and that the store cannot compress.
 fn value_of(key: &str) -> String {
-    let (mut value, mut hasher) = (format!("value-of-{key}-"), DefaultHasher::new());
+    let (mut value, mut rng) = (format!("value-of-{key}-").into_bytes(), Rng::new(0).fork(key));
     while value.len() < VALUE_BYTES {
-        hasher.write(key.as_bytes());
-        value.extend(
-            hasher
-                .finish()
-                .to_le_bytes()
-                .map(|byte| char::from(b'0' + byte % 64)),
-        );
+        // Each byte becomes one of the 64 characters from `0` on.
+        let characters = (rng.next() & 0x3f3f_3f3f_3f3f_3f3f) + 0x3030_3030_3030_3030;
+        value.extend_from_slice(&characters.to_le_bytes());
     }
-    value
+    String::from_utf8(value).expect("the characters are ASCII")
 }
 
 fn set(connection: &mut Connection, key: &str) -> RedisResult<()> {
