@@ -244,6 +244,7 @@ fn a_port_that_only_returns_errors_is_abandoned_and_reported() {
 #[test]
 fn a_lost_link_causes_a_warning_unless_a_shutdown_is_prepared() {
     for (id, is_prepared) in [(750, false), (760, true)] {
+        let warning = ["WARN", "link lost", &format!("peer={}", id + 1)];
         run(async {
             let [mut node, peer] = pair_with_ids([id, id + 1]).await;
             if is_prepared {
@@ -255,8 +256,10 @@ fn a_lost_link_causes_a_warning_unless_a_shutdown_is_prepared() {
             peer.transport.remove_peer(NodeId(id));
             node.state(id + 1, |state| !matches!(state, LinkState::Up { .. }))
                 .await;
+            if !is_prepared {
+                logs::expect(&warning).await;
+            }
         });
-        let warning = logs::find(&["WARN", "link lost", &format!("peer={}", id + 1)]);
-        assert_eq!(warning.is_none(), is_prepared, "{warning:?}");
+        assert_eq!(logs::find(&warning).is_none(), is_prepared);
     }
 }
