@@ -72,7 +72,10 @@ async fn fifty_groups_and_a_large_snapshot_survive_restarts() {
         }
     }
     for node in &nodes[..2] {
-        node.raft(GroupId(1)).compact().await.unwrap();
+        // Either node may send the snapshot, so each must apply all rows before its checkpoint.
+        let raft = node.raft(GroupId(1));
+        raft.read_as((), ReadPolicy::Here).await.unwrap();
+        raft.compact().await.unwrap();
     }
     nodes[0].raft(GroupId(1)).add_voter(NodeId(3)).await.unwrap();
     let rows = stores[2].pairs().into_iter().filter(|(key, _)| key[0] == b'r');
