@@ -84,6 +84,8 @@ pub enum ExtraBug {
     ElectionIgnoresSlowDisk,
     /// A leader truncates the entries that follow a snapshot in flight.
     SnapshotKeepsNoLog,
+    /// A leader promotes a learner that still needs a snapshot.
+    PromotionIgnoresSnapshot,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -14,7 +14,7 @@
 //! extra rules to be safe, and moving a replica with it passes through an even number of voters. A new member
 //! starts as a learner, so that an empty log never counts towards a quorum.
 
-use crate::bugs::{self, Bug};
+use crate::bugs::{self, Bug, ExtraBug};
 use crate::limits::MEMBERS_MAX;
 use crate::progress::{Peer, Progress};
 use crate::quorum;
@@ -345,14 +345,22 @@ impl Replica {
         peer.matched > Index(0) && self.now - peer.heard < self.options.election_timeout_max
     }
 
-    /// Returns `true` if entries are pipelined to learner `id`, and the committed entries that it lacks fit
-    /// in its in-flight window. Promoting such a learner does not stall the group.
+    /// Returns `true` if learner `id` can be promoted without stalling the group. It must be in pipeline mode
+    /// and have acknowledged an entry. The committed entries that it lacks must be in the log, and fit in its
+    /// in-flight window.
     fn has_caught_up(&self, leader: &Leader, id: ReplicaId) -> bool {
         let commit = self.marks.commit;
+        // Pipeline mode does not rule out a snapshot, because the leader detects the need only when it next
+        // sends. `cost_between` does not reveal that need either, because it ignores truncated entries.
+        let matched_min = match bugs::is_extra_on(ExtraBug::PromotionIgnoresSnapshot) {
+            true => Index(0),
+            false => self.log.truncated().index.max(Index(1)),
+        };
         let lacks = |peer: &Peer| self.log.cost_between(peer.matched.min(commit), commit);
         let mut peers = leader.peers.iter().filter(|peer| peer.id == id);
         peers.any(|peer| {
             matches!(peer.progress, Progress::Replicate(_))
+                && peer.matched >= matched_min
                 && lacks(peer) <= self.options.inflight_bytes_max as u64
         })
     }

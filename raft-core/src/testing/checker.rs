@@ -5,8 +5,8 @@
 
 use super::host::{Disk, Host};
 use crate::{
-    AppendOutcome, Entry, EntryId, Envelope, Index, Instant, Membership, Message, Payload, Replica,
-    ReplicaId, Term,
+    AppendOutcome, Entry, EntryId, Envelope, Index, Instant, MemberChange, Membership, Message, Payload,
+    Replica, ReplicaId, Status, Term,
 };
 use crate::{ReadGrant, ReadId};
 use std::collections::BTreeMap;
@@ -87,6 +87,30 @@ impl Checker {
             "I9: {membership} at {index} follows {before} at {since}"
         );
         self.memberships.insert(index, membership.clone());
+    }
+
+    /// Checks `changes`, which a leader with the status `leader` has accepted. Asserts that the disk of each
+    /// new voter has a log that the leader can continue without a snapshot.
+    pub(super) fn on_change(
+        &self,
+        hosts: &BTreeMap<ReplicaId, Host>,
+        leader: &Status,
+        changes: &[MemberChange],
+    ) {
+        if self.is_off {
+            return;
+        }
+        let next = leader
+            .membership
+            .changed(changes)
+            .expect("the leader accepted the changes");
+        for id in next.voters.difference(&leader.membership.voters) {
+            let (last, truncated) = (hosts[id].disk.last().index, leader.truncated);
+            assert!(
+                last > Index(0) && last >= truncated,
+                "early promotion: the log of {id} ends at {last}, and the leader's starts after {truncated}"
+            );
+        }
     }
 
     /// Sets the current time.

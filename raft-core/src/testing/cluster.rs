@@ -189,7 +189,13 @@ impl Cluster {
                 self.make_room_for(*member);
             }
         }
+        let before = self.replica(id).map(Replica::status);
         let result = self.input(id, |replica, now| replica.propose_change(now, changes));
+        if let (Some(before), Some(Ok(_))) = (before, &result)
+            && !self.has_forgotten
+        {
+            self.checker.on_change(&self.hosts, &before, changes);
+        }
         self.log_refusal(id, "change", result.and_then(Result::err));
     }
 

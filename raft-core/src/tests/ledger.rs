@@ -408,6 +408,22 @@ fn a_response_that_serves_later_reads_is_found_by_its_script() {
 }
 
 #[test]
+fn a_promotion_before_a_snapshot_is_found_by_its_scripts_and_by_chaos() {
+    let finds = |test: &dyn Fn()| {
+        let outcome = with_extra(ExtraBug::PromotionIgnoresSnapshot, test);
+        outcome.is_err_and(|panic| words_of(&*panic).contains("early promotion"))
+    };
+    for name in [
+        "membership/a_learner_behind_the_truncated_log_is_not_promoted.txt",
+        "membership/an_empty_learner_is_not_promoted.txt",
+    ] {
+        let script = fs::read_to_string(directory().join(name)).expect("the script exists");
+        assert!(finds(&|| drop(run_script(&script))), "{name}");
+    }
+    assert!((0..400).any(|seed| finds(&|| chaos::run_once(seed))));
+}
+
+#[test]
 fn a_sample_of_the_known_bugs_is_found_by_chaos() {
     assert_chaos_finds(SAMPLE);
 }
