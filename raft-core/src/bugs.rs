@@ -86,6 +86,8 @@ pub enum ExtraBug {
     SnapshotKeepsNoLog,
     /// A leader promotes a learner that still needs a snapshot.
     PromotionIgnoresSnapshot,
+    /// A read with bounded staleness accepts a confirmation that is exactly as old as its bound.
+    StalenessIncludesBound,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

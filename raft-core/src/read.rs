@@ -44,6 +44,12 @@ pub enum ReadPolicy {
     Within(Duration),
 }
 
+/// Returns `true` if a confirmation of the given `age` may serve a read with the staleness `bound`. An equal
+/// age is too old, because more entries can be committed before the clock advances.
+fn is_fresh(age: Duration, bound: Duration) -> bool {
+    age < bound || (age == bound && bugs::is_extra_on(ExtraBug::StalenessIncludesBound))
+}
+
 /// The pending reads at a leader, from both its own host and its followers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
@@ -261,7 +267,9 @@ impl Replica {
             ReadPolicy::Confirmed if bugs::is_on(Bug::ReadBeforeRound) => true,
             ReadPolicy::Confirmed | ReadPolicy::Here => false,
             ReadPolicy::Lease => self.now < self.lease().end(),
-            ReadPolicy::Within(bound) => self.confirmed_at().is_some_and(|at| self.now - at <= bound),
+            ReadPolicy::Within(bound) => self
+                .confirmed_at()
+                .is_some_and(|at| is_fresh(self.now - at, bound)),
         };
         match &mut self.role {
             Role::Leader(leader) if !is_known => {
@@ -415,7 +423,7 @@ impl Replica {
             return refused;
         }
         let known = self.asking.known.filter(|(at, _)| match policy {
-            ReadPolicy::Within(bound) => self.now - *at <= bound,
+            ReadPolicy::Within(bound) => is_fresh(self.now - *at, bound),
             _ => false,
         });
         match known {

@@ -408,6 +408,14 @@ fn a_response_that_serves_later_reads_is_found_by_its_script() {
 }
 
 #[test]
+fn a_confirmation_as_old_as_the_bound_is_found_by_its_script() {
+    let path = directory().join("read/a_bound_of_zero_reuses_no_confirmation.txt");
+    let script = fs::read_to_string(path).expect("the script exists");
+    let outcome = with_extra(ExtraBug::StalenessIncludesBound, || run_script(&script));
+    assert!(outcome.is_err_and(|panic| words_of(&*panic).contains("was committed before it")));
+}
+
+#[test]
 fn a_promotion_before_a_snapshot_is_found_by_its_scripts_and_by_chaos() {
     let finds = |test: &dyn Fn()| {
         let outcome = with_extra(ExtraBug::PromotionIgnoresSnapshot, test);
