@@ -690,11 +690,18 @@ fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
 
+/// The error for MONITOR. It starts like the error for any unknown command, which clients match.
+const NO_MONITOR: &str = "ERR unknown command 'MONITOR': use `flotilla top` for the busiest keys and clients, \
+     SLOWLOG GET for slow commands, INFO commandstats for counts, or `flotilla kv watch` for changes of keys";
+
 fn unknown_command(call: &mut Call<'_>) -> call::Outcome {
     const SHOWN_MAX: usize = 128;
     if is_http(call.argument(0)) {
         call.session.closing = true;
         return Err("ERR this port speaks the Redis protocol, not HTTP".into());
+    }
+    if call.argument(0).eq_ignore_ascii_case(b"monitor") {
+        return Err(NO_MONITOR.into());
     }
     let mut shown = Vec::new();
     for at in 1..call.arguments.len() {
