@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The maximum length of a user's name, a certificate's name or a revocation's note, in bytes.
-const NAME_BYTES_MAX: usize = 128;
+pub const NAME_BYTES_MAX: usize = 128;
 /// The number of edits whose IDs the table keeps.
 const EDIT_IDS_KEPT: usize = 128;
 /// The maximum number of names in the summary of an edit.

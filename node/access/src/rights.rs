@@ -372,9 +372,11 @@ fn parse_databases(list: &str) -> Result<BTreeSet<u16>, RuleError> {
     numbers.map_err(|_| RuleError::new(BAD_DATABASES))
 }
 
-/// Rejects another pattern for a user that has `count` of them. Every command tries all patterns.
+/// The maximum number of key patterns, and of channel patterns, of one user. Every command tries all of them.
+pub const PATTERNS_MAX: usize = 1024;
+
+/// Rejects another pattern for a user that has `count` of them.
 fn check_count(count: usize) -> Result<(), RuleError> {
-    const PATTERNS_MAX: usize = 1024;
     let too_many = || RuleError::new(format!("A user can have at most {PATTERNS_MAX} patterns"));
     (count < PATTERNS_MAX).then_some(()).ok_or_else(too_many)
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The maximum number of passwords of one user.
-const PASSWORDS_MAX: usize = 16;
+pub const PASSWORDS_MAX: usize = 16;
 
 /// A user of the cluster. The default value is a new user, which is disabled and may do nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

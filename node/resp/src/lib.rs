@@ -43,7 +43,7 @@ pub mod fuzzing;
 mod invalidations;
 mod key_counts;
 mod large_values;
-mod limits;
+pub mod limits;
 mod lobby;
 mod log_limit;
 mod login;

@@ -1,27 +1,30 @@
 //! The fixed limits of the Redis gateway, with compile-time checks of how they relate to each other.
 //!
 //! The limits also apply to clients that have not authenticated. Configurable limits are in `RespOptions`.
+//! The public ones appear in `docs/reference/limits.md`.
 
 use flotilla_kv::limits::{GET_MANY_BYTES_MAX, VALUE_BYTES_MAX};
 use std::time::Duration;
 
+pub use flotilla_script::CODE_BYTES_MAX;
+
 /// The maximum length of an inline command or of a header line, in bytes.
-pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
+pub const LINE_BYTES_MAX: usize = 64 << 10;
 /// The maximum length of an argument, in bytes. A longer argument closes the connection.
-pub(crate) const BULK_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
+pub const BULK_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
 /// The maximum length of an argument from an unauthenticated client, in bytes.
-pub(crate) const BULK_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
+pub const BULK_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
 /// The maximum number of arguments of one command.
-pub(crate) const ARGUMENTS_MAX: usize = 1 << 20;
+pub const ARGUMENTS_MAX: usize = 1 << 20;
 /// The maximum number of arguments of one command from an unauthenticated client.
-pub(crate) const ARGUMENTS_MAX_UNAUTHENTICATED: usize = 10;
+pub const ARGUMENTS_MAX_UNAUTHENTICATED: usize = 10;
 /// The maximum size of one command with all its arguments, in bytes.
-pub(crate) const COMMAND_BYTES_MAX: usize = 32 << 20;
+pub const COMMAND_BYTES_MAX: usize = 32 << 20;
 /// The maximum size of one request to a Raft group, in bytes.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = multiraft::limits::PAYLOAD_BYTES_MAX;
 /// The maximum number of commands that one connection has in flight. Further commands wait until some are
 /// answered.
-pub(crate) const PIPELINE_COMMANDS_MAX: usize = 2048;
+pub const PIPELINE_COMMANDS_MAX: usize = 2048;
 /// The maximum number of pipelined requests that are joined into one request to a range.
 pub(crate) const JOINED_MAX: usize = PIPELINE_COMMANDS_MAX / 4;
 /// The maximum total size of the pipelined requests that are joined into one, in bytes.
@@ -39,27 +42,27 @@ pub(crate) const BATCH_BYTES_MAX: usize = 128 << 10;
 pub(crate) const BYTES_PER_READ: usize = 1024;
 /// The maximum total size of the requests that one connection has in flight, in bytes. Further commands wait
 /// until some are answered.
-pub(crate) const PIPELINE_BYTES_MAX: usize = 32 << 20;
+pub const PIPELINE_BYTES_MAX: usize = 32 << 20;
 /// The maximum memory for the unread replies of one connection, in bytes, including the space reserved for
 /// requests in flight. At this limit, the connection starts only the command whose reply is due next.
-pub(crate) const CONNECTION_BYTES_MAX: usize = 128 << 20;
+pub const CONNECTION_BYTES_MAX: usize = 128 << 20;
 /// The maximum size of the commands that one connection buffers while it cannot start them, in bytes. The
 /// buffer lets a client finish writing a long pipeline before it reads any reply.
-pub(crate) const INPUT_BYTES_MAX: usize = 64 << 20;
+pub const INPUT_BYTES_MAX: usize = 64 << 20;
 /// The node-wide memory limit for unread replies, and separately for buffered commands, in bytes. Above this
 /// limit, each connection may use only `CONNECTION_BYTES_MIN`.
-pub(crate) const NODE_BYTES_MAX: usize = 512 << 20;
+pub const NODE_BYTES_MAX: usize = 512 << 20;
 /// The node-wide memory for unread replies above which a connection keeps its turn until its client has read the reply.
 pub(crate) const NODE_BYTES_CROWDED: usize = NODE_BYTES_MAX + (192 << 20);
 /// The memory for replies, and separately for commands, that a connection may use even if the node has
 /// reached `NODE_BYTES_MAX`, in bytes.
-pub(crate) const CONNECTION_BYTES_MIN: usize = 1 << 20;
+pub const CONNECTION_BYTES_MIN: usize = 1 << 20;
 /// The size of the replies, in addition to one value, up to which a connection is never closed to free memory, in bytes.
 /// A connection that waits for a turn holds less, unless its command has tens of thousands of keys.
 pub(crate) const REPLY_ALLOWANCE_BYTES: usize = 3 << 20;
 /// The total size of the replies above the allowances of their connections at which the slowest connections are closed,
 /// in bytes.
-pub(crate) const BACKLOG_BYTES_SOFT: usize = 1 << 30;
+pub const BACKLOG_BYTES_SOFT: usize = 1 << 30;
 /// The limit on that total including the connections that are being closed, in bytes.
 pub(crate) const BACKLOG_BYTES_MAX: usize = BACKLOG_BYTES_SOFT + (256 << 20);
 /// The time within which a client must read `CONNECTION_BYTES_MIN` in order to keep its turn for a large reply.
@@ -68,7 +71,7 @@ pub(crate) const REPLY_TURN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const KEPT_OUTPUT_BYTES: usize = 512 << 10;
 /// The time after which a client is disconnected if its command buffer is full and it reads no replies. Such
 /// a client is deadlocked, because it will not read until it has written its whole pipeline.
-pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size in bytes at which a connection stops adding replies to its output buffer. The last reply may
 /// exceed it.
 pub(crate) const OUTPUT_BYTES_SOFT: usize = 1 << 20;
@@ -85,13 +88,13 @@ pub(crate) const RESERVED_VALUE_BYTES_MAX: usize = 1 << 20;
 pub(crate) const EXEC_BYTES: usize = 4 << 20;
 /// The maximum total size of the answers of a transaction, in bytes. A transaction that exceeds it has no
 /// effect.
-pub(crate) const EXEC_BYTES_MAX: usize = GET_MANY_BYTES_MAX;
+pub const EXEC_BYTES_MAX: usize = GET_MANY_BYTES_MAX;
 /// The maximum number of commands in one transaction that involve all ranges, such as KEYS. Each holds one
 /// request for every range until it runs.
-pub(crate) const EXEC_SEPARATE_MAX: usize = 256;
+pub const EXEC_SEPARATE_MAX: usize = 256;
 /// The maximum size of a reply that combines several answers (MGET, KEYS), or that the gateway builds itself, in bytes.
 /// The error text `reading::TOO_LONG` repeats this value.
-pub(crate) const GATHERED_BYTES_MAX: usize = 64 << 20;
+pub const GATHERED_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of requests into which one command is divided. A command usually has one request for
 /// each group that it touches.
 pub(crate) const PARTS_MAX: usize = 1 << PARTS_BITS;
@@ -103,7 +106,7 @@ pub(crate) const READ_BYTES: usize = 16 << 10;
 /// The capacity in bytes above which an empty input buffer is freed.
 pub(crate) const KEPT_BUFFER_BYTES: usize = 64 << 10;
 /// The maximum number of SCAN positions that a node caches.
-pub(crate) const CURSORS_MAX: usize = 16 << 10;
+pub const CURSORS_MAX: usize = 16 << 10;
 /// The maximum total size of the cached SCAN positions, in bytes.
 pub(crate) const CURSOR_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of recent SCAN positions near which a node searches for the key of a cursor that
@@ -123,15 +126,15 @@ pub(crate) const STREAM_TRIM_LIMIT_DEFAULT: u64 = 1000;
 /// The number of keys that FLOTILLA.SCAN returns if LIMIT is not given.
 pub(crate) const WALK_KEYS_DEFAULT: u32 = 100;
 /// The largest LIMIT that FLOTILLA.SCAN accepts.
-pub(crate) const WALK_KEYS_MAX: u32 = 10_000;
+pub const WALK_KEYS_MAX: u32 = 10_000;
 /// The reply size in bytes at which FLOTILLA.SCAN stops fetching further pages.
 pub(crate) const WALK_BYTES_SOFT: usize = 4 << 20;
 /// The maximum number of source keys of one BITOP.
-pub(crate) const COMBINED_MAX: usize = 64;
+pub const COMBINED_MAX: usize = 64;
 /// The limit on the number of keys that one connection can watch.
-pub(crate) const WATCHED_MAX: usize = 4096;
+pub const WATCHED_MAX: usize = 4096;
 /// The maximum length of a client name, library name or library version, in bytes.
-pub(crate) const CLIENT_NAME_BYTES_MAX: usize = 256;
+pub const CLIENT_NAME_BYTES_MAX: usize = 256;
 /// The size in bytes of the unsent replies at which a connection without a user stops executing commands.
 pub(crate) const OUTPUT_BYTES_UNAUTHENTICATED: usize = 16 << 10;
 /// The time that a connection has to authenticate before a new client can take its place on a full node.
@@ -140,50 +143,53 @@ pub(crate) const EVICTION_AGE: Duration = Duration::from_secs(1);
 /// reset a connection when it is returned, and log in again only when it is needed.
 pub(crate) const RESET_TIMEOUT_FACTOR: u32 = 60;
 /// The number of entries that ACL LOG keeps.
-pub(crate) const DENIALS_MAX: usize = 128;
+pub const DENIALS_MAX: usize = 128;
 /// The time within which ACL LOG merges a denial with an earlier one that has the same cause.
 pub(crate) const DENIALS_MERGE_TIME: Duration = Duration::from_secs(60);
 /// The maximum number of bytes of a key that ACL LOG keeps.
 pub(crate) const DENIED_OBJECT_BYTES_MAX: usize = 256;
 /// The maximum number of keys for which one command waits.
-pub(crate) const WAITED_KEYS_MAX: usize = 1024;
+pub const WAITED_KEYS_MAX: usize = 1024;
 /// The interval at which a node reads the keys for which its clients wait, in case it has missed a notification.
 pub(crate) const WAITED_KEYS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of entries from each stream that a read without COUNT returns after it has waited, as in Redis.
 pub(crate) const BLOCKED_STREAM_COUNT_DEFAULT: u64 = 1000;
 /// The maximum size of a published message, and of the names in a call of PUBSUB, in bytes. With
 /// `BUS_BATCH_BYTES_SOFT`, it must fit into a call to another node.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
+pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// The size in bytes at which no more messages are added to a batch for another node.
 pub(crate) const BUS_BATCH_BYTES_SOFT: usize = 1 << 20;
 /// The size of a node's unsent messages at which it rejects PUBLISH, in bytes.
-pub(crate) const OUTBOX_BYTES_SOFT: usize = 128 << 20;
+pub const OUTBOX_BYTES_SOFT: usize = 128 << 20;
 /// The size of a node's unsent messages above which it discards the oldest, in bytes. Only transactions and
 /// scripts can reach it, because their messages cannot be rejected.
 pub(crate) const OUTBOX_BYTES_MAX: usize = 256 << 20;
 /// The maximum size of the messages that are kept for nodes that do not respond, in bytes.
-pub(crate) const RETAINED_BYTES_MAX: usize = 32 << 20;
+pub const RETAINED_BYTES_MAX: usize = 32 << 20;
 /// The time for which a message is kept for nodes that do not respond.
-pub(crate) const RETAINED_TIME: Duration = Duration::from_secs(10);
+pub const RETAINED_TIME: Duration = Duration::from_secs(10);
 /// The time that PUBLISH and PUBSUB wait for another node.
 pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which pub/sub applies its timeouts, and retries nodes that do not respond.
 pub(crate) const BUS_TICK: Duration = Duration::from_millis(100);
 /// The maximum size of the messages that wait for one subscriber, in bytes. A slower subscriber is disconnected.
-pub(crate) const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
+pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of subscriptions of one connection.
-pub(crate) const SUBSCRIPTIONS_MAX: usize = 1 << 17;
+pub const SUBSCRIPTIONS_MAX: usize = 1 << 17;
 /// The memory that a subscription is assumed to use in addition to its name, in bytes.
 pub(crate) const SUBSCRIPTION_BYTES: usize = 512;
 /// The maximum memory for the subscriptions of one node, in bytes.
-pub(crate) const SUBSCRIPTIONS_BYTES_MAX: usize = 512 << 20;
+pub const SUBSCRIPTIONS_BYTES_MAX: usize = 512 << 20;
+/// The memory for the keys that a node tracks for client-side caches, in bytes. At this limit, some are
+/// invalidated to make room.
+pub const TRACKED_BYTES_MAX: usize = 128 << 20;
 
 /// The maximum number of threads that run programs. Each runs one batch at a time.
-pub(crate) const PROGRAM_THREADS_MAX: usize = 64;
+pub const PROGRAM_THREADS_MAX: usize = 64;
 /// The size of the stack of such a thread, in bytes. Lua's parser and its libraries recurse.
 pub(crate) const PROGRAM_STACK_BYTES: usize = 8 << 20;
 /// The maximum number of programs that wait for a thread. Further ones are rejected as overloaded.
-pub(crate) const PROGRAMS_WAITING_MAX: usize = 64 << 10;
+pub const PROGRAMS_WAITING_MAX: usize = 64 << 10;
 /// The number of unrelated programs that are passed in the search for those that join a batch.
 pub(crate) const PROGRAMS_EXAMINED_MAX: usize = 256;
 /// The maximum number of programs in one batch.
@@ -200,34 +206,34 @@ pub(crate) const LATER_PROGRAM_TIME_MAX: Duration = Duration::from_millis(100);
 /// The maximum number of keys whose heads are fetched with one request.
 pub(crate) const FETCHED_KEYS_MAX: usize = 512;
 /// The maximum memory for the rows that one batch fetches, in bytes.
-pub(crate) const PROGRAM_FETCHED_BYTES_MAX: usize = 512 << 20;
+pub const PROGRAM_FETCHED_BYTES_MAX: usize = 512 << 20;
 /// The maximum memory for the fetched rows, the scripts and the unread replies of all programs of a node, in bytes.
-pub(crate) const PROGRAMS_BYTES_MAX: usize = 1 << 30;
+pub const PROGRAMS_BYTES_MAX: usize = 1 << 30;
 /// The size up to which a reply, or the rows of one batch, do not count against `PROGRAMS_BYTES_MAX`.
 pub(crate) const PROGRAM_BYTES_FREE: usize = 64 << 10;
 /// The time for which a batch waits for a read before it checks whether the range answers at all.
 pub(crate) const FETCH_PATIENCE: Duration = Duration::from_millis(500);
 /// The maximum number of keys of one command on collections. Each opened key can take about 10 kB of memory.
-pub(crate) const OPERATION_KEYS_MAX: usize = 16 << 10;
+pub const OPERATION_KEYS_MAX: usize = 16 << 10;
 /// The number of steps for each byte of a pattern and a channel within which matching them must end.
-pub(crate) const PATTERN_STEPS_PER_BYTE: usize = 16;
+pub const PATTERN_STEPS_PER_BYTE: usize = 16;
 /// The maximum number of steps for matching the pattern of SCAN or KEYS against one key, for matching the patterns of
 /// PUBSUB or CONFIG GET against all names, and for checking the keys and channels of one command against a user's rules.
-pub(crate) const PATTERN_STEPS_MAX: usize = 16 << 20;
+pub const PATTERN_STEPS_MAX: usize = 16 << 20;
 /// The maximum number of steps for finding the patterns that match one message, and for queuing it for them.
-pub(crate) const MESSAGE_STEPS_MAX: usize = 8 << 20;
+pub const MESSAGE_STEPS_MAX: usize = 8 << 20;
 /// The number of steps after which the delivery of a batch of messages lets other tasks run.
 pub(crate) const DELIVERY_STEPS_SOFT: usize = 1 << 20;
 /// The length of the longest key that any setting of `limits.key_bytes_max` permits, in bytes.
-pub(crate) const LONGEST_KEY_BYTES: usize = 64 << 10;
+pub const LONGEST_KEY_BYTES: usize = 64 << 10;
 /// The number of steps that preparing a pattern of CONFIG GET counts for, in addition to two for each of its bytes.
 pub(crate) const CONFIG_PATTERN_STEPS: usize = 64;
 /// The maximum number of names that one command looks up among the commands or the users.
-pub(crate) const LISTED_NAMES_MAX: usize = 256 << 10;
+pub const LISTED_NAMES_MAX: usize = 256 << 10;
 /// The maximum number of rules of ACL SETUSER, and of logins of HELLO. Each takes about a microsecond.
-pub(crate) const LISTED_ACTIONS_MAX: usize = 16 << 10;
+pub const LISTED_ACTIONS_MAX: usize = 16 << 10;
 /// The maximum size of the descriptions of the commands or the clients that one command names, in bytes.
-pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
+pub const LISTED_BYTES_MAX: usize = 16 << 20;
 /// The number of calls of a command among which one is timed for INFO. It is odd, so that it does not pick
 /// the same place in every pipeline.
 pub(crate) const TIMED_EVERY: u64 = 31;
@@ -236,17 +242,17 @@ pub(crate) const TIMED_EVERY: u64 = 31;
 pub(crate) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of messages that the scripts of a node log in one second.
-pub(crate) const SCRIPT_LOG_RATE_MAX: u32 = 100;
+pub const SCRIPT_LOG_RATE_MAX: u32 = 100;
 /// The maximum size of the rows that one batch changes, in bytes. They must fit into one log entry.
-pub(crate) const PROGRAM_CHANGED_BYTES_MAX: usize = 15 << 20;
+pub const PROGRAM_CHANGED_BYTES_MAX: usize = 15 << 20;
 /// The maximum memory that Lua allocates for one script, in bytes.
-pub(crate) const SCRIPT_BYTES_MAX: usize = 64 << 20;
+pub const SCRIPT_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of the messages that one script or transaction publishes, in bytes.
-pub(crate) const PUBLISHED_BYTES_MAX: usize = 16 << 20;
+pub const PUBLISHED_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of scripts in a node's cache.
-pub(crate) const CACHED_SCRIPTS_MAX: usize = 10_000;
+pub const CACHED_SCRIPTS_MAX: usize = 10_000;
 /// The maximum total size of the scripts in a node's cache, in bytes.
-pub(crate) const CACHED_SCRIPT_BYTES_MAX: usize = 64 << 20;
+pub const CACHED_SCRIPT_BYTES_MAX: usize = 64 << 20;
 /// The time for which a script must have run before SCRIPT KILL stops it. It exceeds `LATER_PROGRAM_TIME_MAX`, so a
 /// killed script is the first of its batch and is not run again.
 pub(crate) const SCRIPT_KILL_AGE_MIN: Duration = Duration::from_millis(150);

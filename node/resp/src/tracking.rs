@@ -5,13 +5,12 @@
 //! stands for that key in all databases.
 
 use crate::client::Client;
+use crate::limits::TRACKED_BYTES_MAX;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The memory for the noted keys at which some are invalidated to make room, in bytes.
-const BYTES_MAX: usize = 128 << 20;
 /// The memory that a noted key uses in addition to its name and its clients, in bytes.
 const KEY_BYTES: usize = 96;
 /// The most keys that are noted for one command. Other connections wait for the table meanwhile.
@@ -143,7 +142,7 @@ impl Trackers {
         };
         tracker.has_cache = true;
         for key in keys.by_ref().take(READ_KEYS_MAX) {
-            while table.bytes > BYTES_MAX
+            while table.bytes > TRACKED_BYTES_MAX
                 && let Some(other) = table.keys.keys().next().cloned()
             {
                 table.invalidate_reads(&other);

@@ -6,7 +6,7 @@ use mlua::{Error, Function, Lua, Result, Table};
 use crate::errors::SCRIPT_CHUNK;
 
 /// The longest script. The compiler cannot be interrupted, so limits here and in `build/embedded.c` bound its time.
-pub(crate) const CODE_BYTES_MAX: usize = 1 << 20;
+pub const CODE_BYTES_MAX: usize = 1 << 20;
 /// The words for which the compiler walks a list of jumps, so that its time grows with the square of their number.
 const JUMP_WORDS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
 /// The maximum number of those words in a script, including its comments and strings.

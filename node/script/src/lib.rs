@@ -25,6 +25,7 @@ mod script;
 #[cfg(test)]
 mod tests;
 
+pub use compile::CODE_BYTES_MAX;
 pub use context::{Budget, KillSwitch, Limits, Stop};
 pub use engine::{CompileError, Engine};
 pub use host::{Host, Interrupted, Value};
