@@ -183,6 +183,8 @@ pub const SUBSCRIPTIONS_BYTES_MAX: usize = 512 << 20;
 /// The memory for the keys that a node tracks for client-side caches, in bytes. At this limit, some are
 /// invalidated to make room.
 pub const TRACKED_BYTES_MAX: usize = 128 << 20;
+/// The maximum number of prefixes that one connection tracks with BCAST.
+pub const TRACKED_PREFIXES_MAX: usize = 256;
 
 /// The maximum number of threads that run programs. Each runs one batch at a time.
 pub const PROGRAM_THREADS_MAX: usize = 64;

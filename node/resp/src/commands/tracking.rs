@@ -2,13 +2,13 @@
 
 use super::call::{Call, Outcome, SYNTAX, Work};
 use super::listed::check_count;
+use crate::limits::TRACKED_PREFIXES_MAX;
 use crate::protocol::reply::Refused;
 use crate::task::{self, Class, Task};
 use crate::tracking::{Mode, TrackingOptions};
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 
-const PREFIXES_MAX: usize = 256;
 const MODES: [(&str, Mode); 3] = [
     ("bcast", Mode::Broadcast),
     ("optin", Mode::OptIn),
@@ -36,7 +36,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
     options
         .prefixes
         .extend(notifier.trackers.options(client.id).unwrap_or_default().prefixes);
-    check_count("prefixes", options.prefixes.len(), PREFIXES_MAX)?;
+    check_count("prefixes", options.prefixes.len(), TRACKED_PREFIXES_MAX)?;
     call.session.tracking = Some(options.mode);
     notifier.trackers.add(client, options);
     notifier.follow_trackers();
@@ -45,7 +45,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
 
 fn parse(call: &Call<'_>) -> Result<TrackingOptions, Refused> {
     let (mut options, mut places) = (TrackingOptions::default(), 3..call.arguments.len());
-    check_count("arguments", places.len(), 4 * PREFIXES_MAX)?;
+    check_count("arguments", places.len(), 4 * TRACKED_PREFIXES_MAX)?;
     while let Some(at) = places.next() {
         if call.is(at, "redirect") {
             let id = call.integer(places.next().ok_or(SYNTAX)?)?.cast_unsigned();
