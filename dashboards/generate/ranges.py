@@ -101,7 +101,7 @@ transactions = graph("Transactions across ranges", (
 lock_waits = each_node("Lock waits", (
     "Requests per second that wait for a key that a transaction has locked.",
     "a rate close to that of the transactions, which means that they compete for the same keys.",
-    "run `flotilla top` to find the keys, and see docs/operating/transactions.md.",
+    "run `flotilla top` to find the keys, and see docs/operating/monitoring.md.",
 ), q.rate("flotilla_lock_waits_total"), "ops")
 in_flight = graph("Transactions in flight", (
     "The average number of transactions that are running, and of requests that are waiting for a lock. Dividing by the rate "
@@ -144,7 +144,7 @@ expiry = each_node("Backlog of expiry", (
     "The time since the deadline of the oldest expired key that is still stored, in the ranges that each node leads. Clients "
     "cannot read such keys, but they take space and count in DBSIZE.",
     "a line that keeps rising for many minutes. It rises for a while after millions of keys have expired together.",
-    "run `flotilla status` and `flotilla txn ls`, and see docs/operating/expiry.md.",
+    "run `flotilla status` and `flotilla txn ls`, and see docs/operating/monitoring.md.",
 ), "flotilla_expiry_backlog_seconds", "s")
 builds = table("Builds", (
     "The running builds, and the number of nodes that run each.",

@@ -42,7 +42,7 @@ refused = graph("Refused for want of room", (
     "it reports an error. An `append` is a batch of entries from a leader. The reason `space` means a full disk, and "
     "`waiting` too many queued requests. `log`, `memory` and `full` mean that checkpoints are behind.",
     "above 0.",
-    "run `flotilla node stats`, and see docs/operating/disks.md, section 'Slow checkpoints'.",
+    "run `flotilla node stats`, and see docs/operating/runbooks.md, section 'Slow checkpoints'.",
 ), {"all": f"sum({REFUSED})", "{{what}}: {{reason}}": f"sum by (what, reason) ({REFUSED}) > 0"}, "ops", colours={"all": "text"})
 
 written = each_node("Written to the log", (

@@ -330,7 +330,7 @@ class Versions(unittest.TestCase):
         version = tomllib.loads((SOURCE / "Cargo.toml").read_text())["workspace"]["package"]["version"]
         chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
         self.assertEqual((chart["version"], chart["appVersion"]), (version, version))
-        for file in ("node/packaging/Containerfile", "node/packaging/compose.yml", "docs/operating/containers.md"):
+        for file in ("node/packaging/Containerfile", "node/packaging/compose.yml", "docs/operating/install.md"):
             self.assertEqual(set(re.findall(r"\bflotilla:(\d+\.[\d.]*\d)", (SOURCE / file).read_text())), {version}, file)
 
 

@@ -170,10 +170,10 @@ fn check_audit(node: u64, audit: &AuditRow) -> Option<Finding> {
         AuditVerdict::Same => return None,
         AuditVerdict::Barred => {
             "the replica is quarantined (barred) because its state differed from the majority's; see \
-             docs/operating/audits.md"
+             docs/operating/runbooks.md"
         }
         AuditVerdict::Unclear => {
-            "the replicas differ, and no majority has the same state; see docs/operating/audits.md"
+            "the replicas differ, and no majority has the same state; see docs/operating/runbooks.md"
         }
     };
     Some(Finding {

@@ -237,7 +237,7 @@ pub(super) fn failure(error: Error) -> Failure {
             Failure::new(Code::NotHealthy, text).hint("run `flotilla status` to see what is wrong")
         }
         Error::Refused(Reason::NoSpace) => Failure::new(Code::Failed, text)
-            .hint("nothing was changed; see docs/operating/disks.md for how to recover from a full disk"),
+            .hint("nothing was changed; see docs/operating/runbooks.md for how to recover from a full disk"),
         Error::Refused(Reason::TimedOut) | Error::TimedOut => {
             Failure::new(Code::TimedOut, text).hint("nothing was changed; try again, or raise --timeout")
         }

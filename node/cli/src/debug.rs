@@ -183,7 +183,7 @@ fn check(files: &Files, output: Format) -> Result<(), Failure> {
 
 const DAMAGED: &str = "do not start a node on these files. If the log is in another directory, pass it with \
      --storage-log-dir. If these are the node's own complete files, move them away and replace the node \
-     (docs/operating/disks.md)";
+     (docs/operating/runbooks.md)";
 
 fn open(files: &Files) -> Result<Offline, Failure> {
     if files.unconverted().is_none() && matches!(files.state.try_exists(), Ok(false)) {

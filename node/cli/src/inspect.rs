@@ -172,7 +172,7 @@ fn render_range(
     lines.extend(seen.iter().filter(|seen| is_barred(seen)).map(|seen| {
         format!(
             "\nThe replica on node {} is quarantined (barred) because its state differed from the \
-             majority's. It serves no requests. See docs/operating/audits.md.",
+             majority's. It serves no requests. See docs/operating/runbooks.md.",
             seen.node
         )
     }));

@@ -70,7 +70,8 @@ extraVolumes: []
 extraVolumeClaimTemplates: []
 extraVolumeMounts: []
 
-# With the default options, a node needs 864 MiB under full load. See docs/operating/sizing.md.
+# With the default options, a node needs about 864 MiB under full load, and more after a crash.
+# See docs/operating/sizing.md.
 resources:
   requests:
     cpu: "1"

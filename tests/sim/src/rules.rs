@@ -1,4 +1,4 @@
-//! An independent statement of where replicas belong, as `docs/operating/placement.md` describes it. It
+//! An independent statement of where replicas belong, as `docs/operating/nodes.md` describes it. It
 //! shares no code with the scheduler. Only flaws that some node could repair count, so a replica may stay on
 //! a dead node while no other node can take it.
 

@@ -60,7 +60,7 @@ pub(crate) enum DiskMismatch {
     #[error(
         "{0}. Its disk was copied or rolled back and has lost acknowledged state, so {MUST_END}. Restore \
          the newest disk, or add the node again with an unused ID and an empty data directory (see \
-         docs/operating/disks.md)"
+         docs/operating/runbooks.md)"
     )]
     Forgot(String),
 }

@@ -93,7 +93,7 @@ impl Auditor {
                     own = format!("{own:032x}"),
                     others = format!("{others:032x}"),
                     "the local replica differs from the majority of the range's replicas, so it is barred \
-                     (quarantined) and serves no more requests; see docs/operating/audits.md"
+                     (quarantined) and serves no more requests; see docs/operating/runbooks.md"
                 );
                 self.intake.order(Control::Bar(group));
             }
@@ -101,7 +101,7 @@ impl Auditor {
                 range,
                 audit,
                 "the range's replicas differ and no state has a majority, so all keep serving although at \
-                 least one is wrong; see docs/operating/audits.md"
+                 least one is wrong; see docs/operating/runbooks.md"
             ),
         }
     }

@@ -60,7 +60,7 @@ fn lacks(alerts: &str, tests: &str, runbooks: &str) -> Vec<String> {
         lacks.extend(missing.map(|(_, what)| format!("{name} lacks {what}")));
     }
     let headings = runbooks.lines().filter_map(|line| line.strip_prefix("## "));
-    let stray = headings.filter(|heading| !names.contains(heading));
+    let stray = headings.filter(|heading| heading.starts_with("Flotilla") && !names.contains(heading));
     lacks.extend(stray.map(|heading| format!("{heading} is no alert")));
     lacks
 }
