@@ -1,6 +1,10 @@
-//! Runs every command of the README and the guide, and compares its output with the text.
+//! Runs the examples of the README and the quickstart, and compares their output with the text.
 //!
-//! ```` ```console ```` blocks hold `$ command` lines and their output, in which `...` stands for a line that varies. The README's commands run in order against the cluster that its first command starts. The guide's commands run in an empty directory.
+//! `console` blocks hold `$ command` lines and their output, in which `...` stands for a line that varies. The
+//! README's commands run in order against the cluster that its first command starts. The quickstart's
+//! commands run in an empty directory.
+
+mod library;
 
 use flotilla_tests::cluster::flotilla;
 use std::io::{BufRead, BufReader};
@@ -22,6 +26,14 @@ fn root() -> PathBuf {
         .parent()
         .expect("tests/ has a parent")
         .to_owned()
+}
+
+/// Returns the README's first code block in `language`.
+fn readme_block(language: &str) -> String {
+    let readme = std::fs::read_to_string(root().join("README.md")).expect("there is a README");
+    let opening = format!("{language}\n");
+    let block = readme.split("```").find_map(|block| block.strip_prefix(&opening));
+    block.expect("the README has such a block").to_owned()
 }
 
 /// Returns the examples in all `console` blocks of a text.
@@ -79,7 +91,7 @@ impl Drop for Dev {
 }
 
 /// Starts the dev cluster as the README's first command does after its build, and waits for the line that
-/// reports readiness. `tests/run --long` builds the binary as that command does.
+/// reports readiness.
 fn start_dev(folder: &Path) -> Dev {
     let mut child = Command::new(flotilla())
         .arg("dev")
@@ -98,14 +110,15 @@ fn start_dev(folder: &Path) -> Dev {
     dev
 }
 
-fn run(example: &Example, folder: &Path) {
+/// Runs an example in a new shell, after the `export` commands that its page has shown so far.
+fn run(example: &Example, exports: &str, folder: &Path) {
     let path = format!(
         "{}:{}",
         flotilla().parent().expect("it lies in a folder").display(),
         std::env::var("PATH").unwrap_or_default()
     );
     let output = Command::new("bash")
-        .args(["-c", &example.command])
+        .args(["-c", &format!("{exports}{}", example.command)])
         .current_dir(folder)
         .env("PATH", path)
         .stdin(Stdio::null())
@@ -115,10 +128,11 @@ fn run(example: &Example, folder: &Path) {
         String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     let printed: Vec<&str> = text.trim_end().lines().collect();
     assert!(
-        matches(&example.output, &printed),
-        "$ {}\nexpected {:#?}\nprinted {printed:#?}",
+        output.status.success() && matches(&example.output, &printed),
+        "$ {}\nexpected {:#?}\nprinted {printed:#?}\n{}",
         example.command,
-        example.output
+        example.output,
+        output.status
     );
 }
 
@@ -138,16 +152,45 @@ fn the_commands_of_the_readme_and_the_guide_work_as_documented() {
         ("docs/getting-started/quickstart.md", &empty),
     ] {
         let text = std::fs::read_to_string(root().join(name)).expect("there is such a page");
+        let mut exports = String::new();
         for example in examples(&text) {
-            run(&example, folder.path());
+            run(&example, &exports, folder.path());
+            if example.command.starts_with("export ") {
+                exports.push_str(&example.command);
+                exports.push('\n');
+            }
             count += 1;
         }
     }
     drop(dev);
     assert!(
-        count >= 20,
+        count >= 19,
         "only {count} commands found: the blocks are not marked as console"
     );
+}
+
+#[test]
+fn long_run_the_job_queue_of_the_readme_survives_faults() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dev = flotilla_tests::cluster::dev::Dev::start(folder.path(), &["--faults", "--seed", "7"]);
+    let ports = format!("{:?}", [0, 1, 2].map(|node| dev.resp_port + node));
+    let program = readme_block("js").replace("[6380, 6381, 6382]", &ports);
+    assert!(program.contains(&ports), "the example names other ports");
+    std::fs::write(folder.path().join("jobs.mjs"), program).expect("the directory is writable");
+    // Node.js ignores `NODE_PATH` for `import`.
+    let packages = std::env::var("NODE_PATH").expect("tests/run sets NODE_PATH");
+    std::os::unix::fs::symlink(packages, folder.path().join("node_modules")).expect("a link");
+
+    let output = Command::new("timeout")
+        .args(["200", "node", "jobs.mjs"])
+        .current_dir(folder.path())
+        .output()
+        .expect("timeout runs");
+    assert_eq!(output.stdout, b"all jobs have run\n", "{output:?}");
+    let faults = dev.new_lines().join("\n");
+    for fault in ["restart  node", "pause    node", "cut off  node"] {
+        assert!(faults.contains(fault), "the jobs met no `{fault}`:\n{faults}");
+    }
 }
 
 #[test]

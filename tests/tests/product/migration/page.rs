@@ -1,6 +1,6 @@
 //! Runs the commands of the page "Moving from Redis" against a real Redis and `flotilla dev`.
 
-use super::DEBIAN;
+use super::REDIS_7_0;
 use super::server::{RedisServer, assert_same};
 use flotilla_tests::cluster::dev::Dev;
 use flotilla_tests::cluster::{flotilla, wait_until};
@@ -10,12 +10,13 @@ const PAGE: &str = include_str!("../../../../docs/getting-started/moving-from-re
 
 #[test]
 fn the_commands_of_the_page_move_all_keys_in_and_out() {
-    let (source, folder) = (RedisServer::filled(DEBIAN, ""), tempfile::tempdir().unwrap());
+    let (source, folder) = (RedisServer::filled(REDIS_7_0, ""), tempfile::tempdir().unwrap());
     let dev = Dev::start(folder.path(), &[]);
     let shell = |line: &str| {
         let line = line
             .replace("redis://old:6379", &source.url())
-            .replace("-h old", &format!("-p {}", source.port));
+            .replace("-h old", &format!("-p {}", source.port))
+            .replace("-h node1 -p 6380", &format!("-p {}", dev.resp_port));
         let mut shell = Command::new("timeout");
         shell
             .args(["100", "sh", "-c", &line.replace("flotilla ", "exec \"$0\" ")])
@@ -49,7 +50,7 @@ fn the_commands_of_the_page_move_all_keys_in_and_out() {
     }
     assert_same(
         source.port,
-        RedisServer::start(DEBIAN, "", Some(&folder.path().join("back.rdb"))).port,
+        RedisServer::start(REDIS_7_0, "", Some(&folder.path().join("back.rdb"))).port,
     );
     drop(source);
     assert!(
