@@ -45,7 +45,7 @@ pub(super) struct DevArguments {
     /// Restart, pause and cut off nodes, and split, merge and move ranges, every few seconds.
     ///
     /// Run an application against the cluster to see whether it survives. See
-    /// docs/getting-started/rehearsing-failures.md.
+    /// docs/operating/failover.md.
     #[arg(long)]
     faults: bool,
     /// Repeat the order of the faults of an earlier run [default: a random one].
