@@ -1,4 +1,4 @@
-// The node's page in Chromium: `node page.cjs few|many HTTP_PORT RESP_PORT`, run by tests/tests/product/page.rs. FLOTILLA_BINARY names
+// The node's page in Chromium: `node page.cjs fresh|few|many HTTP_PORT RESP_PORT`, run by tests/tests/product/page.rs. FLOTILLA_BINARY names
 // the command line, whose own variables name the cluster. A printed line `do VERB NODE` asks the test to do that to a node.
 // With FLOTILLA_PAGE_PICTURES=DIRECTORY it leaves screenshots there.
 const assert = require('node:assert/strict')
@@ -175,6 +175,7 @@ async function heatIsWhereTheLoadIs(page) {
   await page.keyboard.press('Enter')
   assert.deepEqual(await ids(page), [read])
   await page.click('#reset')
+  await page.getByRole('button', { name: 'From' }).click() // "Hot" has sorted by load
   const hours = page.waitForResponse(/span=hours/)
   await choose(page, '6 h')
   assert.ok((await hours).ok())
@@ -228,8 +229,50 @@ async function splitsShow(page) {
   await finds(page, ['😀', '\\x81', '\\xff', 'é', '\\x7f', MARKUP, '<', 'a0', '\\n'])
 }
 
+// Ordinary keys lie in two of the sixteen ranges of a new cluster.
+async function dataComesFirst(page) {
+  await until('a cluster without keys has only folded ranges', async () => {
+    assert.equal(await page.textContent('#fold'), 'Show 16 empty ranges')
+    assert.deepEqual(await ids(page), [])
+  })
+  await until('two keys are written', () => Promise.all([flotilla('kv', 'put', 'cart:1', 'x'), flotilla('kv', 'put', 'user:1', 'x'.repeat(1000))]))
+  const [small, large] = await until('the keys are located', () => Promise.all(['cart:1', 'user:1'].map(locate)))
+  await until('only the ranges with data show, the larger one first', async () => {
+    assert.deepEqual(await ids(page), [large, small])
+    assert.equal(await page.textContent('#fold'), 'Show 14 empty ranges')
+  })
+  const stop = load('cart:1', 'cart:2')
+  await until('the busy range comes before the large one', async () => assert.deepEqual(await ids(page), [small, large]))
+  await stop()
+  await page.click('#fold')
+  assert.equal((await ids(page)).length, 16)
+  assert.equal(await page.textContent('#fold'), 'Hide 14 empty ranges')
+}
+
+// A real cluster logs a forwarded write only by chance, so the table is given one.
+async function forwardedWritesAreInWords(page) {
+  const cells = await page.evaluate(async () => {
+    const [{ showRequests }, requests] = await Promise.all([import('./requests.js'), fetch('requests.json').then((answer) => answer.json())])
+    const write = { id: 0, at: 0, micros: 9000, command: 'WRITE', key: 'k', outcome: 'ok', range: 2, node: 1, client: null, stages: [['durable', 8000]] }
+    showRequests({ ...requests, slow: [write] }, 'minutes', 0)
+    return [...document.querySelector('#slow tbody tr').cells].map((cell) => cell.textContent)
+  })
+  assert.deepEqual([cells[2], cells[6], cells[8]], ['forwarded write', 'writing to disk 8 ms', '–'])
+}
+
+async function fresh(page) {
+  await dataComesFirst(page)
+  await forwardedWritesAreInWords(page)
+}
+
+async function unfoldInKeyOrder(page) {
+  await page.click('#fold')
+  await page.getByRole('button', { name: 'From' }).click()
+}
+
 async function few(page) {
   const stop = load('50:w', 'a0:r')
+  await unfoldInKeyOrder(page)
   await until('16 ranges agree with the command line', () => rangesAgree(page, 16))
   await until('so do problems and nodes', () => healthAgrees(page))
   await until('the page says which loss is tolerated', async () => assert.match(await page.textContent('#notes'), /any one node may stop/))
@@ -248,6 +291,8 @@ async function few(page) {
     assert.match(await page.textContent('#problems'), /node 3/)
     assert.equal(await state(page), 'wrong')
     assert.equal((await ids(page)).length, 19)
+    assert.deepEqual(new Set((await rows(page, 'ranges')).map((row) => row.at(-1))), new Set(['under-replicated']))
+    assert.match((await rows(page, 'nodes'))[0].at(-1), /must not stop: the cluster needs it for a majority/)
     assert.deepEqual(await page.locator('#ranges .dead').allTextContents(), Array(19).fill('3'))
   })
   await picture(page, 'killed')
@@ -291,6 +336,7 @@ async function grow() {
 }
 
 async function many(page) {
+  await unfoldInKeyOrder(page)
   const stop = load('8008:w', '2008:r')
   await until('the first ranges agree with the command line', () => rangesAgree(page, 5000, (all, count) => all.slice(0, count)))
   assert.ok((await ids(page)).length < 100, 'only rows in sight are made')
@@ -326,7 +372,7 @@ async function main() {
   const args = ['--disable-gpu', '--disable-quic', '--disable-background-networking', '--disable-component-update', '--disable-sync']
   const browser = await chromium.launch({ executablePath, args, timeout: PATIENCE })
   try {
-    await { few, many }[scene](await open(browser))
+    await { fresh, few, many }[scene](await open(browser))
     assert.deepEqual(complaints, [])
   } finally {
     await browser.close()

@@ -1,0 +1,1 @@
+"""The modules of tests/install. groups.py lists the tools, with their versions and their tests."""
