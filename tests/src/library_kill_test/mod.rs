@@ -3,7 +3,7 @@
 //!
 //! The test runs in rounds. Each round injects one fault, changes the membership at the same time, heals the
 //! fault, and waits until the group serves again. Clients use every node throughout, whether or not it is a
-//! member. `docs/internals/kill-test.md` lists the faults and the checks.
+//! member. `docs/internals/tests.md` lists the faults and the checks.
 //!
 //! | module | purpose |
 //! |---|---|
