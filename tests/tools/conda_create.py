@@ -6,6 +6,7 @@ Usage: conda_create.py CACHE PREFIX [--no-deps] SPEC...
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 from pathlib import Path
 
@@ -26,3 +27,5 @@ async def create(cache: Path, prefix: str, arguments: list[str]) -> None:
 
 if __name__ == "__main__":
     asyncio.run(create(Path(sys.argv[1]), sys.argv[2], sys.argv[3:]))
+    # The threads of py-rattler keep running, and can crash an interpreter that is shutting down.
+    os._exit(0)

@@ -105,7 +105,9 @@ OLD_SERVERS = [
 AGE = Conda("age", "age==1.3.1 zstd==1.5.7", "age age-keygen zstd")
 OPENSSL = FirstOf(recent("openssl", "3.0", "version"), Conda("openssl", "openssl==3.6.3", "openssl"))
 # The Prometheus of conda-forge lacks promtool.
-PROMETHEUS = Machine("prometheus promtool", "prometheus")
+PROMETHEUS = Machine(
+    "prometheus promtool prometheus-alertmanager|alertmanager amtool", "prometheus prometheus-alertmanager"
+)
 GIT = Machine("git", "git")
 NODE_CLIENTS = Npm("node-clients", "tests/clients")
 
@@ -172,10 +174,7 @@ GROUPS = [
     Group(
         "prometheus",
         "Prometheus and Alertmanager",
-        [
-            PROMETHEUS,
-            Machine("prometheus-alertmanager|alertmanager amtool", "prometheus-alertmanager"),
-        ],
+        [PROMETHEUS],
         tests(
             "dashboards::reality::",
             "dashboards::rules::alerts_fire",
@@ -275,7 +274,9 @@ GROUPS = [
             binary="flotilla-tests::released",
         ),
     ),
-    Group("script", "script, which provides a terminal", [Machine("script", "bsdutils")], tests("orders::replace_asks")),
+    Group(
+        "script", "script, which provides a terminal", [Machine("script", "bsdutils")], tests("orders::replace_asks")
+    ),
     Group("git", "git, for the lints and for the sources of earlier releases", [GIT]),
     Group(
         "namespaces",

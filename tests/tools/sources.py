@@ -91,7 +91,7 @@ class Machine(Tool):
     def obstacle(self) -> str | None:
         if apt.is_allowed():
             return self.failure
-        return f"The machine must provide it. On Debian, install {' '.join(self.packages)}."
+        return f"Install it with the system's package manager (on Debian: {' '.join(self.packages)})."
 
     def install(self) -> None:
         apt.install(self.packages)
@@ -160,7 +160,7 @@ class Rattler(Pinned):
         if self.PIP.is_present() or apt.is_allowed():
             return super().obstacle()
         return (
-            f"It cannot be downloaded, because {sys.executable} has neither pip nor ensurepip. "
+            f"It cannot be installed, because {sys.executable} has neither pip nor ensurepip. "
             "Use a Python that has one. On Debian, install python3-venv."
         )
 
@@ -281,7 +281,7 @@ class Crate(Pinned):
         self.crate = f"{crate}@{version}"
 
     def describe(self) -> str:
-        return f"{self.crate} with `cargo install`, which takes minutes"
+        return f"{self.crate} from its source code"
 
     def fill(self) -> None:
         build = CACHE / "cargo"
