@@ -144,10 +144,9 @@ fn clients_with_a_user_and_tls_find_the_port_with_tls() {
         "AUTH secret\nACL SETUSER app on >word ~* +@all -@dangerous\n",
         "+OK\r\n+OK",
     );
-    let python = crate::clients::packages().with_file_name("python/bin/python");
     let scripts = [
-        (python.to_str().unwrap(), "sentinel.py"),
-        ("/usr/bin/python3", "sentinel.py"),
+        ("python-clients", "sentinel.py"),
+        ("python-redis-4", "sentinel.py"),
         ("node", "sentinel.cjs"),
         ("php", "sentinel.php"),
     ];
@@ -157,7 +156,6 @@ fn clients_with_a_user_and_tls_find_the_port_with_tls() {
             .args([ports[0], cluster.nodes[0].resp_port].map(|port| port.to_string()))
             .arg(cluster.dir.path().join("ca.crt"))
             .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/clients"))
-            .env("NODE_PATH", crate::clients::packages())
             .output()
             .unwrap();
         assert!(output.status.success(), "{program} {script}: {output:?}");
@@ -183,7 +181,7 @@ fn the_manuals_haproxy_moves_clients_away_from_a_node_that_hangs() {
     assert!(!text.contains("10.0.0."));
     std::fs::write(cluster.dir.path().join("haproxy.cfg"), text).unwrap();
     let haproxy = Command::new("timeout")
-        .args(["120", "/usr/sbin/haproxy", "-f", "haproxy.cfg"])
+        .args(["120", "haproxy", "-f", "haproxy.cfg"])
         .current_dir(cluster.dir.path())
         .spawn();
     let mut haproxy = haproxy.unwrap();

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use server::{RedisServer, ask, assert_same, connect};
 use std::sync::mpsc::{TryRecvError, channel};
 
-const DEBIAN: &str = "redis-server";
+const REDIS_7_0: &str = "redis-server";
 
 /// Starts a cluster with several ranges, and waits until it uses its feature level.
 pub(crate) fn start(nodes: usize) -> Site {
@@ -58,17 +58,17 @@ fn wait_for_writes(site: &Site, count: u64) {
 
 #[test]
 fn files_and_payloads_keep_all_types_in_both_directions() {
-    move_files(DEBIAN);
+    move_files(REDIS_7_0);
 }
 
 #[test]
 fn a_follower_that_is_killed_neither_loses_nor_repeats_a_write() {
-    move_under_load(DEBIAN);
+    move_under_load(REDIS_7_0);
 }
 
 #[test]
 fn long_run_other_versions_of_redis_and_valkey_can_be_left_and_rejoined() {
-    let programs = std::env::var("FLOTILLA_TESTS_SERVERS").expect("tests/run --long lists the servers");
+    let programs = std::env::var("FLOTILLA_TESTS_SERVERS").expect("tests/install lists the servers");
     for program in programs.trim().split(' ') {
         println!("{program}");
         move_files(program);
@@ -76,11 +76,11 @@ fn long_run_other_versions_of_redis_and_valkey_can_be_left_and_rejoined() {
     }
 }
 
-/// Returns `true` if `server` accepts a stream of Debian's Redis that has a value of 16,378 bytes. Redis 8.8
+/// Returns `true` if `server` accepts a stream of Redis 7.0 that has a value of 16,378 bytes. Redis 8.8
 /// encodes this length differently, and no encoding suits both (see the known limitations).
 fn reads_padded_trailers(server: &mut redis::Connection) -> bool {
-    let debian = RedisServer::start(DEBIAN, "", None);
-    let link = &mut connect(debian.port);
+    let source = RedisServer::start(REDIS_7_0, "", None);
+    let link = &mut connect(source.port);
     ask::<()>(link, "XADD probe 1 f KEY", &[b'v'; 16_378]);
     let payload: Vec<u8> = ask(link, "DUMP probe", b"");
     let restored = redis::cmd("RESTORE").arg(("probe", 0, payload)).exec(server);
@@ -194,7 +194,7 @@ fn move_under_load(program: &str) {
 #[test]
 fn bad_files_and_unsupported_keys_change_nothing() {
     let (source, site) = (
-        RedisServer::filled(DEBIAN, "--databases 32 --repl-diskless-sync no"),
+        RedisServer::filled(REDIS_7_0, "--databases 32 --repl-diskless-sync no"),
         start(1),
     );
     let (whole, ours) = (source.save(), &mut connect(port(&site)));
@@ -274,7 +274,7 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
         "--tls-port {tls_port} --tls-cert-file {certificate} --tls-key-file {key} --tls-ca-cert-file {ca}"
     );
     let (source, ours) = (
-        RedisServer::start(DEBIAN, &flags, None),
+        RedisServer::start(REDIS_7_0, &flags, None),
         &mut connect(port(&site)),
     );
     source.run("ACL SETUSER mover on >secret +psync +replconf +info; SET a 1; SELECT 1; SET other 1");
@@ -309,7 +309,7 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
 
 #[test]
 fn a_forced_finish_reports_writes_that_the_spool_has_lost() {
-    let (source, site) = (RedisServer::start(DEBIAN, "", None), start(1));
+    let (source, site) = (RedisServer::start(REDIS_7_0, "", None), start(1));
     let follower = follow(&site, &source.url());
     site.cluster.nodes[0].freeze();
     source.run("SET a 1");

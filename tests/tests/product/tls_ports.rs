@@ -1,7 +1,7 @@
 //! Tests TLS on the Redis and HTTP ports with real clients: client certificates, reloads, and clients that send
 //! plain text or nothing.
 
-use crate::clients::{packages, works};
+use crate::clients::works;
 use flotilla_tests::cluster::{Cluster, Node, ask, free_ports, get, run, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -126,17 +126,13 @@ const FOREIGN: &str = "--tls --cacert ca.crt --cert other/client.crt --key other
 
 #[test]
 fn clients_of_other_languages_work_over_tls() {
-    assert!(
-        packages().exists(),
-        "the clients are not installed; run tests/run once"
-    );
     let server = Server::start(&["--resp-tls-clients=required", "--resp-password=secret"]).init();
     assert!(
         server.ping(OWN).contains("NOAUTH"),
         "a certificate does not replace the password"
     );
     let arguments = [server.port.clone(), server.dir().display().to_string()];
-    works("/usr/bin/python3", &["tls.py"], &arguments);
+    works("python-redis-4", &["tls.py"], &arguments);
     works("node", &["tls.cjs"], &arguments);
     works("php", &["tls.php"], &arguments);
 }

@@ -1,4 +1,4 @@
-//! Compares the expiry of hash fields with Redis 8.6. Debian's Redis lacks it.
+//! Compares the expiry of hash fields with Redis 8.6. Redis 7.0 lacks it.
 
 use super::notices::Listener;
 use super::reply;
@@ -18,14 +18,7 @@ pub(crate) fn is_field_command(name: &[u8]) -> bool {
 
 /// Starts the Redis that `tests/run` installs.
 fn new_redis(snapshot: Option<&Path>) -> RedisServer {
-    RedisServer::start(
-        concat!(
-            env!("CARGO_TARGET_TMPDIR"),
-            "/../servers/redis-server-8.6/bin/redis-server"
-        ),
-        "",
-        snapshot,
-    )
+    RedisServer::start("redis-server-8.6", "", snapshot)
 }
 
 #[track_caller]
