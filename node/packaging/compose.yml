@@ -1,5 +1,5 @@
 # Three nodes on one machine, with the Prometheus, Alertmanager and Grafana of dashboards/compose.yml.
-# See docs/operating/containers.md.
+# See docs/operating/install.md.
 #
 #   node/packaging/build
 #   cd node/packaging
@@ -12,7 +12,7 @@ include:
   - ../../dashboards/compose.yml
 
 x-container: &container
-  image: flotilla:0.1.3
+  image: flotilla:0.1.4
   pull_policy: never
   read_only: true
   cap_drop: [ALL]
@@ -24,7 +24,7 @@ x-environment: &environment
   FLOTILLA_JOIN: node1:7400,node2:7400,node3:7400
   FLOTILLA_LISTEN_HTTP: 0.0.0.0:7401
   FLOTILLA_LISTEN_RESP: 0.0.0.0:6380
-  FLOTILLA_RESP_PASSWORD: ${REDIS_PASSWORD:?write it to the file .env, as docs/operating/containers.md shows}
+  FLOTILLA_RESP_PASSWORD: ${REDIS_PASSWORD:?write it to the file .env, as docs/operating/install.md shows}
   FLOTILLA_CERTS_CA: /etc/flotilla/certs/ca.crt
   FLOTILLA_CERTS_CERT: /etc/flotilla/certs/node-any.crt
   FLOTILLA_CERTS_KEY: /etc/flotilla/certs/node-any.key

@@ -27,14 +27,12 @@ use crate::access::Synchronizer;
 use crate::cluster::clocks::Clocks;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::{self, Reception};
-use crate::gateway::native::{Admin, OrderCallback, Principal, ResponseCallback};
 use crate::meta_client::{Ids, MetaClient};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use crate::ranges::split::{Order, SplitPoints};
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::Reason;
 use crate::scheduler::gather::Gatherer;
-use crate::transfers::TransferBoard;
 use bytes::Bytes;
 use flotilla_access::{Actor, EventKind, Guard, Right};
 use flotilla_client::protocol::spans::SpanRequest;
@@ -43,6 +41,8 @@ use flotilla_client::protocol::{
     Response, RouteRow, Routes, SplitBy, SplitOrder, Status,
 };
 use flotilla_config::options::NodeOptions;
+use flotilla_engine::native::{Admin, OrderCallback, Principal, ResponseCallback};
+use flotilla_engine::transfers::TransferBoard;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{Command, LastBackup, Member, NodeList, NodeState, Placement};
 use flotilla_request::apply::{Audits, Load, Loads};

@@ -7,10 +7,10 @@
 //! # Serving
 //!
 //! - [`start`] builds a node from all of its parts, and shuts it down.
-//! - [`gateway`] accepts native and HTTP connections, and `flotilla-resp` serves those of Redis clients.
-//! - `rejection` converts a range's refusal into the error that a native client receives.
-//! - [`admin`] answers operators' queries and admin requests, and [`attribution`] records their user.
-//! - `turns` passes the results of each worker's turn to the metrics and the view.
+//! - [`gateway`] serves HTTP, and performs the TLS handshakes of the TCP ports.
+//! - [`admin`] answers operators' queries and admin requests.
+//!
+//! Only the profile `dist` optimizes this crate. Work for each request or key belongs in `flotilla-engine`.
 //!
 //! # Background work
 //!
@@ -22,15 +22,11 @@
 
 mod access;
 pub mod admin;
-pub mod attribution;
 pub mod cluster;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod gateway;
 pub mod meta_client;
 pub mod ranges;
-mod rejection;
 mod scheduler;
 pub mod start;
-mod transfers;
-mod turns;

@@ -10,7 +10,7 @@
 //! 4. It starts the transport, the Raft workers and request routing (`wiring`).
 //! 5. It starts the gateways (`gateways`) and the background tasks (`tasks`).
 //!
-//! The network, the gateways and the background tasks each have their own runtime (`runtime`), whose size follows
+//! The network, the gateways and the background tasks each have their own `Runtime`, whose size follows
 //! the cores (`threads`). The main thread waits for a signal (`signals`), and then stops the components in
 //! reverse order (`node`).
 
@@ -28,7 +28,6 @@ mod plan;
 mod ports;
 mod progress;
 mod readiness;
-mod runtime;
 mod service_manager;
 mod signals;
 mod sinks;
@@ -38,7 +37,6 @@ mod threads;
 mod tls_ports;
 mod unjoined;
 mod wiring;
-mod workers;
 
 #[cfg(test)]
 mod tests;
@@ -55,12 +53,12 @@ use flotilla_config::options::{
     CertOptions, LogFormat, LogOptions, NodeOptions, StorageOptions, environment,
 };
 use flotilla_config::tls::{self, Files, TlsError};
+use flotilla_engine::runtime::Runtime;
 use flotilla_telemetry::{log, memory};
 use multiraft::NodeId;
 use node::Node;
 use plan::Plan;
 use ports::Listeners;
-use runtime::Runtime;
 use service_manager::ServiceManager;
 use signals::{ProcessEvent, Signals};
 use std::fs::{DirBuilder, File};

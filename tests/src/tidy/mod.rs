@@ -21,6 +21,7 @@ const CRATES_WITHOUT_CYCLES: &[&str] = &[
     "node/cli",
     "node/config",
     "node/request",
+    "node/engine",
     "node/server",
     "node/telemetry",
     "node/kv",

@@ -3,9 +3,9 @@
 use super::Overview;
 use super::inquiry::Question;
 use crate::cluster::ANSWER_TIMEOUT;
-use crate::gateway::native::Principal;
 use flotilla_access::protocol::{NodeAccess, Request, Response, TableCopy};
 use flotilla_access::{EditError, EditErrorKind, Right, Table};
+use flotilla_engine::native::Principal;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 

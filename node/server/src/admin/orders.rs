@@ -3,9 +3,9 @@
 //! (`node/placement/src/orders/submit.rs`).
 
 use super::Overview;
-use crate::attribution::attribute;
 use flotilla_access::Actor;
 use flotilla_config::exit::Failure;
+use flotilla_engine::attribution::attribute;
 use flotilla_meta::{Answer, Command, Failed, Refused};
 use flotilla_placement::ClusterState;
 use flotilla_placement::orders::{AdminError, Baseline, Channel, submit};

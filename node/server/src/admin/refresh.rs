@@ -1,8 +1,8 @@
 //! Copies values that are kept elsewhere into the metrics before each scrape.
 
 use super::Overview;
-use crate::turns::Turns;
 use flotilla_config::options::NodeOptions;
+use flotilla_engine::turns::Turns;
 use flotilla_placement::health::Verdict;
 use flotilla_request::time::wall_clock;
 use flotilla_request::view::{LeaderInfo, View};

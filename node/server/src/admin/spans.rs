@@ -1,17 +1,17 @@
 //! Serves the native protocol's requests for spans of keys: feeds, fences and cuts.
 //!
-//! Most of them are one read or one log entry of a range (`node/kv/src/spans.rs`), and `gateway/native/spans.rs`
+//! Most of them are one read or one log entry of a range (`node/kv/src/spans.rs`), and `node/engine/src/native/spans.rs`
 //! translates those. Waiting for a change and reading a pinned cut need one particular node, which `peers.rs` calls.
 
 pub(crate) mod peers;
 
 use super::Overview;
-use crate::gateway::native::spans as convert;
-use crate::rejection::refused;
 use bytes::Bytes;
 use flotilla_client::limits::RESPONSE_BYTES_MAX;
 use flotilla_client::protocol::spans::{CutId, KeySpan, SpanRefusal, SpanRequest, SpanResponse};
 use flotilla_client::protocol::{Reason, Rejection, Response, Version};
+use flotilla_engine::native::spans as convert;
+use flotilla_engine::rejection::refused;
 use flotilla_kv::StringCommand;
 use flotilla_kv::spans::protocol::{Body, Reply};
 use flotilla_service::{self as service, Kind, Request, Target};

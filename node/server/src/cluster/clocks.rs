@@ -22,7 +22,7 @@ use flotilla_request::view::View;
 use flotilla_service::Service;
 use flotilla_telemetry::metrics::Metrics;
 use multiraft::host::HostClock;
-use multiraft::{Clock, GroupId, NodeId, Refusal, Stamp};
+use multiraft::{Clock, NodeId, Stamp};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -55,21 +55,6 @@ pub(crate) fn cluster_size(cluster_file: &ClusterFile, node: NodeId) -> usize {
     1 + others
         .filter(|other| *other != node && !cluster_file.has_left(*other))
         .count()
-}
-
-/// Returns `true` if a request must wait because this node has no usable time yet, and leads `group` or may be elected.
-pub(crate) fn must_wait(expiries: &Expiries, view: &View, group: GroupId) -> bool {
-    expiries.wall.is_unconfirmed() && view.of(group).is_some() && !view.is_led_elsewhere(group)
-}
-
-/// Returns the refusal for a request that [must wait](must_wait): `Overloaded` on the group's leader, and
-/// `NotLeader` elsewhere. Both make `requests.rs` retry until the node's time is known or the client's
-/// deadline passes.
-pub(crate) fn refusal_while_waiting(view: &View, group: GroupId) -> Refusal {
-    match view.leads(group) {
-        Some(_) => Refusal::Overloaded,
-        None => Refusal::NotLeader(None),
-    }
 }
 
 /// The background task that compares this node's wall clock with those of its linked peers.

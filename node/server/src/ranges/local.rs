@@ -5,7 +5,7 @@ use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::Notes;
 use crate::cluster::{catch_up, gossip, live_peers};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
-use crate::transfers::TransferBoard;
+use flotilla_engine::transfers::TransferBoard;
 use flotilla_meta::fault::Fault;
 use flotilla_request::apply::Loads;
 use flotilla_request::view::space_rejections::SpaceRejections;

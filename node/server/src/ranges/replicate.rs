@@ -16,7 +16,7 @@ mod mocks;
 use crate::meta_client::{DueGroups, MetaClient};
 use crate::ranges::local::{LocalNode, Process};
 use crate::ranges::merge::Merger;
-use crate::transfers::TransferWatch;
+use flotilla_engine::transfers::TransferWatch;
 use flotilla_meta::{
     Ending, Failed, NodeList, NodeState, Operation, OperationKind, OperationState, Placement, Planned,
     Refused,

@@ -3,8 +3,8 @@
 //! The meta group is updated in the background as soon as it can be reached, so no split waits for it. If it
 //! has no majority for a long time, the queue fills up and later splits appear only in this node's log.
 
-use crate::attribution;
 use crate::meta_client::MetaClient;
+use flotilla_engine::attribution;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{Failed, OperationKind, Planned};
 use flotilla_telemetry::metrics::{Metrics, SplitWhy};

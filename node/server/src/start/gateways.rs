@@ -3,15 +3,15 @@
 use crate::admin::{Overview, refresh};
 use crate::gateway::http;
 use crate::gateway::http::{Login, Pages};
-use crate::gateway::native::Native;
 use crate::gateway::page::Page;
 use crate::gateway::tls::Acceptor;
 use crate::start::ports::Listeners;
-use crate::start::runtime::stopped;
 use crate::start::sinks;
 use crate::start::tls_ports::TlsPorts;
 use crate::start::wiring::Core;
 use flotilla_config::exit::{Code, Failure};
+use flotilla_engine::native::Native;
+use flotilla_engine::runtime::stopped;
 use flotilla_resp as resp;
 use flotilla_telemetry::metrics::Api;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ impl Core {
         gateways.spawn(http::serve(http, https, pages, until));
         let service = self.requests.service(Api::Resp);
         let resp_options = sinks::resp_options(overview, &self.resp_counters);
-        gateways.spawn(resp::serve(resp, service, resp_options, stopping.clone()));
+        flotilla_engine::redis::spawn(gateways, resp, service, resp_options, stopping.clone());
         Ok(())
     }
 

@@ -2,9 +2,9 @@
 
 use crate::admin::monitor::Monitor;
 use crate::start::wiring::Core;
-use crate::start::workers::ping;
 use crate::start::{disk, ports};
 use flotilla_config::options::NodeOptions;
+use flotilla_engine::workers::ping;
 use flotilla_telemetry::checks::{Check, Health, Kind};
 use flotilla_telemetry::metrics::Metrics;
 use multiraft::host::Intake;

@@ -3,10 +3,10 @@
 use crate::gateway::tls::{Acceptor, Protocol};
 use crate::start::certificates::note_expiry_of;
 use crate::start::file_watch::{Baseline, FileWatch};
-use crate::start::runtime::Runtime;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::{CertOptions, ClientCertificates, NodeOptions};
 use flotilla_config::tls::server::ServerConfigs;
+use flotilla_engine::runtime::Runtime;
 use flotilla_telemetry::metrics::Metrics;
 use std::sync::Arc;
 

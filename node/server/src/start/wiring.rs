@@ -3,7 +3,7 @@
 use crate::access::LocalTable;
 use crate::cluster::admission::{Admission, Introduction};
 use crate::cluster::bootstrap::Bootstrap;
-use crate::cluster::clocks::{cluster_size, must_wait, refusal_while_waiting};
+use crate::cluster::clocks::cluster_size;
 use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::fitness::Fitness;
 use crate::cluster::gossip::GossipSource;
@@ -12,33 +12,31 @@ use crate::cluster::usage::{Notes, UsageSource};
 use crate::meta_client::{DueGroups, Ids};
 use crate::start::plan::Plan;
 use crate::start::ports::transport_failure;
-use crate::start::runtime::Runtime;
 use crate::start::sinks;
-use crate::start::workers::{Frames, TracedSink, TracedStorage};
-use crate::turns::Turns;
 use flotilla_config::exit::Failure;
 use flotilla_config::options::NodeOptions;
+use flotilla_engine::routing::{caller, owner, pusher};
+use flotilla_engine::runtime::Runtime;
+use flotilla_engine::turns::{IsStopping, Turns};
+use flotilla_engine::workers::{self, Frames, TracedStorage};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{LastBackup, NodeList, NodeState, Placement};
 use flotilla_request::apply::{Audits, Expiries, Loads, Machine, Watch};
-use flotilla_request::requests::{Call, CallFailure, LevelCheck, Push, Requests, Wiring, WorkerOf};
+use flotilla_request::requests::{LevelCheck, Requests, Wiring};
 use flotilla_request::view::View;
 use flotilla_resp::RespCounters;
 use flotilla_service::slow::SlowLog;
 use flotilla_telemetry::metrics::Metrics;
 use flotilla_telemetry::stages::WriteTrace;
 use multiraft::host::{Host, HostClock, Intake, WorkerParts};
-use multiraft::{
-    Clock, CompletionSink, Control, Event, GroupId, InboxLimits, NodeId, Options, Outcome, RestoredGroup,
-    WorkerOptions,
-};
+use multiraft::{Clock, Control, GroupId, InboxLimits, NodeId, Options, RestoredGroup, WorkerOptions};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 use store_redb::{Opened, Store};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
-use transport_quic::{CallError, Config, NotSent, Sinks, Transport};
+use transport_quic::{Config, Sinks, Transport};
 
 /// Whether the host clock keeps advancing while the machine is suspended. Leases are only safe if it does.
 const COUNTS_SUSPENSION: bool = cfg!(target_os = "linux");
@@ -130,6 +128,11 @@ impl ClusterInfo {
             view: view.clone(),
             notes: self.notes.clone(),
         }
+    }
+
+    fn stop_check(&self) -> IsStopping {
+        let fitness = self.fitness.clone();
+        Box::new(move || fitness.is_stopping())
     }
 
     fn gossip_source(&self, transport: &Arc<Transport>) -> GossipSource {
@@ -228,16 +231,18 @@ impl Core {
         let users = open_users(&plan.options, &opened, &cluster_file);
         let incoming = NetworkSinks::new(&intake, &cluster_info, &users);
         let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
-        let turns = Arc::new(Turns::new(workers, &metrics.raft, &view, &cluster_info.fitness));
+        let is_stopping = cluster_info.stop_check();
+        let turns = Arc::new(Turns::new(workers, &metrics.raft, &view, is_stopping));
         let bootstrap = order_births(&view, &intake, bootstrap);
         let clock = intake.clock();
         let expiries = Expiries::begin(&clock, cluster_size(&cluster_file, id));
         opened.store.set_merge_threads(plan.options.threads.merge);
-        opened.store.start(sinks_of(&intake, &transport, &traces));
+        let sinks = workers::completion_sinks(&intake, &transport, &traces);
+        opened.store.start(sinks);
         let watch = new_watch(metrics, &expiries, &view);
         let parts = worker_parts(&opened.store, opened.groups, &traces, id, &watch);
         let options = worker_options(&plan.options, opened.incarnation, &cluster_file);
-        let host = start_host(network.handle(), &intake, &transport, parts, &options, &turns);
+        let host = workers::start(network.handle(), &intake, &transport, parts, &options, &turns);
         let slow = Arc::new(SlowLog::new(plan.options.log.slow, plan.options.log.keys));
         let requests = Requests::start(Wiring {
             node: id,
@@ -292,23 +297,6 @@ fn start_network(options: &NodeOptions) -> Result<Runtime, Failure> {
     match options.threads.network {
         1 => Runtime::start(&name),
         threads => Runtime::start_pool(&name, threads),
-    }
-}
-
-/// Starts the workers. A single worker runs on a network thread, so that requests need no thread switch. See
-/// docs/reference/performance.md.
-fn start_host(
-    network: &Handle,
-    intake: &Intake,
-    transport: &Arc<Transport>,
-    parts: Vec<WorkerParts<TracedStorage, Machine>>,
-    options: &WorkerOptions,
-    turns: &Arc<Turns>,
-) -> Host {
-    let (to, link, observer) = (intake.clone(), transport.clone(), turns.clone());
-    match parts.len() {
-        1 => Host::start_on(network, to, link, parts, options, observer),
-        _ => Host::start(to, link, parts, options, observer),
     }
 }
 
@@ -453,28 +441,6 @@ fn worker_options(options: &NodeOptions, incarnation: u64, cluster_file: &Cluste
     }
 }
 
-fn sinks_of(
-    intake: &Intake,
-    transport: &Arc<Transport>,
-    traces: &[Arc<WriteTrace>],
-) -> Vec<Arc<dyn CompletionSink>> {
-    let sink = |(at, trace): (usize, &Arc<WriteTrace>)| -> Arc<dyn CompletionSink> {
-        Arc::new(TracedSink {
-            // A single worker takes its turns on the network's thread.
-            sink: match intake.workers() {
-                1 => intake.deferring_sink(at),
-                _ => intake.sink(at, transport.clone()),
-            },
-            trace: trace.clone(),
-        })
-    };
-    traces.iter().enumerate().map(sink).collect()
-}
-
-fn owner(intake: Intake) -> WorkerOf {
-    Arc::new(move |group| intake.worker_of(group))
-}
-
 fn level_check(cluster_file: &Arc<ClusterFile>) -> LevelCheck {
     let cluster_file = cluster_file.clone();
     Arc::new(move |level| cluster_file.uses_level(level))
@@ -485,30 +451,5 @@ fn peer_list(transport: &Arc<Transport>) -> flotilla_request::requests::PeerList
     Box::new(move || {
         let links = transport.upgrade().map(|transport| transport.links());
         links.into_iter().flatten().map(|link| link.peer).collect()
-    })
-}
-
-fn pusher(intake: Intake, expiries: Arc<Expiries>, view: View) -> Push {
-    Arc::new(move |group, event| match event {
-        Event::Read { ticket, .. } | Event::Propose { ticket, .. } if must_wait(&expiries, &view, group) => {
-            ticket.answer(Outcome::Refused(refusal_while_waiting(&view, group)));
-        }
-        event => intake.submit(group, [event]),
-    })
-}
-
-fn caller(transport: &Arc<Transport>) -> Call {
-    let transport = Arc::downgrade(transport);
-    Arc::new(move |to, request, done| {
-        let Some(transport) = transport.upgrade() else {
-            return done(Err(CallFailure::NoLink));
-        };
-        transport.call(to, request, |answered| {
-            done(answered.map_err(|error| match error {
-                CallError::NotSent(NotSent::NoLink) => CallFailure::NoLink,
-                CallError::NotSent(NotSent::Full | NotSent::TooLong) => CallFailure::Full,
-                CallError::LinkLost => CallFailure::Lost,
-            }));
-        });
     })
 }

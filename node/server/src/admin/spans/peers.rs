@@ -4,9 +4,9 @@
 //! a sign that the node has failed.
 
 use crate::admin::Overview;
-use crate::gateway::native::spans::owned;
 use bytes::Bytes;
 use flotilla_client::protocol::spans::{CutId, Position, SpanRefusal, SpanResponse};
+use flotilla_engine::native::spans::owned;
 use flotilla_kv::spans::KeySpan;
 use flotilla_request::call_kind::CallKind;
 use flotilla_request::range_ops::encoding::{decode, encode};

@@ -9,8 +9,8 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::serve::Listener;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
+use hyper::server::conn::http1::Builder;
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -23,6 +23,9 @@ use tokio::time::Instant;
 
 /// The maximum size of a request's line and headers together. Browsers send the cookies of all ports of a host.
 const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum number of open connections of the HTTP port.
+pub const CONNECTIONS_MAX: usize = 128;
 
 /// The limits on the clients of the port.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +40,7 @@ pub(super) struct Limits {
 
 /// The limits of a node. Proxies commonly reuse an idle connection for 60 seconds, so the node keeps it longer.
 pub(super) const LIMITS: Limits = Limits {
-    connections: 128,
+    connections: CONNECTIONS_MAX,
     first_request: Duration::from_secs(10),
     next_request: Duration::from_secs(75),
 };
@@ -135,8 +138,8 @@ impl Connection {
         mut stopping: watch::Receiver<()>,
     ) {
         let service = TowerToHyperService::new(router.layer(from_fn_with_state(self.clone(), handle)));
-        let mut builder = Builder::new(TokioExecutor::new()).http1_only();
-        builder.http1().max_buf_size(HEAD_BYTES_MAX);
+        let mut builder = Builder::new();
+        builder.max_buf_size(HEAD_BYTES_MAX);
         let serving = async {
             let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
             tokio::select! {

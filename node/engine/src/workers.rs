@@ -1,27 +1,68 @@
-//! Adapters between the Raft workers and the rest of the node. They time log writes with
+//! Starts the Raft workers, and connects them to the rest of the node. The adapters time log writes with
 //! `stages::WriteTrace`, deliver network frames to the workers' inboxes, and check that the workers are
 //! responsive.
 
+use crate::turns::Turns;
 use bytes::Bytes;
+use flotilla_request::apply::Machine;
 use flotilla_telemetry::stages::WriteTrace;
-use multiraft::host::Intake;
+use multiraft::host::{Host, Intake, WorkerParts};
 use multiraft::{
     AnswerSink, Completion, CompletionSink, CutId, FetchRequest, GroupId, GroupRow, Index, Lane, LogBatch,
-    NodeId, Outcome, RaftStorage, ReplicaId, Room, SnapshotReader, Ticket,
+    NodeId, Outcome, RaftStorage, ReplicaId, Room, SnapshotReader, Ticket, WorkerOptions,
 };
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use store_redb::WorkerStorage;
-use transport_quic::FrameSink;
+use tokio::runtime::Handle;
+use transport_quic::{FrameSink, Transport};
+
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::start::workers";
 
 /// How long the liveness check waits for a worker to respond.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Starts the workers. A single worker runs on a network thread, so that requests need no thread switch.
+pub fn start(
+    network: &Handle,
+    intake: &Intake,
+    transport: &Arc<Transport>,
+    parts: Vec<WorkerParts<TracedStorage, Machine>>,
+    options: &WorkerOptions,
+    turns: &Arc<Turns>,
+) -> Host {
+    let (to, link, observer) = (intake.clone(), transport.clone(), turns.clone());
+    match parts.len() {
+        1 => Host::start_on(network, to, link, parts, options, observer),
+        _ => Host::start(to, link, parts, options, observer),
+    }
+}
+
+/// Returns the sink to which the store reports each worker's completed writes.
+pub fn completion_sinks(
+    intake: &Intake,
+    transport: &Arc<Transport>,
+    traces: &[Arc<WriteTrace>],
+) -> Vec<Arc<dyn CompletionSink>> {
+    let sink = |(at, trace): (usize, &Arc<WriteTrace>)| -> Arc<dyn CompletionSink> {
+        Arc::new(TracedSink {
+            // A single worker takes its turns on the network's thread.
+            sink: match intake.workers() {
+                1 => intake.deferring_sink(at),
+                _ => intake.sink(at, transport.clone()),
+            },
+            trace: trace.clone(),
+        })
+    };
+    traces.iter().enumerate().map(sink).collect()
+}
+
 /// A worker's log storage that records each submitted batch in the write trace.
-pub(crate) struct TracedStorage {
-    pub(crate) log: WorkerStorage,
-    pub(crate) trace: Arc<WriteTrace>,
+pub struct TracedStorage {
+    pub log: WorkerStorage,
+    pub trace: Arc<WriteTrace>,
 }
 
 impl RaftStorage for TracedStorage {
@@ -76,9 +117,9 @@ impl RaftStorage for TracedStorage {
 }
 
 /// A worker's completion sink that records each durable batch in the write trace.
-pub(crate) struct TracedSink {
-    pub(crate) sink: Arc<dyn CompletionSink>,
-    pub(crate) trace: Arc<WriteTrace>,
+struct TracedSink {
+    sink: Arc<dyn CompletionSink>,
+    trace: Arc<WriteTrace>,
 }
 
 impl CompletionSink for TracedSink {
@@ -91,12 +132,12 @@ impl CompletionSink for TracedSink {
 }
 
 /// Delivers frames from the transport to the workers' inboxes.
-pub(crate) struct Frames(pub(crate) Intake);
+pub struct Frames(pub Intake);
 
 impl FrameSink for Frames {
     fn deliver(&self, from: NodeId, frame: Bytes) {
         if let Err(error) = self.0.deliver(from, &frame) {
-            tracing::warn!(from = from.0, %error, "dropped a frame that cannot be decoded");
+            tracing::warn!(target: LOG_TARGET, from = from.0, %error, "dropped a frame that cannot be decoded");
         }
     }
 
@@ -109,7 +150,7 @@ impl FrameSink for Frames {
 
 /// Checks that every worker is responsive. Sends each one a read for a group that does not exist, which it
 /// rejects in its next turn.
-pub(crate) fn ping(intake: &Intake) -> Result<(), String> {
+pub fn ping(intake: &Intake) -> Result<(), String> {
     let workers = intake.workers() as u64;
     let (sent, answers) = channel();
     let sink = Arc::new(Signs(Mutex::new(sent)));

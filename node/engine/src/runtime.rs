@@ -13,7 +13,7 @@ use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
 
 /// A runtime that runs the tasks spawned on its handle until it is stopped or dropped.
-pub(crate) struct Runtime {
+pub struct Runtime {
     handle: Handle,
     /// Stops the runtime. The thread drops the sender that it receives here after it has dropped all tasks,
     /// which signals completion.
@@ -22,12 +22,12 @@ pub(crate) struct Runtime {
 
 impl Runtime {
     /// Starts a runtime with the current-thread scheduler.
-    pub(crate) fn start(name: &str) -> Result<Runtime, Failure> {
+    pub fn start(name: &str) -> Result<Runtime, Failure> {
         Runtime::build(name, &mut Builder::new_current_thread())
     }
 
     /// Starts a runtime with the multi-threaded scheduler, whose `threads` threads share all tasks.
-    pub(crate) fn start_pool(name: &str, threads: usize) -> Result<Runtime, Failure> {
+    pub fn start_pool(name: &str, threads: usize) -> Result<Runtime, Failure> {
         Runtime::build(
             name,
             Builder::new_multi_thread()
@@ -56,12 +56,12 @@ impl Runtime {
     }
 
     /// Returns the handle for spawning tasks and blocking on futures.
-    pub(crate) fn handle(&self) -> &Handle {
+    pub fn handle(&self) -> &Handle {
         &self.handle
     }
 
     /// Keeps all threads from running tasks until `gate` is set.
-    pub(super) fn freeze(&self, gate: &Arc<OnceLock<()>>) {
+    pub fn freeze(&self, gate: &Arc<OnceLock<()>>) {
         for _ in 0..self.handle.metrics().num_workers() {
             let gate = gate.clone();
             self.handle.spawn(async move { *gate.wait() });
@@ -69,7 +69,7 @@ impl Runtime {
     }
 
     /// Cancels all tasks. Waits up to `patience` for the runtime to shut down, in case a task does not yield.
-    pub(crate) fn stop(self, patience: Duration) {
+    pub fn stop(self, patience: Duration) {
         let (last, ended) = mpsc::channel();
         // Ignore errors: whether the thread has exited or the wait timed out, there is nothing left to do.
         let _ = self.stop.send(last);
@@ -78,7 +78,7 @@ impl Runtime {
 }
 
 /// Waits until `stopping` becomes `true`, or its sender is dropped.
-pub(super) async fn stopped(mut stopping: watch::Receiver<bool>) {
+pub async fn stopped(mut stopping: watch::Receiver<bool>) {
     // An error means that the node was dropped, which also counts as stopping.
     let _ = stopping.wait_for(|stop| *stop).await;
 }

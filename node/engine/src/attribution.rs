@@ -11,7 +11,7 @@ const OPENING: &str = " [by ";
 const CLOSING: char = ']';
 
 /// Returns `command` with `user` in its free text. A command that has no such text is returned unchanged.
-pub(crate) fn attribute(mut command: Command, user: &str) -> Command {
+pub fn attribute(mut command: Command, user: &str) -> Command {
     match &mut command {
         Command::Begin(planned) => planned.reason = append(&planned.reason, user),
         Command::End { reason: text, .. }

@@ -1,6 +1,5 @@
 //! Stores each worker's counters after every turn, and sums them when the metrics are scraped.
 
-use crate::cluster::fitness::Fitness;
 use crate::transfers::TransferBoard;
 use flotilla_request::view::View;
 use flotilla_request::view::space_rejections::SpaceRejections;
@@ -19,16 +18,19 @@ use store_redb::NoSnapshot;
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::metrics::turns";
 
+/// A function that returns `true` once this node has begun to stop.
+pub type IsStopping = Box<dyn Fn() -> bool + Send + Sync>;
+
 /// The observer of all worker turns. It records their counters and passes changes of leadership to the view.
-pub(crate) struct Turns {
+pub struct Turns {
     view: View,
-    fitness: Arc<Fitness>,
+    is_stopping: IsStopping,
     totals: Vec<Totals>,
     /// The workers share this, because a group may move from one worker to another.
     followed: Mutex<FollowedTerms>,
     seconds: Histogram,
-    pub(crate) space_rejections: Arc<SpaceRejections>,
-    pub(crate) transfers: Arc<TransferBoard>,
+    pub space_rejections: Arc<SpaceRejections>,
+    pub transfers: Arc<TransferBoard>,
 }
 
 /// The counters of one worker that are exported as metrics.
@@ -91,10 +93,10 @@ impl Totals {
 }
 
 impl Turns {
-    pub(crate) fn new(workers: usize, raft: &Raft, view: &View, fitness: &Arc<Fitness>) -> Turns {
+    pub fn new(workers: usize, raft: &Raft, view: &View, is_stopping: IsStopping) -> Turns {
         Turns {
             view: view.clone(),
-            fitness: fitness.clone(),
+            is_stopping,
             totals: (0..workers).map(|_| Totals::default()).collect(),
             followed: Mutex::default(),
             seconds: raft.turn_duration.clone(),
@@ -104,7 +106,7 @@ impl Turns {
     }
 
     /// Sums the counters of all workers and writes them to the metrics.
-    pub(crate) fn export(&self, raft: &Raft) {
+    pub fn export(&self, raft: &Raft) {
         let sum = |of: fn(&Totals) -> &AtomicU64| {
             let each = self
                 .totals
@@ -138,7 +140,7 @@ impl Turns {
             // This is normal for a new range. The store has requested the checkpoint that a later attempt
             // needs.
             tracing::debug!(target: LOG_TARGET, %group, %peer, why, "a snapshot waits for a checkpoint");
-        } else if self.fitness.is_stopping() {
+        } else if (self.is_stopping)() {
             // When a whole cluster stops, the receiver can close its connections before this worker ends.
             tracing::info!(target: LOG_TARGET, %group, %peer, why, "failed to send a snapshot while stopping");
         } else if SnapshotFailure::parse(why) != SnapshotFailure::NoSpace {
@@ -155,7 +157,7 @@ impl Turns {
 
     /// Returns the number of proposals and appends that were rejected because the log or the memtables were
     /// full.
-    pub(crate) fn refused_as_full(&self) -> u64 {
+    pub fn refused_as_full(&self) -> u64 {
         let of_one = |totals: &Totals| {
             let refusals = *totals.refusals.lock().unwrap_or_else(PoisonError::into_inner);
             refusals.log + refusals.memory + refusals.appends_full
@@ -165,7 +167,7 @@ impl Turns {
 
     /// Returns the number of proposals and appends that all workers rejected for lack of capacity, in the
     /// order of `REFUSALS`.
-    pub(crate) fn refusals(&self) -> [u64; 8] {
+    pub fn refusals(&self) -> [u64; 8] {
         let mut sums = [0; 8];
         for totals in &self.totals {
             let refusals = *totals.refusals.lock().unwrap_or_else(PoisonError::into_inner);

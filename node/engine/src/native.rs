@@ -12,6 +12,7 @@
 mod answers;
 mod checked_reply;
 mod checks;
+mod collection_type;
 mod commands;
 mod connection;
 mod databases;
@@ -22,13 +23,16 @@ mod session;
 pub mod spans;
 mod transaction;
 
+pub use collection_type::collection_type_in;
 pub use connection::Connection;
+pub use memory::{NODE_BYTES_MAX, NODE_BYTES_SOFT};
 pub use session::{Principal, Session};
 
 use crate::attribution::attribute;
 use bytes::Bytes;
 use checked_reply::CheckedReply;
 use checks::{Checks, Scope};
+use collection_type::TypeLookup;
 use commands::RequestKind;
 use databases::{ScanWindow, with_stored_keys};
 use flotilla_access::{Actor, KeyAccess};
@@ -127,6 +131,7 @@ struct PendingRequest<R> {
     reply: CheckedReply<R>,
     asked: RequestKind,
     version: Version,
+    type_lookup: Option<TypeLookup>,
 }
 
 /// A request to submit to the service, or an `SideAction` if the request is handled in another way.
@@ -214,6 +219,7 @@ impl<R: Reply> Native<R> {
                     client: Some(session.clone()),
                 };
                 let number = self.0.lock().insert(PendingRequest {
+                    type_lookup: TypeLookup::of(&request, &asked),
                     reply,
                     asked,
                     version,
@@ -300,9 +306,13 @@ impl<R: Reply> AnswerSink for Inner<R> {
     fn answer(&self, number: u64, outcome: Outcome) {
         let waiting = self.lock().try_remove(number as usize);
         let waiting = waiting.expect("a ticket is answered once");
-        waiting
-            .reply
-            .send(answers::encode(&waiting.asked, outcome, waiting.version));
+        let (reply, version) = (waiting.reply, waiting.version);
+        match waiting.type_lookup {
+            Some(lookup) if TypeLookup::is_needed(&outcome) => {
+                lookup.reject(self.service.clone(), version, |payload| reply.send(payload));
+            }
+            _ => reply.send(answers::encode(&waiting.asked, outcome, version)),
+        }
     }
 }
 

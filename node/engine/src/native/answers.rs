@@ -9,6 +9,9 @@ use flotilla_client::protocol::{Reason, Rejection, Response, Slice, Version, Ver
 use flotilla_kv::{Answer, Failure};
 use multiraft::Outcome;
 
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::gateway::native::answers";
+
 /// Returns the encoded response, in the protocol `version`, to a request of the kind `asked` that completed
 /// with `outcome`.
 pub(super) fn encode(asked: &RequestKind, outcome: Outcome, version: Version) -> Bytes {
@@ -105,6 +108,7 @@ fn answered<'a>(asked: &'a RequestKind, answer: &'a Answer) -> Response<'a> {
         (_, Answer::Failed(failure)) => Response::Rejected(failed(asked, *failure)),
         (_, other) => {
             tracing::error!(
+                target: LOG_TARGET,
                 ?other,
                 "the state machine's answer does not match the type of the request"
             );
@@ -126,9 +130,14 @@ fn failed(asked: &RequestKind, failure: Failure) -> Rejection {
                 TRANSACTION_READ_BYTES_MAX >> 20
             ))
         }
-        Failure::WrongType => Rejection::BadRequest(format!(
-            "{WRONG_TYPE}, which only the Redis port can read or change: nothing was changed"
-        )),
+        Failure::WrongType => wrong_type(""),
         other => Rejection::BadRequest(other.to_string()),
     }
+}
+
+/// Returns the rejection of a request that needs a string. `detail` describes the collection that the key holds.
+pub(super) fn wrong_type(detail: &str) -> Rejection {
+    Rejection::BadRequest(format!(
+        "{WRONG_TYPE}{detail}, which only the Redis port can read or change: nothing was changed"
+    ))
 }

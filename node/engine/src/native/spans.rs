@@ -173,7 +173,7 @@ pub fn response(reply: Reply<'_>) -> Option<SpanResponse> {
 }
 
 /// Returns the rejection for an answer that is not a [`Reply`].
-pub(crate) fn rejection(answer: Bytes) -> Rejection {
+pub fn rejection(answer: Bytes) -> Rejection {
     match Answer::decode(answer) {
         Some(Answer::Failed(Failure::WrongRange)) => Rejection::Refused(Reason::Moved),
         Some(Answer::Failed(Failure::Locked)) => Rejection::Refused(Reason::Overloaded),
@@ -183,7 +183,7 @@ pub(crate) fn rejection(answer: Bytes) -> Rejection {
     }
 }
 
-pub(crate) fn malformed() -> Rejection {
+pub fn malformed() -> Rejection {
     Rejection::BadRequest(
         "invalid request: a span must not be empty, positions must follow each other without a gap, and records \
          must be well formed, in key order and within their span"

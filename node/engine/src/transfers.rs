@@ -15,15 +15,15 @@ const RESTARTS_MAX: u32 = 3;
 
 /// The latest transfers of each worker.
 #[derive(Debug, Default)]
-pub(crate) struct TransferBoard(Mutex<BTreeMap<usize, Vec<TransferStatus>>>);
+pub struct TransferBoard(Mutex<BTreeMap<usize, Vec<TransferStatus>>>);
 
 impl TransferBoard {
-    pub(crate) fn publish(&self, worker: usize, transfers: Vec<TransferStatus>) {
+    pub fn publish(&self, worker: usize, transfers: Vec<TransferStatus>) {
         self.workers().insert(worker, transfers);
     }
 
     /// Returns the transfers of one range.
-    pub(crate) fn of(&self, group: GroupId) -> Vec<TransferStatus> {
+    pub fn of(&self, group: GroupId) -> Vec<TransferStatus> {
         let workers = self.workers();
         workers
             .values()
@@ -35,7 +35,7 @@ impl TransferBoard {
 
     /// Returns the descriptions by range and receiving node. If there are too many, failed transfers are left
     /// out first. `bytes` returns the size of a range.
-    pub(crate) fn described(&self, bytes: impl Fn(GroupId) -> Option<u64>) -> Vec<(u64, u64, String)> {
+    pub fn described(&self, bytes: impl Fn(GroupId) -> Option<u64>) -> Vec<(u64, u64, String)> {
         let mut all: Vec<TransferStatus> = self.workers().values().flatten().cloned().collect();
         all.sort_by_key(|it| it.phase == TransferPhase::Failed);
         let row = |it: &TransferStatus| (it.group.0, it.node.0, describe(it, bytes(it.group)));
@@ -74,7 +74,7 @@ fn describe(transfer: &TransferStatus, range_bytes: Option<u64>) -> String {
 
 /// Detects whether the transfers of one operation make progress.
 #[derive(Default)]
-pub(crate) struct TransferWatch {
+pub struct TransferWatch {
     bytes: u64,
     restarts: u32,
     missing_min: Option<u64>,
@@ -82,7 +82,7 @@ pub(crate) struct TransferWatch {
 
 impl TransferWatch {
     /// Returns `true` if the range's `transfers` have made progress since the last call.
-    pub(crate) fn has_advanced(&mut self, transfers: &[TransferStatus]) -> bool {
+    pub fn has_advanced(&mut self, transfers: &[TransferStatus]) -> bool {
         let running = transfers.iter().filter(|it| it.phase != TransferPhase::Failed);
         let missing = transfers.iter().filter_map(|it| match it.phase {
             TransferPhase::CatchingUp(entries) => Some(entries),

@@ -4,7 +4,7 @@ use flotilla_client::protocol::{Reason, Rejection};
 use multiraft::Refusal;
 
 /// Returns the rejection that a native client receives for `refusal`.
-pub(crate) fn refused(refusal: Refusal) -> Rejection {
+pub fn refused(refusal: Refusal) -> Rejection {
     Rejection::Refused(match refusal {
         Refusal::NotLeader(_) | Refusal::NoSuchGroup | Refusal::NotVoter | Refusal::Change(_) => {
             Reason::NoLeader

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The total at which requests and the responses to reads are rejected, in bytes.
-pub(super) const NODE_BYTES_SOFT: usize = 512 << 20;
+pub const NODE_BYTES_SOFT: usize = 512 << 20;
 /// The total at which the responses to writes are dropped, in bytes.
-pub(super) const NODE_BYTES_MAX: usize = 1 << 30;
+pub const NODE_BYTES_MAX: usize = 1 << 30;
 /// The amount below which a connection is served whatever the total, in bytes.
 const ALLOWANCE_BYTES: usize = 1 << 20;
 /// The size up to which a message is not counted, in bytes. The transport limits the number of messages.
