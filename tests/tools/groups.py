@@ -202,7 +202,7 @@ GROUPS = [
         "node-clients",
         "Node.js with node-redis, ioredis, BullMQ and Playwright",
         [NODE, NODE_CLIENTS],
-        tests(*THREE_LANGUAGES, "job_queues::", "page::"),
+        tests(*THREE_LANGUAGES, "job_queues::", "page::", "readme::long_run_the_job_queue"),
         {"NODE_PATH": str(NODE_CLIENTS.modules)},
     ),
     Group("php", "PHP with phpredis", [Machine("php", "php-cli php-redis", has_phpredis)], tests(*THREE_LANGUAGES)),
