@@ -3,14 +3,16 @@
 use super::flotilla;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{self, BufRead, BufReader};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
-/// A cluster in one process.
+/// A cluster in one process. Stopping or dropping it fails the test if the process has ended by itself.
 #[derive(Debug)]
 pub struct Dev {
-    child: Child,
+    /// The process, until the test has stopped it.
+    child: Option<Child>,
     /// The lines of stdout and stderr up to the end of the banner.
     pub first_lines: Vec<String>,
     later_lines: Receiver<String>,
@@ -56,7 +58,7 @@ impl Dev {
             first_lines.push(line);
         }
         Dev {
-            child,
+            child: Some(child),
             first_lines,
             later_lines,
             resp_port,
@@ -67,6 +69,11 @@ impl Dev {
     /// Returns the lines that the cluster has printed since the banner or since the last call.
     pub fn new_lines(&self) -> Vec<String> {
         self.later_lines.try_iter().collect()
+    }
+
+    /// Returns the process ID.
+    pub fn pid(&self) -> u32 {
+        self.child.as_ref().expect("the cluster was not stopped").id()
     }
 
     /// Stops the cluster with SIGTERM, and returns its exit status.
@@ -80,16 +87,37 @@ impl Dev {
     }
 
     fn end(mut self, signal: Signal) -> (ExitStatus, Vec<String>) {
-        kill_process(Pid::from_child(&self.child), signal).expect("the signal is delivered");
-        let status = self.child.wait().expect("our own child");
+        let mut child = self.child.take().expect("the cluster was not stopped");
+        require_running(&mut child);
+        kill_process(Pid::from_child(&child), signal).expect("the signal is delivered");
+        let status = child.wait().expect("our own child");
+        assert!(status.success(), "dev has ended after {signal:?}, with {status}");
         (status, self.later_lines.iter().collect())
     }
 }
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        let _ = self.child.kill(); // fails if it was already stopped
-        let _ = self.child.wait();
+        let Some(mut child) = self.child.take() else {
+            return;
+        };
+        // A second panic would abort a test that has failed already.
+        let has_failed = std::thread::panicking();
+        if !has_failed {
+            require_running(&mut child);
+        }
+        child.kill().expect("SIGKILL is delivered");
+        let status = child.wait().expect("our own child");
+        assert!(
+            has_failed || status.signal() == Some(Signal::KILL.as_raw()),
+            "dev has ended without being asked to, with {status}"
+        );
+    }
+}
+
+fn require_running(child: &mut Child) {
+    if let Some(status) = child.try_wait().expect("our own child") {
+        panic!("dev has ended without being asked to, with {status}");
     }
 }
 

@@ -18,14 +18,19 @@ pub use preload::{InjectedFault, Preload};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// The time after which a wait fails the test. It is generous because a loaded machine is slow, so it never
 /// serves as a measurement.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A static cluster with its own CA, directories and ports. Dropping it kills all remaining processes.
+/// The first and the longest pause of [`wait_until`]. Many conditions start the command line, so polling them at a
+/// high rate would take a core away from the nodes.
+const FIRST_POLL_PAUSE: Duration = Duration::from_millis(10);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// A static cluster with its own CA, directories and ports. Dropping it kills all remaining processes, and fails the
+/// test if one of them has ended by itself.
 #[derive(Debug)]
 pub struct Cluster {
     /// Nodes 1..=n in order.
@@ -152,7 +157,7 @@ impl Cluster {
     /// Restarts all nodes. In between, it calls `change` with each data directory and the path for its copy.
     fn while_stopped(&mut self, change: impl Fn(&Path, &Path)) {
         for node in &mut self.nodes {
-            assert!(node.stop().success(), "node {} did not stop cleanly", node.id);
+            node.stop();
         }
         for node in &self.nodes {
             let path = |name: &str| self.dir.path().join(format!("{name}-{}", node.id));
@@ -164,53 +169,43 @@ impl Cluster {
 }
 
 /// Polls `condition` until it holds. Fails the test with `what` after `WAIT_TIMEOUT`.
+///
+/// The pause between two polls grows with the time waited, so a wait lasts at most a quarter longer than it must.
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !condition() {
+        let waited = begin.elapsed();
         assert!(
-            begin.elapsed() < WAIT_TIMEOUT,
+            waited < WAIT_TIMEOUT,
             "still waiting after {WAIT_TIMEOUT:?}: {what}"
         );
         // pace: Poll the condition until `WAIT_TIMEOUT` expires.
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep((waited / 4).clamp(FIRST_POLL_PAUSE, POLL_PAUSE_MAX));
     }
 }
 
-/// Returns the path of the binary under test, which is built once per run in this test's profile.
-/// `FLOTILLA_TESTS_BINARY` selects another one, such as a release or a build with a bug that the tests must
-/// find.
+/// Returns the path of the binary under test, which is the one that was built with this program.
+/// `FLOTILLA_TESTS_BINARY` selects another one, such as a release or a build with a bug that the tests must find.
+///
+/// # Panics
+///
+/// Panics if the binary does not exist.
 pub fn flotilla() -> PathBuf {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    BUILT.get_or_init(build).clone()
-}
-
-fn build() -> PathBuf {
-    if let Some(given) = std::env::var_os("FLOTILLA_TESTS_BINARY") {
-        return std::path::absolute(given).expect("tests start it from other folders too");
-    }
-    let exe = std::env::current_exe().expect("a test has a path");
-    // Tests run from target/PROFILE/deps, binaries from target/PROFILE.
-    let mut folders = exe.ancestors().skip(1).filter(|folder| !folder.ends_with("deps"));
-    let profile = folders.next().expect("target/PROFILE").to_owned();
-    let release: &[&str] = if profile.ends_with("release") {
-        &["--release"]
-    } else {
-        &[]
+    let binary = match std::env::var_os("FLOTILLA_TESTS_BINARY") {
+        Some(given) => std::path::absolute(given).expect("tests start it from other folders too"),
+        None => {
+            let exe = std::env::current_exe().expect("a test has a path");
+            // Tests run from target/PROFILE/deps, binaries from target/PROFILE.
+            let mut folders = exe.ancestors().skip(1).filter(|folder| !folder.ends_with("deps"));
+            folders.next().expect("target/PROFILE").join("flotilla")
+        }
     };
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    // The build can take minutes if nothing is built yet or another cargo holds the lock. Print a note, so
-    // that it does not look like a hung test.
-    eprintln!("building the binary under test (FLOTILLA_TESTS_BINARY names none)");
-    let status = Command::new(cargo)
-        // Build with the features of the whole workspace, as the test run does, so that nothing is compiled
-        // twice.
-        .args(["build", "--quiet", "--workspace", "--bins"])
-        .args(release)
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-        .status()
-        .expect("cargo runs");
-    assert!(status.success(), "cargo build of the binary failed");
-    profile.join("flotilla")
+    assert!(
+        binary.is_file(),
+        "cannot find the binary under test, {}: build it with `tests/run --build`, or set FLOTILLA_TESTS_BINARY",
+        binary.display()
+    );
+    binary
 }
 
 /// Runs the binary with these arguments and fails the test if it fails.

@@ -1,12 +1,28 @@
 //! One real node process, with its command line, PID and log.
+//!
+//! A majority keeps serving after a node has crashed, so the clients of a test may not notice the crash. Killing,
+//! stopping or dropping a node therefore fails the test if the process has ended without being asked to. A test that
+//! expects an exit collects it with [`Node::ended`] or [`Node::wait_for_exit`], and checks the status.
 
 use super::{WAIT_TIMEOUT, flotilla, get, threads, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{File, OpenOptions};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use store_redb::ClusterId;
+
+/// The flags of a node whose test does not choose the sizes. With the default sizes, a node reserves more than 1 GiB of
+/// disk space and starts more slowly. A log of this size limits values to 1 MiB, and an entry to 4 MiB.
+const SMALL_SIZES: [&str; 2] = ["--storage-ring-bytes=32MiB", "--storage-memtable-bytes=8MiB"];
+/// The flags that must agree with the size of the log. A node that has one of them does not get `SMALL_SIZES`.
+const SIZE_FLAGS: [&str; 4] = [
+    "--storage-ring-bytes",
+    "--storage-memtable-bytes",
+    "--limits-value-bytes-max",
+    "--workers",
+];
 
 /// A `flotilla start` process, running or not.
 #[derive(Debug)]
@@ -27,7 +43,10 @@ pub struct Node {
     tuned: Vec<String>,
     variables: Vec<(String, String)>,
     limits: String,
+    has_default_sizes: bool,
     child: Option<Child>,
+    /// Whether the test has sent SIGKILL to the running process.
+    is_killed: bool,
 }
 
 impl Node {
@@ -70,13 +89,30 @@ impl Node {
             tuned: Vec::new(),
             variables: Vec::new(),
             limits: String::new(),
+            has_default_sizes: false,
             child: None,
+            is_killed: false,
         }
     }
 
     /// Adds flags for all later starts.
     pub fn add_flags(&mut self, flags: &[&str]) {
         self.arguments.extend(flags.iter().map(|text| (*text).to_owned()));
+    }
+
+    /// Makes all later starts use the product's default sizes of the log, the memtable and values.
+    pub fn use_default_sizes(&mut self) {
+        self.has_default_sizes = true;
+    }
+
+    /// Returns the flags that make the node small, or none if the test has chosen its sizes.
+    fn sizes(&self) -> &'static [&'static str] {
+        let is_size = |flag: &String| SIZE_FLAGS.iter().any(|name| flag.starts_with(name));
+        if self.has_default_sizes || self.arguments.iter().chain(&self.tuned).any(is_size) {
+            &[]
+        } else {
+            &SMALL_SIZES
+        }
     }
 
     /// Sets flags for later starts, replacing those from the previous call.
@@ -135,6 +171,7 @@ impl Node {
         let child = command
             .args(&self.arguments)
             .args(&self.tuned)
+            .args(self.sizes())
             .envs(self.variables.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))
@@ -142,6 +179,7 @@ impl Node {
             .spawn()
             .expect("the binary starts");
         self.child = Some(child);
+        self.is_killed = false;
     }
 
     /// Returns `true` from `spawn` until the process's exit has been collected.
@@ -154,25 +192,32 @@ impl Node {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Kills the process with SIGKILL, and waits for it to exit.
+    /// Kills the process with SIGKILL, and waits for it to exit. Fails the test if it has ended for another reason.
     pub fn kill(&mut self) {
         self.send_kill();
-        self.wait_for_exit();
+        let status = self.wait_for_exit();
+        if !self.is_killed || status.signal() != Some(Signal::KILL.as_raw()) {
+            self.fail("without being asked to", status);
+        }
     }
 
-    /// Sends SIGKILL without waiting, so that several nodes can be killed at once.
+    /// Sends SIGKILL without waiting, so that several nodes can be killed at once. [`Node::kill`] then waits for each.
     pub fn send_kill(&mut self) {
+        // The kernel also sends SIGKILL, when memory runs out, so the status alone does not show who ended a process.
+        self.is_killed |= !self.has_ended();
         let child = self.child.as_mut().expect("only a running node is killed");
         child.kill().expect("SIGKILL is delivered");
     }
 
-    /// Waits for a process to exit after `send_kill`, and returns its exit status.
+    /// Waits for the process to exit, and returns its exit status.
+    #[must_use = "the status shows whether the node has crashed"]
     pub fn wait_for_exit(&mut self) -> ExitStatus {
         let status = self.end_within(WAIT_TIMEOUT);
-        status.expect("the kernel ends a process that was killed")
+        status.unwrap_or_else(|| panic!("node {} still runs after {WAIT_TIMEOUT:?}", self.id))
     }
 
     /// Returns the exit status if the process has exited. The node counts as running until this returns one.
+    #[must_use = "the status shows whether the node has crashed"]
     pub fn ended(&mut self) -> Option<ExitStatus> {
         let child = self.child.as_mut()?;
         let status = child.try_wait().expect("our own child");
@@ -202,11 +247,18 @@ impl Node {
         kill_process(Pid::from_child(child), signal).expect("the signal is delivered");
     }
 
-    /// Sends SIGTERM, and returns the exit status. Fails the test if the exit takes longer than
-    /// `WAIT_TIMEOUT`.
+    /// Sends SIGTERM, and returns the exit status. Fails the test if the process has already ended, or unless it exits
+    /// with code 0 within `WAIT_TIMEOUT`.
     pub fn stop(&mut self) -> ExitStatus {
-        self.stop_within(WAIT_TIMEOUT)
-            .unwrap_or_else(|why| panic!("{why}"))
+        if let Some(status) = self.ended() {
+            self.fail("without being asked to", status);
+        }
+        let status = self.stop_within(WAIT_TIMEOUT);
+        let status = status.unwrap_or_else(|why| panic!("{why}"));
+        if !status.success() {
+            self.fail("after SIGTERM", status);
+        }
+        status
     }
 
     /// Sends SIGTERM, and returns the exit status. A process that is still running after the timeout
@@ -288,16 +340,25 @@ impl Node {
             .is_none_or(|pid| state_of(pid).is_none_or(|state| state == 'Z'))
     }
 
-    /// Prints the state of the process and the end of its log, which is deleted with the test's directory.
-    fn report(&mut self) {
+    /// Fails the test because the process has ended with `status`.
+    fn fail(&self, circumstance: &str, status: ExitStatus) -> ! {
+        panic!(
+            "node {} has ended {circumstance}, with {status}; its log ends with:\n{}",
+            self.id,
+            self.log_end()
+        );
+    }
+
+    /// Returns the last lines of the log, which is deleted with the test's directory.
+    fn log_end(&self) -> String {
         const LINES: usize = 20;
-        match self.ended() {
-            Some(status) => eprintln!("node {} has ended with {status}; its log ends with:", self.id),
-            None => eprintln!("node {} is running; its log ends with:", self.id),
+        // Some tests log to a device or a pipe, and reading those would never end.
+        if !self.log.is_file() {
+            return String::new();
         }
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        eprintln!("{}", lines[lines.len().saturating_sub(LINES)..].join("\n"));
+        lines[lines.len().saturating_sub(LINES)..].join("\n")
     }
 }
 
@@ -309,11 +370,20 @@ fn state_of(pid: u32) -> Option<char> {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        if self.is_running() && std::thread::panicking() {
-            self.report();
+        if !self.is_running() {
+            return;
         }
-        if self.is_running() {
-            self.kill();
+        if !std::thread::panicking() {
+            return self.kill();
+        }
+        // The test has failed already, and a second panic would abort it.
+        let (id, log) = (self.id, self.log_end());
+        if let Some(status) = self.ended() {
+            eprintln!("node {id} has ended with {status}; its log ends with:\n{log}");
+        } else {
+            eprintln!("node {id} is running; its log ends with:\n{log}");
+            self.send_kill();
+            self.end_within(WAIT_TIMEOUT);
         }
     }
 }

@@ -112,7 +112,10 @@ impl Trial {
     fn start() -> Trial {
         let flags = ["--resp-password", PASSWORD, "--threads-gateway", "1"];
         let mut trial = Trial {
-            cluster: Cluster::start(1, 1, &flags),
+            cluster: Cluster::start_prepared(1, 1, |node| {
+                node.add_flags(&flags);
+                node.use_default_sizes();
+            }),
             clients: Vec::new(),
             allowed: 0,
         };

@@ -1,7 +1,7 @@
 //! Checks that acknowledged writes survive kill -9 under load, first of one node and then of all. A run with
 //! too few acknowledged writes around a fault proves nothing, and fails.
 
-use flotilla_tests::cluster::{Cluster, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, wait_until};
 use redis::{Connection, RedisResult};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -98,7 +98,7 @@ fn require_all_kept(load: &Load, port: u16) {
 
 #[test]
 fn acknowledged_writes_survive_kill_nine_of_one_and_of_all() {
-    let mut cluster = Cluster::start(3, 16, &[]);
+    let mut cluster = Cluster::start_prepared(3, 16, Node::use_default_sizes);
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
     let load = Arc::new(Load::default());
     let writers: Vec<_> = (0..WRITERS)

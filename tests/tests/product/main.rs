@@ -17,6 +17,7 @@ mod collections;
 mod command_line;
 mod commands;
 mod costs;
+mod crashed_nodes;
 mod dashboards;
 mod decoders;
 mod disks;

@@ -14,7 +14,10 @@ type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 /// Starts three nodes, with range boundaries in the middle of the keys that the tests use.
 fn cluster(binary: Option<&PathBuf>) -> Cluster {
-    let cluster = Cluster::start_prepared(3, 4, |node| node.binary = binary.cloned());
+    let cluster = Cluster::start_prepared(3, 4, |node| {
+        node.binary = binary.cloned();
+        node.use_default_sizes();
+    });
     for key in ["row:0300", "row:0301x", "row:0301y", "many:0500"] {
         let split = || {
             ask(

@@ -174,7 +174,7 @@ fn apply(dir: &Path, plan: &Path, id: usize) {
 fn lose(cluster: &mut Cluster, ids: &[usize]) {
     ids.iter().for_each(|id| cluster.nodes[id - 1].send_kill());
     for id in ids {
-        cluster.nodes[id - 1].wait_for_exit();
+        cluster.nodes[id - 1].kill();
         let data = cluster.dir.path().join(format!("data-{id}"));
         std::fs::remove_dir_all(data).expect("it is there");
     }

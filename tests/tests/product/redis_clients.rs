@@ -3,7 +3,7 @@
 use flotilla_access::{DefaultUser, Guard, PasswordHash};
 use flotilla_resp::RespOptions;
 use flotilla_resp::testing::{Gateway, MemoryService};
-use flotilla_tests::cluster::Cluster;
+use flotilla_tests::cluster::{Cluster, Node};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
@@ -109,7 +109,7 @@ except redis.AuthenticationError:
     pass
 ";
     run(
-        "/usr/bin/python3",
+        "python-redis-4",
         &["-", &gateway.address.port().to_string()],
         script,
     );
@@ -117,7 +117,7 @@ except redis.AuthenticationError:
 
 #[test]
 fn the_rust_crate_works_on_a_cluster() {
-    let cluster = Cluster::start(3, 16, &[]);
+    let cluster = Cluster::start_prepared(3, 16, Node::use_default_sizes);
     for (protocol, node) in ["resp2", "resp3", "resp2"].into_iter().zip(&cluster.nodes) {
         let client = redis::Client::open(format!(
             "redis://127.0.0.1:{}/?protocol={protocol}",
@@ -186,7 +186,7 @@ assert replies[1]['redis_version'] == '7.0.15' and replies[2:] == [0, 1], replie
 fn introspection_commands_work_with_real_tools() {
     let gateway = gateway(None);
     let port = gateway.address.port().to_string();
-    run("/usr/bin/python3", &["-", &port], QUESTIONS);
+    run("python-redis-4", &["-", &port], QUESTIONS);
     let help = run("redis-cli", &["-p", &port], "client help\n");
     assert!(
         help.starts_with("CLIENT <subcommand> ") && help.contains("\nLIST [options ...]\n"),

@@ -106,9 +106,7 @@ fn children_of_splits_move_to_all_workers_under_load_and_survive_a_kill() {
     assert!(!client.is_finished(), "the client failed: {:?}", client.join());
 
     cluster.nodes.iter_mut().for_each(Node::send_kill);
-    for node in &mut cluster.nodes {
-        node.wait_for_exit();
-    }
+    cluster.nodes.iter_mut().for_each(Node::kill);
     client.join().unwrap().expect_err("the connection broke");
     cluster.nodes.iter_mut().for_each(Node::spawn);
     cluster.wait_ready();
