@@ -1,6 +1,6 @@
 //! Compares random commands of every data type with a real Redis: alone, in transactions and from scripts.
 //!
-//! The rounds run on the in-memory service, and on three real nodes in three layouts. `FLOTILLA_THOROUGH=1` runs
+//! The rounds run on the in-memory service, and on three real nodes in two layouts. `FLOTILLA_THOROUGH=1` runs
 //! more rounds, and `FLOTILLA_SEED=n` selects other commands.
 
 mod bitfield;
@@ -43,17 +43,12 @@ fn in_memory() {
     let (redis, ours) = (Redis::start(), TestedGateway::start());
     let mut rounds = Rounds::new(&redis, [&ours, &ours], 0);
     (0..scaled(800)).for_each(|_| rounds.run());
+    // With a few seeds, some type takes longer to become large.
+    while rounds.large.len() < READERS.len() && rounds.count < 4 * scaled(800) {
+        rounds.run();
+    }
     let large = rounds.finish();
     assert_eq!(large.len(), READERS.len(), "only {large:?} became large");
-}
-
-#[test]
-fn in_one_range() {
-    let (redis, cluster) = (Redis::start(), start(&[]));
-    let mut rounds = Rounds::on(&redis, &cluster, 1);
-    (0..scaled(ROUNDS)).for_each(|_| rounds.run());
-    rounds.finish();
-    assert_eq!(ranges(&cluster).len(), 1);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Compares the gateway with a real redis-server. Both receive the same commands, and their replies must be
 //! identical, except as listed in `redis_exceptions.toml`.
 //!
-//! Seeds are printed, and `FLOTILLA_SEED=n` repeats a run. `FLOTILLA_RESP=host:port` tests a cluster, which
-//! must allow flushing, instead of the in-memory service.
+//! The commands are drawn from `FLOTILLA_RUN_SEED`, which `tests/run` takes from the commit. `FLOTILLA_SEED=n`
+//! overrides it, and so repeats a run. `FLOTILLA_RESP=host:port` tests a cluster, which must allow flushing, instead
+//! of the in-memory service.
 
 mod acl;
 pub(crate) mod layouts;
@@ -25,6 +26,7 @@ pub(crate) type Words = Vec<Vec<u8>>;
 
 /// The number of random commands per protocol version.
 const COMMANDS: usize = 30_000;
+/// The seed if the environment sets none.
 const SEED: u64 = 20_261_123;
 /// The words that make a script run the command that follows them. That command's exceptions apply.
 pub(crate) const WRAPPER: [&str; 3] = ["EVAL", "return redis.pcall(unpack(ARGV))", "0"];
@@ -44,10 +46,15 @@ const KEYS: [&[u8]; 12] = [
     b"{t",
 ];
 
-/// Prints and returns the seed of this run.
+/// Returns the seed of this run, and prints the command that repeats the test with it.
 pub(crate) fn seed() -> u64 {
-    let seed = std::env::var("FLOTILLA_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
-    println!("FLOTILLA_SEED={seed}");
+    let given = std::env::var("FLOTILLA_SEED").or_else(|_| std::env::var("FLOTILLA_RUN_SEED"));
+    let seed = given.map_or(SEED, |seed| seed.parse().expect("a seed is a number"));
+    let thorough = std::env::var("FLOTILLA_THOROUGH").map_or("", |_| " FLOTILLA_THOROUGH=1");
+    // The test harness names a test's thread after the test.
+    if let Some(test) = thread::current().name() {
+        println!("to repeat: FLOTILLA_SEED={seed}{thorough} tests/run --only 'test(={test})'");
+    }
     seed
 }
 
@@ -402,7 +409,7 @@ impl Redis {
             .env("LC_ALL", "C") // The locale determines the order of `SORT ... ALPHA`.
             .stdout(Stdio::null())
             .spawn()
-            .expect("redis-server is installed (apt-get install redis-server)");
+            .expect("redis-server is installed (tests/install redis)");
         let redis = Redis { process, directory };
         redis.wait_until_up();
         redis

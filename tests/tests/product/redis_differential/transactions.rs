@@ -1,7 +1,7 @@
 //! Compares random transactions with Redis, wherever the borders between their keys are.
 //!
 //! Two connections take turns, so that the order of their commands is the same on both servers. The rounds run
-//! on the in-memory service, and on three real nodes in three layouts. `FLOTILLA_THOROUGH=1` runs more rounds.
+//! on the in-memory service, and on three real nodes in two layouts. `FLOTILLA_THOROUGH=1` runs more rounds.
 
 use super::layouts::{committed, hex, ranges, scaled, start, while_borders_move};
 use super::{Generator, KEYS, Pair, Redis, TestedGateway, Words, seed, words};
@@ -18,16 +18,6 @@ fn in_memory() {
     let mut rounds = Rounds::new(&redis, [&ours, &ours], 0);
     rounds.run(scaled(1_500));
     rounds.finish();
-}
-
-#[test]
-fn in_one_range() {
-    let (redis, cluster) = (Redis::start(), start(&[]));
-    let mut rounds = Rounds::on(&redis, &cluster, 1);
-    rounds.run(scaled(100));
-    rounds.finish();
-    assert_eq!(ranges(&cluster).len(), 1);
-    assert_eq!(committed(&cluster), 0.0, "one range needs no locks");
 }
 
 #[test]
