@@ -1,14 +1,17 @@
 //! Measures for how long the costliest form of each Redis command and native request holds a thread of a node.
 //!
 //! `costs/forms.txt` lists the forms, and explains their notation. A quick test checks that no command is missing
-//! there, and a test of the long run sends them.
+//! there, and three tests of the stages send a third of them each. `FLOTILLA_TESTS_COSTS=scan,acl|setuser` selects the
+//! forms of some commands.
 
+mod accepted;
 mod forms;
 mod native;
 mod probe;
 mod resp;
 mod runner;
 
+use accepted::AcceptedCounts;
 use flotilla_client::protocol::spans::SpanRequest;
 use flotilla_client::protocol::{Action, Request};
 use flotilla_resp::RespOptions;
@@ -22,6 +25,9 @@ use std::time::Duration;
 
 /// The longest time for which one request should hold a thread. The table marks the forms that exceed it.
 const HOLD_AIM: Duration = Duration::from_millis(50);
+
+/// The number of tests among which the forms are divided.
+const PARTS: usize = 3;
 
 /// The commands that a transaction cannot contain, either because they are rejected or because they run at once.
 const NEVER_QUEUED: &str = "acl|deluser acl|setuser discard exec multi psubscribe pubsub|channels pubsub|numpat \
@@ -95,6 +101,7 @@ fn every_command_and_native_request_has_a_form() {
 fn row(form: &Form, measurement: &Measurement) -> String {
     let mark = match measurement {
         Measurement { failure: Some(_), .. } => "FAIL",
+        _ if measurement.holds.longest() > HOLD_MAX => "BUG",
         _ if measurement.holds.longest() > HOLD_AIM => "slow",
         _ => "",
     };
@@ -112,27 +119,71 @@ fn row(form: &Form, measurement: &Measurement) -> String {
     )
 }
 
+/// Returns part `number` of the forms, counted from 1. It has a share of each phase, because the phases differ in speed.
+/// Each share consists of consecutive forms, because those use the same fixtures.
+fn part(table: &Table, number: usize) -> impl Iterator<Item = &Form> {
+    let phases = table.forms.chunk_by(|one, next| one.phase() == next.phase());
+    phases.flat_map(move |phase| &phase[phase.len() * (number - 1) / PARTS..phase.len() * number / PARTS])
+}
+
 #[test]
-fn long_run_no_request_holds_a_thread_beyond_its_limit() {
-    const HEADER: &str = "     gateway  worker    wait   total   count kind   form (times in ms)";
+fn the_parts_together_have_each_form_once() {
     let table = Table::read();
-    let selection = std::env::var("FLOTILLA_TESTS_COSTS").ok();
-    let is_selected = |form: &&Form| {
-        selection.as_deref().is_none_or(|selection| {
-            let names = form.names();
-            selection
-                .split(',')
-                .any(|name| names.contains(&name.to_lowercase()))
-        })
+    let forms = (1..=PARTS).flat_map(|number| part(&table, number));
+    let mut sent: Vec<*const Form> = forms.map(std::ptr::from_ref).collect();
+    sent.sort();
+    assert!(sent.into_iter().eq(table.forms.iter().map(std::ptr::from_ref)));
+}
+
+/// Returns `true` unless `FLOTILLA_TESTS_COSTS` selects only other commands than those of `form`.
+fn is_selected(form: &Form) -> bool {
+    let Ok(selection) = std::env::var("FLOTILLA_TESTS_COSTS") else {
+        return true;
     };
+    let names = form.names();
+    selection
+        .split(',')
+        .any(|name| names.contains(&name.to_lowercase()))
+}
+
+#[test]
+fn long_run_no_request_holds_a_thread_beyond_its_limit_in_part_1() {
+    measure_part(1);
+}
+
+#[test]
+fn long_run_no_request_holds_a_thread_beyond_its_limit_in_part_2() {
+    measure_part(2);
+}
+
+#[test]
+fn long_run_no_request_holds_a_thread_beyond_its_limit_in_part_3() {
+    measure_part(3);
+}
+
+/// Sends the forms of one part, prints their holds, and fails if one of them has failed.
+fn measure_part(number: usize) {
+    const HEADER: &str = "     gateway  worker    wait   total   count kind   form (times in ms)";
+    let (table, mut counts) = (Table::read(), AcceptedCounts::read());
+    assert!(
+        table.forms.iter().any(is_selected),
+        "FLOTILLA_TESTS_COSTS selects no form"
+    );
+    let is_update = std::env::var_os("UPDATE_GOLDENFILES").is_some();
     let (mut runner, mut rows) = (Runner::start(&table), Vec::new());
     println!("{HEADER}");
-    for form in table.forms.iter().filter(is_selected) {
-        let measurement = runner.measure(form);
+    for form in part(&table, number).filter(|form| is_selected(form)) {
+        let mut measurement = runner.measure(form);
+        if measurement.failure.is_none() {
+            if is_update {
+                counts.record(form, measurement.accepted);
+                counts.write(&table);
+            }
+            measurement.failure = counts.check(form, measurement.accepted).err();
+        }
         println!("{}", row(form, &measurement));
         rows.push((form, measurement));
     }
-    assert!(!rows.is_empty(), "no form has a name in {selection:?}");
     rows.sort_by_key(|(_, measurement)| {
         Reverse((measurement.failure.is_some(), measurement.holds.longest()))
     });
@@ -140,6 +191,12 @@ fn long_run_no_request_holds_a_thread_beyond_its_limit() {
         "\nSorted by the longest hold. The aim is {HOLD_AIM:?}, and the limit is {HOLD_MAX:?}.\n{HEADER}"
     );
     for (form, measurement) in &rows {
+        println!("{}", row(form, measurement));
+    }
+    println!(
+        "\nKnown faults. These forms may hold a thread for longer than {HOLD_MAX:?}, and so cause elections.\n{HEADER}"
+    );
+    for (form, measurement) in rows.iter().filter(|(form, _)| form.hold_max > HOLD_MAX) {
         println!("{}", row(form, measurement));
     }
     let failed = rows

@@ -79,9 +79,7 @@ impl Table {
                 _ => panic!("unknown mode in the line {line:?}"),
             }
         }
-        table
-            .forms
-            .sort_by_key(|form| (form.is_small, form.kind == Kind::Native));
+        table.forms.sort_by_key(Form::phase);
         table
     }
 }
@@ -109,6 +107,11 @@ impl Form {
             error: error.map(str::to_owned),
             hold_max,
         }
+    }
+
+    /// Returns whether the form runs on small fixtures, and whether it is native. Each phase starts with an empty node.
+    pub(super) fn phase(&self) -> (bool, bool) {
+        (self.is_small, self.kind == Kind::Native)
     }
 
     /// Returns the lower-case names of the measured commands. Each appears both alone and with its first argument,

@@ -24,6 +24,24 @@ const FLAGS: &str = "--split-keys n,~ --split-bytes 0 --split-requests 0 --worke
     --threads-network 1 --storage-ring-bytes 256MiB --storage-memtable-bytes 128MiB --storage-cache-bytes 256MiB \
     --limits-request-timeout 20s";
 
+/// The phrases by which an error says that a request or its reply exceeds a limit on size or work.
+const TOO_LARGE: [&str; 12] = [
+    "too large",
+    "too long",
+    "too big",
+    "too costly",
+    "too many",
+    "the limit is",
+    "the limit of",
+    "exceed",
+    " more than ",
+    "invalid bulk length",
+    "invalid multibulk length",
+    "stack limit",
+];
+/// The phrases of errors that have one of those words, but depend on the load or on the time.
+const TOO_BUSY: [&str; 2] = ["too many requests", "half of a time to live"];
+
 type Failure = Box<dyn Error>;
 
 /// The holds of the two probed threads.
@@ -61,6 +79,17 @@ struct Rejection {
     next_count: usize,
 }
 
+impl Rejection {
+    /// Fails unless `error` says that the form is too large. A timeout or an internal error must not lower the count.
+    fn too_large(error: String, count: usize, next_count: usize) -> Result<Rejection, Failure> {
+        let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
+        if !has_any(&TOO_LARGE) || has_any(&TOO_BUSY) {
+            return Err(format!("it failed at the count {count}: {error}").into());
+        }
+        Ok(Rejection { error, next_count })
+    }
+}
+
 /// A node with its probes and fixtures.
 pub(super) struct Runner<'a> {
     table: &'a Table,
@@ -69,7 +98,7 @@ pub(super) struct Runner<'a> {
     cluster: Cluster,
     /// The count of each fixture that no form has changed since it was built.
     built: BTreeMap<String, usize>,
-    /// The previous form's values of `is_small` and of whether it was native.
+    /// The phase of the previous form.
     phase: Option<(bool, bool)>,
 }
 
@@ -96,18 +125,25 @@ impl<'a> Runner<'a> {
     /// Measures one form. The node is replaced by an empty one after it has ended, and between the phases of the run.
     pub(super) fn measure(&mut self, form: &Form) -> Measurement {
         let (started, mut measurement) = (Instant::now(), Measurement::default());
-        let phase = (form.is_small, form.kind == Kind::Native);
-        if self.phase.is_some_and(|previous| previous != phase) || self.take_holds().is_err() {
-            if !self.cluster.nodes[0].has_ended() {
-                self.cluster.nodes[0].send_kill();
-            }
+        let is_new_phase = self.phase.is_some_and(|previous| previous != form.phase());
+        if is_new_phase && self.cluster.nodes[0].is_running() {
+            // Free the node's memory before the next one starts.
+            self.cluster.nodes[0].kill();
+        }
+        if !self.cluster.nodes[0].is_running() {
             *self = Runner::start(self.table);
         }
-        self.phase = Some(phase);
+        self.phase = Some(form.phase());
         measurement.failure = self
             .search(form, &mut measurement)
             .err()
             .map(|why| why.to_string());
+        if let Err(why) = self.take_holds() {
+            measurement.failure.get_or_insert(why);
+            // The form reports the end of the node, so collect its status here.
+            self.cluster.nodes[0].send_kill();
+            let _ = self.cluster.nodes[0].wait_for_exit();
+        }
         measurement.elapsed = started.elapsed();
         measurement
     }
@@ -175,17 +211,17 @@ impl<'a> Runner<'a> {
     fn send(&mut self, form: &Form, count: usize) -> Result<Option<Rejection>, Failure> {
         self.build_fixtures(form)?;
         let (preparation, request) = form.encode(count);
-        let next_count = count / 2;
-        let halved = |error: String| Rejection { error, next_count };
+        let halved = |error: String| Rejection::too_large(error, count, count / 2);
         if form.kind == Kind::Native {
             let mut client = NativeClient::connect(&self.cluster)?;
             client.send(&preparation)?;
             self.take_holds()?;
-            return Ok(client.send(&request).err().map(|error| halved(error.to_string())));
+            let error = client.send(&request).err();
+            return error.map(|error| halved(error.to_string())).transpose();
         }
         let mut preparer = self.connect()?;
         if let Some((_, error)) = first_error(&preparer.send(&preparation, false)?, usize::MAX) {
-            return Ok(Some(halved(error)));
+            return halved(error).map(Some);
         }
         self.take_holds()?;
         let replies = self.connect()?.send(&request, form.words[0] == "QUIT")?;
@@ -205,11 +241,10 @@ impl<'a> Runner<'a> {
             (None, Some(expected)) => return Err(format!("it did not fail with {expected:?}").into()),
             (Some((_, error)), Some(expected)) if error.contains(expected) => None,
             // The queue was full, so the number of queued commands is the longest length.
-            (Some((at, error)), _) if (1..=queued).contains(&at) => Some(Rejection {
-                error,
-                next_count: (at - 1) / form.commands(),
-            }),
-            (Some((_, error)), _) => Some(halved(error)),
+            (Some((at, error)), _) if (1..=queued).contains(&at) => {
+                Some(Rejection::too_large(error, count, (at - 1) / form.commands())?)
+            }
+            (Some((_, error)), _) => Some(halved(error)?),
         })
     }
 
@@ -261,5 +296,22 @@ fn pinger(port: u16) -> impl FnMut() -> bool {
         let is_in_flight = !is_answered || stream.write_all(b"PING\r\n").is_ok();
         is_answered = is_in_flight && stream.read(&mut [0; 64]).is_ok_and(|length| length > 0);
         is_answered
+    }
+}
+
+#[test]
+fn only_a_refusal_for_size_lowers_the_count() {
+    let is_too_large = |error: &str| Rejection::too_large(error.to_owned(), 2, 1).is_ok();
+    assert!(is_too_large(
+        "ERR the command or script needs more than 64 MiB of memory"
+    ));
+    assert!(is_too_large("the value is too large: at most 8388608 bytes"));
+    for error in [
+        "ERR the command or script did not finish within the request timeout: nothing was changed, use smaller steps",
+        "refused: too many requests are waiting, or a transaction has locked the key",
+        "ERR internal error",
+        "timed out",
+    ] {
+        assert!(!is_too_large(error), "{error}");
     }
 }
