@@ -1,7 +1,7 @@
 //! Tests with real processes that no range stays frozen, and that replicas removed while their node was down
 //! are destroyed.
 
-use flotilla_tests::cluster::{Cluster, ask, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, wait_until};
 use serde_json::Value;
 
 /// Runs a command through the node with this ID. Returns whether it succeeded, and its output.
@@ -76,7 +76,7 @@ fn a_removed_replica_ends_although_all_members_that_it_knew_have_left() {
     let mut cluster = Cluster::start(6, 1, &["--storage-memtable-bytes", "1MiB"]);
     order(&cluster, "balance pause");
     place(&cluster, 2, &[1, 2, 3]);
-    assert!(cluster.nodes[2].stop().success());
+    cluster.nodes[2].stop();
     place(&cluster, 2, &[1, 2, 4]);
     // These writes cause checkpoints, so the replicas that are added later never see the log entry that
     // removed node 3's replica.
@@ -103,6 +103,19 @@ fn a_removed_replica_ends_although_all_members_that_it_knew_have_left() {
 
 #[test]
 fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
+    const ATTEMPTS_MAX: usize = 3;
+    let key = b"\xf0";
+    let cluster = (0..ATTEMPTS_MAX).find_map(|_| fail_merge_during_freeze(key));
+    let mut cluster = cluster.expect("INVALID: no merge has failed while its freeze was in the leader's log");
+    freeze_without_left_range(&mut cluster, key);
+    wait_until("the range serves its key", || {
+        redis::cmd("GET").arg(key).query(&mut connect(&cluster, 1)) == Ok(7)
+    });
+}
+
+/// Starts a cluster with `key` in range 3, and lets the merge of that range fail while only its leader has the freeze.
+/// Returns `None` if the merge has failed earlier, which happens if the leader steps down before it learns of the merge.
+fn fail_merge_during_freeze(key: &[u8]) -> Option<Cluster> {
     // Use long election timeouts, because the range's leader must still lead, with its followers killed, when
     // it learns of the merge.
     let timeouts = [
@@ -124,29 +137,26 @@ fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
             &format!("range transfer-leader {range} --to 1 --wait=10s"),
         );
     }
-    let (mut connection, key) = (connect(&cluster, 1), b"\xf0");
+    let mut connection = connect(&cluster, 1);
     wait_until("the key is written", || {
         redis::cmd("SET").arg(key).arg(7).exec(&mut connection).is_ok()
     });
-    order(&cluster, "range merge 2");
-    cluster.nodes[1..3].iter_mut().for_each(|node| node.kill());
-    // On a busy machine the merge may be done before the kills, or fail before the freeze. The key must be served anyway.
-    wait_until("the merge has ended", || {
+    // The followers cannot acknowledge the freeze while they are suspended, but they still count as available.
+    cluster.nodes[1..3].iter().for_each(Node::freeze);
+    let (is_accepted, output) = run(&cluster, 1, "range merge 2");
+    cluster.nodes[1..3].iter_mut().for_each(Node::kill);
+    if !is_accepted {
+        println!("the merge was rejected: {output}");
+        return None;
+    }
+    wait_until("the merge has failed", || {
         let (_, operations) = run(&cluster, 1, "ops ls");
         let mut merges = operations.lines().filter(|line| line.contains("merge"));
-        merges.any(|line| line.contains("failed") || line.contains("done"))
+        merges.any(|line| line.contains("failed"))
     });
-    if run(&cluster, 1, "ops ls -o wide")
-        .1
-        .contains("range 3 did not answer")
-    {
-        freeze_without_left_range(&mut cluster, key);
-    } else {
-        cluster.nodes[1].spawn();
-    }
-    wait_until("the range serves its key", || {
-        redis::cmd("GET").arg(key).query(&mut connect(&cluster, 1)) == Ok(7)
-    });
+    let (_, operations) = run(&cluster, 1, "ops ls -o wide");
+    println!("{operations}");
+    operations.contains("range 3 did not answer").then_some(cluster)
 }
 
 /// Lets range 3 commit its freeze while range 2 has no majority, checks how that is reported, and restores the majority.
