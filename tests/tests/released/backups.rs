@@ -1,13 +1,13 @@
-//! Reads the backups, the export and the cursor that releases wrote. Every later version must read them.
+//! Reads the backups, the exports and the cursor that releases wrote. Every later version must read them.
 //!
 //! `tests/released/backup-1` is a repository that `flotilla backup follow` wrote in format 1, with a full and an
-//! incremental backup. The backup and the export of 0.1.2 hold the keys of its sample clusters.
+//! incremental backup. The backups and the exports of 0.1.2 and 0.1.3 hold the keys of their sample clusters.
 
-use super::data::{promised, require_all, require_replies, unpack};
+use super::data::{promised, require_all, require_replies, unpack, uses_level_of_0_1_3};
 use super::dev::{self, Dev};
-use super::surface::R66AEA52;
+use super::surface::{F5EC6CCA, R66AEA52, Release};
 use flotilla_client::Cursor;
-use flotilla_tests::cluster::run;
+use flotilla_tests::cluster::{run, wait_until};
 use serde_json::Value;
 use std::process::Command;
 use std::time::Instant;
@@ -48,17 +48,20 @@ fn the_backups_of_format_1_are_sound_and_hold_the_same_keys() {
     }
 }
 
-/// Loads the keys of the sample clusters of 0.1.2 into an empty cluster with the command `line`, and reads them.
-fn loads_whole(line: &str) {
+/// Loads the keys of a release's sample clusters into an empty cluster with the command `line`, and reads them.
+fn loads_whole(release: Release, line: &str) {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    unpack(R66AEA52, folder.path());
-    let export = concat!(env!("CARGO_MANIFEST_DIR"), "/released/66aea52/export.jsonl.xz");
+    unpack(release, folder.path());
     let export = Command::new("xz")
-        .args(["-dc", export])
+        .args(["-dc", &format!("released/{}/export.jsonl.xz", release.commit)])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .expect("xz runs");
     std::fs::write(folder.path().join("export.jsonl"), export.stdout).expect("the directory is writable");
     let dev = Dev::start(folder.path(), &["--nodes", "1"]);
+    wait_until("the node accepts all collections", || {
+        uses_level_of_0_1_3(dev.resp_port)
+    });
     let (begun, mut rows) = (Instant::now(), promised(folder.path()));
     let output = dev::run(folder.path(), line);
     assert!(output.status.success(), "{output:?}");
@@ -74,12 +77,22 @@ fn loads_whole(line: &str) {
 
 #[test]
 fn a_backup_of_66aea52_is_restored_whole() {
-    loads_whole("restore backup");
+    loads_whole(R66AEA52, "restore backup");
 }
 
 #[test]
 fn an_export_of_66aea52_is_imported_whole() {
-    loads_whole("import export.jsonl");
+    loads_whole(R66AEA52, "import export.jsonl");
+}
+
+#[test]
+fn a_backup_of_f5ec6cca_is_restored_whole() {
+    loads_whole(F5EC6CCA, "restore backup");
+}
+
+#[test]
+fn an_export_of_f5ec6cca_is_imported_whole() {
+    loads_whole(F5EC6CCA, "import export.jsonl");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Starts the data directories of each release's sample clusters, one killed and one stopped, and reads every key.
 
 use super::dev::{Dev, run};
-use super::surface::{C145072, E9C6B76, R66AEA52, Release};
+use super::surface::{C145072, E9C6B76, F5EC6CCA, R66AEA52, Release};
 use aws_lc_rs::digest::{SHA256, digest};
 use flotilla_resp::testing::read_reply;
 use flotilla_tests::cluster::wait_until;
@@ -89,9 +89,16 @@ pub(super) fn require_all(port: u16, rows: &[Row]) {
     );
 }
 
+/// Returns `true` if the node accepts `DUMP`, which it does once it uses the feature level of 0.1.3.
+pub(super) fn uses_level_of_0_1_3(port: u16) -> bool {
+    let client = redis::Client::open(format!("redis://127.0.0.1:{port}/"));
+    client.is_ok_and(|mut client| redis::cmd("DUMP").arg("absent").exec(&mut client).is_ok())
+}
+
 /// Sends the commands in `replies.jsonl` that precede the command `until`, and compares their replies. They read
 /// collections and another database, and log in as a user.
 pub(super) fn require_replies(port: u16, folder: &Path, until: Option<&str>) {
+    wait_until("the node accepts all commands", || uses_level_of_0_1_3(port));
     let text = std::fs::read_to_string(folder.join("replies.jsonl")).expect("it was unpacked");
     let mut stream = BufReader::new(TcpStream::connect(("127.0.0.1", port)).expect("a ready node"));
     let rows = text
@@ -130,10 +137,10 @@ fn opens_whole(release: Release, name: &str) {
         .collect();
     for start in ["first", "second"] {
         let dev = Dev::start(folder.path(), &options);
-        // Node 4 of the clusters of 0.1.1 and 0.1.2 has left.
+        // Node 4 of the clusters of 0.1.1 and later has left.
         for port in (0..3).map(|node| dev.resp_port + node) {
             require_all(port, &rows);
-            if release.commit == R66AEA52.commit {
+            if release.has_replies {
                 require_replies(port, folder.path(), None);
             }
         }
@@ -172,6 +179,16 @@ fn data_of_a_killed_cluster_of_66aea52_opens_whole() {
 #[test]
 fn data_of_a_stopped_cluster_of_66aea52_opens_whole() {
     opens_whole(R66AEA52, "stopped");
+}
+
+#[test]
+fn data_of_a_killed_cluster_of_f5ec6cca_opens_whole() {
+    opens_whole(F5EC6CCA, "killed");
+}
+
+#[test]
+fn data_of_a_stopped_cluster_of_f5ec6cca_opens_whole() {
+    opens_whole(F5EC6CCA, "stopped");
 }
 
 #[test]

@@ -9,6 +9,8 @@ pub(super) struct Release {
     pub(super) errors_share_a_connection: bool,
     /// The options with which `flotilla dev` made the sample clusters.
     pub(super) dev_options: &'static str,
+    /// Whether the sample data has `replies.jsonl`, which covers collections, databases and users.
+    pub(super) has_replies: bool,
 }
 
 pub(super) const C145072: Release = Release {
@@ -16,6 +18,7 @@ pub(super) const C145072: Release = Release {
     surface: include_str!("../../released/c145072/surface.md"),
     errors_share_a_connection: false,
     dev_options: "--nodes 3",
+    has_replies: false,
 };
 
 pub(super) const E9C6B76: Release = Release {
@@ -23,15 +26,23 @@ pub(super) const E9C6B76: Release = Release {
     surface: include_str!("../../released/e9c6b76/surface.md"),
     errors_share_a_connection: true,
     dev_options: "--nodes 4 --storage-ring-bytes 64MiB --storage-memtable-bytes 16MiB",
+    has_replies: false,
 };
 
 pub(super) const R66AEA52: Release = Release {
     commit: "66aea52",
     surface: include_str!("../../released/66aea52/surface.md"),
+    has_replies: true,
     ..E9C6B76
 };
 
-pub(super) const RELEASES: [Release; 3] = [C145072, E9C6B76, R66AEA52];
+pub(super) const F5EC6CCA: Release = Release {
+    commit: "f5ec6cca",
+    surface: include_str!("../../released/f5ec6cca/surface.md"),
+    ..R66AEA52
+};
+
+pub(super) const RELEASES: [Release; 4] = [C145072, E9C6B76, R66AEA52, F5EC6CCA];
 
 impl Release {
     /// Returns the lines of the section whose heading starts with `heading`.
