@@ -1,6 +1,7 @@
 //! `flotilla kv`: reads and writes keys with `get`, `put`, `del`, `scan`, `cas` and `txn`, and follows
 //! their changes with `watch`.
 
+mod collections;
 mod txn;
 mod watch;
 
@@ -8,7 +9,8 @@ use super::connect::{ConnectArguments, failure, with_client};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use flotilla_client::{Client, Condition, Found, Swapped};
+use collections::{ListedPage, Omitted};
+use flotilla_client::{Client, Condition, Error, Found, Swapped};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::counted;
 use serde_json::{Value, json};
@@ -18,7 +20,8 @@ use std::io::{IsTerminal, Read};
 pub(super) enum KvCommand {
     /// Print the value of a key.
     ///
-    /// Exits with code 3 if the key does not exist.
+    /// Exits with code 3 if the key does not exist. If the key holds a hash or another collection, the command
+    /// fails, and names the type and the Redis command that reads it.
     Get {
         /// The key to read.
         key: String,
@@ -51,7 +54,8 @@ pub(super) enum KvCommand {
     },
     /// List keys and their values in key order.
     ///
-    /// If --limit cuts the list short, the command reports the next key.
+    /// If --limit cuts the list short, the command reports the next key. Hashes and other collections are listed
+    /// only with --keys-only. Without it, the command counts them on standard error, and names the first ones.
     Scan {
         #[command(flatten)]
         span: Span,
@@ -184,17 +188,7 @@ pub(super) fn run(command: &KvCommand, output: Format) -> Result<(), Failure> {
                 limit: if *all { usize::MAX } else { *limit },
                 values: !keys_only,
             };
-            let mut list = List::new(what.values, shared.key_format, output);
-            let (next, omitted) = shared.with_client(async |client| {
-                scan(&client, &what, |rows| output::write(list.page(rows).as_bytes())).await
-            })?;
-            // Fail before the end of a JSON document, so that `import` does not take it for complete.
-            report_omitted(omitted, *all)?;
-            output::write(list.end(next.as_deref()).as_bytes());
-            if let Some(next) = next.filter(|_| output != Format::Json) {
-                output::remark(&more(what.limit, &shared.key_format.show(&next)));
-            }
-            Ok(())
+            list_keys(&what, *all, shared, output)
         }
         KvCommand::Cas {
             key,
@@ -261,7 +255,14 @@ fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn get(key: &[u8], raw: bool, shared: &Shared, output: Format) -> Result<(), Failure> {
-    let found = shared.with_client(async |client| client.get(key).await.map_err(failure))?;
+    let explain = |error: Error| {
+        if error.is_wrong_type() {
+            collections::unreadable(&error, key, shared.db)
+        } else {
+            failure(error)
+        }
+    };
+    let found = shared.with_client(async |client| client.get(key).await.map_err(explain))?;
     let Some(found) = found else {
         return Err(Failure::new(
             Code::NotFound,
@@ -349,17 +350,41 @@ struct ScanParameters {
 
 type Row = (Bytes, Option<Bytes>);
 
+/// Runs `kv scan`. `is_all` says whether the output must be complete, because it serves as an export.
+fn list_keys(what: &ScanParameters, is_all: bool, shared: &Shared, output: Format) -> Result<(), Failure> {
+    let mut list = List::new(what.values, shared.key_format, output);
+    let scanned = shared.with_client(async |client| {
+        scan(&client, what, |rows| output::write(list.page(rows).as_bytes())).await
+    });
+    output::write(list.flush().as_bytes());
+    let (next, omitted) = scanned?;
+    match omitted.failure(shared.key_format) {
+        // Fail before the end of a JSON document, so that `import` does not take it for complete.
+        Some(failure) if is_all => return Err(failure),
+        lack => {
+            output::write(list.end(next.as_deref()).as_bytes());
+            if let Some(lack) = lack {
+                output::remark(&format!("warning: {lack}"));
+            }
+        }
+    }
+    if let Some(next) = next.filter(|_| output != Format::Json) {
+        output::remark(&more(what.limit, &shared.key_format.show(&next)));
+    }
+    Ok(())
+}
+
 /// Scans the keys and passes each page to `take`. Returns the first key that the limit excluded, if there is
-/// one, and the number of collections that were omitted.
+/// one, and the collections that were omitted.
 async fn scan(
     client: &Client,
     what: &ScanParameters,
     mut take: impl FnMut(&[Row]),
-) -> Result<(Option<Bytes>, usize), Failure> {
+) -> Result<(Option<Bytes>, Omitted), Failure> {
     const PAGE: usize = 1000;
     let (start, end) = &what.bounds;
     let (mut left, mut next) = (what.limit, Some(Bytes::copy_from_slice(start)));
-    let mut omitted = 0;
+    let mut omitted = Omitted::default();
     while let Some(from) = next.take()
         && output::ended().is_none()
     {
@@ -369,10 +394,18 @@ async fn scan(
             .scan_counted(&from, end.as_deref(), limit, what.values)
             .await;
         let (page, collections) = page.map_err(failure)?;
-        omitted += collections as usize;
         let rows = &page.rows[..left.min(page.rows.len())];
         take(rows);
-        if let Some((cut, _)) = page.rows.get(rows.len()) {
+        let cut = page.rows.get(rows.len()).map(|(key, _)| key);
+        let listed = ListedPage {
+            page: &page,
+            start: &from,
+            end: cut.or(page.next.as_ref()).map(|key| &key[..]).or(end.as_deref()),
+            is_cut: cut.is_some(),
+            collections: collections as usize,
+        };
+        omitted.add(client, &listed).await?;
+        if let Some(cut) = cut {
             return Ok((Some(cut.clone()), omitted));
         }
         left -= rows.len();
@@ -381,34 +414,29 @@ async fn scan(
     Ok((None, omitted))
 }
 
-/// Reports the collections that a scan has omitted. That is an error with `--all`, whose output serves as an export.
-fn report_omitted(omitted: usize, is_all: bool) -> Result<(), Failure> {
-    let message = format!(
-        "the list lacks {}, which `kv scan` cannot show",
-        counted(omitted, "collection")
-    );
-    let hint = "use `flotilla export` to get all data types, or --keys-only to list all keys";
-    if omitted > 0 && is_all {
-        return Err(Failure::new(Code::Failed, message).hint(hint));
-    } else if omitted > 0 {
-        output::remark(&format!("{message}; {hint}"));
-    }
-    Ok(())
-}
-
 /// Returns the note for stderr that says that the limit cut the list short.
 fn more(limit: usize, next: &str) -> String {
     let listed = counted(limit, "key");
     format!("listed only {listed}; the next key is {next}. Use --all to list all keys, or raise --limit")
 }
 
-/// A renderer for the output of a scan. It works page by page because a cluster's keys may not fit in memory.
+/// The number of rows at which a part of the table is printed. A scan with the default limit has one part.
+const TABLE_ROWS: usize = 1000;
+/// The size of the keys and values, in bytes, at which a part of the table is printed.
+const TABLE_BYTES: usize = 16 << 20;
+
+/// A renderer for the output of a scan. It works in parts because a cluster's keys may not fit in memory.
 struct List {
     values: bool,
     key_format: KeyFormat,
     output: Format,
     pages: usize,
+    /// The number of rows that have been rendered as JSON.
     rows: usize,
+    /// The rows of the table that are not printed yet. A page ends with its range and is often empty, so the
+    /// columns are aligned over several pages.
+    pending: Vec<Row>,
+    has_header: bool,
 }
 
 impl List {
@@ -419,31 +447,58 @@ impl List {
             output,
             pages: 0,
             rows: 0,
+            pending: Vec::new(),
+            has_header: false,
         }
     }
 
+    /// Adds a page, and returns the text that can be printed now.
     fn page(&mut self, rows: &[Row]) -> String {
-        let (is_first, had_rows) = (self.pages == 0, self.rows > 0);
         self.pages += 1;
-        self.rows += rows.len();
         if self.output == Format::Json {
-            let head = if is_first {
-                r#"{"apiVersion":"v1","items":["#
-            } else {
-                ""
-            };
-            let items: Vec<String> = rows.iter().map(|row| row_json(row).to_string()).collect();
-            let comma = if had_rows && !items.is_empty() { "," } else { "" };
-            return format!("{head}{comma}{}", items.join(","));
+            return self.json(rows);
         }
-        let text = self.table(rows) + "\n";
+        self.pending.extend_from_slice(rows);
+        let size = |(key, value): &Row| key.len() + value.as_ref().map_or(0, Bytes::len);
+        if self.pending.len() >= TABLE_ROWS || self.pending.iter().map(size).sum::<usize>() >= TABLE_BYTES {
+            self.flush()
+        } else {
+            String::new()
+        }
+    }
+
+    /// Returns the rows of the table that are not printed yet.
+    fn flush(&mut self) -> String {
+        if self.output == Format::Json || self.pages == 0 {
+            return String::new();
+        }
+        let text = self.table(&self.pending) + "\n";
+        self.pending.clear();
+        let had_header = std::mem::replace(&mut self.has_header, true);
         match text.split_once('\n') {
-            Some((_, without_head)) if !is_first => without_head.to_owned(),
+            Some((_, without_header)) if had_header => without_header.to_owned(),
             _ => text,
         }
     }
 
-    /// Renders one page as a table. The column widths depend only on the rows of that page.
+    /// Renders one page as a part of the JSON document.
+    fn json(&mut self, rows: &[Row]) -> String {
+        let head = if self.pages == 1 {
+            r#"{"apiVersion":"v1","items":["#
+        } else {
+            ""
+        };
+        let items: Vec<String> = rows.iter().map(|row| row_json(row).to_string()).collect();
+        let comma = if self.rows > 0 && !items.is_empty() {
+            ","
+        } else {
+            ""
+        };
+        self.rows += rows.len();
+        format!("{head}{comma}{}", items.join(","))
+    }
+
+    /// Renders `rows` as a table. The column widths depend only on those rows.
     fn table(&self, rows: &[Row]) -> String {
         let columns = [("KEY", Align::Left), ("VALUE", Align::Left)];
         let shown = if self.values { 2 } else { 1 };
@@ -542,7 +597,7 @@ mod tests {
 
     fn listed(pages: &[&[Row]], mut list: List, next: Option<&[u8]>) -> String {
         let pages: String = pages.iter().map(|rows| list.page(rows)).collect();
-        (pages + &list.end(next)).trim_end().to_owned()
+        (pages + &list.flush() + &list.end(next)).trim_end().to_owned()
     }
 
     #[test]
@@ -560,6 +615,24 @@ mod tests {
         );
         let text = listed(&pages, list(Format::Table), None);
         assert_eq!(text, "KEY  VALUE\na    v\nb    v\nc    v");
+    }
+
+    #[test]
+    fn the_header_is_aligned_with_the_rows_of_later_pages() {
+        let row = |key: &'static str| (Bytes::from(key), Some(Bytes::from("v")));
+        let list = || List::new(true, KeyFormat::Escaped, Format::Table);
+        let text = listed(&[&[], &[row("a")], &[row("user:1000")]], list(), None);
+        assert_eq!(text, "KEY        VALUE\na          v\nuser:1000  v");
+        assert_eq!(listed(&[&[]], list(), None), "KEY  VALUE");
+    }
+
+    #[test]
+    fn a_long_table_is_printed_in_parts_with_one_header() {
+        let rows = vec![(Bytes::from("key"), None); TABLE_ROWS];
+        let mut list = List::new(false, KeyFormat::Escaped, Format::Table);
+        assert_eq!(list.page(&rows), format!("KEY\n{}", "key\n".repeat(TABLE_ROWS)));
+        assert_eq!(list.page(&rows[..1]), "");
+        assert_eq!(list.flush(), "key\n");
     }
 
     #[test]
