@@ -1,9 +1,9 @@
-//! Lists the commands in `flotilla --help` under a heading for each task, because clap has only one list.
+//! Adapts the help to a terminal. `flotilla --help` lists the commands under a heading for each task, because
+//! clap has only one list, and `flotilla dev --help` shows only the flags that a newcomer needs.
 //!
-//! Only the template of the main help changes. The commands stay visible, so the manual pages, the completions
-//! and the reference include them.
+//! The manual pages, the completions and the reference are generated without these changes, so they are complete.
 
-use clap::Command;
+use clap::{Arg, ArgAction, Command};
 use std::fmt::Write as _;
 
 /// The headings, each with the names of its commands. Every command belongs to exactly one.
@@ -17,14 +17,41 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Back up and recover", &["backup", "restore", "debug"]),
     ("Control access", &["cert", "user", "access"]),
-    ("Get help", &["completions", "man", "help"]),
+    ("Get help", &["completions", "man", "version", "help"]),
 ];
 
 /// The summary of the command `help`, which clap adds only when it parses the arguments.
 const HELP_ABOUT: &str = "Print this message or the help of the given command";
 
+/// The flags that the help of `flotilla dev` describes. It hides the others, which work nevertheless.
+const DEV_FLAGS: [&str; 6] = ["data-dir", "nodes", "http-port", "resp-port", "faults", "config"];
+
+/// The end of the help of `flotilla dev`, which says where to find the hidden flags.
+const DEV_OTHER_FLAGS: &str = "Further flags are --quic-port, --seed, and node options such as --ranges and \
+     --log-level. `flotilla start --help` describes the node options, and docs/reference/cli.md the others.";
+
+/// Returns `root` with the help texts for a terminal.
+pub(super) fn for_terminal(root: Command) -> Command {
+    grouped(root).mut_subcommand("dev", |dev| {
+        let hide_others = |flag: Arg| {
+            let is_shown = flag.get_long().is_some_and(|name| DEV_FLAGS.contains(&name));
+            flag.hide(!is_shown)
+        };
+        let short_help = Arg::new("help")
+            .short('h')
+            .long("help")
+            .action(ArgAction::HelpShort)
+            .help_heading(None)
+            .help("Print help (see more with 'flotilla help dev')");
+        dev.mut_args(hide_others)
+            .disable_help_flag(true)
+            .arg(short_help)
+            .after_help(DEV_OTHER_FLAGS)
+    })
+}
+
 /// Returns `root` with a help text that lists its commands by task.
-pub(super) fn grouped(root: Command) -> Command {
+fn grouped(root: Command) -> Command {
     let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
     for (heading, names) in GROUPS {
         writeln!(template, "{}", list(&root, heading, names)).expect("writing to a string");

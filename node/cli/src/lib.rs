@@ -57,6 +57,7 @@ mod survey;
 mod top;
 mod txn;
 mod user;
+mod version;
 mod watch;
 
 use clap::error::ErrorKind;
@@ -72,7 +73,7 @@ const HELP_COLUMNS_MAX: usize = 110;
 
 /// A sharded, strongly consistent key-value store.
 #[derive(Debug, Parser)]
-#[command(long_version = format!("{} (commit {})", env!("CARGO_PKG_VERSION"), flotilla_config::build::commit()))]
+#[command(long_version = version::text())]
 #[command(name = "flotilla", version, max_term_width = HELP_COLUMNS_MAX)]
 #[command(after_help = "To try Flotilla on this machine, run `flotilla dev`.")]
 struct Arguments {
@@ -204,6 +205,10 @@ enum Command {
     Completions(shell::CompletionArguments),
     /// Print the main manual page, or write the pages of all commands.
     Man(shell::ManArguments),
+    /// Print the version and the commit of this binary.
+    ///
+    /// `flotilla node ls` shows the versions of a cluster's nodes.
+    Version,
 }
 
 /// Runs the command given by the process's arguments, and returns its exit code.
@@ -273,7 +278,7 @@ fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn parse(words: impl Iterator<Item = OsString>) -> Result<Arguments, clap::Error> {
-    let mut command = without_blanks(help::grouped(Arguments::command()));
+    let mut command = without_blanks(help::for_terminal(Arguments::command()));
     let matches = command.try_get_matches_from_mut(words)?;
     Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
@@ -350,6 +355,10 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
             Ok(())
         }
         Command::Man(arguments) => shell::man(&arguments, output),
+        Command::Version => {
+            version::print(output);
+            Ok(())
+        }
     }
 }
 

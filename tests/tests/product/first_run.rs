@@ -250,3 +250,86 @@ fn the_help_groups_all_commands_that_have_a_manual_page() {
         assert!(completions.contains(&format!("flotilla,{name})")), "{name}");
     }
 }
+
+#[test]
+fn the_help_of_dev_is_short_and_says_where_the_other_flags_are() {
+    let folder = tempfile::tempdir().unwrap();
+    for line in ["dev -h", "dev --help"] {
+        let mut command = Command::new(flotilla());
+        let output = command.args(line.split(' ')).env("COLUMNS", "80").output();
+        let help = String::from_utf8(output.expect("the binary runs").stdout).unwrap();
+        assert!(help.lines().count() <= 24, "{help}");
+        for text in ["--nodes <NODES>", "--faults", "--quic-port", "--ranges"] {
+            assert!(help.contains(text), "{text} is missing in:\n{help}");
+        }
+    }
+    assert!(succeed(folder.path(), "start --help").contains("--ranges <N>"));
+}
+
+#[test]
+fn the_command_version_prints_what_the_flag_prints() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = succeed(folder.path(), "version");
+    assert_eq!(text, succeed(folder.path(), "--version"));
+    let json: Value = serde_json::from_str(&succeed(folder.path(), "version -o json")).unwrap();
+    let field = |name: &str| json["items"][0][name].as_str().expect("a string");
+    assert_eq!(
+        text.trim_end(),
+        format!("flotilla {} (commit {})", field("version"), field("commit"))
+    );
+}
+
+#[test]
+fn collections_and_monitor_lead_to_the_commands_that_work() {
+    let folder = tempfile::tempdir().unwrap();
+    let dev = Dev::start(folder.path(), &["--nodes", "1"]);
+    let mut connection = connect(dev.resp_port);
+    let mut send = |line: &str| {
+        let mut words = line.split(' ');
+        let mut command = redis::cmd(words.next().expect("a command"));
+        command
+            .arg(words.collect::<Vec<_>>())
+            .query::<redis::Value>(&mut connection)
+    };
+    let said = |line: &str| String::from_utf8(run(folder.path(), line).stderr).unwrap();
+    for (write, kind, read) in [
+        ("HSET cart:1 f v", "hash", "HGETALL cart:1"),
+        ("SADD cart:2 m", "set", "SMEMBERS cart:2"),
+        ("RPUSH cart:3 e", "list", "LRANGE cart:3 0 -1"),
+        ("ZADD user:2 1 m", "zset", "ZRANGE user:2 0 -1 WITHSCORES"),
+        ("XADD user:3 * f v", "stream", "XRANGE user:3 - +"),
+        ("HSET user:5 f v", "hash", "HGETALL user:5"),
+    ] {
+        send(write).expect("the collection is written");
+        let error = said(&format!("kv get {}", write.split(' ').nth(1).expect("a key")));
+        assert!(
+            error.contains(&format!("of the type {kind},")) && error.contains(&format!(" {read}`")),
+            "{error}"
+        );
+        send(read).expect("the suggested command works");
+    }
+
+    send("MSET user:1 a user:10 b user:4 c").expect("the strings are written");
+    assert_eq!(
+        succeed(folder.path(), "kv scan").trim_end(),
+        "KEY      VALUE\nuser:1   a\nuser:10  b\nuser:4   c"
+    );
+    let named = "cart:1 (hash), cart:2 (set), cart:3 (list), user:2 (zset), user:3 (stream) and 1 more\n";
+    let note = said("kv scan");
+    assert!(
+        note.contains("lacks 6 collections") && note.contains(named),
+        "{note}"
+    );
+    // The collections after the end of a limited list are not missing from it.
+    let note = said("kv scan --prefix user: --limit 2");
+    assert!(
+        note.contains("lacks 2 collections") && note.contains("user:3 (stream)\n"),
+        "{note}"
+    );
+
+    let error = send("MONITOR").expect_err("there is no such command").to_string();
+    assert!(
+        error.contains("unknown command 'MONITOR'") && error.contains("`flotilla top`"),
+        "{error}"
+    );
+}
