@@ -3,6 +3,8 @@
 //! The page is built from each command's parts instead of its rendered help. Rendered help depends on the
 //! width of the terminal, and shows the current values of environment variables.
 
+mod limits;
+
 use super::Arguments;
 use super::connect::ConnectArguments;
 use clap::{Arg, Args, Command, CommandFactory};
@@ -14,7 +16,8 @@ const HEAD: &str = "\
 <!-- Generated from the help text in node/cli/src. Run the tests with UPDATE_GOLDENFILES=1 to update it. -->
 
 The `flotilla` binary is both the server and the tool that operates a cluster. This page lists all of its
-commands. `flotilla COMMAND --help` prints the same text, and `-h` prints a summary.
+commands. `flotilla COMMAND --help` prints the same text, and `-h` prints a summary. The help of `dev` has only
+its main flags.
 
 Commands print results on standard output and errors on standard error. [Exit codes](exit-codes.md) lists the
 codes that scripts can rely on. A flag overrides its environment variable, and an empty variable counts as
@@ -166,16 +169,20 @@ fn markdown() -> String {
     paragraphs.join("\n\n") + "\n"
 }
 
+/// Asserts that the page `name` in docs/reference equals `text`. `UPDATE_GOLDENFILES=1` rewrites the page.
+fn assert_current(name: &str, text: &str) {
+    let path = format!("{}/../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(&path, text).expect("docs can be written");
+    }
+    let stored = std::fs::read_to_string(&path).expect("the page exists");
+    assert_eq!(
+        stored, text,
+        "run with UPDATE_GOLDENFILES=1 and commit docs/reference/{name}"
+    );
+}
+
 #[test]
 fn the_page_describes_every_command() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        std::fs::write(path, markdown()).expect("docs can be written");
-    }
-    let stored = std::fs::read_to_string(path).expect("docs/reference/cli.md exists");
-    assert_eq!(
-        stored,
-        markdown(),
-        "run with UPDATE_GOLDENFILES=1 and commit docs/reference/cli.md"
-    );
+    assert_current("cli.md", &markdown());
 }

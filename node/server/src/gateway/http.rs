@@ -6,6 +6,7 @@
 mod connections;
 pub(crate) mod login;
 
+pub use connections::CONNECTIONS_MAX;
 pub use login::Login;
 
 use super::page::{self, Page};
@@ -172,8 +173,13 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     async fn ask(address: SocketAddr, path: &str) -> String {
+        ask_for(address, path, "*/*").await
+    }
+
+    async fn ask_for(address: SocketAddr, path: &str, accepted: &str) -> String {
         let mut stream = tokio::net::TcpStream::connect(address).await.expect("connect");
-        let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+        let request =
+            format!("GET {path} HTTP/1.1\r\nhost: x\r\naccept: {accepted}\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.expect("send");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.expect("answer");
@@ -216,6 +222,10 @@ mod tests {
             ask(address, "/ui/").await.starts_with("HTTP/1.1 403"),
             "it names another host"
         );
+        let of_browser = ask_for(address, "/", "text/html,application/xhtml+xml,*/*;q=0.8").await;
+        assert!(of_browser.starts_with("HTTP/1.1 307") && of_browser.contains("\r\nlocation: ui/\r\n"));
+        let of_program = ask(address, "/").await;
+        assert!(of_program.starts_with("HTTP/1.1 200") && of_program.ends_with("/metrics /ui/\n"));
         stop.send(()).expect("still serving");
         serving.await.expect("joined");
     }
