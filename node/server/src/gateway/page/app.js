@@ -10,8 +10,9 @@ const OLD = 8000 // ms without an answer after which nothing is trusted; a good 
 const ROW = 28 // px of a range's row, as in style.css
 const SLOTS = 90 // columns of the heat map
 const HOT = 20 // ranges that "Hot" lists at most
+const QUIET = 1 // requests/s below which an empty range is folded; a scan or a count reads every range
 const TROUBLES = { no_majority: 'no majority', no_leader: 'no leader', frozen: 'frozen', wrong_clock: 'wrong clock', unknown: 'unknown',
-  short: 'short', at_risk: 'at risk', lagging: 'lagging' } // worst first
+  short: 'under-replicated', at_risk: 'at risk', lagging: 'lagging' } // worst first
 const OUTAGES = ['no_majority', 'no_leader', 'frozen', 'wrong_clock']
 
 const radio = (name, which = ':checked') => document.querySelector(`[name=${name}]${which}`)
@@ -19,7 +20,9 @@ const sum = (items, of) => items.reduce((total, item) => total + of(item), 0)
 
 let cluster = null, ranges = [], heat = null, requests = null // as the node told them
 let answered = 0, failure = '' // when it last told all, and why it has not since
-let listed = [], order = { by: 'From', sign: 1 }, picked = null // ranges in the table; picked: a row of the heat map
+let listed = [], picked = null // ranges in the table; picked: a row of the heat map
+let order = {} // { by, sign } once a column was chosen; until then, the busiest ranges come first
+let foldsEmpty = true
 let cursor = null // in the heat map: { slot, row }
 
 // ---- Keys
@@ -98,15 +101,15 @@ function stateOf({ live, stats, member }) {
   if (!stats) return ['no answer', 'warn']
   const up = `up ${duration(stats.uptimeSeconds)}`
   if (stats.failedChecks.length) return ['not ready', 'bad', up]
-  if (stats.unfit) return ['unfit', 'warn', up]
+  if (stats.unfit) return ['impaired', 'warn', up]
   return member && member !== 'joined' ? [member, 'warn', up] : ['live', 'good', up]
 }
 
 function notesOf({ stats }) {
   if (!stats) return ['']
   const refused = Object.entries(stats.refused).map(([why, count]) => (why === 'unknown' ? `${several(count, 'request')} with an unknown outcome` : `${whole(count)} refused: ${why}`))
-  const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} quarantined (barred)`, ...refused,
-    stats.rangesNeedingIt && `must not stop: needed by ${several(stats.rangesNeedingIt, 'group')}`]
+  const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} quarantined`, ...refused,
+    stats.rangesNeedingIt && 'must not stop: the cluster needs it for a majority']
   return [notes.filter(Boolean).join('; '), 'warn', `${stats.version} ${stats.commit}`.replace(' unknown', '')]
 }
 
@@ -146,6 +149,10 @@ function showNodes() {
 const troublesOf = (range) => Object.keys(TROUBLES).filter((name) => range.troubles.includes(name))
 const gravity = (range) => sum(range.troubles, (name) => 256 >> Object.keys(TROUBLES).indexOf(name))
 const load = (range) => range.reads + range.writes
+// Whole requests are compared, so that ranges with almost no load keep their places.
+const busiestFirst = (a, b) => Math.round(load(b)) - Math.round(load(a)) || b.bytes - a.bytes
+// Only an outage keeps an empty range in sight, because all ranges of a single node are at risk.
+const isFoldable = (range) => range.bytes === 0 && load(range) < QUIET && !OUTAGES.includes(troublesOf(range)[0])
 const isDown = (id) => cluster.nodes.find((node) => node.id === id)?.live !== true
 const replicaState = (range, id) => (isDown(id) ? 'down' : range.replicas.find(({ node }) => node === id)?.state ?? 'current')
 const replicaTone = (state) => ({ current: '', down: 'bad dead', barred: 'bad dead' })[state] ?? 'warn'
@@ -208,9 +215,14 @@ function filter() {
 function listRanges() {
   const text = $('search').value, column = RANGES.find(({ name }) => name === order.by)
   const [found, words] = text && ranges.length ? search(text) : filter()
-  listed = column ? found.sort((a, b) => order.sign * (column.sort(a) - column.sort(b))) : found
+  const isFiltered = Boolean(text || picked || $('node').value || radio('only').value !== 'all')
+  const empty = isFiltered ? 0 : found.filter(isFoldable).length
+  listed = empty && foldsEmpty ? found.filter((range) => !isFoldable(range)) : found
+  listed.sort(column ? (a, b) => order.sign * (column.sort(a) - column.sort(b)) : busiestFirst)
   write($('found'), words)
-  $('reset').hidden = !(text || picked || $('node').value || radio('only').value !== 'all')
+  $('reset').hidden = !isFiltered
+  $('fold').hidden = !empty
+  write($('fold'), `${foldsEmpty ? 'Show' : 'Hide'} ${several(empty, 'empty range')}`)
   $('sheet').style.height = `${(listed.length + 1) * ROW}px`
   $('ranges').ariaRowCount = listed.length + 1
   RANGES.forEach((each, at) => {
@@ -250,8 +262,7 @@ function sortBy(column) {
 
 function refilter() {
   $('search').value = ''
-  if (radio('only').value === 'hot') order = {} // the hottest first
-  else if (!order.by) order = { by: 'From', sign: 1 }
+  if (radio('only').value === 'hot') order = {}
   relist()
 }
 
@@ -416,6 +427,10 @@ head('ranges', RANGES, sortBy)
 head('operations', OPERATIONS)
 $('search').oninput = relist
 $('reset').onclick = () => pick(null)
+$('fold').onclick = () => {
+  foldsEmpty = !foldsEmpty
+  relist()
+}
 $('list').onscroll = showRanges
 document.onchange = ({ target }) => ({ node: refilter, only: refilter, what: showHeat, span: wake })[target.name || target.id]?.()
 Object.assign($('plot'), {

@@ -67,22 +67,43 @@ const HOT_KEYS = [
   { name: 'Key', kind: 'key', cell: (key) => [key.name] },
 ]
 
+// The words for the stages that `flotilla slow` and the manual name.
+const STAGES = {
+  route: 'retries',
+  forward: 'waiting for the leader',
+  read: 'reading',
+  write: 'writing',
+  lock: 'waiting for locks',
+  commit: 'committing',
+  queue: 'waiting in a queue',
+  propose: 'preparing',
+  durable: 'writing to disk',
+  replicate: 'replicating',
+  apply: 'applying',
+  answer: 'replying',
+}
+
+// The words for requests without a client. A leader knows only the kind of a request that was forwarded to it.
+const WITHOUT_CLIENT = { READ: 'forwarded read', WRITE: 'forwarded write', PROGRAM: 'script or batch', '': 'internal request' }
+
+const commandOf = ({ command, client }) => (client ? command : WITHOUT_CLIENT[command] ?? command)
 const longestStage = ({ stages }) => stages.toSorted((a, b) => b[1] - a[1]).at(0)
-const stageText = ([name, micros]) => `${name} ${latency(micros / 1e6)}`
+const stageText = ([name, micros]) => `${STAGES[name] ?? name} ${latency(micros / 1e6)}`
+const stagesHint = ({ stages }) => stages.map((stage) => `${stageText(stage)} (stage "${stage[0]}")`).join('\n')
 const SLOW_REQUESTS = [
   { name: 'Age', kind: 'number', cell: (request) => [duration(request.age / 1000)] },
   { name: 'Duration', kind: 'number', cell: (request) => [latency(request.micros / 1e6)] },
-  { name: 'Command', cell: (request) => [request.command] },
+  { name: 'Command', cell: (request) => [commandOf(request)] },
   { name: 'Outcome', cell: ({ outcome }) => [outcome, outcome === 'ok' ? 'dim' : 'warn'] },
   { name: 'Range', kind: 'number', cell: (request) => [request.range] },
   { name: 'Node', kind: 'number', cell: (request) => [request.node] },
   {
-    name: 'Longest stage',
+    name: 'Longest step',
     cell: (request) => [request.stages.length ? stageText(longestStage(request)) : null],
-    hint: (request) => request.stages.map(stageText).join(', '),
+    hint: stagesHint,
   },
   { name: 'Key', kind: 'key', cell: (request) => [request.key] },
-  { name: 'Client', cell: (request) => [request.clientName ?? request.client ?? 'another node'] },
+  { name: 'Client', cell: (request) => [request.clientName ?? request.client] },
 ]
 
 function showTable(id, columns, items, keyOf) {
