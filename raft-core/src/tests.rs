@@ -9,5 +9,6 @@ mod log;
 mod node_lease_model;
 mod quorum;
 mod scripts;
+mod seeds;
 mod slow_disks;
 mod smoke;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
+mod seeds;
 mod survival;
 
 /// Runs `check`, which must panic, and returns its panic message.

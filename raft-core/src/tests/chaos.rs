@@ -6,8 +6,12 @@
 //!
 //! Each seed chooses the probability of each fault, and disables some entirely, because a run with uniform
 //! probabilities seldom reaches the rare paths. A failing seed prints the end of its transcript.
-//! `FLOTILLA_CHAOS_SEED=n` runs only seed `n`, and `FLOTILLA_CHAOS_SEEDS=n` runs `n` seeds.
+//!
+//! The seeds start at `FLOTILLA_RUN_SEED`. `FLOTILLA_THOROUGH=1` runs many more of them, and
+//! `FLOTILLA_CHAOS_SEEDS=n` runs `n`.
 
+use super::seeds::fresh_seeds;
+use crate::bugs::{ExtraBug, with_extra};
 use crate::rng::Rng;
 use crate::testing::{Cluster, Link};
 use crate::{Index, MemberChange, NodeId, Options, ReadId, ReadPolicy, Replica, ReplicaId, Sign};
@@ -16,7 +20,10 @@ use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 500;
+const THOROUGH_SEEDS: u64 = 20_000;
+/// The seeds that have found a fault, each with the seeded bug that restores the fault.
+const FOUND: [(u64, ExtraBug); 1] = [(14_494, ExtraBug::StalenessIncludesBound)];
 const STEPS: usize = 2_500;
 const TRANSCRIPT_LINES: usize = 120;
 /// The highest replica ID that a run can use.
@@ -652,49 +659,59 @@ fn run_seed(seed: u64) -> Tally {
     }
 }
 
-fn number_of(name: &str) -> Option<u64> {
-    std::env::var(name)
-        .ok()
-        .map(|value| value.parse().expect("a number"))
+fn seed_count() -> u64 {
+    match std::env::var("FLOTILLA_CHAOS_SEEDS") {
+        Ok(count) => count.parse().expect("FLOTILLA_CHAOS_SEEDS is a number"),
+        Err(_) if std::env::var_os("FLOTILLA_THOROUGH").is_some() => THOROUGH_SEEDS,
+        Err(_) => SEEDS,
+    }
+}
+
+#[test]
+fn seeds_that_found_a_fault_pass_and_would_find_it_again() {
+    for (seed, bug) in FOUND {
+        run_seed(seed);
+        let outcome = with_extra(bug, || run_once(seed));
+        assert!(
+            outcome.is_err(),
+            "seed {seed} no longer finds {bug:?}; replace it with one that does"
+        );
+    }
 }
 
 #[test]
 fn no_replica_stops_because_a_peer_lost_data() {
-    let seeds = number_of("FLOTILLA_CHAOS_SEEDS").unwrap_or(SEEDS) / 4;
-    let run = |seed| {
-        let lapses = std::panic::catch_unwind(|| run_forgetfully(seed));
-        lapses.unwrap_or_else(|panic| {
-            println!("seed {seed} of forgetful chaos fails");
-            std::panic::resume_unwind(panic)
-        })
-    };
-    let signs: Vec<Sign> = (0..seeds).flat_map(run).collect();
-    let count = |wanted: fn(&Sign) -> bool| signs.iter().filter(|sign| wanted(sign)).count();
-    let counts = [
-        count(|sign| matches!(sign, Sign::Rejects(_))),
-        count(|sign| *sign == Sign::SecondLeader),
-        count(|sign| *sign == Sign::LacksCommitted),
-        count(|sign| *sign == Sign::HoldsMore),
-    ];
-    println!("{seeds} forgetful seeds: {counts:?}");
-    let [rejected, _, lacked, _] = counts;
-    assert!(rejected > 0 && lacked > 0, "{counts:?}");
+    let seeds = seed_count() / 4;
+    let mut rejected = 0;
+    let mut lacked = 0;
+    // About one seed in 15 shows a lack of committed entries, so more seeds follow if a sample has none.
+    for (count, seed) in (1..).zip(fresh_seeds(8 * seeds)) {
+        for sign in run_forgetfully(seed) {
+            rejected += u64::from(matches!(sign, Sign::Rejects(_)));
+            lacked += u64::from(sign == Sign::LacksCommitted);
+        }
+        if count >= seeds && rejected > 0 && lacked > 0 {
+            return println!("{count} forgetful seeds: {rejected} rejected, {lacked} lacked");
+        }
+    }
+    panic!("too little evidence of lost data: {rejected} rejected, {lacked} lacked");
 }
 
 #[test]
 fn chaos_keeps_the_group_safe_and_ends_in_service() {
-    if let Some(seed) = number_of("FLOTILLA_CHAOS_SEED") {
-        run_seed(seed);
-        return;
-    }
-    let seeds = number_of("FLOTILLA_CHAOS_SEEDS").unwrap_or(SEEDS);
+    let seeds = seed_count();
     let mut total = Tally::default();
-    (0..seeds).map(run_seed).for_each(|tally| total.add(&tally));
-    println!("{seeds} seeds: {total:?}");
-    // Require a minimum of activity over all seeds, because a test in which little happens proves little.
-    let is_enough = total.committed > seeds * 40
-        && total.terms > seeds * 2
-        && total.memberships > seeds
-        && total.installs > seeds / 2;
-    assert!(is_enough, "{total:?}");
+    // Require a minimum of activity, because a test in which little happens proves little. 500 seeds commit
+    // about 20,800 entries, with a standard deviation of 1,100, so some samples need a few more seeds.
+    for (count, seed) in (1..).zip(fresh_seeds(seeds + seeds / 2)) {
+        total.add(&run_seed(seed));
+        let is_enough = total.committed > seeds * 40
+            && total.terms > seeds * 2
+            && total.memberships > seeds
+            && total.installs > seeds / 2;
+        if count >= seeds && is_enough {
+            return println!("{count} seeds: {total:?}");
+        }
+    }
+    panic!("too little activity: {total:?}");
 }

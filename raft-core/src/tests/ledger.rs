@@ -4,10 +4,11 @@
 //! within the budget violates the expected property.
 //!
 //! Every run executes all scripts of the ledger, and runs chaos for a sample of bugs that depends on
-//! `FLOTILLA_RUN_SEED`. The long run does so for every bug. With `FLOTILLA_LEDGER=measure`, it first prints
+//! `FLOTILLA_RUN_SEED`. A stage does so for every bug. With `FLOTILLA_LEDGER=measure`, it first prints
 //! which scripts and which seed detect each bug.
 
 use super::chaos;
+use super::seeds::run_seed;
 use crate::bugs::{Bug, ExtraBug, with, with_extra};
 use crate::testing::run_script;
 use std::fs;
@@ -447,10 +448,10 @@ fn long_run_every_known_bug_is_found_by_chaos() {
 /// Checks that chaos detects `count` of the bugs that the ledger assigns to it, or all if there are fewer.
 fn assert_chaos_finds(count: usize) {
     let rows: Vec<&Row> = LEDGER.iter().filter(|row| row.chaos.is_some()).collect();
-    let seed = std::env::var("FLOTILLA_RUN_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    let first = (run_seed() % rows.len() as u64) as usize * SAMPLE;
     let count = count.min(rows.len());
     let missed = (0..count).filter_map(|number| {
-        let Row { bug, chaos, .. } = rows[(seed % rows.len() * SAMPLE + number) % rows.len()];
+        let Row { bug, chaos, .. } = rows[(first + number) % rows.len()];
         let (rule, seeds) = chaos.expect("only these");
         let found = chaos_finds(*bug, rule, seeds);
         found

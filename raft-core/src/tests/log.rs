@@ -1,6 +1,7 @@
 //! Compares the log with a plain list of entries. It performs random appends, suffix removals, truncations
 //! and evictions, and checks every query after each.
 
+use super::seeds::fresh_seeds;
 use crate::limits::MILESTONE_BYTES;
 use crate::log::Log;
 use crate::rng::Rng;
@@ -148,7 +149,7 @@ fn compare_search(rng: &mut Rng, log: &mut Log, model: &Model) {
 
 #[test]
 fn the_log_answers_as_a_plain_list_does() {
-    for seed in 0..300 {
+    for seed in fresh_seeds(300) {
         let mut rng = Rng::new(seed);
         let mut log = Log::new(EntryId::ZERO);
         let mut model = Model::new(20);
@@ -179,7 +180,7 @@ fn evicted_entries_are_freed_even_if_they_were_appended_together() {
 
 #[test]
 fn the_size_of_evicted_entries_is_estimated_within_bounds() {
-    for seed in 0..100 {
+    for seed in fresh_seeds(100) {
         let mut rng = Rng::new(seed);
         let mut log = Log::new(EntryId::ZERO);
         let mut model = Model::new(20_000);

@@ -5,6 +5,7 @@
 //! full is not a failure. The short run tests only a sample of redb's page writes.
 
 use super::is_thorough;
+use super::seeds::run_seed;
 use crate::limits::MARKER_AT;
 use crate::testing::{
     Background, Extent, Fault, Model, Moment, Operation, Phase, Progress, Random, Script, Setting, SimDisk,
@@ -152,7 +153,9 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
     assert!(calm.has_tidied && punches > 8, "INVALID: {punches} punches");
     // Sample the page writes. They make up most of the calls, and differ little from each other.
     let is_page = |call: u64| matches!(&kinds[call as usize].1, Operation::Write(range) if range.start > 0);
-    let tried = (0..calls).filter(|call| is_thorough() || !is_page(*call) || call % 8 == 0);
+    let sample = run_seed() % 8;
+    println!("to repeat this sample, run this test with FLOTILLA_RUN_SEED={sample}");
+    let tried = (0..calls).filter(|call| is_thorough() || !is_page(*call) || call % 8 == sample);
     for (number, call) in tried.enumerate() {
         let turn = number % 4;
         let ways = if is_thorough() { 0..4 } else { turn..turn + 1 };

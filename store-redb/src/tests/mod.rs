@@ -27,6 +27,7 @@ mod room;
 mod runs;
 mod scale;
 mod scrub;
+mod seeds;
 mod sizes;
 mod space;
 mod threads;

@@ -1,12 +1,13 @@
 //! Tests concurrent reads of a state that is larger than redb's cache, while it is written and checkpointed.
 //!
 //! Under that load, redb also writes pages from the threads that read, and no data may be lost. A seed
-//! determines all sizes. `FLOTILLA_READERS_SEED=N` repeats one run.
+//! determines all sizes.
 //!
 //! Another test covers the timeout of a reader.
 
 use super::is_thorough;
 use super::node::{Node, put};
+use super::seeds::fresh_seeds;
 use super::world::{IDENTITY, Random, birth, command, options, replica};
 use crate::{Options, SimDisk, Store, WorkerState, WorkerStorage};
 use bytes::Bytes;
@@ -182,7 +183,6 @@ fn send_snapshots(store: &Store, done: &AtomicBool) {
 }
 
 fn play(seed: u64) {
-    println!("FLOTILLA_READERS_SEED={seed}");
     let mut draws = Draws::new(seed);
     let directory = tempfile::tempdir().unwrap();
     let opened = Store::open(&directory.path().join("node"), IDENTITY, draws.options()).unwrap();
@@ -228,15 +228,7 @@ impl Drop for End<'_> {
 
 #[test]
 fn reads_during_checkpoints_return_the_written_values() {
-    let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
-    match number("FLOTILLA_READERS_SEED") {
-        Some(seed) => play(seed),
-        None => {
-            let first = number("FLOTILLA_RUN_SEED").unwrap_or(1);
-            let seeds = if is_thorough() { 50 } else { 3 };
-            (first..first + seeds).for_each(play);
-        }
-    }
+    fresh_seeds(if is_thorough() { 50 } else { 3 }).for_each(play);
 }
 
 #[test]

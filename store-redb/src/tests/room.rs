@@ -2,6 +2,7 @@
 //! and the reserve must remain for hard states and replica creations.
 
 use super::lone::{GROUP, SingleGroupStore};
+use super::seeds::fresh_seeds;
 use super::world::{IDENTITY, Random, command, options};
 use crate::limits::THROTTLE_PAUSE_MAX;
 use crate::{SimDisk, Store};
@@ -47,7 +48,7 @@ impl SingleGroupStore {
 
 #[test]
 fn writes_within_the_reported_room_fit_and_hard_states_use_the_reserve() {
-    for seed in 0..60 {
+    for seed in fresh_seeds(60) {
         let mut random = Random(seed);
         let mut lone = SingleGroupStore::open(Arc::new(SimDisk::new())).unwrap();
         let most = [100, 3_000, 20_000][seed as usize % 3];

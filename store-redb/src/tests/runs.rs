@@ -6,6 +6,7 @@
 
 use super::is_thorough;
 use super::reads::{GROUPS, Node, begins};
+use super::seeds::fresh_seeds;
 use super::world::{Random, options};
 use crate::testing::{
     Ended, RunBug, Task, assert_no_leaked_pages, downgrade, stored_rows, tidy_step, with_run_bug,
@@ -221,8 +222,20 @@ fn assert_head(found: Option<Head>, expected: Option<&Bytes>) {
 #[test]
 fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
     let (mut tasks, mut loads) = (BTreeSet::new(), 0);
-    for seed in 0..if is_thorough() { 300 } else { 10 } {
-        println!("seed {seed}");
+    let wanted = BTreeSet::from([
+        Task::Merge,
+        Task::Split,
+        Task::Join,
+        Task::Deletion,
+        Task::Sweep,
+        Task::Conversion,
+    ]);
+    let seeds = if is_thorough() { 300 } else { 10 };
+    // A small sample can miss a task by chance, so more seeds follow until all have occurred.
+    for (number, seed) in (0..).zip(fresh_seeds(10 * seeds)) {
+        if number >= seeds && tasks.is_superset(&wanted) && loads > 100 {
+            break;
+        }
         let mut subject = Subject::new(seed, true);
         let tidy_one_in = [3, 10, 40][subject.random.index(3)];
         for number in 0..4 * PHASE_OPERATIONS {
@@ -236,16 +249,7 @@ fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
         subject.finish();
         loads += subject.node.store.run_stats().loads;
     }
-    for task in [
-        Task::Merge,
-        Task::Split,
-        Task::Join,
-        Task::Deletion,
-        Task::Sweep,
-        Task::Conversion,
-    ] {
-        assert!(tasks.contains(&task), "INVALID: only {tasks:?}");
-    }
+    assert!(tasks.is_superset(&wanted), "INVALID: only {tasks:?}");
     assert!(loads > 100, "INVALID: {loads} loads");
 }
 
@@ -292,14 +296,14 @@ fn operate_while_merging(seed: u64, threads: usize, steps_min: u64, bug: Option<
 /// being merged or swept.
 #[test]
 fn every_read_equals_the_model_while_another_thread_merges() {
-    for seed in 0..if is_thorough() { 100 } else { 3 } {
+    for seed in fresh_seeds(if is_thorough() { 100 } else { 3 }) {
         operate_while_merging(seed, 1, 20, None);
     }
 }
 
 #[test]
 fn every_read_equals_the_model_while_many_threads_merge() {
-    for seed in 0..if is_thorough() { 100 } else { 2 } {
+    for seed in fresh_seeds(if is_thorough() { 100 } else { 2 }) {
         operate_while_merging(seed, 8, 10, None);
     }
 }

@@ -4,6 +4,7 @@
 //! write may find the disk full, unless another program takes the space just after the store has checked it.
 
 use super::lone::{GROUP, SingleGroupStore};
+use super::seeds::fresh_seeds;
 use super::world::{IDENTITY, Random, options, run};
 use crate::testing::command;
 use crate::{Closed, Disk, DiskSpace, ExitReason, OpenError, Options, SimDisk, Staging, Store};
@@ -165,7 +166,8 @@ fn fill_disk(lone: &mut SingleGroupStore, random: &mut Random, most: u64) -> BTr
 
 #[test]
 fn a_disk_can_be_filled_and_emptied_again_and_again() {
-    for (seed, most) in [(0, 700), (1, 3_000), (2, 20_000)] {
+    for seed in fresh_seeds(3) {
+        let most = [700, 3_000, 20_000][(seed % 3) as usize];
         let disk = SmallDisk::new(4 * MIB);
         let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
         let mut random = Random(seed);

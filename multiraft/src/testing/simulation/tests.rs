@@ -95,7 +95,7 @@ fn with(bug: Bug) -> Simulation<Buggy> {
 
 #[test]
 fn a_machine_that_uses_everything_passes() {
-    let counts = Simulation::new(|_| Ledger::new(true), |number| number, [()]).run(0..40);
+    let counts = Simulation::new(|_| Ledger::new(true), |number| number, [()]).run(Dice::fresh_seeds(40));
     println!("{counts:?}");
     assert!(counts.acknowledged > 40 * counts.seeds, "{counts:?}");
 }
@@ -103,7 +103,7 @@ fn a_machine_that_uses_everything_passes() {
 #[test]
 fn every_seed_restores_and_installs_and_is_the_same_again() {
     let simulation = with(Bug::None);
-    for seed in 0..200 {
+    for seed in Dice::fresh_seeds(200) {
         assert_eq!(simulation.run([seed]), simulation.run([seed]));
     }
 }

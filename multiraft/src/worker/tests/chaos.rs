@@ -4,16 +4,19 @@
 //! disks, clocks that go backwards and lost frames. The code under test asserts its own invariants. So a run
 //! passes if nothing panics and every request is answered in the end.
 //!
-//! Set `FLOTILLA_CHAOS_SEED=n` to run seed `n`, or `FLOTILLA_CHAOS_SEEDS=n` to run `n` seeds.
+//! The seeds start at `FLOTILLA_RUN_SEED`. `FLOTILLA_THOROUGH=1` runs many more of them, and
+//! `FLOTILLA_CHAOS_SEEDS=n` runs `n`.
 
 use super::snapshots::StreamFault;
 use super::*;
 use crate::bulk::{BulkOutcome, BulkSource};
 use crate::receiving::{Incoming, Question, Snapshots};
 use crate::snapshot::SnapshotStaging;
+use crate::testing::simulation;
 use raft_core::MemberChange;
 
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 40;
+const THOROUGH_SEEDS: u64 = 3_000;
 /// Seeds that have found a bug. With seed 470, a new replica replaced one whose snapshot was being installed.
 const FOUND: [u64; 1] = [470];
 const STEPS: u64 = 2_000;
@@ -359,39 +362,46 @@ fn run_forgetfully(seed: u64) -> Counters {
     chaos.trio.counters(0)
 }
 
-fn seeds(usual: u64) -> std::ops::Range<u64> {
-    let number_of = |name: &str| {
-        std::env::var(name)
-            .ok()
-            .map(|value| value.parse().expect("a number"))
-    };
-    match number_of("FLOTILLA_CHAOS_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 1..1 + number_of("FLOTILLA_CHAOS_SEEDS").unwrap_or(usual),
+fn seed_count() -> u64 {
+    match std::env::var("FLOTILLA_CHAOS_SEEDS") {
+        Ok(count) => count.parse().expect("FLOTILLA_CHAOS_SEEDS is a number"),
+        Err(_) if std::env::var_os("FLOTILLA_THOROUGH").is_some() => THOROUGH_SEEDS,
+        Err(_) => SEEDS,
     }
 }
 
-fn run_seed(seed: u64, run: fn(u64) -> Counters) -> Counters {
-    std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|panic| {
-        println!("seed {seed} of the workers' chaos fails");
-        std::panic::resume_unwind(panic)
-    })
+#[test]
+fn seeds_that_found_a_fault_pass() {
+    for seed in FOUND {
+        println!("seed {seed}");
+        run(seed);
+    }
 }
 
 #[test]
 fn no_worker_stops_because_the_disk_of_a_peer_was_rolled_back() {
-    let lapses: u64 = seeds(SEEDS / 3)
-        .map(|seed| run_seed(seed, run_forgetfully).lapses)
-        .sum();
-    println!("{lapses} lapses");
+    let seeds = seed_count() / 3;
+    let mut lapses = 0;
+    // Few seeds make a worker notice a rollback, so more seeds follow until one has.
+    for (number, seed) in (0..).zip(simulation::Dice::fresh_seeds(25 * seeds)) {
+        if number >= seeds && lapses > 0 {
+            break;
+        }
+        lapses += run_forgetfully(seed).lapses;
+    }
+    assert!(lapses > 0, "no worker noticed a rollback");
 }
 
 #[test]
 fn random_faults_cause_no_panic_and_every_request_is_answered() {
-    let seeds = seeds(SEEDS);
+    let seeds = seed_count();
     let mut totals = [0; 5];
-    for seed in seeds.clone().chain(FOUND) {
-        let counters = run_seed(seed, run);
+    // Rare events can be missing from a small sample by chance, so more seeds follow until all have occurred.
+    for (number, seed) in (0..).zip(simulation::Dice::fresh_seeds(25 * seeds)) {
+        if number >= seeds && !totals.contains(&0) {
+            break;
+        }
+        let counters = run(seed);
         let counts = [
             counters.elected,
             counters.applied,
@@ -406,9 +416,6 @@ fn random_faults_cause_no_panic_and_every_request_is_answered() {
     }
     // The totals count from the last start of node 1. They must not be zero, because a run in which little
     // happened would prove little.
-    println!("{seeds:?}: elected, applied, read, installed, removed: {totals:?}");
-    assert!(
-        seeds.end - seeds.start < SEEDS || totals.iter().all(|total| *total > 0),
-        "{totals:?}"
-    );
+    println!("elected, applied, read, installed, removed: {totals:?}");
+    assert!(!totals.contains(&0), "{totals:?}");
 }

@@ -5,6 +5,7 @@
 use super::*;
 use crate::snapshot::SnapshotReader;
 use crate::storage::{Install, Tombstone};
+use crate::testing::simulation::Dice;
 use crate::types::{HardState, Term};
 use std::collections::BTreeSet;
 use stream::{Decoder, Encoder};
@@ -348,8 +349,8 @@ impl Run {
 fn a_crash_at_any_write_leaves_the_state_before_or_after_it() {
     let mut crashed = BTreeSet::new();
     // Deletes in the background shift the crashes between runs, so continue until all kinds have occurred.
-    for seed in 0..40 {
-        if seed >= 4 && crashed.len() == 2 * 8 {
+    for (number, seed) in Dice::fresh_seeds(40).enumerate() {
+        if number >= 4 && crashed.len() == 2 * 8 {
             break;
         }
         let store = MemStore::new();

@@ -396,7 +396,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<bool, String> {
 #[test]
 fn forced_removals_keep_all_that_a_survivor_has_applied() {
     let is_forced = |seed: &u64| run(*seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
-    let forced = (0..SEEDS).filter(is_forced).count() as u64;
+    let forced = Dice::fresh_seeds(SEEDS).filter(is_forced).count() as u64;
     println!("{forced} of {SEEDS} seeds were forced");
     assert!(forced > SEEDS / 2, "only {forced} seeds were forced");
 }
