@@ -1,23 +1,10 @@
-//! Runs a short crash proof, and checks that the proof detects every injected bug.
+//! Checks that the crash proof detects every injected bug, and tests restarts. The program `crash` runs the
+//! proof itself.
 
 use super::world::{Model, World};
 use crate::Closed;
-use crate::testing::{AnyBug, Script, Setting, SimDisk, prove_seeds, prove_with_images};
+use crate::testing::{AnyBug, Script, Setting, SimDisk, prove_with_images};
 use std::sync::Arc;
-
-/// The number of crash images in the regular test suite. The full proof is `crash --images 100000` (see
-/// CONTRIBUTING.md).
-const IMAGES: u64 = 1500;
-
-#[test]
-fn crashes_lose_nothing() {
-    let (coverage, failure) = prove_seeds(1, IMAGES, 1, None);
-    println!("{coverage}");
-    if let Some(failure) = failure {
-        panic!("{failure}");
-    }
-    assert_eq!(coverage.invalid(), None);
-}
 
 /// The number of seeds within which each injected bug must be found. Most are found by the first few.
 const SEEDS_PER_BUG: u64 = 200;
