@@ -73,9 +73,10 @@ impl World {
             Absence::Undecided => {
                 // Skip the outage in runs that roll disks back. A node that stays down would often prevent
                 // the rollback, which would make the run invalid.
-                let is_possible = self.bug.is_none() && self.options.hazards.old_disks.is_none();
+                let faults_of = self.options.faults_of;
+                let is_possible = faults_of.is_none() && self.options.hazards.old_disks.is_none();
                 let is_drawn = is_possible && self.rng.fork("absence").chance(SHARE);
-                let is_wanted = is_drawn || self.bug == Some(Bug::RemovedReplicaAsksOnlyMembers);
+                let is_wanted = is_drawn || faults_of == Some(Bug::RemovedReplicaAsksOnlyMembers);
                 self.members.absence = match is_wanted && self.options.has_meta() {
                     true => Absence::Planned,
                     false => Absence::Omitted,

@@ -4,6 +4,7 @@
 //! code and the simulated world. They are never enabled in an ordinary run.
 
 use super::options::DiskKind;
+use flotilla_history::rng::Rng;
 use raft_core::testing::ExtraBug;
 use std::fmt;
 use store_redb::testing::RunBug;
@@ -386,6 +387,13 @@ impl Bug {
         Bug::NodeIgnoresHungWorker,
         Bug::RestingLeaderIgnoresDisk,
     ];
+
+    /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
+    /// faults that expose a seeded bug also expose real bugs nearby.
+    pub fn draw(seed: u64) -> Option<Bug> {
+        let mut rng = Rng::new(seed).fork("faults of a bug");
+        rng.chance(500).then(|| rng.pick(&Bug::ALL))
+    }
 
     /// Returns the kind of disk that this bug needs, if it needs a specific one.
     pub(super) fn disk(self) -> Option<DiskKind> {

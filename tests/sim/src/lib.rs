@@ -71,15 +71,13 @@ pub use options::{DiskKind, Options};
 pub use report::{Report, Totals};
 
 /// The settings of a run, other than its seed.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// Whether to record every event.
     pub transcript: bool,
     /// The bug to seed, if any.
     pub bug: Option<Bug>,
-    /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck,
-    /// for those of transactions, feeds, cuts and leases, and for `ReadOvertakesWriteOfItsKey` and
-    /// `RelocationDropsWrites`.
+    /// The bug whose faults and workload the run has, without the bug itself. It is ignored if `bug` is set.
     pub faults_of: Option<Bug>,
     /// Whether to run without faults.
     pub calm: bool,
@@ -99,13 +97,16 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Returns the bug that the faults are tuned to expose, whether or not it is seeded.
+    fn exposed_bug(&self) -> Option<Bug> {
+        self.bug.or(self.faults_of)
+    }
+
     /// Returns the kind of disk for the run. `drawn` is the seed's choice, which the settings can override.
     fn disk_kind(&self, drawn: DiskKind) -> DiskKind {
-        let is_small = self.bug.or(self.faults_of).is_some_and(Bug::needs_node_leases);
-        let of_bug = self
-            .bug
-            .and_then(Bug::disk)
-            .or(is_small.then_some(DiskKind::Model));
+        let bug = self.exposed_bug();
+        let is_small = bug.is_some_and(Bug::needs_node_leases);
+        let of_bug = bug.and_then(Bug::disk).or(is_small.then_some(DiskKind::Model));
         let needs_product = [self.placed, self.transactions, self.feeds].contains(&Some(true));
         let of_features = needs_product.then_some(DiskKind::NodeFile);
         of_bug.or(of_features).or(self.disk).unwrap_or(drawn)
@@ -114,47 +115,48 @@ impl Settings {
 
 /// Returns the options that a seed determines, as far as `settings` do not override them.
 fn draw_options(seed: u64, settings: &Settings) -> Options {
+    let bug = settings.exposed_bug();
     let mut options = if settings.calm {
         Options::calm(seed)
     } else {
         Options::draw(seed)
     };
-    if settings.unsplit || !settings.bug.is_none_or(Bug::needs_splits) {
+    if settings.unsplit || !bug.is_none_or(Bug::needs_splits) {
         options.splits = None; // unrelated bugs are found sooner without splits
     }
-    if settings.unsplit || !settings.bug.is_none_or(Bug::needs_merges) {
+    if settings.unsplit || !bug.is_none_or(Bug::needs_merges) {
         options.merges = None;
     }
-    if settings.bug.is_some() {
+    if bug.is_some() {
         options.load.probed = 0; // unrelated bugs are found sooner without probes
     }
     // Unrelated bugs need no node leases.
-    if settings.bug.is_none() {
+    if bug.is_none() {
         options.draw_node_leases(seed);
     }
-    options.hazards.provoke(settings.bug);
-    if settings.bug == Some(Bug::MergeDropsTombstones) {
+    options.hazards.provoke(bug);
+    if bug == Some(Bug::MergeDropsTombstones) {
         // With much padding and frequent checkpoints, the store merges its newer sorted runs without the old
         // ones, which this bug needs.
         (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
     }
-    if settings.bug.or(settings.faults_of) == Some(Bug::ReadOvertakesWriteOfItsKey) {
+    if bug == Some(Bug::ReadOvertakesWriteOfItsKey) {
         // A read can overtake entries if rows soon leave memory, reading them from disk is slow, and a range
         // has several keys.
         (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
         (options.load.keys, options.load.reads, options.disk.load_factor) = (4, 600, 10);
     }
-    if settings.bug.or(settings.faults_of) == Some(Bug::RelocationDropsWrites) {
+    if bug == Some(Bug::RelocationDropsWrites) {
         // With three workers, most children of splits start on another worker than their default one.
         let (gap, length) = (300 * clock::MS, 0);
         (options.workers, options.load.keys) = (3, 4);
         options.splits = Some(options::Recurrence { gap, length });
     }
-    options.provoke_stuck(settings.bug.or(settings.faults_of));
+    options.provoke_stuck(bug);
     options.set_disk_kind(settings.disk_kind(options.disk.kind));
-    let is_placed = settings.placed.or(settings.bug.map(Bug::needs_placement));
+    let is_placed = settings.placed.or(bug.map(Bug::needs_placement));
     options.draw_placement(seed, is_placed.or(settings.calm.then_some(false)));
-    match settings.bug.or(settings.faults_of) {
+    match bug {
         Some(bug) if bug.needs_transactions() => options.provoke_transactions(seed, bug),
         Some(bug) if bug.needs_feeds() => options.provoke_feeds(seed, bug),
         Some(bug) if bug.needs_leases() => options.provoke_leased_reads(seed, bug),
@@ -171,9 +173,10 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
             options.draw_feeds(seed, settings.feeds);
         }
     }
-    if settings.bug.or(settings.faults_of).is_none() && !settings.calm {
+    if bug.is_none() && !settings.calm {
         options.draw_sparse_load(seed);
     }
+    options.faults_of = bug;
     options
 }
 
@@ -225,5 +228,28 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
         invalid,
         hash: world.transcript.hash,
         transcript: world.transcript.text.take(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_faults_of_a_bug_are_those_of_a_run_with_the_bug() {
+        for bug in Bug::ALL {
+            let with = Settings {
+                bug: Some(bug),
+                ..Settings::default()
+            };
+            let without = Settings {
+                faults_of: Some(bug),
+                ..Settings::default()
+            };
+            for seed in 1..=20 {
+                let options = |settings| format!("{:?}", draw_options(seed, settings));
+                assert_eq!(options(&with), options(&without), "seed {seed}");
+            }
+        }
     }
 }

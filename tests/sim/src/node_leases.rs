@@ -137,10 +137,8 @@ impl World {
 
     /// Checks the published leases of all nodes. Other seeded bugs must be found by their own checkers.
     pub(super) fn check_leases(&mut self) {
-        let is_due = self.bug.map_or(
-            self.totals.turns.is_multiple_of(TURNS_PER_CHECK),
-            Bug::needs_node_leases,
-        );
+        let is_sampled = self.bug.is_none() && self.totals.turns.is_multiple_of(TURNS_PER_CHECK);
+        let is_due = is_sampled || self.options.faults_of.is_some_and(Bug::needs_node_leases);
         if !is_due || self.nodes.iter().any(|node| self.is_strange(node.id)) {
             return;
         }

@@ -2,6 +2,7 @@
 //! enabled and how strongly. Every run disables different faults, so that none hides another (swarm testing).
 //! The options are printed first.
 
+use super::bugs::Bug;
 use super::clock::{MS, Nanos, SECOND, US};
 use super::disk::Sizes;
 use super::hazards::Hazards;
@@ -64,6 +65,8 @@ pub struct Options {
     pub(super) feeds: Option<spans::Workload>,
     /// The faults of single nodes.
     pub(super) hazards: Hazards,
+    /// The bug that the faults are tuned to expose. The bug itself is seeded only if `World::bug` is set.
+    pub(super) faults_of: Option<Bug>,
     /// Whether these are a restarted process's options, which differ from those that the run began with.
     pub(super) is_revised: bool,
     /// The duration of the fault phase.
@@ -241,6 +244,7 @@ impl Options {
             hazards: Hazards::draw(&rng),
             pledging: 0,
             stall: None,
+            faults_of: None,
             is_revised: false,
             raft,
         };
@@ -435,6 +439,9 @@ fn draw_clock(rng: &mut Rng) -> Clock {
 
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(bug) = self.faults_of {
+            write!(f, "the faults of {bug}; ")?;
+        }
         let raft = &self.raft;
         write!(
             f,

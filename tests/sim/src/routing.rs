@@ -256,7 +256,7 @@ impl World {
                 .schedule
                 .push(self.now + delay, WorldEvent::Pass { number, what });
         }
-        let permille = match self.bug {
+        let permille = match self.options.faults_of {
             Some(Bug::ForwardsAreUnfenced) if self.is_faulty() => PROVOKED_PERMILLE,
             _ => self.network.options.late,
         };

@@ -161,8 +161,8 @@ impl World {
     /// Sometimes pauses a node of `child` other than `first`, the leader that has just applied the split.
     fn pause_straggler(&mut self, first: NodeId, child: &RangeDescriptor) {
         let mut rng = self.rng.fork("straggler");
-        let is_drawn = self.bug.is_none() && rng.chance(STRAGGLERS);
-        let is_wanted = is_drawn || self.bug == Some(Bug::UnbornChildIsKept);
+        let is_drawn = self.options.faults_of.is_none() && rng.chance(STRAGGLERS);
+        let is_wanted = is_drawn || self.options.faults_of == Some(Bug::UnbornChildIsKept);
         let others: Vec<NodeId> = child
             .replicas
             .values()

@@ -5,7 +5,6 @@ use flotilla_sim::{Bug, DiskKind, Report, Settings, Totals, run};
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 /// A faster allocator, because allocation takes a sixth of a run's time.
@@ -14,6 +13,10 @@ static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The maximum share of invalid runs, in permille. Above it, the whole test fails.
 const INVALID_PERMILLE_MAX: u64 = 80;
+
+/// A search with too many invalid runs continues up to this multiple of its seeds, because a small sample
+/// can exceed the maximum share by chance.
+const SAMPLE_FACTOR_MAX: u64 = 4;
 
 /// The maximum number of failures that are shown in full.
 const SHOWN_MAX: usize = 10;
@@ -25,10 +28,14 @@ const UNWINDING: &str = "CARGO_PROFILE_RELEASE_PANIC=unwind";
 #[derive(Debug, Parser)]
 #[command(name = "sim")]
 struct Arguments {
-    /// Seeds to run, such as `1..500`. Both ends are included.
+    /// Seeds to run, such as `1..500`. Both ends are included. Unless other flags choose the faults, half of the
+    /// seeds get those of a random bug, as with `--faults-of`. Later seeds follow if too many runs are invalid.
     #[arg(long, value_parser = parse_seeds, default_value = "1..500", conflicts_with = "seed")]
     seeds: RangeInclusive<u64>,
-    /// Run only this seed, and print its options and totals.
+    /// After the last of `--seeds`, continue with later seeds until this many seconds have passed in total.
+    #[arg(long, default_value_t = 0, conflicts_with = "seed")]
+    seconds: u64,
+    /// Run only this seed, and print its options and totals. It gets a bug's faults only with `--faults-of`.
     #[arg(long)]
     seed: Option<u64>,
     /// Print every event of the seed given with `--seed`.
@@ -61,9 +68,8 @@ struct Arguments {
     /// Seed this bug, to show that the checkers find it.
     #[arg(long, value_parser = Bug::parse)]
     bug: Option<Bug>,
-    /// Enable the faults that expose this bug, without the bug itself. Applies to bugs that leave a range or
-    /// replica stuck, let a read overtake a write, or concern transactions, feeds or cuts.
-    #[arg(long, value_name = "BUG", value_parser = Bug::parse)]
+    /// Run with the same faults and workload as `--bug`, but without the bug.
+    #[arg(long, value_name = "BUG", value_parser = Bug::parse, conflicts_with = "bug")]
     faults_of: Option<Bug>,
 }
 
@@ -139,6 +145,9 @@ fn run_one(seed: u64, settings: &Settings) -> ExitCode {
 #[derive(Default)]
 struct Sum {
     totals: Totals,
+    /// The number of runs that have started.
+    started: u64,
+    /// The number of runs that have ended.
     runs: u64,
     failed: Vec<Report>,
     invalid: Vec<(u64, String)>,
@@ -155,22 +164,49 @@ impl Sum {
             self.failed.push(report);
         }
     }
+
+    fn has_too_many_invalid(&self) -> bool {
+        self.invalid.len() as u64 * 1000 > self.runs * INVALID_PERMILLE_MAX
+    }
+
+    /// Returns the next seed to run, or `None` if the search is over.
+    fn next_seed(&mut self, arguments: &Arguments, began: Instant) -> Option<u64> {
+        let first = *arguments.seeds.start();
+        let requested = (arguments.seeds.end() - first).saturating_add(1);
+        let has_time = began.elapsed().as_secs() < arguments.seconds;
+        let needs_larger_sample = self.has_too_many_invalid() && self.started / SAMPLE_FACTOR_MAX < requested;
+        let continues = self.failed.is_empty() && (has_time || needs_larger_sample);
+        if self.started >= requested && !continues {
+            return None;
+        }
+        let seed = first.wrapping_add(self.started);
+        self.started += 1;
+        Some(seed)
+    }
+}
+
+/// Returns the settings for one seed of a search. If no flag chooses the faults, the seed may draw a bug's.
+fn settings_of(seed: u64, settings: &Settings) -> Settings {
+    if *settings != Settings::default() {
+        return settings.clone();
+    }
+    Settings {
+        faults_of: Bug::draw(seed),
+        ..Settings::default()
+    }
 }
 
 fn run_many(arguments: &Arguments, settings: &Settings) -> ExitCode {
     let began = Instant::now();
-    let next = AtomicU64::new(*arguments.seeds.start());
     let sum = Mutex::new(Sum::default());
+    let lock = || sum.lock().expect("no thread panics while it adds");
+    let next_seed = || lock().next_seed(arguments, began);
     std::thread::scope(|scope| {
         for _ in 0..arguments.jobs.max(1) {
             scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed > *arguments.seeds.end() {
-                        break;
-                    }
-                    let report = run(seed, settings);
-                    sum.lock().expect("no thread panics while it adds").add(report);
+                while let Some(seed) = next_seed() {
+                    let report = run(seed, &settings_of(seed, settings));
+                    lock().add(report);
                 }
             });
         }
@@ -185,20 +221,20 @@ fn run_many(arguments: &Arguments, settings: &Settings) -> ExitCode {
         sum.runs as f64 / seconds
     );
     println!("totals: {}", sum.totals);
-    conclude(&sum, arguments)
+    conclude(&sum, settings)
 }
 
-fn conclude(sum: &Sum, arguments: &Arguments) -> ExitCode {
+fn conclude(sum: &Sum, settings: &Settings) -> ExitCode {
     for report in sum.failed.iter().take(SHOWN_MAX) {
         let violation = report.violation.as_ref().expect("only failures are kept");
         println!("\nFAILED seed {}: {violation}", report.seed);
         println!("  options: {}", report.options);
-        println!("  repeat:  {}", command(report.seed, arguments));
+        println!("  repeat:  {} --transcript", command(report.seed, settings));
     }
     for (seed, why) in sum.invalid.iter().take(SHOWN_MAX) {
-        println!("INVALID seed {seed}: {why}");
+        println!("INVALID seed {seed}: {why} ({})", command(*seed, settings));
     }
-    let too_few = sum.invalid.len() as u64 * 1000 > sum.runs * INVALID_PERMILLE_MAX;
+    let too_few = sum.has_too_many_invalid();
     println!(
         "{} ok, {} failed, {} invalid{}",
         sum.runs - sum.failed.len() as u64 - sum.invalid.len() as u64,
@@ -217,35 +253,37 @@ fn conclude(sum: &Sum, arguments: &Arguments) -> ExitCode {
     }
 }
 
-fn command(seed: u64, arguments: &Arguments) -> String {
-    let mut text = format!("cargo run -p flotilla-sim --bin sim -- --seed {seed} --transcript");
-    if arguments.calm {
+/// Returns the command that repeats one seed of a search.
+fn command(seed: u64, settings: &Settings) -> String {
+    let settings = settings_of(seed, settings);
+    let mut text = format!("target/debug/sim --seed {seed}");
+    if settings.calm {
         text += " --calm";
     }
-    match arguments.disk {
+    match settings.disk {
         Some(DiskKind::Model) => text += " --disk model",
         Some(DiskKind::NodeFile) => text += " --disk file",
         None => {}
     }
-    if arguments.unsplit {
+    if settings.unsplit {
         text += " --unsplit";
     }
-    if let Some(placed) = arguments.placed {
+    if let Some(placed) = settings.placed {
         text += &format!(" --placed {placed}");
     }
-    if let Some(transactions) = arguments.transactions {
+    if let Some(transactions) = settings.transactions {
         text += &format!(" --transactions {transactions}");
     }
-    if let Some(feeds) = arguments.feeds {
+    if let Some(feeds) = settings.feeds {
         text += &format!(" --feeds {feeds}");
     }
-    if let Some(only) = &arguments.only {
+    if let Some(only) = &settings.only {
         text += &format!(" --only '{only}'");
     }
-    if let Some(bug) = arguments.faults_of {
+    if let Some(bug) = settings.faults_of {
         text += &format!(" --faults-of {bug}");
     }
-    if let Some(bug) = arguments.bug {
+    if let Some(bug) = settings.bug {
         text += &format!(" --bug {bug}");
     }
     text
