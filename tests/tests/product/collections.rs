@@ -224,7 +224,8 @@ fn command(draw: &mut Draw) -> Words {
 }
 
 /// Returns a random command that may change a watched key. It is none for which WATCH differs. A change of
-/// consumer groups or XSETID aborts a transaction only in Flotilla, and an LTRIM that removes nothing only in Redis.
+/// consumer groups, XSETID, or a BITFIELD that fails for an overflow aborts a transaction only in Flotilla, and an LTRIM
+/// that removes nothing only in Redis.
 fn rival_command(draw: &mut Draw) -> Words {
     let ignored = words(&[
         "XGROUP",
@@ -233,6 +234,7 @@ fn rival_command(draw: &mut Draw) -> Words {
         "XCLAIM",
         "XAUTOCLAIM",
         "XSETID",
+        "BITFIELD",
         "LTRIM",
     ]);
     loop {

@@ -845,7 +845,7 @@ impl Generator {
             1 => command.push(self.value()),
             2 => {
                 let at = self.below(command.len());
-                command[at] = self.value();
+                command[at] = self.replacement();
             }
             3 => command[0] = String::from_utf8_lossy(&command[0]).to_lowercase().into_bytes(),
             _ => {}
@@ -853,6 +853,18 @@ impl Generator {
         match command.first() {
             Some(name) if !name.is_empty() => command,
             _ => words(&["PING"]),
+        }
+    }
+
+    /// Returns a value that replaces a word of a command. The word may be a time to live, so the value is no small
+    /// positive integer. Otherwise a key could expire between the replies of the two servers.
+    fn replacement(&mut self) -> Vec<u8> {
+        loop {
+            let value = self.value();
+            let number = String::from_utf8_lossy(&value).parse::<u64>();
+            if !matches!(number, Ok(1..1_000_000)) {
+                return value;
+            }
         }
     }
 

@@ -187,11 +187,14 @@ impl Generator {
     }
 
     /// Returns a step that may change a watched key. It is never SETBIT, which aborts a transaction in Redis only
-    /// if it changes the bit, and in Flotilla always.
+    /// if it changes the bit, and in Flotilla always. Nor is it a SET with an absolute deadline, because a deadline in
+    /// the past creates and deletes a key at once.
     fn watched_step(&mut self) -> Words {
         loop {
             let step = self.step();
-            if !step[0].eq_ignore_ascii_case(b"SETBIT") {
+            let has = |name: &str| step.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+            let may_expire_at_once = has("SET") && (has("EXAT") || has("PXAT"));
+            if !has("SETBIT") && !may_expire_at_once {
                 return step;
             }
         }
