@@ -28,7 +28,7 @@ fn main() -> ExitCode {
     };
     let kv = arguments.kv.unwrap_or_else(beside);
     let Ok(kv) = kv.canonicalize() else {
-        eprintln!("cannot find {}: build it with `cargo build -p kv`", kv.display());
+        eprintln!("cannot find {}: build it with `tests/run --build`", kv.display());
         return ExitCode::FAILURE;
     };
     let clock = || std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());

@@ -8,7 +8,7 @@
 //! `directed` adds steps for situations that random faults rarely bring about.
 //!
 //! ```text
-//! cargo run -p flotilla-tests --bin kill-test -- --seconds 3600 --seed 7
+//! target/debug/kill-test --seconds 3600 --seed 7
 //! ```
 //!
 //! The seed decides the clients' requests and the schedule of faults, but the operating system decides how
@@ -42,7 +42,7 @@ pub use nemesis::Kind;
 pub use report::Report;
 pub use watchdog::kill_children_at_abort;
 
-use crate::cluster::{Cluster, Node, Preload, flotilla};
+use crate::cluster::{Cluster, Node, Preload};
 use backups::Backups;
 use cutter::Cuts;
 use flotilla_client::{ClientOptions, Tls};
@@ -97,9 +97,10 @@ const SERVICE_BACK_MAX: Duration = Duration::from_secs(5);
 const UP_MAX: Duration = Duration::from_secs(20);
 /// The time within which a node must exit after SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(30);
-/// The longest time that a step may take before the run counts as hung. Only the build may take longer.
+/// The longest time that a step may take before the run counts as hung.
 const STEP_MAX: Duration = Duration::from_secs(240);
-const BUILD_MAX: Duration = Duration::from_secs(1800);
+/// The minimum number of operations that are answered per second while all kinds of fault are injected.
+const RATE_MIN: f64 = 150.0;
 
 /// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
@@ -128,9 +129,10 @@ impl Plan {
         (Duration::from_millis(300), Duration::from_millis(high))
     }
 
-    /// Returns the minimum number of answered operations for a valid run.
-    fn answered_min(&self) -> u64 {
-        self.seconds * 20
+    /// Returns the minimum number of answered operations per second for a valid run. A run with one kind of fault has
+    /// a lower one, because some kinds leave the cluster without service for most of the time.
+    fn rate_min(&self) -> f64 {
+        if self.only.is_some() { 20.0 } else { RATE_MIN }
     }
 
     /// Returns the minimum number of splits for a valid run.
@@ -187,9 +189,7 @@ impl Plan {
 pub fn run(plan: Plan) -> Report {
     let begin = Instant::now();
     let record = Arc::new(Record::new());
-    let watchdog = Watchdog::start(Arc::clone(&record), "building the binary", BUILD_MAX);
-    flotilla();
-    watchdog.enter("starting the cluster", STEP_MAX);
+    let watchdog = Watchdog::start(Arc::clone(&record), "starting the cluster", STEP_MAX);
     let mut nemesis = start(plan);
     let cluster = &nemesis.cluster;
     watchdog.set_folder(cluster.dir.path());
@@ -199,7 +199,9 @@ pub fn run(plan: Plan) -> Report {
     let ledger = Arc::new(Ledger::default());
     let backups = Backups::start(&record, cluster, plan);
     let clients = Clients::start(&record, &cuts, &moves, &ledger, cluster, &plan);
+    let (faults_began, answered_before) = (Instant::now(), record.answered());
     let (faults, mut failures) = inject_faults(&plan, &record, &cuts, &ledger, &mut nemesis, &watchdog);
+    let rate = (record.answered() - answered_before) as f64 / faults_began.elapsed().as_secs_f64();
     failures.extend(stocked.err().map(|error| format!("before all faults: {error}")));
     watchdog.enter("the clients' last answers", STEP_MAX);
     record.stop();
@@ -246,6 +248,7 @@ pub fn run(plan: Plan) -> Report {
         work,
         stored,
         lives,
+        rate,
         slowdown: record.throttle.mean(),
         transactions: Findings::new(&ledger),
         backups,

@@ -56,6 +56,8 @@ pub struct Report {
     pub(super) stored: u64,
     /// The statistics of keys with a time to live.
     pub(super) lives: Lives,
+    /// The number of operations that were answered per second, from the first fault to the last recovery.
+    pub(super) rate: f64,
     /// The mean factor by which the clients lengthened their pauses, because the machine was saturated.
     pub(super) slowdown: f64,
     /// The results of the transaction clients.
@@ -95,9 +97,12 @@ impl Report {
     /// Describes a minimum of activity that the run did not reach.
     fn shortfall(&self) -> Option<String> {
         let seconds = self.plan.seconds;
-        let answered = self.history.iter().filter(|one| one.answered().is_some()).count() as u64;
-        if answered < self.plan.answered_min() {
-            return Some(format!("{answered} operations answered in {seconds} s: too few"));
+        let (rate, rate_min) = (self.rate, self.plan.rate_min());
+        if rate < rate_min {
+            return Some(format!(
+                "{rate:.0} operations were answered per second, but a run needs {rate_min}: the nodes are too slow, \
+                 or other work has shared the machine"
+            ));
         }
         let unknown = self.history.iter().filter(|one| one.is_unknown()).count();
         if unknown == 0 {
@@ -147,6 +152,7 @@ impl Report {
                 "{there} looks at keys with a time to live, {gone} after it: too few"
             ));
         }
+        let answered = self.history.iter().filter(|one| one.answered().is_some()).count() as u64;
         let during: u64 = self.faults.iter().map(|fault| fault.answered).sum();
         (during < answered / 50).then(|| format!("{during} operations answered during faults: too few"))
     }
@@ -251,7 +257,10 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "the load of the machine made the clients pause {:.1} times as long",
+            "{:.0} operations were answered per second (at least {} are needed), and the load of the machine made the \
+             clients pause {:.1} times as long",
+            self.rate,
+            self.plan.rate_min(),
             self.slowdown
         )?;
         let heads = |f: &mut fmt::Formatter<'_>, heads: [&str; 6]| {

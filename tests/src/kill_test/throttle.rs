@@ -3,7 +3,8 @@
 //! Five nodes, their proxies and the clients share one machine. If the nodes cannot keep up, their queues grow,
 //! heartbeats arrive late, and every recovery misses its time limit. Such a run measures the machine instead of the
 //! cluster. The clients therefore lengthen their pauses until some processor time is left over, but every run keeps at
-//! least a quarter of its load. The minimums of a valid run still apply, and so do all time limits.
+//! least a quarter of its load. All time limits still apply, and so do the minimums of a valid run. One of these is a
+//! rate of answers, so a run still fails if the nodes are too slow.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -74,8 +75,7 @@ impl Throttle {
 /// The time of all processors since the machine started, in clock ticks.
 #[derive(Clone, Copy, Debug)]
 struct Ticks {
-    /// The time that the nodes could have used. It includes the time of processes with a lower priority, because
-    /// `tests/run` runs other checks at idle priority beside the kill test.
+    /// The time that the nodes could have used. It includes the time of processes with a lower priority.
     spare: u64,
     total: u64,
 }

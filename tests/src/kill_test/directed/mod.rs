@@ -19,10 +19,9 @@ mod outages;
 mod testbed;
 mod verdict;
 
+use super::STEP_MAX;
 use super::record::Record;
 use super::watchdog::{Watchdog, log_ends};
-use super::{BUILD_MAX, STEP_MAX};
-use crate::cluster::flotilla;
 use std::sync::Arc;
 use std::time::Instant;
 use testbed::Testbed;
@@ -64,9 +63,11 @@ const STEPS: [(&str, Step); 10] = [
 
 /// Runs all directed steps, prints how long each took, and returns the descriptions of their failures.
 pub fn run_directed(seed: u64) -> Vec<String> {
-    let watchdog = Watchdog::start(Arc::new(Record::new()), "building the binary", BUILD_MAX);
-    flotilla();
-    watchdog.enter("starting the cluster of the directed steps", STEP_MAX);
+    let watchdog = Watchdog::start(
+        Arc::new(Record::new()),
+        "starting the cluster of the directed steps",
+        STEP_MAX,
+    );
     let mut testbed = Testbed::start(seed);
     watchdog.set_folder(testbed.cluster.dir.path());
     println!("directed steps:");
