@@ -13,7 +13,6 @@
 
 mod sentinel;
 
-use crate::clients::packages;
 use crate::redis_differential::layouts::{self, committed, hex, ranges, start_with, succeeds};
 use flotilla_tests::cluster::{Cluster, Node, wait_until};
 use std::collections::BTreeSet;
@@ -142,16 +141,8 @@ fn query(node: &Node, command: &[&str]) -> bool {
         .is_ok()
 }
 
-fn python() -> PathBuf {
-    packages().with_file_name("python/bin/python")
-}
-
 /// Starts three nodes by calling `launch` with the borders.
 fn start(launch: fn(&[String]) -> Cluster) -> Cluster {
-    assert!(
-        python().exists() && packages().join("bullmq").exists(),
-        "Celery, RQ and BullMQ are not installed; run tests/run once"
-    );
     let cluster = launch(&BORDERS.map(|border| hex(border.as_bytes())));
     for node in &cluster.nodes {
         wait_until("the node knows that all nodes support collections", || {
@@ -173,6 +164,8 @@ struct Queue {
     log: PathBuf,
     workers: Vec<Child>,
     producer: Option<Child>,
+    /// The acknowledged jobs that the library may have lost, because they were on their way when a connection broke.
+    excused: BTreeSet<usize>,
 }
 
 impl Queue {
@@ -186,6 +179,7 @@ impl Queue {
             log: path.with_extension("log"),
             workers: Vec::new(),
             producer: None,
+            excused: BTreeSet::new(),
         }
     }
 
@@ -206,16 +200,15 @@ impl Queue {
             .open(&self.log)
             .expect("a log");
         let program = match self.script.rsplit('.').next() {
-            Some("py") => python(),
-            Some("rb") => "ruby".into(),
-            _ => "node".into(),
+            Some("py") => "python-clients",
+            Some("rb") => "ruby",
+            _ => "node",
         };
         Command::new(program)
             .arg(self.script)
             .args(arguments)
             .args(self.flags)
             .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients"))
-            .env("NODE_PATH", packages())
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("JOBS_DONE", &self.done)
             .env("JOBS_HOLD", self.log.with_extension("hold"))
@@ -260,15 +253,21 @@ impl Queue {
         producer.wait().expect("a child process");
     }
 
-    /// Waits until all acknowledged jobs are done. Fails the test if the workers stop making progress before.
+    /// Returns the acknowledged jobs that are neither done nor excused.
+    fn missing_jobs(&self) -> BTreeSet<usize> {
+        let (acknowledged, done) = (numbers(&self.acknowledged), numbers(&self.done));
+        let is_missing = |job: &usize| done.binary_search(job).is_err() && !self.excused.contains(job);
+        acknowledged.into_iter().filter(is_missing).collect()
+    }
+
+    /// Waits until no job is missing. Fails the test if the workers stop making progress before. The producer must
+    /// have ended.
     fn wait_for_acknowledged_jobs(&self) {
-        let (script, acknowledged) = (self.script, numbers(&self.acknowledged));
-        let mut missing = BTreeSet::from_iter(&acknowledged);
+        let (script, mut missing) = (self.script, self.missing_jobs());
         while !missing.is_empty() {
             let before = missing.len();
             wait_until(&format!("{script} does one of the jobs {missing:?}"), || {
-                let done = numbers(&self.done);
-                missing.retain(|number| done.binary_search(number).is_err());
+                missing = self.missing_jobs();
                 missing.len() < before
             });
         }
@@ -278,7 +277,7 @@ impl Queue {
             .count();
         println!(
             "{script}: {} acknowledged jobs are done, {repeats} repeats",
-            acknowledged.len()
+            numbers(&self.acknowledged).len() - self.excused.len()
         );
     }
 }

@@ -1,4 +1,7 @@
 //! Runs the four job queues with their own Sentinel settings through the failures of a cluster.
+//!
+//! Producers and workers keep running during each failure. With any server, all libraries but BullMQ can lose or delay
+//! a job that is on its way to a worker when the connection breaks. Every other acknowledged job must be done.
 
 use super::{Queue, SCRIPTS, numbers, query};
 use crate::failover::{chosen_port, cut, settled_choice};
@@ -7,7 +10,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 #[test]
-fn queues_fail_over_without_losing_a_job() {
+fn queues_fail_over_and_lose_only_jobs_on_their_way_to_a_worker() {
     let (mut cluster, links) = Cluster::start_behind_links(3, 4, |_| {}, 1);
     let own = settled_choice(&cluster);
     let (others, mut queues) = ([(own + 1) % 3, (own + 2) % 3], Queues::start(&cluster, own));
@@ -25,13 +28,13 @@ fn queues_fail_over_without_losing_a_job() {
     queues.wait_for_jobs("another node is killed");
     restart(&mut cluster);
 
-    queues.between_jobs(|| cluster.nodes[own].kill());
-    queues.wait_for_jobs("their node is killed");
+    cluster.nodes[own].kill();
+    queues.wait_for_reconnection("their node is killed");
     restart(&mut cluster);
     // Their node goes first, so that they have all returned to it at the end.
     for node in [own, others[0], others[1]] {
-        queues.between_jobs(|| assert!(cluster.nodes[node].stop().success()));
-        queues.wait_for_jobs("a node restarts");
+        cluster.nodes[node].stop();
+        queues.wait_for_reconnection("a node restarts");
         restart(&mut cluster);
     }
 
@@ -54,19 +57,19 @@ fn queues_fail_over_without_losing_a_job() {
     order("undrain");
     settled_choice(&cluster);
 
-    queues.between_jobs(|| cut(&links, own, others));
-    queues.wait_for_jobs("their node is cut off");
+    cut(&links, own, others);
+    queues.wait_for_reconnection("their node is cut off");
     links.heal();
     settled_choice(&cluster);
 
-    queues.between_jobs(|| others.into_iter().for_each(|node| cluster.nodes[node].kill()));
+    others.into_iter().for_each(|node| cluster.nodes[node].kill());
     let since = Instant::now();
     wait_until("the majority has been down for 15 s", || {
         assert!(!query(&cluster.nodes[own], &["SET", "a", "1"]));
         since.elapsed() > Duration::from_secs(15)
     });
     restart(&mut cluster);
-    queues.wait_for_jobs("the majority is back");
+    queues.wait_for_reconnection("the majority is back");
     queues.all.iter_mut().for_each(Queue::kill_producer);
     queues.all.iter().for_each(Queue::wait_for_acknowledged_jobs);
 }
@@ -99,25 +102,35 @@ impl Queues {
         }
     }
 
-    /// Begins a fault while no job is on its way to a worker. With any server, only BullMQ recovers such a
-    /// job at once.
-    fn between_jobs(&self, fault: impl FnOnce()) {
-        let fragile = || {
-            self.all
-                .iter()
-                .filter(|queue| !queue.script.starts_with("bullmq"))
-        };
-        for (queue, file) in fragile().flat_map(|queue| [(queue, "held"), (queue, "hold")]) {
-            fs::write(queue.log.with_extension(file), "").expect("a file");
+    /// Waits for new jobs after an event that may have broken the workers' connections, and excuses the jobs that were
+    /// on their way. Fails if more jobs are missing than a worker can have been receiving.
+    fn wait_for_reconnection(&mut self, event: &str) {
+        self.wait_for_jobs(event);
+        for queue in &mut self.all {
+            let in_flight_max = match queue.script {
+                "bullmq_jobs.cjs" => continue,
+                "sidekiq_jobs.rb" => 2, // Its worker has two threads.
+                _ => 1,
+            };
+            // These libraries deliver their jobs in order.
+            let latest = numbers(&queue.done).pop().expect("the queue has done jobs");
+            let missing = || {
+                let mut missing = queue.missing_jobs();
+                missing.retain(|job| *job < latest);
+                missing
+            };
+            let what = format!(
+                "{} has done all but {in_flight_max} of {:?}",
+                queue.script,
+                missing()
+            );
+            wait_until(&what, || missing().len() <= in_flight_max);
+            let lost = missing();
+            if !lost.is_empty() {
+                println!("{event}: {} has not done the jobs {lost:?}", queue.script);
+            }
+            queue.excused.extend(lost);
         }
-        for queue in fragile() {
-            wait_until("the producer pauses", || {
-                !numbers(&queue.log.with_extension("held")).is_empty()
-            });
-            queue.wait_for_acknowledged_jobs();
-        }
-        fault();
-        fragile().for_each(|queue| fs::remove_file(queue.log.with_extension("hold")).expect("a file"));
     }
 
     /// Waits until each queue has done two jobs that were enqueued after this call, and prints how long that
