@@ -17,11 +17,7 @@ impl Twins {
         let redis = RedisServer::start("redis-server", "", None);
         let cluster = Cluster::start_prepared(1, 1, |node| {
             node.forget("--ranges");
-            node.add_flags(&[
-                "--split-keys=job:5",
-                "--storage-ring-bytes=256MiB",
-                "--limits-request-timeout=40s",
-            ]);
+            node.add_flags(&["--split-keys=job:5", "--storage-ring-bytes=256MiB"]);
         });
         let mut twins = Twins {
             links: [redis.port, cluster.nodes[0].resp_port].map(connect),
