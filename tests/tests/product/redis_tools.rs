@@ -146,7 +146,7 @@ fn common_redis_tools_work_on_a_cluster() {
     redis_cli_works_on_every_node(&ports);
     println!(
         "{}",
-        tool("/usr/bin/python3", &["-c", REDIS_PY, &ports[1].to_string()]).trim_end()
+        tool("python-redis-4", &["-c", REDIS_PY, &ports[1].to_string()]).trim_end()
     );
     redis_benchmark_runs_clean(ports[0], 30_000);
     an_import_loses_no_row(&ports);
@@ -161,19 +161,28 @@ fn elections(cluster: &Cluster) -> f64 {
     cluster.nodes.iter().map(of_node).sum::<f64>() - ranges(cluster).len() as f64
 }
 
-/// The long run tests an optimized binary. With it, ordinary load must not delay heartbeats for as long as the
-/// default election timeout.
+#[test]
+fn a_short_benchmark_causes_few_elections_with_the_default_timeouts() {
+    require_few_elections(100_000);
+}
+
 #[test]
 fn long_run_redis_benchmark_causes_few_elections_with_the_default_timeouts() {
+    require_few_elections(1_000_000);
+}
+
+/// Sends `requests` of each command, and checks that this load does not delay heartbeats for as long as the default
+/// election timeout. Other tests would delay them too, so none may run at the same time.
+fn require_few_elections(requests: u32) {
     /// A node leads five or six of the 17 groups, so the limit is exceeded if one node stalls once.
     const ELECTIONS_MAX: f64 = 2.0;
-    let cluster = Cluster::start(3, 16, &[]);
+    let cluster = Cluster::start_prepared(3, 16, Node::use_default_sizes);
     let port = cluster.nodes[0].resp_port;
     wait_until("all ranges have a leader", || redis_cli(port, &["dbsize"]) == "0");
     let before = elections(&cluster);
     assert!(before > 0.0, "the metrics do not count the first elections");
     // An election can fail the benchmark, so the elections are reported first.
-    let benchmark = std::panic::catch_unwind(|| redis_benchmark_runs_clean(port, 1_000_000));
+    let benchmark = std::panic::catch_unwind(|| redis_benchmark_runs_clean(port, requests));
     let during = elections(&cluster) - before;
     println!("{during} elections during the benchmark");
     assert!(
