@@ -43,15 +43,26 @@ fn fill(node: &mut Node, random: &mut Random, count: usize) {
 
 #[test]
 fn merges_and_splits_of_partitions_make_no_durable_commit() {
-    let (mut node, mut random) = (node_with_memtables(1 << 20), Random::new(1));
-    let before = durable_commits(&node.store);
-    for _ in 0..12 {
-        fill(&mut node, &mut random, 200);
-        while tidy_step(&node.store, false).is_some() {}
-    }
-    let stats = node.store.run_stats();
-    assert!(stats.merges > 2 && stats.partitions > 2, "INVALID: {stats:?}");
-    assert_eq!(durable_commits(&node.store) - before, 12);
+    const CHECKPOINTS: u64 = 60;
+    let commits = || {
+        let (mut node, mut random) = (node_with_memtables(64 << 10), Random::new(1));
+        let before = durable_commits(&node.store);
+        for _ in 0..CHECKPOINTS {
+            // The rows must be much smaller than an extent, which has 1 KiB here. Extents with one row each
+            // never overlap, so they form a single run, and nothing is merged.
+            for _ in 0..250 {
+                let key = random_bytes(&mut random, 8);
+                node.state.put(GROUP, &key, random_bytes(&mut random, 50));
+            }
+            checkpoint(&mut node);
+            while tidy_step(&node.store, false).is_some() {}
+        }
+        let stats = node.store.run_stats();
+        assert!(stats.merges > 12 && stats.partitions > 12, "INVALID: {stats:?}");
+        durable_commits(&node.store) - before
+    };
+    assert_eq!(commits(), CHECKPOINTS);
+    assert!(with_run_bug(RunBug::CountsLazyCommits, commits) > CHECKPOINTS);
 }
 
 #[test]
