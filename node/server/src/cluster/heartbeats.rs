@@ -15,7 +15,7 @@ use flotilla_request::time::wall_clock;
 use multiraft::NodeId;
 use multiraft::host::HostClock;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use store_redb::Store;
@@ -41,7 +41,7 @@ pub(crate) struct Heartbeat {
     pub clock: u64,
     /// The number of the newest durable record in the sender's log.
     pub record: u64,
-    /// The highest feature level for which the sender and its peers are ready. Release 0.1.2 sends its own level.
+    /// The highest feature level for which the sender and its peers are ready.
     pub rules: u16,
     /// The feature level that the cluster requires. Nodes with a lower level are rejected.
     pub(crate) needed: u16,
@@ -118,11 +118,15 @@ impl Heartbeater {
         LevelReport { ready, required }
     }
 
-    /// Takes the step towards the newest feature level that the `reports` of the linked nodes permit.
-    async fn raise_level(&self, mut reports: Vec<Option<LevelReport>>) {
+    /// Takes the step towards the newest feature level that the `reports` of the `linked` nodes permit.
+    async fn raise_level(&self, linked: &BTreeSet<NodeId>, mut reports: Vec<Option<LevelReport>>) {
         let file = self.cluster_file.clone();
         reports.push(Some(self.own_levels()));
-        match next_step(&reports, file.nodes().len()) {
+        // A node that has left or was declared lost never reports again, so it must not raise the majority.
+        let is_member =
+            |node: &NodeId| linked.contains(node) || !(file.has_left(*node) || file.is_lost(*node));
+        let members = file.nodes().into_keys().filter(is_member).count();
+        match next_step(&reports, members) {
             LevelStep::Wait => {}
             LevelStep::Require => {
                 drop(tokio::task::spawn_blocking(move || file.need_rules(CURRENT_LEVEL)).await)
@@ -189,7 +193,8 @@ impl Heartbeater {
                 return;
             };
             let mut asked = JoinSet::new();
-            for node in live_peers(&transport) {
+            let linked = live_peers(&transport);
+            for &node in &linked {
                 let answer = ask(&transport, node, self.own_heartbeat(), ANSWER_TIMEOUT);
                 asked.spawn(async move { Some((node, answer.await?)) });
             }
@@ -204,7 +209,7 @@ impl Heartbeater {
                 }));
             }
             if !self.cluster_file.uses_level(CURRENT_LEVEL) {
-                self.raise_level(reports).await;
+                self.raise_level(&linked, reports).await;
             }
         }
     }
