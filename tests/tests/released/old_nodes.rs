@@ -1,8 +1,8 @@
-//! Checks that this version refuses to run beside nodes of 0.1.0 and 0.1.1, and that the refusal harms neither
-//! side. An [`OldNode`] stands in for their binaries, which only the long run builds.
+//! Checks that this version refuses to run beside nodes of 0.1.2 and older, that the refusal harms neither side,
+//! and that it accepts nodes of 0.1.3. An [`OldNode`] stands in for their binaries, which only stages build.
 
-use super::data::{promised, require_all, unpack};
-use super::surface::E9C6B76;
+use super::data::{promised, require_all, unpack, uses_level_of_0_1_3};
+use super::surface::{E9C6B76, R66AEA52, Release};
 use bytes::Bytes;
 use flotilla_client::protocol::{Call, NodeRow, Request, Response, Status};
 use flotilla_client::{ClientOptions, Tls};
@@ -19,33 +19,52 @@ use transport_quic::{
     Transport,
 };
 
-/// The version that the binaries of both old releases report.
-const OLD_VERSION: &str = "0.1.0";
-/// The feature level of 0.1.1.
-const OLD_LEVEL: u16 = 3;
+/// What the nodes of a release report about themselves.
+#[derive(Clone, Copy)]
+struct Identity {
+    /// The version in responses to clients.
+    version: &'static str,
+    /// The feature level in hellos and join requests.
+    level: u16,
+}
 
-/// The responses of an [`OldNode`], and counts of the messages that it must not receive.
+/// The binary of 0.1.1 reports the version of its predecessor.
+const OF_0_1_1: Identity = Identity {
+    version: "0.1.0",
+    level: 3,
+};
+const OF_0_1_2: Identity = Identity {
+    version: "0.1.2",
+    level: 8,
+};
+const OF_0_1_3: Identity = Identity {
+    version: "0.1.3",
+    level: 9,
+};
+
+/// The responses of an [`OldNode`], and a count of the messages that only an accepted node may receive.
 struct OldSink {
     id: u64,
+    version: &'static str,
     /// The number of Raft frames, calls of other nodes and join requests.
-    unwanted: AtomicUsize,
+    messages: AtomicUsize,
 }
 
 impl FrameSink for OldSink {
     fn deliver(&self, _: NodeId, _: Bytes) {
-        self.unwanted.fetch_add(1, Ordering::Relaxed);
+        self.messages.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 impl CallSink for OldSink {
     fn call(&self, _: NodeId, _: Bytes, _: Reply) {
-        self.unwanted.fetch_add(1, Ordering::Relaxed);
+        self.messages.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 impl ClientSink for OldSink {
     fn call(&self, _: &Arc<Client>, payload: Bytes, reply: Reply) {
-        let (node, version) = (self.id, OLD_VERSION.to_owned());
+        let (node, version) = (self.id, self.version.to_owned());
         let response = match Call::decode(&payload).map(|call| call.request) {
             Ok(Request::Status) => Response::Status(Status {
                 node,
@@ -59,7 +78,7 @@ impl ClientSink for OldSink {
                 ..NodeRow::default()
             }]),
             Ok(Request::Join { .. }) => {
-                self.unwanted.fetch_add(1, Ordering::Relaxed);
+                self.messages.fetch_add(1, Ordering::Relaxed);
                 Response::Done
             }
             _ => Response::Done,
@@ -68,7 +87,8 @@ impl ClientSink for OldSink {
     }
 }
 
-/// A transport that introduces itself to nodes, and reports its version to clients, as a node of 0.1.1 does.
+/// A transport that introduces itself to nodes, and reports its version to clients, as a node of an earlier
+/// release does. It responds to no message of another node.
 struct OldNode {
     transport: Arc<Transport>,
     sink: Arc<OldSink>,
@@ -77,12 +97,14 @@ struct OldNode {
 
 impl OldNode {
     /// Starts in the place of `node`, with its certificate in `dir`. `origin` identifies the cluster.
-    fn start(node: &Node, dir: &Path, origin: u32) -> OldNode {
-        let (id, unwanted) = (node.id as u64, AtomicUsize::new(0));
-        let (sink, runtime) = (
-            Arc::new(OldSink { id, unwanted }),
-            Runtime::new().expect("a runtime"),
-        );
+    fn start(identity: Identity, node: &Node, dir: &Path, origin: u32) -> OldNode {
+        let id = node.id as u64;
+        let sink = Arc::new(OldSink {
+            id,
+            version: identity.version,
+            messages: AtomicUsize::new(0),
+        });
+        let runtime = Runtime::new().expect("a runtime");
         let (file, starts) = (7_u128, Vec::<u8>::new());
         let config = Config {
             credentials: Credentials::load(dir, NodeId(id)).expect("the test has made them"),
@@ -90,7 +112,7 @@ impl OldNode {
             listen: ([127, 0, 0, 1], node.quic_port).into(),
             peers: BTreeMap::new(),
             secret: [7; 32],
-            introduction: postcard::to_stdvec(&(origin, file, OLD_LEVEL, starts)).expect("plain data"),
+            introduction: postcard::to_stdvec(&(origin, file, identity.level, starts)).expect("plain data"),
             options: transport_quic::Options::default(),
         };
         let sinks = Sinks {
@@ -107,11 +129,38 @@ impl OldNode {
         }
     }
 
-    /// Closes the port, and checks that only questions about the version have arrived.
-    fn stop(self) {
-        self.runtime.block_on(self.transport.shutdown());
-        assert_eq!(self.sink.unwanted.load(Ordering::Relaxed), 0);
+    fn dial(&self, node: &Node) {
+        self.transport.set_peer(NodeId(node.id as u64), address(node));
     }
+
+    /// Returns the state of the link to the node that was dialed.
+    fn link(&self) -> LinkState {
+        self.transport.links().remove(0).state
+    }
+
+    /// Closes the port. Returns the number of messages that have arrived, apart from questions about the version.
+    fn stop(self) -> usize {
+        self.runtime.block_on(self.transport.shutdown());
+        self.sink.messages.load(Ordering::Relaxed)
+    }
+}
+
+fn address(node: &Node) -> String {
+    format!("127.0.0.1:{}", node.quic_port)
+}
+
+/// Asks `node`, whose certificates are in `dir`, for the checksum that identifies its cluster.
+fn origin(node: &Node, dir: &Path) -> u32 {
+    let [ca, cert, key] = ["ca.crt", "client.crt", "client.key"].map(|name| dir.join(name));
+    let tls = Tls::from_files(&ca, &cert, &key).expect("the test has made them");
+    let options = ClientOptions::new([&address(node)], tls);
+    let mut status = None;
+    wait_until("the node reports its status", || {
+        let client = flotilla_client::blocking::Client::connect(options.clone());
+        status = client.ok().and_then(|client| client.status().ok());
+        status.is_some()
+    });
+    status.expect("the wait has ended").origin
 }
 
 fn log(node: &Node) -> String {
@@ -130,9 +179,9 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     entries.map(|path| read(&path)).collect()
 }
 
-/// Prepares the three members of the stopped sample cluster of 0.1.1 for `flotilla start`, on free ports.
-fn members_of_0_1_1(folder: &Path) -> Vec<Node> {
-    unpack(E9C6B76, folder);
+/// Prepares the three members of a release's stopped sample cluster for `flotilla start`, on free ports.
+fn members_of(release: Release, folder: &Path) -> Vec<Node> {
+    unpack(release, folder);
     // The cluster was founded with four nodes, of which the last has left.
     let (dir, ports) = (folder.join("stopped"), free_ports(4));
     let members = (1..).zip(&ports);
@@ -167,22 +216,23 @@ fn members_of_0_1_1(folder: &Path) -> Vec<Node> {
     (1..=3).zip(ports).map(member).collect()
 }
 
-#[test]
-fn a_member_keeps_its_data_unconverted_until_the_old_nodes_have_stopped() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut nodes, dir) = (members_of_0_1_1(folder.path()), folder.path().join("stopped"));
-    let (old, before) = (OldNode::start(&nodes[2], &dir, 0), files(&dir.join("data-1")));
+fn keeps_its_data_until_the_old_nodes_have_stopped(release: Release, identity: Identity) {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let (mut nodes, dir) = (members_of(release, folder.path()), folder.path().join("stopped"));
+    let old = OldNode::start(identity, &nodes[2], &dir, 0);
+    let before = files(&dir.join("data-1"));
     nodes[0].spawn();
     wait_until("the upgraded node exits", || nodes[0].has_ended());
     let (status, said) = (nodes[0].wait_for_exit(), log(&nodes[0]));
     assert_eq!(status.code(), Some(75), "{said}");
-    assert!(said.contains("node 3 runs flotilla 0.1.0 or 0.1.1"), "{said}");
-    assert!(said.contains("upgrade all nodes to 0.1.2"), "{said}");
+    assert!(said.contains("node 3 runs flotilla 0.1.2 or older"), "{said}");
+    assert!(said.contains("upgrade all nodes to 0.1.3"), "{said}");
+    assert!(said.contains("or stop all nodes"), "{said}");
     assert!(
         files(&dir.join("data-1")) == before,
         "the data directory has changed"
     );
-    old.stop();
+    assert_eq!(old.stop(), 0);
 
     // Two nodes must not wait for the third, which they last saw with an old release, to use newer commands.
     nodes[..2].iter_mut().for_each(Node::spawn);
@@ -192,6 +242,10 @@ fn a_member_keeps_its_data_unconverted_until_the_old_nodes_have_stopped() {
             .is_ok()
     });
     assert_eq!(redis(&nodes[1]).hset("hash:new", "field", 1), Ok(1));
+    // Node 4 has left, so it does not count towards the majority.
+    wait_until("the majority uses the newer commands", || {
+        nodes[..2].iter().all(|node| uses_level_of_0_1_3(node.resp_port))
+    });
     nodes[2].spawn();
     for node in &nodes {
         node.wait_ready();
@@ -201,45 +255,97 @@ fn a_member_keeps_its_data_unconverted_until_the_old_nodes_have_stopped() {
 }
 
 #[test]
+fn a_member_keeps_its_data_unconverted_until_the_old_nodes_have_stopped() {
+    keeps_its_data_until_the_old_nodes_have_stopped(E9C6B76, OF_0_1_1);
+}
+
+#[test]
+fn a_member_of_0_1_2_keeps_its_data_unchanged_until_the_old_nodes_have_stopped() {
+    keeps_its_data_until_the_old_nodes_have_stopped(R66AEA52, OF_0_1_2);
+}
+
+#[test]
 fn the_link_of_an_old_node_is_rejected_with_advice_for_both_sides() {
-    let mut cluster = Cluster::start(3, 1, &[]);
-    let dir = cluster.dir.path().to_owned();
-    let [ca, cert, key] = ["ca.crt", "client.crt", "client.key"].map(|name| dir.join(name));
-    let tls = Tls::from_files(&ca, &cert, &key);
-    let address = format!("127.0.0.1:{}", cluster.nodes[1].quic_port);
-    let client = flotilla_client::blocking::Client::connect(ClientOptions::new([&address], tls.unwrap()));
-    let origin = client.unwrap().status().unwrap().origin;
-    assert!(cluster.nodes[0].stop().success());
+    // The first founder has never started, so nothing but its feature level can keep it out.
+    let mut cluster = Cluster::unstarted(3, 1);
+    cluster.nodes[1..].iter_mut().for_each(Node::spawn);
+    let origin = origin(&cluster.nodes[1], cluster.dir.path());
+    let has_advice = |text: &str| {
+        let parts = [
+            "node 1 runs flotilla 0.1.2 or older",
+            "Stop all such nodes",
+            "to 0.1.3",
+            "upgrade.md",
+        ];
+        parts.iter().all(|part| text.contains(part))
+    };
+    for (identity, new) in [OF_0_1_1, OF_0_1_2].into_iter().zip(&cluster.nodes[1..]) {
+        let old = OldNode::start(identity, &cluster.nodes[0], cluster.dir.path(), origin);
+        old.dial(new);
+        wait_until(
+            "the old node has the advice, and is not asked to exit",
+            || matches!(old.link(), LinkState::Down { reason } if has_advice(&reason) && !reason.contains(MUST_END)),
+        );
+        wait_until("the new node logs the advice", || has_advice(&log(new)));
+        wait_until("the other nodes serve", || {
+            redis(new).set::<_, _, ()>("key", identity.level).is_ok()
+        });
+        assert_eq!(old.stop(), 0);
+    }
 
-    let old = OldNode::start(&cluster.nodes[0], &dir, origin);
-    old.transport.set_peer(NodeId(2), address);
-    let has_advice =
-        |text: &str| text.contains("node 1 runs flotilla 0.1.0 or 0.1.1") && text.contains("upgrade.md");
-    wait_until("the old node has the advice, and is not asked to exit", || {
-        matches!(&old.transport.links()[0].state, LinkState::Down { reason }
-            if has_advice(reason) && !reason.contains(MUST_END))
-    });
-    wait_until("the new node logs the advice", || {
-        has_advice(&log(&cluster.nodes[1]))
-    });
-    wait_until("the other nodes serve", || {
-        redis(&cluster.nodes[1]).set::<_, _, ()>("key", 1).is_ok()
-    });
-    old.stop();
-
-    // The rejected hello must have left no record that could keep the upgraded node out.
+    // The rejected hellos must have left no record that could keep the upgraded node out.
     cluster.nodes[0].spawn();
     cluster.wait_ready();
-    assert_eq!(redis(&cluster.nodes[0]).get("key"), Ok(1));
+    assert_eq!(redis(&cluster.nodes[0]).get("key"), Ok(OF_0_1_2.level));
+}
+
+#[test]
+fn a_node_of_0_1_3_is_accepted_and_its_commands_wait_for_its_heartbeat() {
+    let mut cluster = Cluster::unstarted(3, 1);
+    // After a start, a command waits this long for its feature level before it is refused.
+    cluster.nodes[0].add_flags(&["--limits-request-timeout", "2s"]);
+    cluster.nodes[0].spawn();
+    let origin = origin(&cluster.nodes[0], cluster.dir.path());
+    let old = OldNode::start(OF_0_1_3, &cluster.nodes[2], cluster.dir.path(), origin);
+    old.dial(&cluster.nodes[0]);
+    wait_until("the link is up", || matches!(old.link(), LinkState::Up { .. }));
+
+    // Node 1 cannot know whether node 3 still has a link to a node of 0.1.2. Node 2 has no link to node 3.
+    cluster.nodes[1].spawn();
+    wait_until("node 2 uses the level", || {
+        uses_level_of_0_1_3(cluster.nodes[1].resp_port)
+    });
+    let dumped = redis::cmd("DUMP")
+        .arg("absent")
+        .exec(&mut redis(&cluster.nodes[0]));
+    let refusal = dumped.unwrap_err().to_string();
+    assert!(refusal.contains("until all nodes are upgraded"), "{refusal}");
+    assert!(old.stop() > 0, "the accepted node received no message");
+    wait_until("node 1 uses the level", || {
+        uses_level_of_0_1_3(cluster.nodes[0].resp_port)
+    });
 }
 
 #[test]
 fn a_new_node_does_not_join_a_cluster_with_an_old_node() {
+    for identity in [OF_0_1_1, OF_0_1_2] {
+        let mut cluster = Cluster::unformed(2, 1);
+        let old = OldNode::start(identity, &cluster.nodes[0], cluster.dir.path(), 0);
+        cluster.nodes[1].spawn();
+        wait_until("the new node says why it waits", || {
+            log(&cluster.nodes[1]).contains("node 1 runs flotilla 0.1.2 or older")
+        });
+        assert_eq!(old.stop(), 0);
+    }
+}
+
+#[test]
+fn a_new_node_asks_a_cluster_of_0_1_3_to_join() {
     let mut cluster = Cluster::unformed(2, 1);
-    let old = OldNode::start(&cluster.nodes[0], cluster.dir.path(), 0);
+    let old = OldNode::start(OF_0_1_3, &cluster.nodes[0], cluster.dir.path(), 0);
     cluster.nodes[1].spawn();
-    wait_until("the new node says why it waits", || {
-        log(&cluster.nodes[1]).contains("node 1 runs flotilla 0.1.0 or 0.1.1")
+    wait_until("the join request arrives", || {
+        old.sink.messages.load(Ordering::Relaxed) > 0
     });
     old.stop();
 }

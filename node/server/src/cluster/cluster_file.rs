@@ -5,7 +5,7 @@
 
 use crate::cluster::disk_history::short;
 use crate::cluster::messages::Welcome;
-use crate::cluster::old_releases;
+use crate::cluster::old_releases::{self, OLDEST_LEVEL};
 use crate::cluster::placement::Placement;
 use flotilla_client::protocol::starts::{NodeStarts, ProcessStart, StartReport};
 use flotilla_config::exit::{Code, Failure};
@@ -285,8 +285,8 @@ impl ClusterFile {
     /// Records a process start at which the store's log ends at `record`. Returns the most recent starts,
     /// including this one.
     ///
-    /// It also records that `BASE_LEVEL` is in use. The heartbeats pass that on to nodes of 0.1.2, which then
-    /// reject older nodes too.
+    /// It also records that the cluster requires `OLDEST_LEVEL`. The heartbeats pass that on to nodes of
+    /// 0.1.3, which then reject older nodes too.
     ///
     /// # Errors
     ///
@@ -320,18 +320,19 @@ impl ClusterFile {
             );
             return Err(Failure::new(Code::Identity, message).hint(
                 "restore the complete, newest data directory, or replace this node (see \
-                 docs/operating/disks.md)",
+                 docs/operating/runbooks.md)",
             ));
         }
         let mut starts = notes.starts;
         starts.push(start);
         starts.drain(..starts.len().saturating_sub(OWN_STARTS_MAX));
         // A node with a full disk must still start and serve reads. A start that is missing from the file
-        // does no harm, and neither does a missing `BASE_LEVEL`, because the next start assumes it again.
-        self.rules.fetch_max(BASE_LEVEL, Ordering::Relaxed);
+        // does no harm, and neither does a missing `OLDEST_LEVEL`, because the next start assumes it again.
+        self.rules.fetch_max(OLDEST_LEVEL, Ordering::Relaxed);
         let written = self.change(|notes| {
             notes.starts.clone_from(&starts);
-            (notes.format, notes.rules) = (FORMAT, notes.rules.max(BASE_LEVEL));
+            notes.format = FORMAT;
+            notes.rules = notes.rules.max(OLDEST_LEVEL);
         });
         if let Err(error) = written {
             tracing::warn!(%error, path = %self.path.display(), "cannot record this start of the node");
@@ -405,16 +406,16 @@ impl ClusterFile {
         })
     }
 
-    /// Returns `true` if `node` is another member that may still run a release before 0.1.2, according to the
+    /// Returns `true` if `node` is another member that may still run a release before 0.1.3, according to the
     /// file. It returns `false` for all nodes after the first `begin`.
     pub(crate) fn may_be_too_old(&self, node: NodeId) -> bool {
         let notes = self.lock();
         let level = notes.met.get(&node.0).map_or(0, |met| met.rules).max(notes.rules);
-        notes.belongs() && level < BASE_LEVEL && node != self.node && !notes.left.contains(&node.0)
+        notes.belongs() && level < OLDEST_LEVEL && node != self.node && !notes.left.contains(&node.0)
     }
 
     /// Returns the feature level that the cluster requires. Before `begin`, it is the level that the previous process
-    /// recorded, which can be below `BASE_LEVEL`.
+    /// recorded, which can be below `OLDEST_LEVEL`.
     pub fn needed_level(&self) -> u16 {
         self.rules.load(Ordering::Relaxed)
     }
@@ -449,7 +450,7 @@ impl ClusterFile {
     /// Returns the reason to reject a node that supports only the feature level `rules`, or `None` if that
     /// level suffices.
     pub(crate) fn too_old(&self, rules: u16) -> Option<String> {
-        if rules < BASE_LEVEL {
+        if rules < OLDEST_LEVEL {
             return Some(old_releases::REJECTION.to_owned());
         }
         let needed = self.needed_level();
@@ -903,7 +904,7 @@ mod tests {
     fn a_start_raises_the_level_of_an_older_file_without_waiting_for_other_nodes() {
         let directory = tempfile::tempdir().unwrap();
         let peer = |rules| format!(r#"{{"file":"07","incarnation":1,"rules":{rules}}}"#);
-        let [own, old, new, left] = [0, 3, 8, 3].map(peer);
+        let [own, old, new, left] = [0, 8, 9, 3].map(peer);
         let text = format!(
             r#"{{"format":1,"joined":7,"left":[4],"met":{{"1":{own},"2":{old},"3":{new},"4":{left}}}}}"#
         );
@@ -914,7 +915,11 @@ mod tests {
         let started = open();
         started.begin(1, 0).unwrap();
         for cluster_file in [started, open()] {
-            assert_eq!(cluster_file.needed_level(), BASE_LEVEL);
+            assert_eq!(cluster_file.needed_level(), OLDEST_LEVEL);
+            assert!(
+                !cluster_file.uses_level(OLDEST_LEVEL),
+                "only heartbeats permit that"
+            );
             assert_eq!(cluster_file.lock().format, FORMAT);
             assert!(!cluster_file.may_be_too_old(NodeId(2)));
         }

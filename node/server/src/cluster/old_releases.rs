@@ -1,4 +1,4 @@
-//! Keeps this version apart from nodes of 0.1.0 and 0.1.1, which would skip log entries that they cannot decode.
+//! Keeps this version apart from nodes of 0.1.2 and older, which would skip log entries that they cannot decode.
 //!
 //! Safety rests on `admission.rs`, which rejects their links. The checks here catch the operator's mistake
 //! earlier, while it is still free to undo: before a member converts its data, and before a new node joins.
@@ -8,8 +8,18 @@ use crate::cluster::addresses::resolve;
 use flotilla_client::Tls;
 use flotilla_client::protocol::{NodeRow, Status};
 use flotilla_config::exit::{Code, Failure};
+use flotilla_kv::feature_level::WINDOW_LEVEL;
 use std::time::Duration;
 use tokio::task::JoinSet;
+
+/// The feature level of 0.1.3, which is the oldest release that can run beside this one.
+///
+/// A node rejects lower levels from its start, but it does not use this level before `levels.rs` permits it. A
+/// peer of 0.1.3 may still have a link to a node of 0.1.2, and would replicate the newer commands to that node.
+pub(super) const OLDEST_LEVEL: u16 = WINDOW_LEVEL;
+
+/// The versions that the older releases report. The binary of 0.1.1 reports 0.1.0.
+const OLD_VERSIONS: [&str; 2] = ["0.1.0", "0.1.2"];
 
 /// How long a start waits for a peer's version. Only the first start after an upgrade can wait.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -17,22 +27,23 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The reason for rejecting a node of an old release. It follows the node's name. It must not contain
 /// `transport_quic::MUST_END`, because one node that was upgraded by mistake would then stop all others.
 pub(super) const REJECTION: &str = concat!(
-    "runs flotilla 0.1.0 or 0.1.1, which cannot run beside ",
+    "runs flotilla 0.1.2 or older, which cannot run beside ",
     env!("CARGO_PKG_VERSION"),
-    ". To upgrade it, stop all such nodes, and then start them with ",
+    ". Stop all such nodes, and then start them with ",
     env!("CARGO_PKG_VERSION"),
-    ", which converts their data (see docs/operating/upgrade.md)"
+    ", which opens their data. Nodes of 0.1.2 can instead be upgraded to 0.1.3, one at a time \
+     (see docs/operating/upgrade.md)"
 );
 
-const HOW_TO_UPGRADE: &str = "upgrade all nodes to 0.1.2, one at a time, or stop all nodes before you \
-     start any with this version (see docs/operating/upgrade.md)";
+const HOW_TO_UPGRADE: &str = "upgrade all nodes to 0.1.3, one at a time and without skipping 0.1.2, or stop \
+     all nodes before you start any with this version (see docs/operating/upgrade.md)";
 
-/// Returns the problem if `node` runs a `version` that is too old. The binaries of 0.1.0 and 0.1.1 both report
-/// the version 0.1.0.
+/// Returns the problem if `node` runs a `version` that is too old.
 fn problem(node: u64, version: &str) -> Option<String> {
     let own = env!("CARGO_PKG_VERSION");
-    (version == "0.1.0")
-        .then(|| format!("node {node} runs flotilla 0.1.0 or 0.1.1, which cannot run beside {own}"))
+    OLD_VERSIONS
+        .contains(&version)
+        .then(|| format!("node {node} runs flotilla 0.1.2 or older, which cannot run beside {own}"))
 }
 
 /// Checks the `members` of a cluster that this node is about to join. Returns the reason to wait if a live one

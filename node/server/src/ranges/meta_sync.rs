@@ -15,7 +15,6 @@ use crate::meta_client::{DueGroups, Ids, MetaClient};
 use flotilla_config::options::NodeOptions;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::encoding::Described;
-use flotilla_meta::record::is_declared_lost;
 use flotilla_meta::{
     Addresses, Command, Failed, KnownRange, LastBackup, Member, NodeList, NodeRecord, NodeState, Placement,
     Refused, Reported,
@@ -85,13 +84,6 @@ pub(crate) struct MetaSync {
     pub(crate) began: Instant,
     /// Set to a node that knows this node but belongs to another cluster with the same CA.
     pub(crate) rival: Arc<OnceLock<NodeId>>,
-}
-
-/// Returns `true` if `node` is still a member, and last ran release 0.1.2.
-fn may_lead_with_0_1_2(node: &NodeRecord) -> bool {
-    node.member.version == "0.1.2"
-        && node.state != NodeState::Left
-        && !is_declared_lost(node.state, &node.member.labels)
 }
 
 /// The progress of earlier rounds of synchronization.
@@ -376,8 +368,6 @@ impl MetaSync {
         }
         if let Some(news) = &node_list.news {
             self.cluster_file.apply_update(news);
-            self.view
-                .set_has_older_leaders(news.nodes.iter().any(may_lead_with_0_1_2));
             self.view
                 .learn(&news.meta.iter().map(|meta| meta.0.clone()).collect::<Vec<_>>());
             news.nodes.iter().for_each(|node| self.connect_to(node));
