@@ -1,9 +1,10 @@
-//! `upgrade BINARY`: replaces the nodes of release 0.1.2 (66aea52) one by one under load, and checks that no
-//! write and no second of service is lost. The command lines of both versions are used at every step, and the
-//! module `features` checks the commands that involve several ranges or nodes.
+//! `upgrade BINARY`: replaces the nodes of release 0.1.3 (f5ec6cca) one by one under load, returns them to that
+//! release, and upgrades them again. It checks that no write and no second of service is lost. The command lines
+//! of both versions are used at every step, and the module `features` checks the commands that involve several
+//! ranges or nodes.
 //!
-//! The test needs the release's own binary, which `tests/run --long` builds. A recorded exchange could not show
-//! how that version handles this version's messages and files.
+//! The test needs the release's own binary, which `tests/run --stage upgrade` builds. A recorded exchange could
+//! not show how that version handles this version's messages and files.
 
 #[path = "upgrade/features.rs"]
 mod features;
@@ -61,7 +62,7 @@ impl Drop for StopOnDrop<'_> {
 /// Test a rolling upgrade under load.
 #[derive(Parser)]
 struct Arguments {
-    /// The `flotilla` binary of release 0.1.2.
+    /// The `flotilla` binary of release 0.1.3.
     binary: PathBuf,
 }
 
@@ -98,17 +99,11 @@ fn upgrade_under_load(binary: &Path) {
             scope.spawn(|| bank.run(&ports, &is_over));
         }
         check(&cluster, 0);
-        // Until the last node is upgraded, the others can return to the release.
-        let steps = [
-            (0, None),
-            (1, None),
-            (2, None),
-            (3, None),
-            (0, Some(binary)),
-            (0, None),
-            (4, None),
-        ];
-        for (step, (at, version)) in steps.into_iter().enumerate() {
+        // This version has the feature level and the data format of the release, so even a cluster that was
+        // upgraded completely can return.
+        let versions = [None, Some(binary), None].into_iter();
+        let steps = versions.flat_map(|version| (0..ports.len()).map(move |at| (at, version)));
+        for (step, (at, version)) in steps.enumerate() {
             let id = cluster.nodes[at].id.to_string();
             succeed(
                 &flotilla(),
@@ -126,7 +121,6 @@ fn upgrade_under_load(binary: &Path) {
     println!("{written} writes, the slowest took {longest:?}");
     let transfers = banks.each_ref().map(Bank::transfers);
     println!("transfers in one range and across ranges: {transfers:?}");
-    check_that_return_is_refused(&mut cluster.nodes[0], binary);
     for port in ports {
         let mut connection = connect(port).expect("a ready node");
         let is_kept = |number: &u64| connection.get(key(*number)) == Ok(Some(*number));
@@ -136,21 +130,6 @@ fn upgrade_under_load(binary: &Path) {
         }
     }
     assert!(longest < Duration::from_secs(1), "a write took {longest:?}");
-}
-
-/// Checks that the release refuses a directory that uses the new feature level, and that the node starts again afterwards.
-fn check_that_return_is_refused(node: &mut Node, binary: &Path) {
-    wait_until("the new feature level is used", || {
-        std::fs::read_to_string(&node.log).is_ok_and(|log| log.contains("uses it feature_level=9"))
-    });
-    assert!(node.stop().success());
-    node.binary = Some(binary.to_owned());
-    node.spawn();
-    wait_until("the release exits", || node.has_ended());
-    assert_eq!(node.wait_for_exit().code(), Some(73));
-    node.binary = None;
-    node.spawn();
-    node.wait_ready();
 }
 
 /// Upgrades a cluster of the release that does not use its own feature level yet, because one founder has never
@@ -165,7 +144,8 @@ fn upgrade_at_a_lower_level(binary: &Path) {
     wait_until("the release serves", || {
         connect(ports[1]).is_ok_and(|mut connection| connection.set::<_, _, ()>("key", 1).is_ok())
     });
-    assert!(!features::has_databases(ports[1]), "the level is raised already");
+    let refusal = features::check_level(ports[1]).expect_err("the level is not raised yet");
+    assert!(refusal.contains("until all nodes are upgraded"), "{refusal}");
     restart(&mut cluster.nodes[0], None);
     features::check(&ports, 0);
     println!("a cluster at a lower feature level was upgraded");
@@ -173,7 +153,7 @@ fn upgrade_at_a_lower_level(binary: &Path) {
 
 /// Restarts `node` with `binary`, or with this version if it is `None`.
 fn restart(node: &mut Node, binary: Option<&Path>) {
-    // One node is upgraded after a crash, so that the new version has to replay the old one's log.
+    // One node changes its version after a crash, so that each version has to replay the other's log.
     match node.id {
         3 => node.kill(),
         _ => assert!(node.stop().success()),

@@ -1,5 +1,6 @@
 //! Checks the commands that involve several ranges or nodes during a rolling upgrade: transactions, numbered
-//! databases, collections, scripts and pub/sub. They must work between nodes of both versions.
+//! databases, collections, scripts, pub/sub and the invalidation of caches. They must work between nodes of both
+//! versions.
 
 use super::connect;
 use flotilla_tests::cluster::{WAIT_TIMEOUT, wait_until};
@@ -17,22 +18,23 @@ fn send_pipeline(port: u16, conversation: &str) -> Vec<Result<Value, String>> {
     conversation.split(" / ").map(ask).collect()
 }
 
-/// Returns `true` if the node at `port` accepts database 1, which a node of 0.1.2 does only at its own feature
-/// level.
-pub(crate) fn has_databases(port: u16) -> bool {
-    send_pipeline(port, "SELECT 1")[0].is_ok()
+/// Returns an error unless the node at `port` uses the feature level of 0.1.3, which `DUMP` needs.
+pub(crate) fn check_level(port: u16) -> Result<(), String> {
+    send_pipeline(port, "DUMP absent").remove(0).map(drop)
 }
 
 /// Uses each feature through each node, and checks its effect through the next node. `step` makes the keys unique.
 pub(crate) fn check(ports: &[u16], step: usize) {
-    wait_until("all nodes accept database 1", || {
-        ports.iter().all(|port| has_databases(*port))
+    wait_until("all nodes use the feature level", || {
+        ports.iter().all(|port| check_level(*port).is_ok())
     });
     for (&port, &next) in ports.iter().zip(ports.iter().cycle().skip(1)) {
         let name = format!("{step}:{port}");
         check_transactions(port, next, &name);
         check_collections(port, next, &name);
+        check_commands_of_0_1_3(port, next, &name);
         check_messages(port, next, &name);
+        check_invalidation(port, next, &name);
     }
 }
 
@@ -77,6 +79,28 @@ fn check_collections(port: u16, next: u16, name: &str) {
     );
 }
 
+fn check_commands_of_0_1_3(port: u16, next: u16, name: &str) {
+    let [hash, places, copy, _] = spread_keys(&format!("newer:{name}"));
+    let writes = format!("HSETEX {hash} EXAT 4102444800 FIELDS 1 field x / GEOADD {places} 10 50 place");
+    let replies = send_pipeline(port, &writes);
+    assert!(replies.iter().all(Result::is_ok), "{writes}: {replies:?}");
+    let mut connection = connect(port).expect("a ready node");
+    let dump: Vec<u8> = redis::cmd("DUMP")
+        .arg(&places)
+        .query(&mut connection)
+        .expect("a dump");
+    let restored = redis::cmd("RESTORE")
+        .arg(&copy)
+        .arg(0)
+        .arg(dump)
+        .exec(&mut connection);
+    restored.expect("the dump is valid");
+    let reads =
+        format!("HEXPIRETIME {hash} FIELDS 1 field / GEOSEARCH {copy} FROMLONLAT 10 50 BYRADIUS 1 km");
+    let expected = [Value::Int(4_102_444_800), text("place")].map(|only| Ok(Value::Array(vec![only])));
+    assert_eq!(send_pipeline(next, &reads), expected);
+}
+
 fn check_messages(port: u16, next: u16, channel: &str) {
     let mut connection = connect(next).expect("a ready node");
     let mut subscriber = connection.as_pubsub();
@@ -88,6 +112,40 @@ fn check_messages(port: u16, next: u16, channel: &str) {
     assert!(published[0].is_ok(), "{published:?}");
     let message = subscriber.get_message().expect("the message arrives");
     assert_eq!(message.get_payload_bytes(), b"message");
+}
+
+/// Writes a key in each of several ranges through `port`, and checks that a client of `next` learns of each write.
+fn check_invalidation(port: u16, next: u16, name: &str) {
+    let [mut listener, mut reader] = [next; 2].map(|port| connect(port).expect("a ready node"));
+    let id: u64 = redis::cmd("CLIENT")
+        .arg("ID")
+        .query(&mut listener)
+        .expect("an ID");
+    let mut subscriber = listener.as_pubsub();
+    subscriber
+        .subscribe("__redis__:invalidate")
+        .expect("a subscription");
+    subscriber
+        .set_read_timeout(Some(WAIT_TIMEOUT))
+        .expect("a timeout above 0");
+    let tracking = redis::cmd("CLIENT")
+        .arg(&["TRACKING", "ON", "REDIRECT"])
+        .arg(id)
+        .exec(&mut reader);
+    tracking.expect("all nodes report changes");
+    for key in spread_keys(&format!("cached:{name}")) {
+        assert_eq!(reader.get(&key), Ok(None::<String>));
+        assert_eq!(send_pipeline(port, &format!("SET {key} x")), [Ok(Value::Okay)]);
+        let message = subscriber.get_message().expect("the invalidation arrives");
+        // A node that may have missed a change, for example because a leader moved, invalidates all keys.
+        let Some(keys) = message
+            .get_payload::<Option<Vec<String>>>()
+            .expect("a list or null")
+        else {
+            return;
+        };
+        assert_eq!(keys, [key]);
+    }
 }
 
 /// Accounts whose balances start at 0, and between which a client transfers money during the upgrade.
