@@ -1,12 +1,12 @@
 //! Checks that the releases' commands, arguments, flags, defaults, variables and configuration keys still
-//! exist, according to `-h` and the table of options. A flag that was renamed must keep its old spelling as
-//! an alias. Also checks exit codes and their names.
+//! exist, according to `-h`, the manual and the table of options. A flag that was renamed must keep its old
+//! spelling as an alias. Also checks exit codes and their names.
 
-use super::dev::run;
+use super::dev::{run, succeed};
 use super::surface::{quoted, require_none, sections};
 use flotilla_config::exit::Code;
 use flotilla_config::options::TABLE;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Returns the `-h` text of each argument and flag, as one line with single spaces.
@@ -25,6 +25,29 @@ fn entries(help: &str) -> Vec<String> {
         }
     }
     entries
+}
+
+/// Returns the flags in the manual page of `flotilla dev`, in the form of [`entries`]. Its `-h` hides most flags.
+fn entries_in_manual_of_dev() -> Vec<String> {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    succeed(folder.path(), "man --out-dir pages");
+    let mut page = std::fs::read_to_string(folder.path().join("pages/flotilla-dev.1")).expect("a page");
+    for markup in [r"\fB", r"\fI", r"\fR", r"\"] {
+        page = page.replace(markup, "");
+    }
+    let paragraphs = page.split("\n.TP\n").skip(1);
+    paragraphs.map(|text| text.replace('\n', " ") + " ").collect()
+}
+
+/// Returns the entries of `command`, or `None` if there is no such command.
+fn entries_of(command: &str) -> Option<Vec<String>> {
+    let words = command.strip_prefix("flotilla").expect("our binary").trim_start();
+    let output = run(Path::new("."), format!("{words} -h").trim_start());
+    let mut found = entries(&String::from_utf8_lossy(&output.stdout));
+    if words == "dev" {
+        found.extend(entries_in_manual_of_dev());
+    }
+    output.status.success().then_some(found)
 }
 
 /// Returns the bracketed remarks after a flag's name. Variables are shown with their value, which is empty
@@ -96,15 +119,16 @@ fn complaint(command: &str, line: &str, entries: &[String]) -> Option<String> {
 #[test]
 fn every_command_accepts_its_released_arguments() {
     let (mut command, mut help, mut missing) = ("", Vec::new(), Vec::new());
+    // Most commands occur in several releases, and each costs a process.
+    let mut known = BTreeMap::new();
     for line in sections("Command line") {
         if line.starts_with('`') {
             command = quoted(line).expect("a command in backticks").0;
-            let words = command.strip_prefix("flotilla").expect("our binary").trim_start();
-            let output = run(Path::new("."), format!("{words} -h").trim_start());
-            if !output.status.success() {
+            let entries = known.entry(command).or_insert_with(|| entries_of(command));
+            if entries.is_none() {
                 missing.push(format!("`{command}` is no command"));
             }
-            help = entries(&String::from_utf8_lossy(&output.stdout));
+            help = entries.clone().unwrap_or_default();
         } else if line.starts_with("* ") && line.contains("--storage-cache-bytes") {
             // This default was raised on purpose. Memtables take less in return, so a node needs no more memory.
             let line = line.replace("default: 64MiB", "default: 256MiB");
