@@ -4,21 +4,12 @@
 
 use flotilla_tests::cluster::{Cluster, flotilla};
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// Flags for the nodes. The browser script (`page.cjs`) counts ranges, so none may split by itself. It also
 /// needs some requests to count as slow.
 const OPTIONS: [&str; 6] = ["--split-bytes", "0", "--split-requests", "0", "--log-slow", "1ms"];
-
-/// Returns the folder in which `tests/run` installs the npm packages.
-fn packages() -> PathBuf {
-    let exe = std::env::current_exe().expect("a test has a path");
-    let target = exe.ancestors().nth(3);
-    target
-        .expect("tests run from target/PROFILE/deps")
-        .join("clients/node_modules")
-}
 
 fn script(scene: &str, cluster: &Cluster) -> Command {
     let (node, dir) = (&cluster.nodes[0], cluster.dir.path());
@@ -26,7 +17,6 @@ fn script(scene: &str, cluster: &Cluster) -> Command {
     command
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/page.cjs"))
         .args([scene, &node.http_port.to_string(), &node.resp_port.to_string()])
-        .env("NODE_PATH", packages())
         .env("FLOTILLA_BINARY", flotilla())
         .env("FLOTILLA_ENDPOINTS", format!("127.0.0.1:{}", node.quic_port))
         .env("FLOTILLA_CA", dir.join("ca.crt"))
@@ -36,10 +26,6 @@ fn script(scene: &str, cluster: &Cluster) -> Command {
 }
 
 fn play(scene: &str, nodes: usize, ranges: usize) {
-    assert!(
-        packages().join("playwright-core").exists(),
-        "playwright-core is not installed; run tests/run once"
-    );
     let mut cluster = Cluster::start(nodes, ranges, &OPTIONS);
     let errors = cluster.dir.path().join("page.log");
     let mut process = script(scene, &cluster)
@@ -64,6 +50,11 @@ fn play(scene: &str, nodes: usize, ranges: usize) {
     let status = process.wait().expect("it ends");
     let errors = std::fs::read_to_string(errors).unwrap_or_default();
     assert!(status.success(), "page.cjs {scene}: {status}\n{errors}");
+}
+
+#[test]
+fn the_page_shows_the_data_of_a_new_cluster_first() {
+    play("fresh", 1, 16);
 }
 
 #[test]
