@@ -1,0 +1,49 @@
+"""Chooses how the tests' build is compiled and linted on this machine."""
+
+from __future__ import annotations
+
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+# The version of Rust whose lints and format the code meets. .github/workflows/tests.yml installs it.
+LINTED_VERSION = "1.95"
+CLIPPY_SEPARATOR = "__CLIPPY_HACKERY__"
+
+
+@dataclass
+class Toolchain:
+    """The variables of the tests' build, and the reason why it does not enforce the lints, if there is one."""
+
+    variables: dict[str, str]
+    why_no_lints: str | None
+
+
+def detect(root: Path, in_ci: bool) -> Toolchain:
+    """Returns the settings for the installed compiler.
+
+    Clippy compiles as rustc does, and reports lints besides. With clippy-driver as the compiler of our crates, one
+    build therefore serves the lints and the tests. `cargo clippy` passes its arguments in the same way.
+    """
+    version = _rustc("--version").split()[1]
+    driver = Path(_rustc("--print", "sysroot")) / "bin/clippy-driver"
+    variables = {
+        "RUSTC_WORKSPACE_WRAPPER": str(root / "tests/compile"),
+        # The tests start many short processes, and each would spend about 0.1 s on collecting entropy from the
+        # processor's jitter. Without that source, AWS-LC seeds its generator from the operating system.
+        "AWS_LC_SYS_NO_JITTER_ENTROPY": "1",
+    }
+    if in_ci:
+        # CI builds once and uses no debugger. Other crates keep the processors busy, so dividing a crate into
+        # several units would only add work.
+        variables.update(CARGO_INCREMENTAL="0", CARGO_PROFILE_DEV_DEBUG="0", CARGO_PROFILE_DEV_CODEGEN_UNITS="1")
+    if not driver.exists():
+        return Toolchain(variables, "clippy is missing; run `rustup component add clippy`")
+    if not in_ci and not version.startswith(f"{LINTED_VERSION}."):
+        return Toolchain(variables, f"the code meets the lints of Rust {LINTED_VERSION}, and this is Rust {version}")
+    variables.update(CLIPPY_DRIVER=str(driver), CLIPPY_ARGS=f"-D{CLIPPY_SEPARATOR}warnings{CLIPPY_SEPARATOR}")
+    return Toolchain(variables, None)
+
+
+def _rustc(*arguments: str) -> str:
+    return subprocess.run(["rustc", *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
