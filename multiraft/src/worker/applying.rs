@@ -26,6 +26,9 @@
 //!   them can take seconds. Followers that have not caught up therefore have a separate queue with its own
 //!   time limit. The requests of a leader do not wait for that round, and busy leaders cannot starve the
 //!   followers. Both queues still share the loads, which are awaited in the order of their IDs.
+//!
+//! A worker finishes a batch before it turns to another group. If each entry holds many pipelined writes, a
+//! replica that catches up can therefore delay the worker's other groups.
 
 use super::clock::Clock;
 use super::{Worker, touch};

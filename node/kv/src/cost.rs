@@ -5,6 +5,9 @@
 //!
 //! The estimate covers the work that follows from the request itself. Applying limits the work that depends on stored
 //! data, with `limits::EXEC_ROWS_BYTES_MAX` and with the budget for collections.
+//!
+//! That budget counts neither the length of the key for each element that is read, nor the recently deleted
+//! elements that a scan passes.
 
 use crate::command::{Command, DecodedStep};
 use crate::info::Keys;

@@ -3,6 +3,9 @@
 //!
 //! Every replica makes the estimate for every command that arrives. The growth of most commands follows from the
 //! number that identifies them in the log, so only the others are decoded.
+//!
+//! A replica therefore decodes `SETRANGE`, `SETBIT`, `BITFIELD`, `SORT`, `ZUNIONSTORE` and its relatives,
+//! `XGROUP`, `XREADGROUP`, and the native client's batches and compare-and-set more than once.
 
 use crate::command::{Command, DecodedStep, TYPED};
 use crate::encoding::{Slice, body};

@@ -1,4 +1,7 @@
 //! Lets one connection compute for a long time without delaying the other connections of its thread.
+//!
+//! Two additional threads take such work. A third command with very many arguments or a very long reply holds
+//! its gateway thread, for up to about a second.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;

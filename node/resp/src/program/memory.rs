@@ -1,4 +1,7 @@
 //! Limits the memory that all programs of a node hold in fetched rows, in Lua and in unread replies.
+//!
+//! The reply of a command that a script calls counts only while it is converted for Lua, which is after the
+//! node has built it.
 
 use crate::limits::{PROGRAM_BYTES_FREE, PROGRAMS_BYTES_MAX};
 use bytes::Bytes;

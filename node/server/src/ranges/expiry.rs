@@ -10,6 +10,9 @@
 //! enough entries for twice the deadlines and members that the range has written since its previous turn. So
 //! cleanup outruns the writers whatever commands they use, and a backlog without writers delays other
 //! requests by only one entry.
+//!
+//! A round of reaping waits for up to `TIMEOUT` if a large `RENAME` or a long script holds one of its
+//! collections, which also delays the range's other collections.
 
 use bytes::Bytes;
 use flotilla_kv::limits::{CLEANED_KEYS_MAX, PURGE_KEYS_MAX, REAPED_ELEMENTS_MAX};

@@ -3,6 +3,9 @@
 //! A task is polled by the thread that delivers the outcome that it waits for. That saves a thread switch in
 //! each step of a transaction, and makes the order of steps deterministic in the simulator. That thread is
 //! usually a worker, so a task that computes for a long time gets a thread of its own.
+//!
+//! A node has at most 16 such threads. Workers compute any further long transactions, and short requests for
+//! large values.
 
 use super::lock;
 use crate::requests::Shared;
