@@ -552,7 +552,7 @@ pub const TABLE: &[OptionSpec] = &[
         form: "LETTERS",
         default: "",
         doc: "The keyspace notifications to publish, such as `Ex` for expired keys. CONFIG SET overrides it. By \
-             default, there are none. See docs/reference/redis-notifications.md.",
+             default, there are none. See docs/reference/redis.md.",
         scope: Scope::Any,
         set: |o, v| values::event_classes(v).map(|letters| o.resp.notify_keyspace_events = letters),
     },
