@@ -1,7 +1,7 @@
 //! Describes a command or a query to the rest of the node.
 //!
 //! Each command states in a [`CommandInfo`] what the node must know without running it. The following
-//! mechanisms derive from that description, so none of them has its own list of commands:
+//! mechanisms derive from that description:
 //!
 //! | field | used for |
 //! |---|---|
@@ -11,6 +11,9 @@
 //! | `level` | withholding the command until every node can apply it |
 //!
 //! No field has a default, so a command without a complete description does not compile.
+//!
+//! `growth::peek` has a second list of common commands, so that it can find their growth without decoding
+//! them. It must agree with their descriptions, which the fuzz target for commands checks.
 
 use crate::encoding::Slice;
 use crate::keyspace::span::Span;

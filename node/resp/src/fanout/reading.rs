@@ -22,7 +22,7 @@
 //! repeated if keys kept changing, because a transaction within one range leaves no date.
 //!
 //! A key that the command names several times is read once. All keys are read in a single request inside a
-//! transaction, with `resp.strict`, and if the range's leader does not support `MultiGet`.
+//! transaction, and with `resp.strict`.
 
 use super::part::{Keys, Part};
 use crate::limits::{GATHERED_BYTES_MAX, LOOK_NAMES_BYTES_MAX, PAYLOAD_BYTES_MAX, ROUNDS_MAX};
