@@ -121,6 +121,13 @@ pub type ReleasedState = Box<dyn Any + Send + Sync>;
 /// The implementation must be deterministic. Given the same state and the same entries, every replica must
 /// reach the same new state and produce the same answers. So it must not use the wall clock or random
 /// numbers, and it cannot report I/O errors. If it cannot read or write its state, it must exit the process.
+///
+/// [`freeze`](Self::freeze) must hand **all** state to the checkpoint, including state that is only in
+/// memory, because the log before it will be discarded. [`clock`](Self::clock) must survive a restart.
+///
+/// The methods run inside the worker's turns, so a slow call delays heartbeats and all groups of the worker.
+/// To load rows in the background, implement `prepare`, `try_query` and `loaded`. These are only hints, so
+/// `apply` and `query` must still be able to read from the disk.
 pub trait StateMachine {
     /// Applies committed entries in order. The worker passes each entry exactly once. Must push exactly one
     /// answer per entry onto `answers`, which may already hold those of [`try_apply`](Self::try_apply). The answer is

@@ -82,6 +82,25 @@ impl Default for StorageOptions {
 ///
 /// All nodes of a cluster must use `CustomStorage`, because other storages have other snapshot formats. Their
 /// stores may differ. Splitting a group is not supported, and `node::Builder` never does it.
+///
+/// # Costs and limits
+///
+/// * All log batches that wait go into one `write`. A command is stored once in the log, and the rows that it
+///   changes are stored at the next checkpoint. [`StorageOptions`] decides when that starts. A worker keeps
+///   the previous checkpoint's changes in memory, and a start reads all logs into memory.
+/// * Log writes wait while the adapter writes a checkpoint, transfers about 1 MiB of a snapshot, or reads old
+///   entries for about 20 ms. Smaller checkpoints make these pauses shorter.
+/// * Reading a row that has not changed recently calls `get` or `scan`, and the other groups of that worker
+///   wait. There is no read cache. The first page of a scan holds 16 rows, however large they are.
+/// * A value holds one row, one command of up to 16 MiB, or 256 KiB of a saved machine.
+/// * The rows of a removed or replaced replica are deleted in the background, up to 4,096 rows or about 1 MiB
+///   in each write. A start deletes the remaining ones before it returns.
+/// * Snapshots may have any size. A receiver stores the new rows next to the old ones until it switches to
+///   them. A sender stores a copy of each row that changes before it is sent.
+/// * Every value has a checksum. A missing log entry, group or tombstone is detected too, but a row that the
+///   store loses entirely is not.
+/// * Stopping a node waits for its current write, so give network calls a timeout. Time during which the
+///   process is paused does not count towards the minute after which a call is a fatal error.
 #[derive(Clone, Debug)]
 pub struct CustomStorage<S> {
     store: S,

@@ -13,6 +13,24 @@
 //!                                   v
 //!               network.send, storage.submit, machine.apply, ticket.answer
 //! ```
+//!
+//! Most programs should use the `node` module instead, where these calls correspond:
+//!
+//! | `host` | `node` |
+//! |---|---|
+//! | `Store::open`, `Intake::new`, `Transport::start`, sinks, `Host::start` | `Builder::new(..).start()` |
+//! | `StateMachine` | `Machine` |
+//! | `Control::Create` with a `Birth` on each node, then `campaign` | `found` |
+//! | `write_many` | `Session::write_batch` |
+//! | `change_membership`, with replica IDs | `set_voters`, `add_voter`, `remove`, `replace`, with node IDs |
+//! | `Refusal::NotLeader` | automatic forwarding, until `Options::timeout` |
+//! | `Failure::Unknown` | `Error::Unknown` |
+//! | `Raft::metrics` | `Raft::watch` |
+//! | an `Observer` | `Node::metrics` |
+//! | `Raft::snapshot`, then `truncate` | `compact` |
+//! | `Host::stop` | dropping the `Node` |
+//!
+//! Unlike the builder, a host does not reject a disk that was emptied or rolled back.
 
 mod clock;
 #[cfg(feature = "node")]

@@ -11,6 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A network that is configured but not yet open.
+///
+/// An implementation must keep these rules:
+///
+/// * A frame of up to 32 MiB arrives complete and unchanged, or not at all. Frames on one lane arrive in
+///   order for the lifetime of a link.
+/// * Each side of a link calls [`Arrivals::admit`] **before it delivers anything**.
+/// * A call is delivered **at most once**. It may be reported as `NotSent` only if the request certainly did
+///   not arrive, because the library then resends the write.
+/// * Snapshots require `send_bulk`, which must not delay frames.
 pub trait Network {
     /// Returns the ID of the cluster. The storage rejects a disk that was created for another cluster.
     fn cluster(&self) -> [u8; 16];

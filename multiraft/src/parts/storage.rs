@@ -10,6 +10,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// A node's storage (its disk) that is configured but not yet open.
+///
+/// An implementation must keep these rules:
+///
+/// * If it cannot write, it reports a fatal error to its [`FatalHandler`], and neither writes nor
+///   acknowledges anything afterwards. A storage that ignores the handler must exit the process.
+/// * It accepts any write within the limits that its log's `room` and `payload_bytes_max` report.
+/// * When every worker has frozen, the frozen [`Rows`] and their log positions become durable together, and
+///   not before the entries that they reflect.
+/// * **A restart finds exactly the rows of the last durable checkpoint**, even after a clean shutdown. It
+///   also recovers every acknowledged batch and every tombstone.
 pub trait Storage {
     /// The type of one worker's Raft log.
     type Log: RaftStorage + Send + 'static;

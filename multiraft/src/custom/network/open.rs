@@ -28,6 +28,27 @@ const NAME_BYTES_MAX: usize = 1024;
 ///
 /// It admits peers, batches and orders frames, delivers calls at most once, and transfers snapshots. It
 /// neither authenticates nor encrypts, which is the transport's job.
+///
+/// # Costs and limits
+///
+/// Each peer has separate queues for control frames, entries, calls and replies, so a heartbeat never waits
+/// for entries or a snapshot. A queue holds up to 64 MiB, and has one request of up to 512 KiB in flight. A
+/// snapshot has a similar limit for each round trip, and no rate limit of its own. An overdue request is sent
+/// again while the first copy continues, so slow calls are not aborted while the peer responds to pings.
+///
+/// | item | value |
+/// |---|---|
+/// | requests of an idle node to each peer | about 4 per second |
+/// | threads | 2, and up to 1 for each admission or end of a snapshot in progress |
+/// | snapshots at a time | 8 sent and 8 received, in addition to the node's own limits |
+/// | first repetition of a request | after 0.2 s or more, depending on its size and the link's speed |
+/// | a link is down | after 8 errors for one request, or 10 s without any response |
+/// | pause between attempts to connect | 5 ms, doubling up to 1 s |
+/// | the stream of a silent sender is closed | after 30 s |
+/// | wait before an empty node founds a group | 3 s after its start |
+///
+/// A node that has moved advertises its new address. A peer tries that address after a second without a link
+/// at the configured one. Two nodes cannot connect if each is configured with an old address of the other.
 pub struct CustomNetwork {
     transport: AnyTransport,
     cluster: String,
