@@ -5,7 +5,7 @@
 //! depends on [`Replica::review_writes`] to notice a lost append and to announce its commit index.
 //!
 //! Nothing here has an effect unless the host calls [`Replica::step_with`]. The rules G1 to G4 are those of
-//! `docs/internals/node-leases.md`, which has the safety argument.
+//! `docs/internals/raft.md`, which has the safety argument.
 
 use crate::bugs::{self, ExtraBug};
 use crate::message::{AppendOutcome, Envelope, Message};

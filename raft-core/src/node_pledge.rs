@@ -2,7 +2,7 @@
 //!
 //! The node of the followers has a [`PledgeGiver`] for each other node, and the node of the leaders has a
 //! [`PledgeHolder`]. The host carries requests and responses between them. The rules N1 to N5 are those of
-//! `docs/internals/node-leases.md`, which has the safety argument.
+//! `docs/internals/raft.md`, which has the safety argument.
 
 use crate::bugs::{self, ExtraBug};
 use crate::options::Options;

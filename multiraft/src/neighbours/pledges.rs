@@ -1,4 +1,4 @@
-//! Exchanges the node pledges of this node with each other node (see `docs/internals/node-leases.md`).
+//! Exchanges the node pledges of this node with each other node (see `docs/internals/raft.md`).
 //!
 //! A request is a heartbeat of the reserved group [`GroupId::NODE_LEASES`], and its response is that of an ordinary
 //! heartbeat. A node without node leases treats the request like any message of a group that it does not have, so the

@@ -1,6 +1,6 @@
 //! The worker's part in node leases, with which quiescent groups serve requests without heartbeats.
 //!
-//! `docs/internals/node-leases.md` describes the protocol. The worker sends the commit indexes of all its quiescent
+//! `docs/internals/raft.md` describes the protocol. The worker sends the commit indexes of all its quiescent
 //! leaders in one list for each node. It also skips the visit to a quiescent replica after an input that gives it
 //! nothing to do, such as a follower's durable write or the acknowledgement that a majority did not need.
 

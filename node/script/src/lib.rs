@@ -1,7 +1,7 @@
 //! The Lua 5.1 sandbox that runs Redis 7.0 scripts.
 //!
 //! An [`Engine`] runs a [`Script`] within [`Limits`], and sends the script's commands to a [`Host`]. The crate
-//! knows no command and no protocol. `docs/internals/lua.md` explains the sandbox and lists its limits.
+//! knows no command and no protocol. `docs/internals/programs.md` explains the sandbox and its limits.
 //!
 //! * `engine.rs` owns the Lua state, and `compile.rs` compiles scripts.
 //! * `sandbox.lua` builds the environment that scripts see, and `library/` has the functions written in Rust.

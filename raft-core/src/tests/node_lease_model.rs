@@ -1,4 +1,4 @@
-//! Explores every state of a small model of node leases (`docs/internals/node-leases.md`).
+//! Explores every state of a small model of node leases (`docs/internals/raft.md`).
 //!
 //! The model has one leader and one follower, and checks steps 1 to 3 of the argument: whenever the leader counts on
 //! the follower, the follower may not vote. The remaining steps are the usual intersection of majorities.

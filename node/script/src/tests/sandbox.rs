@@ -1,4 +1,35 @@
 //! Tests that a script cannot exceed its limits, affect a later script, or use a known flaw of Lua.
+//!
+//! The embedded source does not have Redis's patches, so the sandbox closes each vulnerability that applies.
+//! Each item names the flaw, and then the reason why it does not apply here.
+//!
+//! * **CVE-2026-23631.** A replica frees the engine while a script runs. Each thread owns its engine, and
+//!   nothing resets it during a run.
+//! * **CVE-2025-67733 (Valkey).** An error text injects further replies. Line breaks in errors and statuses
+//!   are replaced.
+//! * **CVE-2025-49844.** The parser uses the chunk name after it was collected. The engine keeps a reference
+//!   to the only chunk name, and scripts cannot compile code.
+//! * **CVE-2025-46817.** `unpack` overflows an integer. A wrapper checks the bounds.
+//! * **CVE-2025-46818.** A script changes the metatables of basic types, or another function's environment.
+//!   The metatable of strings is hidden, and `getfenv`, `setfenv` and `newproxy` do not exist.
+//! * **CVE-2025-46819.** The lexer overflows on the delimiter of a long string. A script has at most 1 MiB.
+//!   This has no test of the overflow itself.
+//! * **CVE-2024-46981.** A script manipulates the garbage collector. Scripts have neither `collectgarbage`
+//!   nor finalizers.
+//! * **CVE-2024-31449, CVE-2022-24834, CVE-2020-14147, CVE-2018-11218, CVE-2018-11219, CVE-2015-8080.**
+//!   `bit`, `cjson`, `cmsgpack` or `struct` overflows a buffer or an integer. The libraries are written in
+//!   Rust.
+//! * **CVE-2022-24735.** A script injects code into later scripts. Globals and libraries are read-only.
+//! * **CVE-2022-24736.** A script causes a null pointer dereference. Globals are read-only, and Rust code
+//!   checks the type of every value that it reads.
+//! * **CVE-2022-0543.** Debian's build exposes the library `package`. That library is never loaded.
+//! * **CVE-2021-32672.** The debugger reads beyond its buffer. There is no debugger.
+//! * **CVE-2021-32626.** A deep reply overflows the Lua stack. Replies are converted in Rust, and their depth
+//!   is limited.
+//! * **CVE-2015-4335.** A script loads crafted bytecode. Scripts are accepted only as text, and cannot load
+//!   code.
+//! * **CVE-2014-5461.** A function with many parameters and `...` overflows the stack. The embedded `ldo.c`
+//!   has the fix.
 
 use std::time::{Duration, Instant};
 
