@@ -1,5 +1,5 @@
 //! Defines the core workloads of the Yahoo! Cloud Serving Benchmark (YCSB), and the keys of their records.
-//! `docs/operating/benchmarks.md` lists the differences from YCSB.
+//! `docs/operating/sizing.md` lists the differences from YCSB.
 
 use super::distribution::{Distribution, scramble};
 use super::operation::{Mix, Operation};

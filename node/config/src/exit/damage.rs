@@ -35,7 +35,7 @@ pub fn guard(data_dir: &Path) -> Result<(), Failure> {
     let path = path.display();
     let message = format!("{path} exists, because this node has exited with code 71 before: {reason}");
     Err(Failure::new(Code::Corruption, message).hint(format!(
-        "if data is corrupt, replace this node (see docs/operating/disks.md). If a file was only missing or \
+        "if data is corrupt, replace this node (see docs/operating/runbooks.md). If a file was only missing or \
          misplaced, correct that, delete {path}, and start the node again"
     )))
 }

@@ -447,7 +447,7 @@ pub const TABLE: &[OptionSpec] = &[
         doc: "The usual bytes per second that the scrubber reads, or 0 to disable it. The scrubber \
              verifies all checksums in the state file and the log while the node runs. If it finds \
              corruption, the node exits with code 71. Without the scrubber, corruption in data that is \
-             never read goes undetected. See docs/operating/disks.md.",
+             never read goes undetected. See docs/operating/runbooks.md.",
         scope: Scope::Any,
         set: |o, v| size(v, 0, TIB).map(|n| o.storage.scrub_rate = n),
     },
@@ -468,7 +468,7 @@ pub const TABLE: &[OptionSpec] = &[
         doc: "The maximum bytes per second that audits started by this node read on each node, or 0 to \
              start none. A node audits the ranges that it leads. In an audit, the replicas of a range \
              compare checksums of their state, and a replica that differs from the majority is quarantined \
-             (`barred`). See docs/operating/audits.md.",
+             (`barred`). See docs/operating/runbooks.md.",
         scope: Scope::Any,
         set: |o, v| size(v, 0, TIB).map(|n| o.audit.rate = n),
     },
