@@ -1,4 +1,29 @@
 //! The result of a run, and the minimum activity that a run needs in order to count.
+//!
+//! Most totals count the event that they name. These need an explanation:
+//!
+//! * `overtaking reads`: The reads that were answered ahead of entries that waited for a load.
+//! * `probed reads`: The leased reads that were answered in the middle of a turn, without those of steps that
+//!   changed no answer.
+//! * `marked retries`, `kept answers`: The further copies of requests in `Once`, and those that got a stored
+//!   answer.
+//! * `windowed writes`: The writes that took effect with a slot.
+//! * `slot answers`, `long slot answers`: The further copies of those writes that got the stored answer, and
+//!   those whose answer exceeded 1 KiB.
+//! * `divided copies`, `expired copies`: The copies with a slot that a range answered with `Divided` or
+//!   `Expired`.
+//! * `write batches`, `batched reads`: The batches of writes that succeeded, and the single reads that
+//!   succeeded in batches.
+//! * `batches returned`: The batches that failed as a whole, for example with `Locked` or `WrongRange`.
+//! * `suspicions`: The `Abort` requests that the simulator sent for running attempts.
+//! * `commits after abort`, `locks below floor`: The entries that a home rejected because their attempt had
+//!   ended.
+//! * `splits waited`, `merges waited`: The splits and freezes that a lock delayed.
+//! * `installs outdated`: The programs whose `Install` found that a key had changed.
+//! * `settling cleanups`: The cleanups that sent an `Install`, because their range had an unsettled write.
+//! * `withdrawn writes`: The writes that were withdrawn and ended as rejected.
+//! * `writes off cut links`: The marked writes that left the only cut link of a run in time.
+//! * `cuts with pending`: The cuts that found a committed transaction that was not installed everywhere.
 
 use super::check::Violation;
 use super::options::{Options, Recurrence};
