@@ -7,8 +7,8 @@
 //! A release that adds commands adds one level here, and makes it [`CURRENT_LEVEL`]. `cluster.json` and the
 //! heartbeats store the level in fields named `rules`.
 
-/// The level of release 0.1.2, which is the oldest release that can run in a cluster with this one. A node
-/// with a lower level is rejected, so commands of this level can always be proposed.
+/// The level of release 0.1.2. Every node that can run in a cluster with this one has at least this level, so
+/// commands of this level can be proposed without a check.
 pub const BASE_LEVEL: u16 = 8;
 
 /// The level of release 0.1.3, which adds `Command::Windowed`, `Command::CleanUp`, batches of reads, DUMP and

@@ -386,10 +386,6 @@ impl Service for ServiceHandle {
         Some(&self.shared.view.interests().journal)
     }
 
-    fn has_older_leaders(&self) -> bool {
-        self.shared.view.has_older_leaders()
-    }
-
     fn has_unsettled_write(&self, key: &[u8]) -> bool {
         self.shared.unsettled.contains(self.group_of(key))
     }

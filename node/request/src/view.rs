@@ -40,7 +40,7 @@ use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_service::interests::Interests;
 use multiraft::{GroupId, LeadershipChange, NodeId, Term, Turn};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -79,8 +79,6 @@ struct Shared {
     leader_changes: AtomicU64,
     /// The ranges that may no longer exist where the route table has them.
     missed: Mutex<BTreeSet<GroupId>>,
-    /// Whether a member of the cluster runs release 0.1.2.
-    has_older_leaders: AtomicBool,
 }
 
 /// The state of a range according to its local replica.
@@ -170,16 +168,6 @@ impl View {
     /// Returns the table of the gateways that wait for changes of keys.
     pub fn interests(&self) -> &Interests {
         &self.shared.interests
-    }
-
-    /// Records whether a member of the cluster runs release 0.1.2. See `Service::has_older_leaders`.
-    pub fn set_has_older_leaders(&self, has_any: bool) {
-        self.shared.has_older_leaders.store(has_any, Ordering::Relaxed);
-    }
-
-    /// Returns `true` if a member of the cluster runs release 0.1.2.
-    pub(crate) fn has_older_leaders(&self) -> bool {
-        self.shared.has_older_leaders.load(Ordering::Relaxed)
     }
 
     /// Records whether a restore has fenced keys in the local replica of `group`.

@@ -332,7 +332,6 @@ impl Node {
         let has_fields = spec.arity <= -5 && spec.group == "hash";
         (has_fields || spec.group == "geo" || matches!(spec.name, "dump" | "restore"))
             && !self.service.allows(WINDOW_LEVEL)
-            && !self.service.has_older_leaders()
             && self.started.elapsed() < self.options.request_timeout
     }
 

@@ -171,11 +171,6 @@ pub trait Service: Send + Sync {
         let _ = level;
         true
     }
-    /// Returns `true` if a node of release 0.1.2 may lead a range. Such a leader lets transactions pass reservations, so a
-    /// program that made them wait in other ranges could deadlock with them.
-    fn has_older_leaders(&self) -> bool {
-        false
-    }
     /// Returns `true` if a write of this node to the range of `key` has ended as unknown, and the range has answered no
     /// later write. Only another write then ensures that the first one takes effect before it or never.
     fn has_unsettled_write(&self, key: &[u8]) -> bool {

@@ -34,8 +34,6 @@ pub(crate) struct FollowArguments {
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = values::positive::<u64>)]
     full_after: u64,
     /// Start with a full backup even if the repository has a chain to continue.
-    ///
-    /// Pass this once after you have put back copies of the data directories, if a node runs 0.1.2.
     #[arg(long)]
     new_chain: bool,
     #[command(flatten)]

@@ -30,11 +30,6 @@ impl Reservation {
         random >> (Self::ZERO_BITS + 1)
     }
 
-    /// Returns the ID of a new holder whose reservations let transactions across ranges pass, given a random number.
-    pub fn new_yielding_holder(random: u64) -> u64 {
-        random | 1 << (u64::BITS - 1)
-    }
-
     /// Returns the reservation of a read that only delays new transactions across ranges, given a random number.
     /// A leader of 0.1.2 takes it for a program's reservation, which also delays other writes.
     pub fn of_reader(random: u64) -> Reservation {

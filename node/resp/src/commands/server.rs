@@ -2,7 +2,7 @@
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use super::info::info;
-use super::tracking::{check_nodes, reply_when_settled};
+use super::tracking::reply_when_settled;
 use crate::fanout::counts::Count;
 use crate::fanout::flush::Flush;
 use crate::fanout::gather::{Gather, Join};
@@ -161,9 +161,6 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
         seen.push(*name);
     }
     if let Some(letters) = events {
-        if !letters.is_empty() {
-            check_nodes(call)?;
-        }
         call.node.notifier.set(letters);
         return Ok(reply_when_settled(call));
     }

@@ -22,7 +22,6 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
         call.reply().ok();
         return Ok(None);
     }
-    check_nodes(call)?;
     let (notifier, client) = (&call.node.notifier, &call.session.client);
     if call.session.tracking.is_some_and(|mode| mode != options.mode) {
         return Err("ERR You can't switch the mode before disabling tracking for this client".into());
@@ -75,14 +74,6 @@ fn parse(call: &Call<'_>) -> Result<TrackingOptions, Refused> {
 pub(super) fn stop(call: &mut Call<'_>) {
     if call.session.tracking.take().is_some() {
         call.node.notifier.trackers.remove(call.session.client.id);
-    }
-}
-
-/// Returns an error if some node keeps no journal.
-pub(super) fn check_nodes(call: &Call<'_>) -> Result<(), Refused> {
-    match call.node.service.has_older_leaders() {
-        true => Err("ERR changes of keys cannot be reported until all nodes are upgraded".into()),
-        false => Ok(()),
     }
 }
 

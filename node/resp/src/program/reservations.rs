@@ -83,10 +83,7 @@ impl<'s> Reservations<'s> {
         Reservations {
             service,
             holders,
-            holder: match service.has_older_leaders() {
-                true => Reservation::new_yielding_holder(random()),
-                false => Reservation::new_holder(random()),
-            },
+            holder: Reservation::new_holder(random()),
         }
     }
 
