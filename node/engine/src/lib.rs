@@ -1,4 +1,4 @@
-//! The parts of a running node that work for each request, or for each turn of a worker.
+//! The parts of a running node that work for each request, for each turn of a worker, or for each range.
 //!
 //! `flotilla-server` starts a node and runs its background tasks. That code mostly waits, so only the profile
 //! `dist` optimizes it. This crate is always optimized. Rust compiles a generic function in the crate that calls
@@ -13,8 +13,10 @@
 //! - [`redis`] starts the Redis gateway.
 //! - [`native`] is the gateway for native clients. [`rejection`] converts a range's refusal into their error,
 //!   and [`attribution`] records the user of an admin request.
+//! - [`usage`] reports the load of all ranges to the scheduler, and [`leaders`] logs the changes of their leaders.
 
 pub mod attribution;
+pub mod leaders;
 pub mod native;
 pub mod redis;
 pub mod rejection;
@@ -22,4 +24,5 @@ pub mod routing;
 pub mod runtime;
 pub mod transfers;
 pub mod turns;
+pub mod usage;
 pub mod workers;

@@ -8,7 +8,6 @@ pub mod feeds;
 mod heat;
 pub(crate) mod history;
 pub mod inquiry;
-mod leaders;
 pub(crate) mod monitor;
 pub(crate) mod orders;
 mod page;

@@ -143,7 +143,7 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
         _ => return None,
     };
     let info = command.info();
-    debug_assert_eq!(
+    assert_eq!(
         info.level, BASE_LEVEL,
         "a newer command must be checked with `Service::allows`"
     );

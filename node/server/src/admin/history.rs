@@ -4,10 +4,10 @@
 use super::Overview;
 use super::heat::{Heat, Span};
 use super::inquiry::{IDLE, Question, RangeLoad};
-use super::leaders::Leaders;
 use super::stats::Mark;
 use super::traffic::{Curve, TrafficMeter};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
+use flotilla_engine::leaders::Leaders;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_request::time::{every, wall_clock};
 use flotilla_telemetry::checks::Kind;

@@ -2,10 +2,10 @@
 //! has its own implementation.
 
 use crate::cluster::heartbeats::Heartbeats;
-use crate::cluster::usage::Notes;
 use crate::cluster::{catch_up, gossip, live_peers};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use flotilla_engine::transfers::TransferBoard;
+use flotilla_engine::usage::Notes;
 use flotilla_meta::fault::Fault;
 use flotilla_request::apply::Loads;
 use flotilla_request::view::space_rejections::SpaceRejections;

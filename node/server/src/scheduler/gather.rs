@@ -3,10 +3,11 @@
 //! The range map and the running operations come from the meta group, the nodes' health from links and
 //! heartbeats, and the load of each range from its leader.
 
+use crate::cluster::ANSWER_TIMEOUT;
 use crate::cluster::heartbeats::Heartbeats;
-use crate::cluster::usage::{self, UsageSource};
 use crate::cluster::{fitness, gossip, live_peers};
 use crate::meta_client::MetaClient;
+use flotilla_engine::usage::{self, UsageSource};
 use flotilla_meta::{Failed, KnownRange, NodeRecord};
 use flotilla_placement::cluster_state::{ClusterState, Health, Node};
 use flotilla_placement::compose::{add_usage, compose, mark_unresponsive};
@@ -144,7 +145,7 @@ impl Gatherer {
             let mut asked: tokio::task::JoinSet<_> = asked
                 .map(|peer| {
                     let transport = transport.clone();
-                    async move { Some((peer, usage::ask(&transport, peer).await?)) }
+                    async move { Some((peer, usage::ask(&transport, peer, ANSWER_TIMEOUT).await?)) }
                 })
                 .collect();
             while let Some(Ok(told)) = asked.join_next().await {

@@ -1,7 +1,6 @@
 //! Reports the size, load, learners and lock waits of the ranges that a node leads. Only the leader knows these, and the
 //! placement scheduler needs them.
 
-use super::ANSWER_TIMEOUT;
 use bytes::Bytes;
 use flotilla_placement::usage::{BorderWaits, Usage, Used};
 use flotilla_request::apply::{Audits, Loads};
@@ -10,19 +9,20 @@ use flotilla_request::view::View;
 use multiraft::{GroupId, Membership, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::oneshot;
 use transport_quic::Transport;
 
 /// Data that other tasks on this node collect for the next usage report.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub struct Notes {
     learners: Mutex<BTreeMap<GroupId, Vec<u64>>>,
     moves: Mutex<BTreeMap<u64, u32>>,
 }
 
 impl Notes {
     /// Records the learners in the `membership` of a group that this node leads.
-    pub(crate) fn members(&self, group: GroupId, membership: &Membership) {
+    pub fn members(&self, group: GroupId, membership: &Membership) {
         let homes = membership
             .learners
             .iter()
@@ -34,12 +34,12 @@ impl Notes {
     }
 
     /// Returns the nodes with a learner of each group, as of the last time that this node led the group.
-    pub(crate) fn learners(&self) -> BTreeMap<GroupId, Vec<u64>> {
+    pub fn learners(&self) -> BTreeMap<GroupId, Vec<u64>> {
         lock(&self.learners).clone()
     }
 
     /// Records how often the scheduler on this node has moved each range.
-    pub(crate) fn moved(&self, moves: BTreeMap<u64, u32>) {
+    pub fn moved(&self, moves: BTreeMap<u64, u32>) {
         *lock(&self.moves) = moves;
     }
 }
@@ -49,7 +49,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Responds to the usage requests of other nodes.
-pub(crate) struct UsageSource {
+pub struct UsageSource {
     pub node: NodeId,
     pub loads: Arc<Loads>,
     pub audits: Arc<Audits>,
@@ -59,7 +59,7 @@ pub(crate) struct UsageSource {
 
 impl UsageSource {
     /// Returns the encoded usage report, or `None` if `call` is not a usage request.
-    pub(crate) fn answer(&self, call: &[u8]) -> Option<Bytes> {
+    pub fn answer(&self, call: &[u8]) -> Option<Bytes> {
         (call == [CallKind::Usage.tag()]).then(|| {
             [&[CallKind::Usage.tag()], &self.here().encode()[..]]
                 .concat()
@@ -68,7 +68,7 @@ impl UsageSource {
     }
 
     /// Returns this node's usage report.
-    pub(crate) fn here(&self) -> Usage {
+    pub fn here(&self) -> Usage {
         let (rates, learners) = (self.loads.rates(), self.notes.learners());
         let used = |group: GroupId| {
             let load = rates.get(&group).filter(|_| group != GroupId::META);
@@ -97,14 +97,14 @@ impl UsageSource {
     }
 }
 
-/// Requests the usage report of a linked node. Returns `None` if no valid response arrives in time.
-pub(crate) async fn ask(transport: &Transport, node: NodeId) -> Option<Usage> {
+/// Requests the usage report of a linked node. Returns `None` if no valid response arrives within `timeout`.
+pub async fn ask(transport: &Transport, node: NodeId, timeout: Duration) -> Option<Usage> {
     let (waiter, answer) = oneshot::channel();
     transport.call(node, Bytes::from(vec![CallKind::Usage.tag()]), |answered| {
         // The caller may have timed out and dropped the receiver.
         let _ = waiter.send(answered);
     });
-    let Ok(Ok(Ok(answered))) = tokio::time::timeout(ANSWER_TIMEOUT, answer).await else {
+    let Ok(Ok(Ok(answered))) = tokio::time::timeout(timeout, answer).await else {
         return None;
     };
     answered

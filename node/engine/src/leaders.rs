@@ -6,6 +6,9 @@ use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::admin::leaders";
+
 /// How long the first election after a start or a split may take before the range is logged as leaderless.
 const FIRST_ELECTION: Duration = Duration::from_secs(10);
 /// The maximum number of ranges that one log line lists.
@@ -13,7 +16,7 @@ const NAMED: usize = 8;
 
 /// The leadership of each range with a local replica, as of the previous check.
 #[derive(Default)]
-pub(super) struct Leaders(BTreeMap<GroupId, State>);
+pub struct Leaders(BTreeMap<GroupId, State>);
 
 #[derive(Clone, Copy)]
 enum State {
@@ -26,7 +29,7 @@ enum State {
 
 /// The changes of leadership between two checks.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Changes {
+pub struct Changes {
     lost: Vec<GroupId>,
     got: Vec<(GroupId, NodeId)>,
     /// The longest time for which a range in `got` had no leader.
@@ -34,7 +37,8 @@ pub(super) struct Changes {
 }
 
 impl Leaders {
-    pub(super) fn update(&mut self, led: BTreeMap<GroupId, LeaderInfo>, now: Instant) -> Changes {
+    /// Records the current leaders, and returns the changes since the previous call.
+    pub fn update(&mut self, led: BTreeMap<GroupId, LeaderInfo>, now: Instant) -> Changes {
         let mut changes = Changes::default();
         let next = |(group, led): (GroupId, LeaderInfo)| {
             let before = self.0.get(&group).copied().unwrap_or(State::New(now));
@@ -61,11 +65,12 @@ impl Changes {
         leader.map_or(State::Lost(now), State::Led)
     }
 
-    pub(super) fn log_changes(&self, node: NodeId) {
+    /// Logs one line for the ranges that have lost their leader, and one for those that have a new one.
+    pub fn log_changes(&self, node: NodeId) {
         let node = node.0;
         if let count @ 1.. = self.lost.len() {
             let ranges = named(self.lost.iter().map(|group| group.0.to_string()));
-            tracing::warn!(node, count, ranges, "ranges have no leader");
+            tracing::warn!(target: LOG_TARGET, node, count, ranges, "ranges have no leader");
         }
         if let count @ 1.. = self.got.len() {
             let ranges = named(
@@ -74,7 +79,7 @@ impl Changes {
                     .map(|(group, by)| format!("{} on node {}", group.0, by.0)),
             );
             let seconds_without = self.without.map(|without| without.as_secs_f64().round() as u64);
-            tracing::info!(node, count, ranges, seconds_without, "ranges have a new leader");
+            tracing::info!(target: LOG_TARGET, node, count, ranges, seconds_without, "ranges have a new leader");
         }
     }
 }
