@@ -404,7 +404,7 @@ async fn scan(
             is_cut: cut.is_some(),
             collections: collections as usize,
         };
-        omitted.add(client, &listed).await?;
+        omitted.add(client, &listed).await;
         if let Some(cut) = cut {
             return Ok((Some(cut.clone()), omitted));
         }

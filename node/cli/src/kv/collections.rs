@@ -1,6 +1,5 @@
 //! Explains keys that hold collections, which the native protocol and therefore `flotilla kv` cannot read.
 
-use crate::connect::failure;
 use crate::output::KeyFormat;
 use bytes::Bytes;
 use flotilla_client::protocol::WRONG_TYPE;
@@ -25,7 +24,7 @@ pub(super) fn unreadable(error: &Error, key: &[u8], database: u16) -> Failure {
     let kind = type_of(error);
     let detail = kind.map(|kind| format!(" of the type {kind}"));
     let message = format!(
-        "{WRONG_TYPE}{}, which `kv get` cannot show",
+        "{WRONG_TYPE}{}, which `kv get` cannot show; nothing was changed",
         detail.unwrap_or_default()
     );
     let key = as_shell_word(key);
@@ -77,21 +76,20 @@ pub(super) struct ListedPage<'a> {
 
 impl Omitted {
     /// Adds the collections of one page. A page only counts them, so their keys come from a scan without values.
-    pub(super) async fn add(&mut self, client: &Client, listed: &ListedPage<'_>) -> Result<(), Failure> {
+    pub(super) async fn add(&mut self, client: &Client, listed: &ListedPage<'_>) {
         let needs_keys = listed.is_cut || self.named.len() < NAMED_MAX;
         if listed.collections == 0 || !needs_keys {
             self.count += listed.collections;
-            return Ok(());
+            return;
         }
         let strings = &listed.page.rows;
         let limit = (strings.len() + listed.collections) as u32;
-        let all = client.scan(listed.start, listed.end, limit, false).await;
-        let mut keys: Vec<Bytes> = all
-            .map_err(failure)?
-            .rows
-            .into_iter()
-            .map(|(key, _)| key)
-            .collect();
+        let Ok(all) = client.scan(listed.start, listed.end, limit, false).await else {
+            // The names only add to the warning, so the list continues without them.
+            self.count += listed.collections;
+            return;
+        };
+        let mut keys: Vec<Bytes> = all.rows.into_iter().map(|(key, _)| key).collect();
         keys.retain(|key| strings.binary_search_by(|(other, _)| other.cmp(key)).is_err());
         self.count += if listed.is_cut {
             keys.len()
@@ -106,7 +104,6 @@ impl Omitted {
                 self.named.push((key, type_of(&error).map(str::to_owned)));
             }
         }
-        Ok(())
     }
 
     /// Returns the message about the omitted collections, or `None` if there are none.
@@ -144,7 +141,7 @@ mod tests {
         assert_eq!(
             failure.to_string().lines().collect::<Vec<_>>(),
             [
-                "the key holds a collection, which `kv get` cannot show",
+                "the key holds a collection, which `kv get` cannot show; nothing was changed",
                 "  hint: find its type on the Redis port: `redis-cli -p PORT -n 3 TYPE KEY`"
             ]
         );
