@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Draws how the scheduler moves replicas, and how even the nodes are, while things happen to a cluster of 3,000 ranges.
 
-FLOTILLA_BALANCE_CSV=$PWD/balance.csv cargo test -p flotilla-placement --lib three_thousand_ranges
+FLOTILLA_BALANCE_CSV=$PWD/balance.csv tests/run --only three_thousand_ranges
 docs/plots/balance.py balance.csv > docs/plots/balance.svg
 """
 import csv

@@ -815,7 +815,7 @@ const PAGE_INTRODUCTION: &str = "\
 # Redis commands
 
 <!-- Generated from node/resp/src/commands and tests/redis_exceptions.toml by
-`UPDATE_GOLDENFILES=1 cargo test -p flotilla-resp documentation`. -->
+`UPDATE_GOLDENFILES=1 tests/run --quick`. -->
 
 This page lists the supported commands, and their [differences from Redis](#differences-from-redis-7015).
 [The Redis gateway](redis.md) describes pipelines, limits and errors. The arity is the number of arguments,

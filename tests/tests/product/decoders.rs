@@ -2,8 +2,7 @@
 //! encodings that were truncated, changed, spliced or given huge lengths, and the fuzzing corpus
 //! (`tests/fuzz/corpus`).
 //!
-//! For a long run, use `PROPTEST_CASES=1000000 cargo test --release -p flotilla-tests --test product
-//! decoders::`.
+//! For a long run, use `PROPTEST_CASES=1000000 tests/run --only decoders::`.
 
 use flotilla_tests::decoders::{TARGETS, Target, corpus};
 use proptest::collection::vec;

@@ -658,7 +658,7 @@ fn cluster() -> String {
         (
             "Size of the right-hand range of a merge",
             bytes(meta::MERGED_BYTES_MAX),
-            "The merge is rejected.",
+            "`range merge` first divides a larger range.",
         ),
         (
             "Operations in flight, such as moves",

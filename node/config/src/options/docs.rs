@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 const HEAD: &str = "\
 # Configuration
 
-<!-- Generated from node/config/src/options/table.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla-config`. -->
+<!-- Generated from node/config/src/options/table.rs by `UPDATE_GOLDENFILES=1 tests/run --quick`. -->
 
 `flotilla start` accepts every option on this page as a flag, as an environment variable, and as a key in the
 TOML file named by `--config FILE` or `FLOTILLA_CONFIG`. Flags override the environment, the environment
@@ -32,7 +32,7 @@ Values are written as follows:
 const TOML_HEAD: &str = "\
 # This file lists every node option with its default value. config.md describes each one in full. Options
 # without a default are commented out and show an example. Use it with `flotilla start --config FILE`.
-# Generated from node/config/src/options/table.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla-config`.
+# Generated from node/config/src/options/table.rs by `UPDATE_GOLDENFILES=1 tests/run --quick`.
 ";
 
 /// The passwords that appear in the examples of this or an earlier release. A new node refuses them.

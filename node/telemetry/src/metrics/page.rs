@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 const HEAD: &str = "\
 # Metrics
 
-<!-- Generated from node/telemetry/src/metrics.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla-telemetry`. -->
+<!-- Generated from node/telemetry/src/metrics.rs by `UPDATE_GOLDENFILES=1 tests/run --quick`. -->
 
 Every node exports these metrics at `http://NODE:PORT/metrics` (option `listen.http`), in addition to the
 standard `process_*` metrics of Prometheus. No metric has a label per range, so a node with 10,000 ranges
