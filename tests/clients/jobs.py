@@ -31,9 +31,6 @@ def produce(enqueue, result_of):
         assert results == [number * number for number in range(len(jobs))], results
         return
     for number in itertools.count():
-        while os.path.exists(os.environ["JOBS_HOLD"]):
-            append("JOBS_HELD", number)
-            time.sleep(0.1)  # pace: The test removes the file.
         try:
             enqueue(number)
         except Exception as error:  # noqa: BLE001 - Each library wraps the errors of a connection in its own way.

@@ -23,8 +23,6 @@ if ARGV[0] == 'work'
 else
   Sidekiq.configure_client { |config| config.redis = options }
   (0..).each do |number|
-    next append('JOBS_HELD', number) if File.exist?(ENV.fetch('JOBS_HOLD'))
-
     RecordJob.perform_async(number)
     append('JOBS_ACKNOWLEDGED', number)
   rescue StandardError => e

@@ -6,8 +6,7 @@
 //! * `work PORT` runs a worker. It appends the number of each job that it does to the file `$JOBS_DONE`.
 //! * `produce PORT COUNT` enqueues the jobs from 0 to `COUNT - 1`, and checks their results.
 //! * `produce PORT --faults` enqueues jobs until it is killed. It appends the number of each acknowledged job to the
-//!   file `$JOBS_ACKNOWLEDGED`. Except for BullMQ, it pauses while the file `$JOBS_HOLD` exists, and then
-//!   appends to `$JOBS_HELD`.
+//!   file `$JOBS_ACKNOWLEDGED`.
 //!
 //! If `PORT` is a list with commas, the script uses those ports as Sentinels.
 
@@ -211,8 +210,6 @@ impl Queue {
             .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients"))
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("JOBS_DONE", &self.done)
-            .env("JOBS_HOLD", self.log.with_extension("hold"))
-            .env("JOBS_HELD", self.log.with_extension("held"))
             .env("JOBS_ACKNOWLEDGED", &self.acknowledged)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a log"))
