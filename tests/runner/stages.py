@@ -41,7 +41,7 @@ CLIENTS = _modules(
 )
 PROCESSES = "(package(flotilla-tests) & kind(test))"
 CLUSTER = f"{PROCESSES} - {COSTS} - {FIRST_PROTOCOL} - {BACKUPS} - {CLIENTS}"
-SEEDED = f"(({change.SEEDED_BUGS}) | (kind(lib) & test(/every_(seeded|known)_bug_is_found/)))"
+SEEDED = f"(({change.SEEDED_BUGS}) | (kind(lib) & test(/(every|each)_(seeded|known)_bug_is_found|finds_every_bug/)))"
 UNITS = f"all() - {PROCESSES} - {SEEDED}"
 
 # The groups of tools that the tests with real processes use.

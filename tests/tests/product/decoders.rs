@@ -155,8 +155,9 @@ fn apply(bytes: &mut Vec<u8>, edit: &Edit, files: &[Vec<u8>]) {
 /// is set, it gives the exact number.
 fn many() -> ProptestConfig {
     let usual = ProptestConfig::default();
+    let is_thorough = std::env::var_os("FLOTILLA_THOROUGH").is_some();
     ProptestConfig {
-        cases: usual.cases * 40,
+        cases: usual.cases * if is_thorough { 40 } else { 8 },
         failure_persistence: None, // failing inputs go into the corpus instead
         ..usual
     }
