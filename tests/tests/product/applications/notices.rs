@@ -64,7 +64,7 @@ impl Listener {
     }
 }
 
-const WRITES: &str = "SET a 1; SET a 2 NX; SET a 2 EX 99; PERSIST a; INCR a; INCRBYFLOAT a 1; APPEND a 1; SETRANGE a 0 1; SETBIT a 99 1; GETEX a EX 9; \
+const WRITES: &str = "SET a 1; SET a 2 NX; SET a 2 EX 99; PERSIST a; INCR a; INCRBYFLOAT a 1; APPEND a 1; SETRANGE a 0 1; SETBIT a 99 1; GETEX a EX 999; \
     RENAME a z; COPY z a; MOVE a 1; GETDEL z; MSET a 1 z 1; EXPIRE a 0; DEL a z; HSET a f 1; HINCRBY a f 1; HDEL a none; HDEL a f; \
     RPUSH a 1 2 3 4; LSET a 0 5; LMOVE a a LEFT RIGHT; LMOVE a z LEFT LEFT; BRPOP z 1; SORT a STORE z; LREM a 0 5; LTRIM a 1 0; \
     SADD a 1 2; SUNIONSTORE z a; SREM z 1; SMOVE a z 1; SPOP a; SINTERSTORE z a; ZADD a 1 m 2 n; ZADD a 1 m; ZINCRBY a 5 m; ZUNIONSTORE z 1 a; \
