@@ -2,6 +2,7 @@
 """Measures the CPU time per request of Flotilla, beside one Valkey with `appendfsync always`.
 
 Cases:
+  usual   Redis commands on three nodes with default options, at the node that Sentinel names
   one     Redis commands on one node
   three   Redis commands on three nodes, at the leader of the only range and at another node
   ranges  native puts and gets on three nodes, compared with Valkey's SET and GET without pipelines
@@ -44,8 +45,10 @@ class RedisLoad(NamedTuple):
     command: list[str]
 
 
-CASES = ["one", "three", "ranges"]
+CASES = ["usual", "one", "three", "ranges"]
 TIMEOUT_SECONDS = 120
+# The time for which a cluster with default options serves reads before it is measured. It splits busy ranges meanwhile.
+SETTLE_SECONDS = 30
 GET = RedisLoad("`GET`", 20_000, 1, ["GET", f"key:{RANDOM}"])
 SET = RedisLoad("`SET`", 12_000, 1, ["SET", f"key:{RANDOM}", "x" * 256])
 FILL = RedisLoad("fill", 200_000, 64, SET.command)
@@ -167,17 +170,18 @@ class Benchmark:
         """Returns a node's first port, which its HTTP port and its Redis port follow."""
         return self.valkey_port + 10 * node
 
-    def node_command(self, node: int, nodes: int, ranges: int) -> list[object]:
+    def node_command(self, node: int, nodes: int, ranges: int | None) -> list[object]:
+        """Returns the command of a node. With a number of `ranges`, the cluster keeps that number under load."""
         members = ",".join(f"{member}=127.0.0.1:{self.quic_port(member)}" for member in range(1, nodes + 1))
         command = [self.binary, "start", "--node-id", node, "--data-dir", node, "--initial-cluster", members]
         for offset, protocol in enumerate(["quic", "http", "resp"]):
             command += [f"--listen-{protocol}", f"127.0.0.1:{self.quic_port(node) + offset}"]
         for flag, file in [("ca", "ca.crt"), ("cert", f"node-{node}.crt"), ("key", f"node-{node}.key")]:
             command += [f"--certs-{flag}", self.certs / file]
-        return [*command, "--ranges", ranges, "--split-requests", 0]
+        return command if ranges is None else [*command, "--ranges", ranges, "--split-requests", 0]
 
     @contextlib.contextmanager
-    def systems(self, nodes: int, ranges: int) -> Iterator[tuple[list[int], list[int]]]:
+    def systems(self, nodes: int, ranges: int | None) -> Iterator[tuple[list[int], list[int]]]:
         """Runs an empty cluster and a filled Valkey, and yields the process IDs of both."""
         cluster = {self.quic_port(node) + 1: self.node_command(node, nodes, ranges) for node in range(1, nodes + 1)}
         valkey = [self.valkey, "--bind", "127.0.0.1", "--port", self.valkey_port, "--save", ""]
@@ -222,6 +226,23 @@ class Benchmark:
                 for load in loads:
                     self.compare(f"{title}, {load.name}", pids, partial(self.redis, self.quic_port(node) + 2, load), load)
 
+    def sentinel_node(self) -> int:
+        """Returns the node to which Sentinel sends its clients."""
+        address = run("redis-cli", "-p", self.quic_port(1) + 2, "SENTINEL", "get-master-addr-by-name", "mymaster")
+        return next(node for node in (1, 2, 3) if str(self.quic_port(node) + 2) == address.split()[-1])
+
+    def measure_usual(self) -> None:
+        with self.systems(3, None) as (ours, theirs):
+            self.redis(self.quic_port(1) + 2, FILL)
+            node = self.sentinel_node()
+            port = self.quic_port(node) + 2
+            settled = time.monotonic() + SETTLE_SECONDS * self.scale
+            while time.monotonic() < settled:
+                self.redis(port, GET)
+            ours.insert(0, ours.pop(node - 1))
+            for load in STRINGS:
+                self.compare(f"default options, {load.name}", (ours, theirs), partial(self.redis, port, load), load)
+
     def measure_native(self, ranges: int) -> None:
         with self.systems(3, ranges) as (ours, theirs):
             self.native("put", 1000, 1, "--prefill")
@@ -234,6 +255,8 @@ class Benchmark:
         if case == "ranges":
             for ranges in range_counts:
                 self.measure_native(ranges)
+        elif case == "usual":
+            self.measure_usual()
         else:
             self.measure_redis(1 if case == "one" else 3)
 

@@ -5,7 +5,7 @@ Usage: FLOTILLA=target/release/flotilla tests/peers/data_types.py DIRECTORY CASE
 
   types    redis-benchmark with 50 clients, for a write and a read of each type
   limiter  a rate-limiter script on one key, with 1, 8 and 64 clients
-  bullmq   jobs per second, without Kvrocks; needs the packages that tests/run installs into target/clients
+  bullmq   jobs per second, without Kvrocks; needs the packages that `tests/install node-clients` installs
   large    the latency of GET while another client reads and deletes a hash of a million fields, on Flotilla only
 
 valkey-server, kvrocks and redis-benchmark must be on the PATH. The servers use ports from 7500 to 7541 on 127.0.0.1.
@@ -106,7 +106,7 @@ def load(requests: int, clients: int, command: list[str]) -> Callable[[int], flo
 
 
 def bullmq(port: int) -> float:
-    variables = {"NODE_PATH": str(HERE.parent.parent / "target/clients/node_modules"), **os.environ}
+    variables = {"NODE_PATH": str(HERE.parent.parent / "target/tools/node-clients/node_modules"), **os.environ}
     command = ["node", str(HERE / "bullmq.cjs"), str(port), "5000"]
     return float(subprocess.run(command, check=True, env=variables, stdout=subprocess.PIPE, timeout=300).stdout)
 

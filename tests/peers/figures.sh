@@ -66,7 +66,7 @@ shift 2
 data=$(mktemp -d "$out/data.XXXXXX") group='' failed=()
 trap clean_up EXIT
 for section in "$@"; do select_section "$section"; done
-export FLOTILLA PYTHONUNBUFFERED=1 NODE_PATH=${NODE_PATH:-$here/../../target/clients/node_modules}
+export FLOTILLA PYTHONUNBUFFERED=1 NODE_PATH=${NODE_PATH:-$here/../../target/tools/node-clients/node_modules}
 describe_machine | tee -a "$out/machine.txt"
 
 for section in "$@"; do
