@@ -43,8 +43,6 @@ def check_all(run: Run) -> None:
         run.build()
     with beside(lambda: _compute(run)):
         run.tests("tests", f"not ({SEEDED_BUGS})")
-    if run.has_tools("the rendering of Compose and Helm", "helm"):
-        run.check("the rendering of Compose and Helm", ["tests/containers/run", run.programs / "flotilla"])
     # The kill tests run alone, because they fail if the cluster is too slow.
     seed = kill_seed(run)
     run.check("kill test", [run.programs / "kill-test", "--seconds", KILL_SECONDS, "--seed", seed])
@@ -97,6 +95,9 @@ def _compute(run: Run) -> None:
     _simulate(run, aside=True)
     share = f"hash:{run.seed % ROTATION + 1}/{ROTATION}"
     run.tests("seeded bugs of the simulator", SEEDED_BUGS, "--partition", share, aside=True)
+    rendering = "the rendering of Compose and Helm"
+    if run.has_tools(rendering, "helm"):
+        run.check(rendering, [*IDLE, "tests/containers/run", run.programs / "flotilla"], aside=True)
 
 
 def _simulate(run: Run, aside: bool) -> None:
