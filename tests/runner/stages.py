@@ -80,7 +80,8 @@ def _release(run: Run) -> None:
     if run.toolchain.why_no_lints:
         run.report.add_not_run(lints, run.toolchain.why_no_lints)
     else:
-        run.check(lints, ["cargo", "clippy", "--locked", "--", "-D", "warnings"])
+        # In the directory of the tests' build, this would rerun build scripts with other variables, and outdate that build.
+        run.check(lints, ["cargo", "clippy", "--locked", "--target-dir", run.target / "clippy", "--", "-D", "warnings"])
 
 
 def _suites(run: Run) -> None:
