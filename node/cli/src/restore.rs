@@ -242,7 +242,8 @@ fn render(
     }
     if restore.deletes_keys() {
         let verb = if is_dry { "would delete" } else { "deleted" };
-        lines.insert(0, format!("{verb} all keys that the target had"));
+        let line = format!("{verb} all keys that the target had in the restored part of the key space");
+        lines.insert(0, line);
     }
     lines.extend(users.map(|users| users.text(is_dry)));
     lines.push(match outcome.is_complete {
