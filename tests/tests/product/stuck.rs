@@ -3,6 +3,10 @@
 
 use flotilla_tests::cluster::{Cluster, Node, ask, wait_until};
 use serde_json::Value;
+use std::time::{Duration, Instant};
+
+/// The time within which a merge fails if it has begun, and its freeze cannot be committed.
+const FREEZE_FAILS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Runs a command through the node with this ID. Returns whether it succeeded, and its output.
 fn run(cluster: &Cluster, node: usize, line: &str) -> (bool, String) {
@@ -103,7 +107,7 @@ fn a_removed_replica_ends_although_all_members_that_it_knew_have_left() {
 
 #[test]
 fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
-    const ATTEMPTS_MAX: usize = 3;
+    const ATTEMPTS_MAX: usize = 6;
     let key = b"\xf0";
     let cluster = (0..ATTEMPTS_MAX).find_map(|_| fail_merge_during_freeze(key));
     let mut cluster = cluster.expect("INVALID: no merge has failed while its freeze was in the leader's log");
@@ -114,7 +118,7 @@ fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
 }
 
 /// Starts a cluster with `key` in range 3, and lets the merge of that range fail while only its leader has the freeze.
-/// Returns `None` if the merge has failed earlier, which happens if the leader steps down before it learns of the merge.
+/// Returns `None` if the leader has stepped down before it learned of the merge, which then fails earlier or never begins.
 fn fail_merge_during_freeze(key: &[u8]) -> Option<Cluster> {
     // Use long election timeouts, because the range's leader must still lead, with its followers killed, when
     // it learns of the merge.
@@ -149,10 +153,11 @@ fn fail_merge_during_freeze(key: &[u8]) -> Option<Cluster> {
         println!("the merge was rejected: {output}");
         return None;
     }
-    wait_until("the merge has failed", || {
+    let ordered = Instant::now();
+    wait_until("the merge has failed, or has not begun", || {
         let (_, operations) = run(&cluster, 1, "ops ls");
         let mut merges = operations.lines().filter(|line| line.contains("merge"));
-        merges.any(|line| line.contains("failed"))
+        merges.any(|line| line.contains("failed")) || ordered.elapsed() > FREEZE_FAILS_WITHIN
     });
     let (_, operations) = run(&cluster, 1, "ops ls -o wide");
     println!("{operations}");
