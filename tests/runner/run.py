@@ -135,7 +135,9 @@ class Run:
             self.report.add_check("tools", False)
             raise Stop
         installed = json.loads((self.target / "tools/tools.json").read_text())
-        self.groups = {name: ToolGroup(group["filter"], group["missing"]) for name, group in installed["groups"].items()}
+        for name, group in installed["groups"].items():
+            reason = group["missing"] and f"the group {name} is missing. {group['missing']}"
+            self.groups[name] = ToolGroup(group["filter"], reason)
         self._variables = {**self._variables, **installed["env"]}
 
     def build(self) -> None:
