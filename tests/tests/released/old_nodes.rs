@@ -19,7 +19,7 @@ use transport_quic::{
     Transport,
 };
 
-/// What the nodes of a release report about themselves.
+/// The values that the nodes of a release report about themselves.
 #[derive(Clone, Copy)]
 struct Identity {
     /// The version in responses to clients.
