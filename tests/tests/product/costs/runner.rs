@@ -25,7 +25,7 @@ const FLAGS: &str = "--split-keys n,~ --split-bytes 0 --split-requests 0 --worke
     --limits-request-timeout 20s";
 
 /// The phrases by which an error says that a request or its reply exceeds a limit on size or work.
-const TOO_LARGE: [&str; 12] = [
+const TOO_LARGE: [&str; 13] = [
     "too large",
     "too long",
     "too big",
@@ -33,6 +33,7 @@ const TOO_LARGE: [&str; 12] = [
     "too many",
     "the limit is",
     "the limit of",
+    "may have at most",
     "exceed",
     " more than ",
     "invalid bulk length",
@@ -306,6 +307,9 @@ fn only_a_refusal_for_size_lowers_the_count() {
         "ERR the command or script needs more than 64 MiB of memory"
     ));
     assert!(is_too_large("the value is too large: at most 8388608 bytes"));
+    assert!(is_too_large(
+        "EXECABORT a transaction may have at most 256 commands that involve all ranges: nothing was changed"
+    ));
     for error in [
         "ERR the command or script did not finish within the request timeout: nothing was changed, use smaller steps",
         "refused: too many requests are waiting, or a transaction has locked the key",
