@@ -5,9 +5,12 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
-from run import Run, Stop, git
+from run import ROOT, Run, Stop, git
 
-PRODUCT = ["Cargo.toml", "Cargo.lock", "raft-core", "multiraft", "transport-quic", "store-redb", "node", ":!*.md"]
+PRODUCT = [
+    *["Cargo.toml", "Cargo.lock", "raft-core", "multiraft", "transport-quic", "store-redb", "node"],
+    *[":!*.md", ":!node/packaging"],
+]
 
 
 def release(run: Run) -> Path:
@@ -35,9 +38,10 @@ def trained_profile(run: Run) -> Path:
     """Returns the profile from which the shipped binary is optimized.
 
     Every training gives another profile, which would make cargo compile everything again. So a profile is reused
-    for as long as the product's sources stay the same.
+    for as long as the product's sources and the script of the training stay the same.
     """
     sources = f"{git('ls-files', '--stage', '--', *PRODUCT)}{git('diff', '--', *PRODUCT)}"
+    sources += (ROOT / "node/packaging/compile").read_text()
     profile = run.target / f"profile-{hashlib.sha256(sources.encode()).hexdigest()[:16]}.profdata"
     if not profile.exists():
         if not run.has_tools("the training", "redis", "llvm-profdata"):
