@@ -1,7 +1,7 @@
 //! The parts of a running node that work for each request, for each turn of a worker, or for each range.
 //!
-//! `flotilla-server` starts a node and runs its background tasks. That code mostly waits, so only the profile
-//! `dist` optimizes it. This crate is always optimized. Rust compiles a generic function in the crate that calls
+//! `flotilla-server` starts a node and runs its background tasks. That code mostly waits, so the tests' build does
+//! not optimize it. This crate is always optimized. Rust compiles a generic function in the crate that calls
 //! it, and the body of an async function in the crate that spawns it. The server therefore starts the workers,
 //! the runtimes and the Redis gateway through functions of this crate that are neither generic nor async.
 //!

@@ -10,7 +10,7 @@
 //! - [`gateway`] serves HTTP, and performs the TLS handshakes of the TCP ports.
 //! - [`admin`] answers operators' queries and admin requests.
 //!
-//! Only the profile `dist` optimizes this crate. Work for each request or key belongs in `flotilla-engine`.
+//! The tests' build does not optimize this crate. Work for each request or key belongs in `flotilla-engine`.
 //!
 //! # Background work
 //!
