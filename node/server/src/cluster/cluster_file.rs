@@ -547,8 +547,18 @@ impl ClusterFile {
         if let Some(copies) = self.isolated() {
             return copies;
         }
-        let begun = self.founding().map(|(founding, _)| founding.nodes);
-        begun.into_iter().flatten().chain(self.addresses()).collect()
+        let mut nodes = self.founders();
+        nodes.extend(self.addresses());
+        nodes
+    }
+
+    /// Returns the initial addresses of the founders. Unlike `founding`, it does not decode every initial range.
+    fn founders(&self) -> BTreeMap<NodeId, String> {
+        let notes = self.lock();
+        let founders = notes.founding.iter().flat_map(|founding| &founding.nodes);
+        founders
+            .map(|(&node, address)| (NodeId(node), address.clone()))
+            .collect()
     }
 
     /// Durably records that this node has joined a cluster, so that a restart does not have to join again.
