@@ -146,6 +146,14 @@ fn show_nodes(desk: &TestCluster) {
     }
 }
 
+/// Checks that a dry run reports a range once, although a real split at that many keys takes several steps.
+fn plan_a_split_at_many_keys(desk: &TestCluster) {
+    let keys: Vec<String> = (0..300).map(|number| format!("20{number:03}")).collect();
+    let plan = &desk.items(&format!("range split --at {} --dry-run", keys.join(",")))[0];
+    assert_eq!(plan["before"].as_array().map(Vec::len), Some(1));
+    assert_eq!(plan["after"].as_array().map(Vec::len), Some(keys.len() + 1));
+}
+
 /// Splits ranges at keys and into parts, and checks that invalid splits are refused with a reason.
 fn split(desk: &TestCluster) {
     let ranges = || desk.items("range ls");
@@ -155,6 +163,7 @@ fn split(desk: &TestCluster) {
         (dry["after"].as_array().map(Vec::len), &dry["after"][1]["id"]),
         (Some(2), &Value::Null)
     );
+    plan_a_split_at_many_keys(desk);
     assert_eq!(ranges().len(), RANGES, "nothing was done");
     let done = &desk.items("range split --at 20,30,a0")[0];
     assert_eq!(done["before"].as_array().map(Vec::len), Some(2), "{done}");

@@ -119,6 +119,12 @@ impl Splitter {
         };
         keys.iter().try_for_each(|key| check_tag(key))?;
         let mut report = SplitReport::default();
+        // A dry run leaves the range as it is, so a second step would report the whole range again.
+        let step_keys_max = if order.is_dry {
+            usize::MAX
+        } else {
+            split::PARTS_MAX
+        };
         let mut left = keys;
         while let Some(key) = left.first().cloned() {
             let mut range = self.locate(&key, order.until).await?;
@@ -132,7 +138,7 @@ impl Splitter {
             let mut here: Vec<Bytes> = left
                 .iter()
                 .take_while(|key| range.span().contains(key))
-                .take(split::PARTS_MAX)
+                .take(step_keys_max)
                 .cloned()
                 .collect();
             if here[0] == range.start {
@@ -140,7 +146,9 @@ impl Splitter {
                 left.pop_first();
             }
             if !here.is_empty() && self.split(&order, &range, &here, &mut report).await? {
-                left.retain(|key| !here.contains(key));
+                for key in &here {
+                    left.remove(key);
+                }
             }
         }
         Ok(report)
