@@ -129,6 +129,14 @@ fn move_files(program: &str) {
     assert_same(source.port, port(&site));
 }
 
+/// Returns `false` for the commands that the load must not send to Redis 6.2.6. It keeps deleted entries pending
+/// when they are claimed, unlike later versions. It also aborts if the first member of a `ZRANGESTORE` is long.
+fn suits_redis_6(command: &[Vec<u8>]) -> bool {
+    !command
+        .iter()
+        .any(|word| word.ends_with(b"CLAIM") || word == b"ZRANGESTORE")
+}
+
 fn move_under_load(program: &str) {
     let (source, mut site) = (RedisServer::filled(program, ""), start(3));
     // The reference is a real replica, because Redis itself does not replicate every change of a consumer
@@ -140,8 +148,7 @@ fn move_under_load(program: &str) {
     let is_old = ask::<String>(&mut link, "INFO server", b"").contains("redis_version:6");
     let load = std::thread::spawn(move || {
         for command in random_commands().take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
-            // Redis 6.2 keeps deleted entries pending when they are claimed, and later versions do not.
-            if !(is_old && command.iter().any(|word| word.ends_with(b"CLAIM"))) {
+            if !is_old || suits_redis_6(&command) {
                 let _ = redis::Cmd::new().arg(command).exec(&mut link);
             }
             for line in [
