@@ -229,7 +229,6 @@ fn long_run_larger_and_slower_scenarios() {
         ..BASIC
     };
     let very_slow = Scenario {
-        values: 30,
         bytes_per_second: MBIT,
         delay_ms: 50,
         ..BASIC
