@@ -16,6 +16,7 @@ use crate::node_name;
 use crate::peer::{LinkRejection, Peer, Process};
 use crate::refusal::{self, By, Code, Refusal, describe, refusal_of_hello};
 use crate::status::LinkState;
+use crate::tls;
 use crate::transport::Shared;
 use crate::twins;
 use quinn::{Connection, ConnectionError, TransportErrorCode};
@@ -277,7 +278,15 @@ async fn greet(
     address: SocketAddr,
 ) -> Result<GreetedConnection, DialError> {
     let name = node_name(peer.id);
-    let (config, credentials) = shared.dialing();
+    let (mut config, credentials) = shared.dialing();
+    // With jumbo frames, path MTU discovery sends about 53 kB, which every snapshot would repeat.
+    if purpose == Purpose::Bulk
+        && let Some(link) = peer.link()
+        && link.connection.remote_address().ip() == address.ip()
+    {
+        let mtu = link.connection.stats().path.current_mtu;
+        tls::set_initial_mtu(&mut config, &shared.options, mtu);
+    }
     let connection = shared.endpoint.connect_with(config, address, &name)?.await?;
     let heard = exchange(shared, peer, purpose, &connection).await;
     let ReceivedHello { hello, wire } = heard.map_err(|error| refused(&connection, error))?;

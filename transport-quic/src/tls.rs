@@ -81,6 +81,14 @@ pub(crate) fn dialing(
     Ok(config)
 }
 
+/// Makes a connection with `config` start with packets of `bytes` bytes. If the path drops them, quinn falls back to
+/// the smallest size.
+pub(crate) fn set_initial_mtu(config: &mut ClientConfig, options: &Options, bytes: u16) {
+    let mut settings = transport(options.congestion);
+    settings.initial_mtu(bytes);
+    config.transport_config(Arc::new(settings));
+}
+
 /// Builds the configuration for incoming connections from nodes and clients, with session resumption
 /// disabled.
 pub(crate) fn accepting(credentials: &Credentials, options: &Options) -> Result<ServerConfig, StartError> {

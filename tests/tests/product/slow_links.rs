@@ -251,6 +251,18 @@ fn long_run_larger_and_slower_scenarios() {
     all.into_iter().for_each(Scenario::run);
 }
 
+/// Each snapshot has its own connection, whose path MTU discovery would add a quarter to these snapshots.
+#[test]
+fn long_run_small_snapshots_have_little_overhead() {
+    let scenario = Scenario {
+        ranges: 32,
+        values: 64,
+        by_snapshot: true,
+        ..BASIC
+    };
+    scenario.run();
+}
+
 #[test]
 fn a_snapshot_continues_after_its_link_returns_and_keeps_its_log() {
     let scenario = Scenario {
