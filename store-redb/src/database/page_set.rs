@@ -77,10 +77,11 @@ impl PageSet {
 mod tests {
     use super::*;
     use crate::testing::Random;
+    use crate::tests::seeds::run_seed;
 
     #[test]
     fn the_ranges_of_a_set_are_the_pages_that_were_inserted_and_not_removed() {
-        let (mut random, mut set, mut model) = (Random::new(1), PageSet::default(), [false; 400]);
+        let (mut random, mut set, mut model) = (Random::new(run_seed()), PageSet::default(), [false; 400]);
         for _ in 0..500 {
             let (start, is_inserted) = (random.below(250), random.one_in(2));
             let end = start + random.below(150);

@@ -194,6 +194,7 @@ impl BlockIndex {
 mod tests {
     use super::*;
     use crate::testing::Random;
+    use crate::tests::seeds::run_seed;
     use std::collections::BTreeSet;
 
     fn index_of(separators: &BTreeSet<Vec<u8>>) -> BlockIndex {
@@ -208,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_key_belongs_to_the_last_separator_that_is_not_greater() {
-        let mut random = Random::new(1);
+        let mut random = Random::new(run_seed());
         let mut key = || Vec::from_iter((0..random.below(8)).map(|_| random.below(3) as u8));
         for count in 0..200 {
             let separators: BTreeSet<_> = (0..count).map(|_| key()).chain([Vec::new()]).collect();

@@ -6,6 +6,7 @@
 
 use super::is_thorough;
 use super::panics::catch_panics;
+use super::seeds::fresh_bit;
 use super::world::{IDENTITY, Model, WORKERS, World, contents, options};
 use crate::database::tables::{
     CHUNKS, COLD, DATA, GROUPS, IDENTITY as IDENTITY_TABLE, OBJECTS, PAGES, PARTITIONS,
@@ -57,7 +58,8 @@ struct NodeContents {
 }
 
 /// Returns the disk of a killed node with every kind of data: a log that has wrapped around, cold entries,
-/// runs with large values, and unconverted rows and chunks of format 2.
+/// runs with large values, and unconverted rows and chunks of format 2. Its seed is fixed, because another
+/// one might not produce every kind of page.
 fn node() -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let mut world = World::open(Arc::clone(&disk) as _, Model::new(6)).unwrap();
@@ -121,7 +123,7 @@ fn read_everything(disk: &SimDisk, known: Option<&NodeContents>) -> Result<NodeC
 }
 
 fn fate_of_flip(disk: &SimDisk, offset: u64, expected: &NodeContents) -> Event {
-    let bit = (offset % 8) as u8;
+    let bit = fresh_bit(offset);
     disk.flip_bit(offset, bit);
     let found = read_everything(disk, Some(expected));
     disk.flip_bit(offset, bit);

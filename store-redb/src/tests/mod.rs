@@ -27,7 +27,7 @@ mod room;
 mod runs;
 mod scale;
 mod scrub;
-mod seeds;
+pub(crate) mod seeds;
 mod sizes;
 mod space;
 mod threads;

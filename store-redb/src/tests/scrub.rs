@@ -4,6 +4,7 @@
 //! check finds. It must raise no false alarm under load, and must repair a single damaged header slot.
 
 use super::is_thorough;
+use super::seeds::{fresh_bit, run_seed};
 use super::world::{IDENTITY, Model, WORKERS, World, options, run};
 use crate::engine::Engine;
 use crate::inspect::offline::check_pages;
@@ -29,7 +30,7 @@ use std::time::{Duration, Instant};
 const SLICE_BYTES: u64 = 3 * BLOCK_BYTES;
 
 /// Returns a running node with every kind of data: a log, cold entries, runs, and rows and chunks of format
-/// 2.
+/// 2. Its seed is fixed, because another one might not produce every kind of page.
 fn node() -> (Arc<SimDisk>, World) {
     let disk = Arc::new(SimDisk::new());
     let script = Script {
@@ -165,9 +166,9 @@ fn a_flipped_bit_in_every_kind_of_page_and_record_is_found_within_a_pass() {
         };
         for at in [1, 2, 5, 30, 45, covered / 2, covered - 1] {
             let offset = place.start + at.min(covered - 1);
-            disk.flip_bit(offset, (at % 8) as u8);
+            disk.flip_bit(offset, fresh_bit(offset));
             assert!(is_found(engine), "{kind}, byte {at} of {place:?}");
-            disk.flip_bit(offset, (at % 8) as u8);
+            disk.flip_bit(offset, fresh_bit(offset));
             *done += 1;
         }
     }
@@ -193,7 +194,7 @@ fn the_scrubber_finds_all_damage_that_redb_finds_offline() {
     let blocks = disk.blocks().into_iter().filter(|block| *block < LOG_AT);
     let (mut both, mut ours, mut none) = (0, 0, 0);
     for offset in blocks.flat_map(|block| (block..block + BLOCK_BYTES).step_by(stride)) {
-        disk.flip_bit(offset, 3);
+        disk.flip_bit(offset, fresh_bit(offset));
         let online = is_found(engine);
         let copy: Arc<dyn Disk> = Arc::new(disk.kill());
         let look = || match check_pages(split(Arc::new(disk.kill())).unwrap().state, &options(WORKERS)) {
@@ -201,7 +202,7 @@ fn the_scrubber_finds_all_damage_that_redb_finds_offline() {
             Ok(false) | Err(_) => true,
         };
         let offline = catch_unwind(AssertUnwindSafe(look));
-        disk.flip_bit(offset, 3);
+        disk.flip_bit(offset, fresh_bit(offset));
         match (offline.unwrap_or(true), online) {
             (true, true) => both += 1,
             (false, true) => ours += 1,
@@ -258,7 +259,7 @@ fn a_sound_file_under_load_gives_no_false_alarm() {
         },
         ..Setting::default()
     };
-    let mut world = World::open_with(Arc::clone(&disk) as _, Model::new(11), setting).unwrap();
+    let mut world = World::open_with(Arc::clone(&disk) as _, Model::new(run_seed()), setting).unwrap();
     let (engine, stop) = (
         Arc::clone(world.store().engine()),
         Arc::new(AtomicBool::new(false)),
