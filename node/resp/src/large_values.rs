@@ -1,7 +1,8 @@
 //! Lets the commands with large values of one node run one at a time.
 //!
 //! All ranges share one log and one link to each peer, so a small write waits behind every large value that
-//! is on its way. The other large values therefore wait at their connections instead.
+//! is on its way. The other large values therefore wait at their connections instead. While the node's memory
+//! for commands is full, so do the commands that may expand, whose size is not known before they start.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

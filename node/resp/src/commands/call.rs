@@ -270,11 +270,7 @@ impl<'a> Call<'a> {
     /// Returns a request that is routed by `key`, is ordered against all keys of its range, and reserves no
     /// memory for its answer.
     pub(crate) fn encoded_part(&self, key: &[u8], kind: Kind, payload: Bytes) -> Result<Part, Refused> {
-        if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(
-                format!("ERR the command exceeds the size limit of {PAYLOAD_BYTES_MAX} bytes").into(),
-            );
-        }
+        check_size(payload.len(), PAYLOAD_BYTES_MAX)?;
         Ok(Part {
             group: self.node.service.group_of(key),
             target: Target::Key(key_in(&payload, key)),
@@ -641,6 +637,8 @@ pub(crate) struct Transaction {
     pub(crate) is_spoilt: bool,
     /// Whether a SELECT is queued.
     pub(crate) has_select: bool,
+    /// Whether `Spec::may_expand` holds for a queued command.
+    pub(crate) may_expand: bool,
 }
 
 /// A command that is queued until EXEC, with a copy of its arguments.
@@ -689,6 +687,14 @@ impl QueuedCommand {
 /// Returns the error of an EXEC that has discarded its transaction because of `reason`.
 pub(crate) fn discarded(reason: &Refused) -> Refused {
     Refused::quoting("EXECABORT Transaction discarded because of: ", &reason.0, "")
+}
+
+/// Returns an error if the requests of a command have more than `bytes_max` bytes.
+pub(crate) fn check_size(bytes: usize, bytes_max: usize) -> Result<(), Refused> {
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    Err(format!("ERR the command exceeds the size limit of {bytes_max} bytes").into())
 }
 
 /// Returns an error if `length` exceeds `length_max`. `what` is the word for the checked item in the error,

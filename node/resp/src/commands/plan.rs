@@ -7,14 +7,16 @@
 //!
 //! Watched keys conflict with every flush, because a flush must not run if one of them has changed.
 
-use super::call::{Call, QueuedCommand, Work, discarded};
+use super::call::{Call, QueuedCommand, Work, check_size, discarded};
 use super::exec_program::Action;
 use super::permission;
 use crate::database::Database;
 use crate::fanout::exec::{Exec, Stage, StepReply};
 use crate::fanout::gather::Gather;
 use crate::fanout::part::Part;
-use crate::limits::{EXEC_BYTES_MAX, EXEC_SEPARATE_MAX, JOINED_ANSWER_BYTES_MAX};
+use crate::limits::{
+    EXEC_BYTES_MAX, EXEC_SEPARATE_MAX, GATHERED_BYTES_MAX, JOINED_ANSWER_BYTES_MAX, PAYLOAD_BYTES_MAX,
+};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::shape::failure_text;
 use crate::protocol::spec::Spec;
@@ -76,6 +78,10 @@ pub(crate) struct Plan {
     replies: Vec<StepReply>,
     /// The size of the replies that the gateway has built itself, in bytes.
     ready_bytes: usize,
+    /// The size of the requests of the atomic part, in bytes. It can far exceed that of the queued commands.
+    step_bytes: usize,
+    /// The size of the requests of the separate commands, in bytes.
+    separate_bytes: usize,
     /// The separate commands that run before the atomic part.
     before: Vec<Stage>,
     /// The separate commands that run after the atomic part.
@@ -170,6 +176,8 @@ impl Plan {
             )
             .into());
         }
+        self.step_bytes += part.payload.len();
+        check_size(self.step_bytes, PAYLOAD_BYTES_MAX)?;
         self.accesses.insert(access);
         self.actions.push(Action::Request(part));
         Ok(())
@@ -188,6 +196,8 @@ impl Plan {
             )
             .into());
         }
+        self.separate_bytes += parts.iter().map(|part| part.payload.len()).sum::<usize>();
+        check_size(self.separate_bytes, GATHERED_BYTES_MAX)?;
         let access = Access::of(call, spec, spec.flags.contains(&"write"));
         let separate = Some(self.replies.len());
         let stage = Stage { separate, parts };

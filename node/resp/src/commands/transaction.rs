@@ -127,6 +127,7 @@ pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
     }
     transaction.memory = memory;
     transaction.has_select |= spec.name == "select";
+    transaction.may_expand |= spec.may_expand();
     transaction.queued.push(queued);
     call.reply().simple("QUEUED");
     Ok(None)

@@ -358,7 +358,7 @@ impl Session {
                     self.state.closing |= self.has_ended;
                     break;
                 }
-                Ok(Some(length)) if length > SMALL_BYTES_MAX && !self.may_start_large(&input) => {
+                Ok(Some(length)) if self.is_large(&input, length) && !self.use_value_turn() => {
                     self.decoder.next()
                 }
                 Ok(Some(length)) => {
@@ -389,14 +389,28 @@ impl Session {
         self.count_memory();
     }
 
-    /// Returns `false` if the decoded command has a large value, and must wait for its turn.
-    fn may_start_large(&mut self, input: &BytesMut) -> bool {
+    /// Returns `true` if the decoded command of `length` bytes needs a turn among the large values.
+    fn is_large(&self, input: &BytesMut, length: usize) -> bool {
+        let arguments = self.decoder.arguments(input);
+        if length > SMALL_BYTES_MAX && arguments.iter().any(|argument| argument.len() > SMALL_BYTES_MAX) {
+            return true;
+        }
+        // A full node still reads short commands, so each connection could otherwise add megabytes.
+        self.node.room.input.is_full() && arguments.len() > 0 && self.may_expand(arguments.get(0))
+    }
+
+    /// Returns `true` if executing the command `name` now can create requests far larger than its arguments.
+    fn may_expand(&self, name: &[u8]) -> bool {
+        match &self.state.transaction {
+            Some(transaction) => transaction.may_expand && name.eq_ignore_ascii_case(b"exec"),
+            None => table::find(name).is_some_and(|at| COMMANDS[at].spec.may_expand()),
+        }
+    }
+
+    /// Joins the queue of large values unless the connection is in it. Returns `true` if a command may start.
+    fn use_value_turn(&mut self) -> bool {
         let join = || self.node.large_values.join(&self.state.client.wake);
-        self.decoder
-            .arguments(input)
-            .iter()
-            .all(|argument| argument.len() <= SMALL_BYTES_MAX)
-            || self.value_turn.get_or_insert_with(join).try_use()
+        self.value_turn.get_or_insert_with(join).try_use()
     }
 
     /// Moves the completed replies to `out`, unless a failed login delays them.

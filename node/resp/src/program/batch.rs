@@ -6,7 +6,7 @@
 
 use super::indexing;
 use super::job::{Environment, Limit};
-use super::memory::Memory;
+use super::memory::{Charge, Memory};
 use super::pending::Pending;
 use super::queue::Entry;
 use super::remote::{Fault, RemoteRows, Timing};
@@ -66,6 +66,7 @@ pub(super) fn run(
         service,
         marker,
         memory,
+        expansion: Charge::default(),
         jobs,
         deferred: Vec::new(),
         found_keys: BTreeSet::new(),
@@ -115,6 +116,7 @@ struct Batch<'b> {
     service: &'b dyn Service,
     marker: &'b Arc<Marker>,
     memory: &'b Memory,
+    expansion: Charge,
     jobs: Vec<Entry>,
     deferred: Vec<Entry>,
     /// The keys that the last attempt has accessed. The next one takes them at its start.
@@ -326,6 +328,7 @@ impl Batch<'_> {
                 remote,
                 deadline,
                 repetitions: Default::default(),
+                expansion: &mut self.expansion,
             });
             if remote.scout.has_begun() && !matches!(result, Err(Limit::Killed | Limit::Time)) {
                 return remote.fail(Fault::Scouted);

@@ -19,6 +19,9 @@ use std::time::{Duration, Instant};
 /// waiting for a transaction that waits for the program.
 const RANGE_READ_YIELDS_AFTER: Duration = Duration::from_millis(50);
 
+/// The number of copies of an expanded value: in its request, the workspace, the `Install` and the log entry.
+const EXPANDED_COPIES: usize = 4;
+
 /// The work of one command that runs as a program.
 pub(crate) trait Program: Send {
     /// Runs the program, and keeps its reply. It may be called again, and must then start afresh. After an error, the
@@ -146,12 +149,23 @@ pub(crate) struct Environment<'e, 's> {
     pub(crate) deadline: Instant,
     /// The charge for the members that the latest request has repeated. The program may still be converting them.
     pub(super) repetitions: Charge,
+    /// The charge for expanded requests, which the batch keeps until its changes are installed.
+    pub(super) expansion: &'e mut Charge,
 }
 
 impl Environment<'_, '_> {
     /// Charges the node for a reply of this size.
     pub(crate) fn charge(&self, bytes: usize) -> Result<Charge, Limit> {
         self.remote.memory.charge(bytes).ok_or(Limit::Overloaded)
+    }
+
+    /// Charges the node for requests of `bytes` that a command has expanded to, and for the earlier changes.
+    pub(crate) fn charge_expansion(&mut self, bytes: usize) -> Result<(), Limit> {
+        let (_, changed_bytes) = self.workspace.changed();
+        // The new charge replaces the previous one.
+        *self.expansion = Charge::default();
+        *self.expansion = self.charge(EXPANDED_COPIES * (bytes + changed_bytes))?;
+        Ok(())
     }
 
     /// Fails if the run must end, because a row could not be fetched or a key has changed. A program that computes for long

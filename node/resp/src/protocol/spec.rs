@@ -122,6 +122,12 @@ impl Spec {
         !self.has_keys() && self.is_about_data()
     }
 
+    /// Returns `true` if the command's requests can be many times larger than its arguments. RESTORE
+    /// decompresses its payload, and KEYS copies its pattern for each range.
+    pub(crate) fn may_expand(&self) -> bool {
+        matches!(self.name, "keys" | "restore")
+    }
+
     /// Returns the command's entry in the catalog, which has its ACL categories.
     pub(crate) fn id(&self) -> CommandId {
         CommandId::find(self.name).expect("a test checks that the catalog has every command")

@@ -17,7 +17,7 @@ fn rig() -> Rig {
     Rig::new(RespOptions::default())
 }
 
-fn wait_until(mut is_done: impl FnMut() -> bool) {
+pub(super) fn wait_until(mut is_done: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !is_done() {
         assert!(Instant::now() < deadline, "the condition never holds");
@@ -27,14 +27,14 @@ fn wait_until(mut is_done: impl FnMut() -> bool) {
 
 impl Rig {
     /// Returns another connection to the same node.
-    fn neighbour(&self, id: u64) -> Rig {
+    pub(super) fn neighbour(&self, id: u64) -> Rig {
         let address = (Ipv4Addr::LOCALHOST, 1).into();
         let client = Arc::new(Client::new(id, address, address));
         Rig::of_client(self.service.clone(), self.node.clone(), client, None)
     }
 
     /// Answers the requests for `group`, or all requests, until this connection has a reply.
-    fn serve(&mut self, group: Option<GroupId>) -> String {
+    pub(super) fn serve(&mut self, group: Option<GroupId>) -> String {
         let mut reply = String::new();
         wait_until(|| {
             let held = self.service.held();

@@ -19,6 +19,7 @@ use bytes::BytesMut;
 use flotilla_access::CommandId;
 use flotilla_script::{Host, Interrupted, Value};
 use multiraft::Outcome;
+use std::sync::Mutex;
 
 /// The function that finds a command by its name.
 pub(crate) type Lookup = fn(&[u8]) -> Option<(&'static Handler, CommandId)>;
@@ -27,6 +28,10 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
 /// The maximum number of bytes of a script's message that the log shows.
 const LOGGED_BYTES_MAX: usize = 1024;
+
+/// Lets one script at a time expand a command, because its memory can be charged only afterwards. A handler
+/// only computes, so the lock is never held while a script waits for a range.
+static EXPANSION: Mutex<()> = Mutex::new(());
 
 /// The node, as one run of a script sees it.
 pub(super) struct ScriptHost<'h, 'e, 's> {
@@ -84,7 +89,13 @@ impl ScriptHost<'_, '_, '_> {
             is_queued: true,
             reads_left: None,
         };
+        let expanding = spec.may_expand().then(|| EXPANSION.lock());
         let work = check(&call, id, self.is_read_only).and_then(|()| call.run(command.handler));
+        if let Some(_guard) = expanding
+            && let Ok(Some(work)) = &work
+        {
+            self.environment.charge_expansion(request_bytes(work))?;
+        }
         let mut run = |part: &Part| {
             self.environment
                 .run(step_of(part.kind, &part.payload))
@@ -112,6 +123,15 @@ impl ScriptHost<'_, '_, '_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the size of the requests of a command that a script has called, in bytes.
+fn request_bytes(work: &Work) -> usize {
+    match work {
+        Work::One(part, _) => part.payload.len(),
+        Work::Many(parts, _) => parts.iter().map(|part| part.payload.len()).sum(),
+        _ => 0,
     }
 }
 
