@@ -10,6 +10,7 @@
 //! Each of these modules uses only the ones before it:
 //!
 //! 1. `protocol` parses commands and writes replies, and `long_work` frees a thread's other connections.
+//!    `sharing` records what each user takes of the node.
 //! 2. `database` maps the keys of the selected database to stored keys, and `visibility` limits listings to the
 //!    keys that a user may read.
 //! 3. `fanout` spreads one command over several ranges or steps, and combines the answers.
@@ -59,6 +60,7 @@ mod room;
 mod routine;
 mod scripts;
 mod sentinel;
+mod sharing;
 mod standing;
 mod task;
 mod tracking;

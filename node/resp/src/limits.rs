@@ -186,7 +186,8 @@ pub const TRACKED_BYTES_MAX: usize = 128 << 20;
 /// The maximum number of prefixes that one connection tracks with BCAST.
 pub const TRACKED_PREFIXES_MAX: usize = 256;
 
-/// The maximum number of threads that run programs. Each runs one batch at a time.
+/// The maximum number of threads that run programs. Each runs one batch at a time. This limit,
+/// `PROGRAMS_WAITING_MAX` and `PROGRAMS_BYTES_MAX` each have a reserve for other users (`sharing::admits`).
 pub const PROGRAM_THREADS_MAX: usize = 64;
 /// The size of the stack of such a thread, in bytes. Lua's parser and its libraries recurse.
 pub(crate) const PROGRAM_STACK_BYTES: usize = 8 << 20;

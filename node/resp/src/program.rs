@@ -9,11 +9,13 @@
 //!   of `pending.rs`, and `reservations.rs` renews and releases them.
 //! * `scouting.rs` finds the undeclared keys of a script, and `indexing.rs` builds the index of a sorted set.
 //! * `job.rs` defines the interface of a program, and `memory.rs` limits what all programs hold.
+//! * `pacer.rs` keeps the programs of one user from taking all cores.
 
 mod batch;
 mod indexing;
 mod job;
 mod memory;
+mod pacer;
 mod pending;
 mod queue;
 mod remote;
@@ -23,15 +25,17 @@ mod scouting;
 pub(crate) use job::{Environment, Job, Limit, Program};
 pub(crate) use memory::Charge;
 
-use crate::limits::{PROGRAM_STACK_BYTES, PROGRAM_THREADS_MAX, PROGRAMS_WAITING_MAX};
+use crate::limits::{PROGRAM_STACK_BYTES, PROGRAM_THREADS_MAX};
+use crate::sharing::{Sharing, UserLoad, admits};
 use bytes::Bytes;
 use flotilla_service::Service;
 use flotilla_service::once::{Marker, MarkerOptions};
 use memory::Memory;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Ticket};
-use queue::Queue;
+use pacer::Pacer;
+use queue::{Entry, Queue};
 use reservations::Holders;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -58,7 +62,9 @@ pub(crate) struct Runner {
     service: Arc<dyn Service>,
     pub(crate) marker: Arc<Marker>,
     counters: Arc<ProgramCounters>,
-    memory: Memory,
+    pub(crate) sharing: Arc<Sharing>,
+    /// The memory that is charged to all programs, in bytes.
+    bytes: Arc<AtomicUsize>,
     holders: Holders,
     pool: Mutex<Pool>,
     wake: Condvar,
@@ -95,7 +101,8 @@ impl Runner {
             marker: Marker::new(service.clone(), MarkerOptions::default()),
             service,
             counters,
-            memory: Memory::default(),
+            sharing: Arc::default(),
+            bytes: Arc::default(),
             holders: Holders::default(),
             pool: Mutex::default(),
             wake: Condvar::new(),
@@ -104,23 +111,25 @@ impl Runner {
 
     /// Queues a program. It never blocks, so any thread may call it.
     pub(crate) fn submit(self: &Arc<Self>, job: Job) {
+        let user = self.sharing.user_of(job.client);
         let mut pool = self.pool();
-        if pool.queue.len() >= PROGRAMS_WAITING_MAX {
+        if !pool.queue.has_room(&user) {
             drop(pool);
             return job.program.finish(Err(Outcome::Refused(Refusal::Overloaded)));
         }
         // A program that waits for a running batch is taken by that batch's thread.
-        if pool.queue.push(job) {
+        if pool.queue.push(job, user) {
             self.call_thread(&mut pool);
         }
     }
 
-    /// Calls `tick` periodically. The function never returns.
+    /// Calls `tick` and `Sharing::tick` periodically. The function never returns.
     pub(crate) async fn maintain(self: &Arc<Self>) {
         loop {
             // pace: The tick only applies timeouts, and renews reservations that last a second.
             tokio::time::sleep(TICK).await;
             self.tick(Instant::now());
+            self.sharing.tick();
         }
     }
 
@@ -152,9 +161,14 @@ impl Runner {
         self.pool().queue.is_idle()
     }
 
-    /// Returns a budget that charges the memory of a script to the programs of this node.
-    pub(crate) fn script_budget(&self) -> std::rc::Rc<dyn flotilla_script::Budget> {
-        self.memory.budget()
+    /// Returns a budget that charges the memory of a script to the user of the connection `client`.
+    pub(crate) fn script_budget(&self, client: u64) -> std::rc::Rc<dyn flotilla_script::Budget> {
+        self.memory(self.sharing.user_of(client)).budget()
+    }
+
+    fn memory(&self, user: Arc<UserLoad>) -> Memory {
+        let total = self.bytes.clone();
+        Memory { total, user }
     }
 
     fn pool(&self) -> MutexGuard<'_, Pool> {
@@ -169,7 +183,7 @@ impl Runner {
         if pool.idle > 0 {
             pool.is_thread_coming = true;
             self.wake.notify_one();
-        } else if pool.threads < PROGRAM_THREADS_MAX {
+        } else if admits(1, pool.threads + 1, PROGRAM_THREADS_MAX) {
             let (runner, thread) = (self.clone(), std::thread::Builder::new().name("program".into()));
             match thread
                 .stack_size(PROGRAM_STACK_BYTES)
@@ -181,6 +195,24 @@ impl Runner {
         }
     }
 
+    /// Runs `jobs` with the memory and the cores of `user`, and counts the result.
+    fn run_batch(&self, jobs: Vec<Entry>, user: &Arc<UserLoad>) -> batch::BatchResult {
+        let deadline = jobs[0].job.deadline;
+        let memory = self.memory(user.clone());
+        let pacer = Pacer::new(&self.sharing, user);
+        let ended = batch::run(&*self.service, &self.marker, &memory, &pacer, &self.holders, jobs);
+        let counter = if ended.has_succeeded {
+            &self.counters.completed
+        } else {
+            &self.counters.failed
+        };
+        counter.fetch_add(ended.finished, Ordering::Relaxed);
+        self.counters.retries.fetch_add(ended.retries, Ordering::Relaxed);
+        // Only scripts pause while they run, so a long command pauses after its reply.
+        pacer.pause(deadline);
+        ended
+    }
+
     fn work(self: Arc<Self>) {
         let mut pool = self.pool();
         pool.is_thread_coming = false;
@@ -190,16 +222,10 @@ impl Runner {
                     self.call_thread(&mut pool);
                 }
                 drop(pool);
-                let ended = batch::run(&*self.service, &self.marker, &self.memory, &self.holders, jobs);
-                let counter = if ended.has_succeeded {
-                    &self.counters.completed
-                } else {
-                    &self.counters.failed
-                };
-                counter.fetch_add(ended.finished, Ordering::Relaxed);
-                self.counters.retries.fetch_add(ended.retries, Ordering::Relaxed);
+                let user = jobs[0].user.clone();
+                let ended = self.run_batch(jobs, &user);
                 pool = self.pool();
-                pool.queue.finish(&claim, ended.deferred);
+                pool.queue.finish(&user, &claim, ended.deferred);
                 if let Some(key) = ended.stalled_at {
                     pool.queue.note_silent(self.service.group_of(&key), key);
                 }

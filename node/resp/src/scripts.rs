@@ -95,11 +95,12 @@ impl Scripts {
         })
     }
 
-    /// Compiles `source`, and adds it to this node's cache. Returns the text of any error. It may block.
-    pub(crate) fn compile(&self, source: &[u8]) -> Result<Arc<Script>, Vec<u8>> {
+    /// Compiles `source` for the connection `client`, and adds it to this node's cache. Returns the text of
+    /// any error. It may block.
+    pub(crate) fn compile(&self, source: &[u8], client: u64) -> Result<Arc<Script>, Vec<u8>> {
         let script = Arc::new(Script::new(source)?);
         if !locked(&self.cache).contains(script.sha()) {
-            let budget = Some(self.runner.script_budget());
+            let budget = Some(self.runner.script_budget(client));
             match ENGINE.with_borrow_mut(|engine| engine.compile(&script, budget)) {
                 Ok(()) => self.keep(&script, false),
                 Err(CompileError::Invalid(text)) => return Err(text),
@@ -109,9 +110,9 @@ impl Scripts {
         Ok(script)
     }
 
-    /// Compiles `source`, and adds it to the caches of all live nodes. It blocks.
-    pub(crate) fn load(&self, source: Bytes) -> Result<Arc<Script>, Vec<u8>> {
-        let script = self.compile(&source)?;
+    /// Compiles `source` for the connection `client`, and adds it to the caches of all live nodes. It blocks.
+    pub(crate) fn load(&self, source: Bytes, client: u64) -> Result<Arc<Script>, Vec<u8>> {
+        let script = self.compile(&source, client)?;
         self.keep(&script, true);
         self.ask_peers(&Request::Load(source), PEER_TIMEOUT)
             .for_each(drop);

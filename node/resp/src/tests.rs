@@ -35,6 +35,7 @@ mod programs;
 mod pubsub;
 mod script;
 mod set;
+mod sharing;
 mod sorted_set;
 mod stream;
 mod strict;

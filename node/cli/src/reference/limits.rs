@@ -332,17 +332,17 @@ fn scripts() -> String {
         (
             "Scripts and long commands that a node runs at once",
             number(resp::PROGRAM_THREADS_MAX),
-            "Further ones wait.",
+            "Further ones wait, but other users have a reserve.",
         ),
         (
             "Scripts and long commands that wait on a node",
             number(resp::PROGRAMS_WAITING_MAX),
-            "Further ones fail with `-TRYAGAIN`.",
+            "Further ones fail with `-TRYAGAIN`, but other users have a reserve.",
         ),
         (
             "Memory of all scripts and long commands of a node",
             bytes(resp::PROGRAMS_BYTES_MAX),
-            "All but small ones fail with `-TRYAGAIN`.",
+            "All but small ones fail with `-TRYAGAIN`, but other users have a reserve.",
         ),
         (
             "Scripts in a node's cache",

@@ -75,7 +75,7 @@ impl Invocation {
         let given = self.command.arguments().get(1);
         let find = || match self.command.handler.spec.name.starts_with("evalsha") {
             true => node.scripts.find(given, None).ok_or_else(|| NOSCRIPT.to_vec()),
-            false => node.scripts.compile(given),
+            false => node.scripts.compile(given, self.session.client.id),
         };
         let script = self.script.get_or_insert_with(find).clone()?;
         match self.is_read_only() && script.has_shebang() && !script.has_no_writes() {
@@ -92,7 +92,7 @@ impl Invocation {
         // The script changes these settings only for itself.
         let (protocol, database) = (self.session.protocol, self.session.database);
         // The budget also covers the reply, so it is kept until that is encoded.
-        let budget = self.session.login.node().runner.script_budget();
+        let budget = environment.script_budget();
         let value = self.run(environment, publications, &budget);
         (self.session.protocol, self.session.database) = (protocol, database);
         let mut out = BytesMut::new();
@@ -178,9 +178,12 @@ pub(crate) fn script(call: &mut Call<'_>) -> Outcome {
         "kill" if call.node.scripts.kill() => call.reply().ok(),
         "kill" => return Err("NOTBUSY No scripts in execution right now.".into()),
         "load" => {
-            return chore(call, move |node| match node.scripts.load(arguments[0].clone()) {
-                Ok(script) => Value::Bulk(script.sha().into()),
-                Err(error) => Value::Error(error),
+            let client = call.session.client.id;
+            return chore(call, move |node| {
+                match node.scripts.load(arguments[0].clone(), client) {
+                    Ok(script) => Value::Bulk(script.sha().into()),
+                    Err(error) => Value::Error(error),
+                }
             });
         }
         other => unreachable!("{other} is in the table"),

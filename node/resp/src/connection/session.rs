@@ -544,6 +544,9 @@ impl Session {
                 return;
             }
         }
+        self.pipeline
+            .workload()
+            .note_command(self.state.login.name(), spec.is_about_data());
         let timed = found
             .filter(|at| self.node.options.counters.called(*at))
             .map(|at| (at, std::time::Instant::now()));

@@ -7,6 +7,7 @@
 use super::indexing;
 use super::job::{Environment, Limit};
 use super::memory::{Charge, Memory};
+use super::pacer::Pacer;
 use super::pending::Pending;
 use super::queue::Entry;
 use super::remote::{Fault, RemoteRows, Timing};
@@ -59,6 +60,7 @@ pub(super) fn run(
     service: &dyn Service,
     marker: &Arc<Marker>,
     memory: &Memory,
+    pacer: &Pacer<'_>,
     holders: &Holders,
     jobs: Vec<Entry>,
 ) -> BatchResult {
@@ -66,6 +68,7 @@ pub(super) fn run(
         service,
         marker,
         memory,
+        pacer,
         expansion: Charge::default(),
         jobs,
         deferred: Vec::new(),
@@ -116,6 +119,7 @@ struct Batch<'b> {
     service: &'b dyn Service,
     marker: &'b Arc<Marker>,
     memory: &'b Memory,
+    pacer: &'b Pacer<'b>,
     expansion: Charge,
     jobs: Vec<Entry>,
     deferred: Vec<Entry>,
@@ -326,6 +330,7 @@ impl Batch<'_> {
             let result = job.program.run(&mut Environment {
                 workspace,
                 remote,
+                pacer: self.pacer,
                 deadline,
                 repetitions: Default::default(),
                 expansion: &mut self.expansion,

@@ -1,6 +1,7 @@
 //! The interface between a program and the threads that run it.
 
 use super::memory::Charge;
+use super::pacer::Pacer;
 use super::remote::RemoteRows;
 use crate::limits::{
     GATHERED_BYTES_MAX, PROGRAM_CHANGED_BYTES_MAX, PROGRAM_FETCHED_BYTES_MAX, PUBLISHED_BYTES_MAX,
@@ -11,8 +12,10 @@ use flotilla_kv::cost::repetition_bytes;
 use flotilla_kv::limits::{PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::Workspace;
 use flotilla_kv::{Answer, Step, Tree};
+use flotilla_script::Budget;
 use flotilla_service::Target;
 use multiraft::{Outcome, Refusal};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The time after which a program releases its reservations while it waits for a command such as KEYS. That command may be
@@ -145,6 +148,7 @@ impl Limit {
 pub(crate) struct Environment<'e, 's> {
     pub(super) workspace: &'e mut Workspace<'s>,
     pub(super) remote: &'s RemoteRows<'s>,
+    pub(super) pacer: &'e Pacer<'e>,
     /// The time at which this run must end.
     pub(crate) deadline: Instant,
     /// The charge for the members that the latest request has repeated. The program may still be converting them.
@@ -166,6 +170,17 @@ impl Environment<'_, '_> {
         *self.expansion = Charge::default();
         *self.expansion = self.charge(EXPANDED_COPIES * (bytes + changed_bytes))?;
         Ok(())
+    }
+
+    /// Returns the budget for one run of a script.
+    pub(crate) fn script_budget(&self) -> Rc<dyn Budget> {
+        self.remote.memory.budget()
+    }
+
+    /// Pauses a long script if its user has exceeded its share of the cores.
+    pub(crate) fn pace(&self) {
+        self.pacer.note_running();
+        self.pacer.pause(self.deadline);
     }
 
     /// Fails if the run must end, because a row could not be fetched or a key has changed. A program that computes for long

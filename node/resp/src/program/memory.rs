@@ -4,6 +4,7 @@
 //! node has built it.
 
 use crate::limits::{PROGRAM_BYTES_FREE, PROGRAMS_BYTES_MAX};
+use crate::sharing::{UserLoad, admits};
 use bytes::Bytes;
 use flotilla_script::Budget;
 use std::cell::RefCell;
@@ -11,20 +12,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of bytes that are charged.
-#[derive(Clone, Default)]
-pub(super) struct Memory(Arc<AtomicUsize>);
+/// The memory for the programs of one user.
+#[derive(Clone)]
+pub(super) struct Memory {
+    /// The number of bytes that are charged to all users.
+    pub(super) total: Arc<AtomicUsize>,
+    pub(super) user: Arc<UserLoad>,
+}
 
 impl Memory {
     /// Charges for `bytes` until the result is dropped. Small amounts are free, so that short programs always run.
-    /// Returns `None` if the node has reached its limit.
+    /// Returns `None` if the node has reached its limit, and its reserve has no room for this user.
     pub(super) fn charge(&self, bytes: usize) -> Option<Charge> {
         if bytes <= PROGRAM_BYTES_FREE {
             return Some(Charge(None));
         }
-        let used = self.0.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let own = self.user.program_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let total = self.total.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let charge = Charge(Some((self.clone(), bytes)));
-        (used <= PROGRAMS_BYTES_MAX).then_some(charge)
+        admits(own, total, PROGRAMS_BYTES_MAX).then_some(charge)
     }
 
     /// Returns the budget for one run of a script. Its reservations are charged until it is dropped.
@@ -67,7 +73,8 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         if let Some((memory, bytes)) = &self.0 {
-            memory.0.fetch_sub(*bytes, Ordering::Relaxed);
+            memory.user.program_bytes.fetch_sub(*bytes, Ordering::Relaxed);
+            memory.total.fetch_sub(*bytes, Ordering::Relaxed);
         }
     }
 }
@@ -89,7 +96,10 @@ mod tests {
 
     #[test]
     fn an_unread_reply_holds_its_charge_but_small_ones_still_pass() {
-        let memory = Memory::default();
+        let memory = Memory {
+            total: Arc::default(),
+            user: crate::sharing::Sharing::default().user_of(1),
+        };
         let reply = memory.charge(PROGRAMS_BYTES_MAX).unwrap().attach("long".into());
         assert!(memory.charge(PROGRAM_BYTES_FREE + 1).is_none());
         assert!(memory.charge(PROGRAM_BYTES_FREE).is_some());

@@ -5,12 +5,17 @@
 //!
 //! A program that needs a range which does not answer is *parked* until a probe of that range succeeds. It holds no thread
 //! and no key meanwhile, and only the later programs of its connection wait for it.
+//!
+//! A batch belongs to the user of its first program. When the threads or the places in the queue are used up,
+//! the users who hold few of them get more from a reserve (`sharing::admits`), and pass the other users.
 
 use super::job::Job;
-use crate::limits::{BATCH_PROGRAMS_MAX, PROGRAMS_EXAMINED_MAX};
+use crate::limits::{BATCH_PROGRAMS_MAX, PROGRAM_THREADS_MAX, PROGRAMS_EXAMINED_MAX, PROGRAMS_WAITING_MAX};
+use crate::sharing::{UserLoad, admits};
 use bytes::Bytes;
 use multiraft::{GroupId, Outcome, Refusal};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,6 +25,7 @@ pub(super) type Claim = HashSet<u64>;
 /// A program that was submitted.
 pub(super) struct Entry {
     pub(super) job: Job,
+    pub(super) user: Arc<UserLoad>,
     /// The program's place in the order of submission.
     number: u64,
     /// The program's part of a claim.
@@ -36,6 +42,10 @@ pub(super) struct Entry {
 pub(super) struct Queue {
     waiting: VecDeque<Entry>,
     running: Claim,
+    /// The numbers of programs that wait for a thread or for a range.
+    queued: UserCounts,
+    /// The numbers of batches that run.
+    batches: UserCounts,
     submitted: u64,
     /// The programs that need a silent range, and the later ones of their connections.
     parked: Vec<Entry>,
@@ -45,18 +55,54 @@ pub(super) struct Queue {
     silent: BTreeMap<GroupId, Option<Bytes>>,
 }
 
+/// A count for each user.
+#[derive(Default)]
+struct UserCounts {
+    /// The counts above zero.
+    by_name: BTreeMap<Arc<str>, usize>,
+    total: usize,
+}
+
+impl UserCounts {
+    fn add(&mut self, user: &UserLoad) {
+        *self.by_name.entry(user.name.clone()).or_default() += 1;
+        self.total += 1;
+    }
+
+    fn remove(&mut self, user: &UserLoad) {
+        let count = self.by_name.get_mut(&user.name).expect("the user was counted");
+        *count -= 1;
+        if *count == 0 {
+            self.by_name.remove(&user.name);
+        }
+        self.total -= 1;
+    }
+
+    /// Returns `true` if `limit` or its reserve has room for one more of the user `name`.
+    fn has_room(&self, name: &str, limit: usize) -> bool {
+        let own = self.by_name.get(name).copied().unwrap_or(0);
+        admits(own + 1, self.total + 1, limit)
+    }
+}
+
 fn overlaps(claim: &Claim, names: &[u64]) -> bool {
     names.iter().any(|name| claim.contains(name))
 }
 
 impl Queue {
-    /// Returns the number of programs that wait for a thread or for a range.
-    pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.parked.len()
+    /// Returns `true` if another program of `user` may be queued.
+    pub(super) fn has_room(&self, user: &UserLoad) -> bool {
+        self.queued.has_room(&user.name, PROGRAMS_WAITING_MAX)
     }
 
+    /// Returns `true` if the user `name` may start another batch.
+    fn has_thread(&self, name: &str) -> bool {
+        self.batches.has_room(name, PROGRAM_THREADS_MAX)
+    }
+
+    /// Returns `true` if another thread may find a program to run.
     pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() && self.queued.by_name.keys().any(|name| self.has_thread(name))
     }
 
     #[cfg(test)]
@@ -65,14 +111,15 @@ impl Queue {
     }
 
     /// Adds a program. Returns `false` if it must wait for a running batch.
-    pub(super) fn push(&mut self, job: Job) -> bool {
+    pub(super) fn push(&mut self, job: Job, user: Arc<UserLoad>) -> bool {
         let names: Vec<u64> = job
             .keys
             .iter()
             .map(|key| xxh3_64(key))
             .chain([job.client])
             .collect();
-        let is_free = !overlaps(&self.running, &names);
+        let is_free = !overlaps(&self.running, &names) && self.has_thread(&user.name);
+        self.queued.add(&user);
         self.submitted += 1;
         self.waiting.push_back(Entry {
             number: self.submitted,
@@ -81,12 +128,16 @@ impl Queue {
             stalls: 0,
             stalled_at: None,
             job,
+            user,
         });
         is_free
     }
 
     /// Removes the first program that may run, together with the later ones that would have to wait for it.
     pub(super) fn take(&mut self, group_of: impl Fn(&[u8]) -> GroupId) -> Option<(Vec<Entry>, Claim)> {
+        if !self.has_waiting() {
+            return None;
+        }
         let (mut jobs, mut claim) = (Vec::new(), Claim::new());
         let (mut passed, mut passed_claim) = (Vec::new(), Claim::new());
         while jobs.len() < BATCH_PROGRAMS_MAX && (jobs.is_empty() || passed.len() < PROGRAMS_EXAMINED_MAX) {
@@ -94,11 +145,17 @@ impl Queue {
                 break;
             };
             let must_wait = overlaps(&self.running, &entry.names) || overlaps(&passed_claim, &entry.names);
+            let fits = if jobs.is_empty() {
+                self.has_thread(&entry.user.name)
+            } else {
+                overlaps(&claim, &entry.names)
+            };
             if self.must_park(&entry, &group_of) {
                 let first = self.first_parked.entry(entry.job.client).or_insert(entry.number);
                 *first = entry.number.min(*first);
                 self.parked.push(entry);
-            } else if !must_wait && (jobs.is_empty() || overlaps(&claim, &entry.names)) {
+            } else if !must_wait && fits {
+                self.queued.remove(&entry.user);
                 claim.extend(&entry.names);
                 jobs.push(entry);
             } else {
@@ -108,7 +165,8 @@ impl Queue {
         }
         self.put_back(passed);
         self.running.extend(&claim);
-        (!jobs.is_empty()).then_some((jobs, claim))
+        self.batches.add(&jobs.first()?.user);
+        Some((jobs, claim))
     }
 
     fn must_park(&self, entry: &Entry, group_of: impl Fn(&[u8]) -> GroupId) -> bool {
@@ -128,8 +186,12 @@ impl Queue {
             .for_each(|entry| self.waiting.push_front(entry));
     }
 
-    /// Ends the batch that has `claim`. Its `deferred` programs go before all others.
-    pub(super) fn finish(&mut self, claim: &Claim, deferred: Vec<Entry>) {
+    /// Ends the batch of `user` that has `claim`. Its `deferred` programs go before all others.
+    pub(super) fn finish(&mut self, user: &UserLoad, claim: &Claim, deferred: Vec<Entry>) {
+        self.batches.remove(user);
+        for entry in &deferred {
+            self.queued.add(&entry.user);
+        }
         self.running.retain(|name| !claim.contains(name));
         self.put_back(deferred);
     }
@@ -169,6 +231,14 @@ impl Queue {
     /// Removes the programs whose deadline has passed, and returns each with its outcome.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<(Job, Outcome)> {
         let is_due = |entry: &Entry| entry.job.deadline <= now;
+        for entry in self
+            .parked
+            .iter()
+            .chain(&self.waiting)
+            .filter(|entry| is_due(entry))
+        {
+            self.queued.remove(&entry.user);
+        }
         let parked = self.parked.extract_if(.., |entry| is_due(entry));
         let mut expired: Vec<_> = parked
             .map(|entry| (entry.job, Outcome::Refused(Refusal::NotLeader(None))))

@@ -67,7 +67,7 @@ fn a_script_is_charged_for_the_value_that_it_restores() {
     let script = "return redis.call('restore', 'a', 0, ARGV[1])";
     let eval = format!("EVAL \"{script}\" 0 {}\n", compressed_payload());
     let mut rig = Rig::new(RespOptions::default());
-    let others = rig.node.runner.script_budget();
+    let others = rig.script_budget();
     assert!(others.reserve(PROGRAMS_BYTES_MAX));
     assert!(rig.send(&eval).starts_with("-TRYAGAIN overloaded"));
     drop(others);

@@ -173,6 +173,7 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn poll(&mut self) -> Result<(), Interrupted> {
+        self.environment.pace();
         self.limit = self.environment.poll().err();
         self.limit.map_or(Ok(()), |_| Err(Interrupted))
     }

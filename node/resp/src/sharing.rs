@@ -1,0 +1,145 @@
+//! Records what each user takes of a node, so that one user cannot take all of it.
+//!
+//! A user who is alone may exhaust every limit. Each limit on programs therefore has a reserve for the users
+//! who hold little (`admits`). Time cannot be kept in reserve, so it is divided only while the node is
+//! *shared*, which means that several users have recently accessed keys.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+/// The number of calls of `Sharing::tick` for which a user counts as active. They take two seconds.
+pub(crate) const ACTIVE_TICKS: u8 = 20;
+
+/// Returns `true` if a user may hold `own` of a resource while all users together hold `total`.
+///
+/// Beyond `limit` lies a reserve of half its size. A user may take from it only if twice that user's amount
+/// stays free, so several heavy users still leave some for a light one.
+pub(crate) fn admits(own: usize, total: usize, limit: usize) -> bool {
+    total <= limit || total + 2 * own <= limit + limit / 2
+}
+
+/// The resources that all connections of one user take.
+pub(crate) struct UserLoad {
+    pub(crate) name: Arc<str>,
+    /// The number of ticks for which the user still counts as active.
+    active_ticks: AtomicU8,
+    /// The memory that is charged to the user's programs, in bytes.
+    pub(crate) program_bytes: AtomicUsize,
+    /// The time until which the user's programs have used up their share of the cores.
+    pub(crate) computed_until: Mutex<Instant>,
+}
+
+impl UserLoad {
+    fn new(name: &str) -> UserLoad {
+        UserLoad {
+            name: name.into(),
+            active_ticks: AtomicU8::new(0),
+            program_bytes: AtomicUsize::new(0),
+            computed_until: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Records that the user accesses keys.
+    pub(crate) fn note_active(&self) {
+        // A store for each command would move the cache line between the gateway's threads.
+        if self.active_ticks.load(Ordering::Relaxed) != ACTIVE_TICKS {
+            self.active_ticks.store(ACTIVE_TICKS, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts one tick. Returns `true` if the user is still active.
+    fn tick(&self) -> bool {
+        self.active_ticks
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |ticks| ticks.checked_sub(1))
+            .is_ok()
+    }
+}
+
+/// The loads of all users of a node.
+#[derive(Default)]
+pub(crate) struct Sharing {
+    loads: Mutex<UserLoads>,
+    is_shared: AtomicBool,
+}
+
+#[derive(Default)]
+struct UserLoads {
+    by_name: HashMap<Arc<str>, Arc<UserLoad>>,
+    by_client: HashMap<u64, Arc<UserLoad>>,
+}
+
+impl UserLoads {
+    fn named(&mut self, name: &str) -> Arc<UserLoad> {
+        let entry = self.by_name.entry(name.into());
+        entry.or_insert_with(|| Arc::new(UserLoad::new(name))).clone()
+    }
+}
+
+impl Sharing {
+    /// Returns `true` if several users were active at the last tick.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.is_shared.load(Ordering::Relaxed)
+    }
+
+    /// Returns the user of the connection `client`. The work of other nodes and of closed connections belongs
+    /// to the user with the empty name.
+    pub(crate) fn user_of(&self, client: u64) -> Arc<UserLoad> {
+        let mut loads = self.loads();
+        let user = loads.by_client.get(&client).cloned();
+        user.unwrap_or_else(|| loads.named(""))
+    }
+
+    /// Decides whether the node is shared, and forgets the users that are inactive and hold nothing.
+    pub(crate) fn tick(&self) {
+        let mut active = 0;
+        self.loads().by_name.retain(|name, user| {
+            let is_active = user.tick() && !name.is_empty();
+            active += usize::from(is_active);
+            is_active || Arc::strong_count(user) > 1
+        });
+        self.is_shared.store(active > 1, Ordering::Relaxed);
+    }
+
+    fn loads(&self) -> MutexGuard<'_, UserLoads> {
+        self.loads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The assignment of a connection to its user, which ends when this value is dropped.
+pub(crate) struct UserLink {
+    sharing: Arc<Sharing>,
+    client: u64,
+    user: Arc<UserLoad>,
+}
+
+impl UserLink {
+    /// Returns the link of the connection `client`, which has no user yet.
+    pub(crate) fn new(sharing: Arc<Sharing>, client: u64) -> UserLink {
+        let user = sharing.loads().named("");
+        UserLink {
+            sharing,
+            client,
+            user,
+        }
+    }
+
+    pub(crate) fn user(&self) -> &Arc<UserLoad> {
+        &self.user
+    }
+
+    /// Assigns the connection's further work to the user `name`.
+    #[cold]
+    pub(crate) fn switch(&mut self, name: &str) {
+        let mut loads = self.sharing.loads();
+        self.user = loads.named(name);
+        loads.by_client.insert(self.client, self.user.clone());
+    }
+}
+
+impl Drop for UserLink {
+    fn drop(&mut self) {
+        self.sharing.loads().by_client.remove(&self.client);
+    }
+}

@@ -1,0 +1,172 @@
+//! Tests that one user cannot take a whole node.
+
+use super::Rig;
+use super::program_faults::wait_until;
+use crate::RespOptions;
+use crate::limits::{PROGRAM_THREADS_MAX, PROGRAMS_BYTES_MAX, PROGRAMS_WAITING_MAX};
+use crate::program::Job;
+use crate::sharing::ACTIVE_TICKS;
+use flotilla_script::Budget;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, RwLock};
+use std::time::{Duration, Instant};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn rig() -> Rig {
+    Rig::new(RespOptions {
+        request_timeout: TIMEOUT,
+        ..RespOptions::default()
+    })
+}
+
+impl Rig {
+    /// Returns a budget that charges memory to the programs of this connection's user.
+    pub(super) fn script_budget(&mut self) -> Rc<dyn Budget> {
+        let id = self.send("CLIENT ID\n")[1..].trim().parse().unwrap();
+        self.node.runner.script_budget(id)
+    }
+
+    /// Returns another connection, which has logged in as `user`.
+    fn login(&self, id: u64, user: &str) -> Rig {
+        let mut rig = self.neighbour(id);
+        rig.reply_to(&format!("ACL SETUSER {user} on nopass ~* +@all"));
+        assert_eq!(rig.reply_to(&format!("AUTH {user} x")), "+OK\r\n");
+        rig.reply_to("PING");
+        rig
+    }
+
+    /// Sends a command and returns its reply, without waiting for the programs of other connections.
+    fn reply_to(&mut self, command: &str) -> String {
+        self.session
+            .input
+            .extend_from_slice(format!("{command}\n").as_bytes());
+        wait_until(|| {
+            let answers = std::mem::take(&mut *self.answers.0.lock().unwrap());
+            for (number, outcome) in answers {
+                self.session.on_answer(number, outcome);
+            }
+            self.session.advance();
+            !self.session.out.is_empty()
+        });
+        String::from_utf8_lossy(&self.session.out.split()).into_owned()
+    }
+
+    /// Makes two users active.
+    fn share_node(&mut self) {
+        self.reply_to("GET a");
+        self.login(8, "light").reply_to("GET a");
+        self.node.runner.sharing.tick();
+    }
+}
+
+/// The state of programs that hold their threads while the test holds `lock`.
+#[derive(Default)]
+struct Blockers {
+    lock: RwLock<()>,
+    started: AtomicUsize,
+}
+
+impl Blockers {
+    fn job(self: &Arc<Self>, client: u64) -> Job {
+        let blockers = self.clone();
+        Job::chore(client, TIMEOUT, move |result| {
+            if result.is_ok() {
+                blockers.started.fetch_add(1, Ordering::Relaxed);
+                drop(blockers.lock.read());
+            }
+        })
+    }
+
+    fn wait_for(&self, started: usize) {
+        wait_until(|| self.started.load(Ordering::Relaxed) == started);
+    }
+}
+
+#[test]
+fn a_script_runs_although_several_users_hold_all_the_threads_that_they_can_get() {
+    let mut light = rig();
+    let blockers = Arc::new(Blockers::default());
+    let guard = blockers.lock.write().unwrap();
+    let mut heavy = Vec::new();
+    let mut started = 0;
+    for (user, threads) in [("a", PROGRAM_THREADS_MAX), ("b", 10), ("c", 7), ("d", 5)] {
+        for _ in 0..70 {
+            let id = 100 + heavy.len() as u64;
+            heavy.push(light.login(id, user));
+            light.node.runner.submit(blockers.job(id));
+        }
+        started += threads;
+        blockers.wait_for(started);
+        assert_eq!(light.reply_to("EVAL \"return 1\" 0"), ":1\r\n");
+    }
+    drop(guard);
+    blockers.wait_for(heavy.len());
+}
+
+#[test]
+fn a_script_runs_although_another_user_has_filled_the_queue() {
+    let mut light = rig();
+    let mut heavy = light.login(8, "heavy");
+    let blockers = Arc::new(Blockers::default());
+    let _guard = blockers.lock.write().unwrap();
+    light.node.runner.submit(blockers.job(8));
+    blockers.wait_for(1);
+    for _ in 0..PROGRAMS_WAITING_MAX {
+        light.node.runner.submit(blockers.job(8));
+    }
+    assert!(heavy.reply_to("EVAL \"return 1\" 0").starts_with("-TRYAGAIN"));
+    assert_eq!(light.reply_to("EVAL \"return 1\" 0"), ":1\r\n");
+    // Programs that expire give their places back.
+    light.node.runner.tick(Instant::now() + TIMEOUT);
+    assert_eq!(light.login(9, "heavy").reply_to("EVAL \"return 1\" 0"), ":1\r\n");
+}
+
+#[test]
+fn a_large_script_runs_although_another_user_holds_all_memory() {
+    const LARGE: &str = "EVAL \"return #string.rep('a', 4e6)\" 0";
+    let mut light = rig();
+    let mut heavy = light.login(8, "heavy");
+    let held = heavy.script_budget();
+    assert!(held.reserve(PROGRAMS_BYTES_MAX));
+    assert!(heavy.reply_to(LARGE).starts_with("-TRYAGAIN"));
+    assert_eq!(light.reply_to(LARGE), ":4000000\r\n");
+}
+
+#[test]
+fn a_node_is_shared_only_while_several_users_access_keys() {
+    let mut rig = rig();
+    let sharing = rig.node.runner.sharing.clone();
+    rig.reply_to("GET a");
+    rig.login(9, "monitor").reply_to("INFO server");
+    sharing.tick();
+    assert!(!sharing.is_shared());
+    rig.share_node();
+    assert!(sharing.is_shared());
+    for _ in 0..ACTIVE_TICKS {
+        rig.reply_to("GET a");
+        sharing.tick();
+    }
+    assert!(!sharing.is_shared());
+}
+
+#[test]
+fn a_long_script_pauses_if_its_user_has_used_up_its_share_of_the_cores() {
+    const LONG: &str = "EVAL \"for i = 1, 3e7 do end\" 0";
+    let mut rig = rig();
+    rig.reply_to("PING");
+    let user = rig.node.runner.sharing.user_of(7);
+    let until = Instant::now() + TIMEOUT;
+    *user.computed_until.lock().unwrap() = until;
+    rig.reply_to(LONG);
+    assert_eq!(
+        *user.computed_until.lock().unwrap(),
+        until,
+        "a single user is not paced"
+    );
+    rig.share_node();
+    let started = Instant::now();
+    rig.reply_to(LONG);
+    assert!(started.elapsed() >= Duration::from_secs(1));
+}
