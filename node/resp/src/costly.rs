@@ -4,9 +4,9 @@
 //! it has time left.
 
 use crate::dispatch::{self, Origin, step_of};
-use crate::long_work;
 use crate::node::Node;
 use crate::program::{Environment, Limit, Program};
+use crate::{large_read, long_work};
 use flotilla_kv::cost::{is_cheaper_as_program, is_too_costly};
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
 use flotilla_kv::program::{Involvement, involvement};
@@ -26,6 +26,11 @@ pub(crate) fn has_events(node: &Node, request: &Request) -> bool {
 
 /// Submits a request as `dispatch::submit` does, unless it is too costly for its range.
 pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, ticket: Ticket) {
+    if large_read::accepts(&request) {
+        return long_work::run(true, || {
+            node.runner.submit(large_read::job(&origin, request, ticket))
+        });
+    }
     let step = step_of(request.kind, &request.payload);
     // A program would not make a read of strings cheaper, because it must read the same keys.
     let needs_program = request.target.group().is_none()

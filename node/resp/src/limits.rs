@@ -77,9 +77,6 @@ pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const OUTPUT_BYTES_SOFT: usize = 1 << 20;
 /// The size in bytes at which no more keys are added to one `MultiGet` query.
 pub(crate) const LOOK_NAMES_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of times that MGET or EXISTS, when it reads a range in several batches, rereads the
-/// keys that were written in the meantime.
-pub(crate) const ROUNDS_MAX: u32 = 8;
 /// The memory that is reserved for a value in flight, in bytes, until a connection has read a longer one.
 /// Reserving for the longest possible value would leave room for only a few reads of a pipeline.
 pub(crate) const RESERVED_VALUE_BYTES_MAX: usize = 1 << 20;

@@ -30,6 +30,7 @@ mod hash;
 mod hyperloglog;
 mod joined;
 mod list;
+mod long_reads;
 mod program_faults;
 mod programs;
 mod pubsub;

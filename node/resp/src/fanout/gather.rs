@@ -23,7 +23,7 @@ use crate::visibility::Visibility;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::LOOKED_KEYS_MAX;
-use flotilla_kv::{Answer, Command, Failure, KeyCommand, Query, Scan, Slice, database, glob};
+use flotilla_kv::{Answer, Command, Failure, KeyCommand, Query, Scan, Slice, Tree, database, glob};
 use flotilla_service::{Kind, RangeRoute, Service, Target};
 use multiraft::{Outcome, Refusal};
 use std::collections::BTreeMap;
@@ -98,16 +98,17 @@ enum Problem {
     Refused(Outcome),
     Failed(Failure),
     Unreadable,
+    /// The error with which a program was stopped.
+    Program(Bytes),
     Other(&'static str),
 }
 
 impl Problem {
-    /// Returns `true` if the request exceeded one of the limits of a transaction.
+    /// Returns `true` if the request names more keys or ranges than a transaction can lock.
     fn is_limit(&self) -> bool {
-        use Failure::{AnswerTooLong, TooManyKeys, TooManyRanges, TooMuch};
         matches!(
             self,
-            Problem::Failed(AnswerTooLong | TooManyKeys | TooManyRanges | TooMuch)
+            Problem::Failed(Failure::TooManyKeys | Failure::TooManyRanges)
                 | Problem::Refused(Outcome::Refused(Refusal::TooLarge))
         )
     }
@@ -229,6 +230,7 @@ impl Gather {
                 Ok(next) => next.map_or(NextAction::Done, NextAction::More),
                 Err(text) => self.fail(Problem::Other(text)),
             },
+            (Join::Reading(_), Answer::Tree(Tree::Error(text))) => self.fail(Problem::Program(text)),
             (join, answer) => join.take(part, answer, service),
         }
     }
@@ -251,7 +253,7 @@ impl Gather {
     }
 
     fn fail(&mut self, problem: Problem) -> NextAction {
-        // A read that is too large to be repeated as a transaction keeps the values that it already has.
+        // A read whose keys cannot all be locked keeps the values that it already has.
         if problem.is_limit() && self.reading().is_some_and(MultiKeyRead::is_repeated) {
             return NextAction::Done;
         }
@@ -302,6 +304,7 @@ impl Gather {
             Problem::Refused(outcome) => refusal_text(outcome).into(),
             Problem::Failed(failure) => failure_text(*failure, spec),
             Problem::Unreadable => unreadable_text(spec).into(),
+            Problem::Program(text) => Refused(text.to_vec().into()),
             Problem::Other(text) => (*text).into(),
         })
     }
@@ -364,6 +367,7 @@ impl Join {
         match (self, failure) {
             (Join::Info(info), failure) => info.instead(part, failure),
             (Join::Count(count), failure) => count.instead(part, failure),
+            (Join::Reading(reading), failure) => reading.instead(part, failure),
             _ => None,
         }
     }

@@ -1,40 +1,37 @@
-//! Implements MGET, and EXISTS with several keys, by reading the keys of each range in batches
+//! Implements MGET, and EXISTS and TOUCH with several keys, by reading the keys of each range in batches
 //! (`flotilla_kv::MultiGet`).
 //!
 //! # Consistency
 //!
-//! The reply should reflect a single point in time. If a range needed more than one batch, the gateway
-//! therefore reads the versions of all its keys again, and rereads the keys that have changed. It repeats
-//! this until a whole round finds no change. All keys then had the returned values at one time between that
-//! round and the previous one.
+//! The reply shows each range at one moment, and no half of a transaction. The command first reads without locks.
+//! If a write may have disturbed it, all its keys are read again with one atomic request, the *repetition*.
+//! Two tests detect such a write:
 //!
-//! An absent key has no version, so it may have come and gone between two rounds. A round therefore reads all absent
-//! keys in its first request, whose moment is the one that the reply shows. If they are too many for that, the
-//! command is repeated as a transaction.
+//! * If a range needed several batches, the versions of its keys are read once more. If none has changed, all keys
+//!   had their values at the first request of that check. An absent key has no version, and may have come and
+//!   gone, so it passes the check only in that first request.
+//! * Requests to several ranges are *dated*: each answer says how long ago a transaction across ranges may have
+//!   changed its keys. That must have been before the command began.
 //!
-//! Keys that share a tag always get this guarantee, or the command fails. Other keys that keep changing are
-//! reread only once, so each has a value that it held at some time during the command.
-//!
-//! A command that needs several requests could see half of a transaction. Its requests are therefore *dated*:
-//! each answer says how long ago a transaction across ranges may have changed its keys. If that happened while
-//! the command was reading several ranges, the command is *repeated*, unless it exceeds the limits of a
-//! transaction. A short one is repeated without locks (`quiet_read.rs`), and any other as a transaction. It is also
-//! repeated if keys kept changing, because a transaction within one range leaves no date.
+//! The repetition is a transaction, or a program if its values are too large for one (`large_read.rs`). A short
+//! read first tries to do without locks (`quiet_read.rs`). A command with more keys or ranges than a transaction
+//! can lock is neither checked nor repeated, so each value is one that its key held at some time during the command.
 //!
 //! A key that the command names several times is read once. All keys are read in a single request inside a
 //! transaction, and with `resp.strict`.
 
 use super::part::{Keys, Part};
-use crate::limits::{GATHERED_BYTES_MAX, LOOK_NAMES_BYTES_MAX, PAYLOAD_BYTES_MAX, ROUNDS_MAX};
+use crate::limits::{GATHERED_BYTES_MAX, LOOK_NAMES_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_kv::limits::{
-    GET_AT_ONCE_BYTES_MAX, KEYS_AT_ONCE_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_RANGES_MAX,
+    GET_AT_ONCE_BYTES_MAX, GET_MANY_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_KEYS_MAX,
+    TRANSACTION_RANGES_MAX,
 };
 use flotilla_kv::query::multi_get::{may_be_partial, take_age};
 use flotilla_kv::record::Record;
-use flotilla_kv::{MultiGet, Query, Slice, tag};
+use flotilla_kv::{Failure, MultiGet, Query, Slice};
 use flotilla_service::{Kind, Service, Target};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
@@ -65,18 +62,30 @@ pub(crate) struct MultiKeyRead {
     unfinished: usize,
     /// Whether the requests for batches are dated.
     is_dated: bool,
-    transactions: Transactions,
+    consistency: Consistency,
 }
 
-/// The effect that concurrent transactions have had on a `MultiKeyRead`.
+/// The knowledge about whether the values of a `MultiKeyRead` belong together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Transactions {
-    /// No transaction has changed a key during the command.
-    Absent,
-    /// A transaction may have changed a key during the command.
-    Suspected,
-    /// The keys are read again, as a transaction.
-    Repeated,
+enum Consistency {
+    /// No concurrent write has been detected so far.
+    Undisturbed,
+    /// A write may have changed a key between two requests, so the command needs a repetition.
+    Disturbed,
+    /// All keys are being read again.
+    Repeated(Repetition),
+    /// The command has too many keys or ranges for a repetition.
+    Unchecked,
+}
+
+/// The way in which all keys of a command are read again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Repetition {
+    /// Passes without locks, and a transaction if they fail (`quiet_read.rs`).
+    Passes,
+    Transaction,
+    /// A program, which can return more bytes than a transaction (`large_read.rs`).
+    Program,
 }
 
 /// The progress of reading the command's keys from one range.
@@ -93,15 +102,6 @@ struct RangeRead {
     done: usize,
     /// The number of requests for a batch of keys that the range has answered so far.
     looks: u32,
-    /// The number of completed passes that reread the keys' versions to detect concurrent writes.
-    rounds: u32,
-    /// The indexes of the keys whose versions the current pass has found to be changed since their values
-    /// were read.
-    changed: Vec<u32>,
-    /// Whether some keys kept changing and were not reread, so that the values may be from different times.
-    is_blurred: bool,
-    /// Whether the latest check needed several requests for the absent keys.
-    has_unchecked_absence: bool,
 }
 
 /// One key to read, and its result.
@@ -135,9 +135,6 @@ enum Pass {
 /// The error for a reply that would exceed `GATHERED_BYTES_MAX`.
 pub(crate) const TOO_LONG: &str =
     "ERR the reply would be too long: the limit is 64 MiB; request fewer keys, or use SCAN";
-const NEVER_STILL: &str = "TRYAGAIN keys with the same tag kept changing while they were read in several \
-     steps: nothing was changed; try again, or request fewer keys (one step reads up to 2048 keys and 1 MiB \
-     of values)";
 const NO_ANSWER: &str =
     "ERR this node cannot decode the range's answer: check that all nodes run the same version";
 
@@ -163,7 +160,7 @@ impl MultiKeyRead {
             layout,
             unfinished: groups.len(),
             is_dated: false,
-            transactions: Transactions::Absent,
+            consistency: Consistency::Undisturbed,
         };
         for (group, mut places) in groups {
             places.sort_unstable_by_key(|at| arguments.get(*at));
@@ -191,6 +188,9 @@ impl MultiKeyRead {
             return;
         }
         self.is_dated = parts.len() > 1;
+        if self.key_count() > TRANSACTION_KEYS_MAX || self.courses.len() > TRANSACTION_RANGES_MAX {
+            self.consistency = Consistency::Unchecked;
+        }
         for (at, part) in parts.iter_mut().enumerate() {
             self.courses[at].begin(Pass::Read);
             *part = self.next_read(at);
@@ -199,12 +199,17 @@ impl MultiKeyRead {
 
     /// Returns `true` if a range that has answered may be read again, because the command may be repeated.
     pub(crate) fn is_provisional(&self) -> bool {
-        self.is_dated && self.courses.len() > 1
+        self.is_dated
     }
 
-    /// Returns `true` once the command is repeated as a transaction.
+    /// Returns `true` once the repetition has begun.
     pub(crate) fn is_repeated(&self) -> bool {
-        self.transactions == Transactions::Repeated
+        matches!(self.consistency, Consistency::Repeated(_))
+    }
+
+    /// Returns the number of distinct keys.
+    fn key_count(&self) -> usize {
+        self.courses.iter().map(|course| course.keys.len()).sum()
     }
 
     /// Handles an answer from the range with index `course`. Returns the next request to that range, or
@@ -219,70 +224,94 @@ impl MultiKeyRead {
         if self.is_repeated() {
             return self.take_repeated(answers).map(|()| None);
         }
-        if self.is_dated && self.courses[course].pass != Pass::Whole {
+        let mut is_disturbed = false;
+        if self.is_dated {
             let age = take_age(&mut answers).ok_or(NO_ANSWER)?;
             // After a merge, two requests may reach the same range, and a transaction within one range has no age.
-            if may_be_partial(age, self.started.elapsed()) || service.layout() != self.layout {
-                self.transactions = Transactions::Suspected;
-            }
+            is_disturbed = may_be_partial(age, self.started.elapsed()) || service.layout() != self.layout;
         }
-        self.store(course, answers)?;
         let now = &mut self.courses[course];
-        if now.done < now.todo.len() || now.next_pass()? {
-            // The other ranges of a command have requests in flight, so their form must not change.
-            self.is_dated |= self.courses.len() == 1;
-            return Ok(Some(self.next_read(course)));
+        if answers.is_empty() || answers.len() > now.todo.len() - now.done {
+            return Err(NO_ANSWER);
         }
-        self.unfinished -= 1;
-        Ok(self.repeat(course))
+        now.looks += 1;
+        if now.pass == Pass::Check {
+            is_disturbed |= !now.confirms(&answers);
+            now.done += answers.len();
+        } else {
+            self.store(course, answers)?;
+        }
+        if is_disturbed && self.consistency == Consistency::Undisturbed {
+            self.consistency = Consistency::Disturbed;
+        }
+        Ok(self.next_request(course))
     }
 
-    /// Returns the request that reads all keys as a transaction, if all ranges have answered and the command
-    /// may have seen half of one. The request takes the place of those to the range with index `course`.
-    fn repeat(&mut self, course: usize) -> Option<Part> {
-        if self.unfinished > 0 || !self.is_dated {
+    /// Returns the request that follows an answer from the range with index `course`, if any.
+    fn next_request(&mut self, course: usize) -> Option<Part> {
+        let now = &mut self.courses[course];
+        let needs_check = now.looks > 1 && self.consistency == Consistency::Undisturbed;
+        if needs_check && now.pass == Pass::Read && now.done == now.todo.len() {
+            now.begin(Pass::Check);
+        }
+        // A disturbed command still reads all values, because their size decides how it is repeated.
+        if now.done < now.todo.len() && (needs_check || now.pass != Pass::Check) {
+            return Some(self.next_read(course));
+        }
+        self.unfinished -= 1;
+        if self.unfinished > 0 || self.consistency != Consistency::Disturbed {
             return None;
         }
-        let is_torn = self.transactions == Transactions::Suspected && self.courses.len() > 1;
-        if !is_torn
-            && !self
-                .courses
-                .iter()
-                .any(|course| course.is_blurred || course.has_unchecked_absence)
-        {
+        let repetition = if self.kept_bytes > GET_MANY_BYTES_MAX {
+            Repetition::Program
+        } else if self.kept_bytes > LOOK_BYTES_MAX || self.courses.iter().any(|course| course.looks > 1) {
+            Repetition::Transaction
+        } else {
+            Repetition::Passes
+        };
+        self.repeat(course, repetition)
+    }
+
+    /// Returns the request for a program if the repetition has failed because its values are too large.
+    pub(crate) fn instead(&mut self, course: usize, failure: Failure) -> Option<Part> {
+        match (self.consistency, failure) {
+            (
+                Consistency::Repeated(Repetition::Passes | Repetition::Transaction),
+                Failure::AnswerTooLong | Failure::TooMuch,
+            ) if self.values => self.repeat(course, Repetition::Program),
+            _ => None,
+        }
+    }
+
+    /// Returns the request that reads all keys again, unless their names do not fit into one. It takes the place
+    /// of the requests to the range with index `course`.
+    fn repeat(&mut self, course: usize, repetition: Repetition) -> Option<Part> {
+        let keys = self.courses.iter().flat_map(RangeRead::names).collect();
+        let values = self.values;
+        let (payload, answer_bytes) = match repetition {
+            Repetition::Passes => (MultiGet { keys, values }.encode_dated(), GET_AT_ONCE_BYTES_MAX),
+            Repetition::Transaction => (whole(keys, values), GET_MANY_BYTES_MAX),
+            Repetition::Program => (MultiGet { keys, values }.encode(), GATHERED_BYTES_MAX),
+        };
+        if payload.len() > PAYLOAD_BYTES_MAX {
             return None;
         }
-        let keys: Vec<Slice<'_>> = self.courses.iter().flat_map(RangeRead::names).collect();
-        let fits = keys.len() <= KEYS_AT_ONCE_MAX
-            && self.courses.len() <= TRANSACTION_RANGES_MAX
-            && self.kept_bytes <= GET_AT_ONCE_BYTES_MAX;
-        // Only a read that needs one request for each range can be repeated in passes.
-        let is_short =
-            self.kept_bytes <= LOOK_BYTES_MAX && self.courses.iter().all(|course| course.looks == 1);
-        let payload = fits.then(|| match is_short {
-            true => MultiGet {
-                keys,
-                values: self.values,
-            }
-            .encode_dated(),
-            false => whole(keys, self.values),
-        });
-        let payload = payload.filter(|payload| payload.len() <= PAYLOAD_BYTES_MAX)?;
-        self.transactions = Transactions::Repeated;
+        self.consistency = Consistency::Repeated(repetition);
         Some(Part {
             group: self.courses[course].group,
             target: Target::Keys(Bytes::copy_from_slice(self.courses[0].name(0))),
             kind: Kind::Read,
+            // A request without an estimate passes `costly::submit`, which starts the program.
             estimate: None,
             payload,
-            answer_bytes: if self.values { GET_AT_ONCE_BYTES_MAX } else { 0 },
+            answer_bytes: if values { answer_bytes } else { 0 },
             keys: Keys::Several,
         })
     }
 
     /// Replaces the values of all ranges with the answer to the repetition.
     fn take_repeated(&mut self, answers: Vec<Option<Bytes>>) -> Result<(), &'static str> {
-        if answers.len() != self.courses.iter().map(|course| course.keys.len()).sum::<usize>() {
+        if answers.len() != self.key_count() {
             return Err(NO_ANSWER);
         }
         let mut answers = answers.into_iter();
@@ -297,27 +326,12 @@ impl MultiKeyRead {
     /// Records `answers` for the next keys of the current pass over the range with index `course`.
     fn store(&mut self, course: usize, answers: Vec<Option<Bytes>>) -> Result<(), &'static str> {
         let now = &mut self.courses[course];
-        if answers.is_empty() || answers.len() > now.todo.len() - now.done {
-            return Err(NO_ANSWER);
-        }
-        now.looks += 1;
-        if now.pass == Pass::Check && now.done == 0 {
-            let first_left = now.todo.get(answers.len());
-            now.has_unchecked_absence = first_left.is_some_and(|key| now.keys[*key as usize].found.is_none());
-        }
         for answer in answers {
             let at = now.todo[now.done];
             now.done += 1;
             let found = answer.map(|bytes| FoundValue::read(bytes, now.pass, self.values));
             let found = found.map(|found| found.ok_or(NO_ANSWER)).transpose()?;
             let key = &mut now.keys[at as usize];
-            if now.pass == Pass::Check {
-                let version = |found: &Option<FoundValue>| found.as_ref().map(|found| found.version);
-                if version(&found) != version(&key.found) {
-                    now.changed.push(at);
-                }
-                continue;
-            }
             let length = |found: &Option<FoundValue>| {
                 found
                     .iter()
@@ -325,7 +339,8 @@ impl MultiKeyRead {
                     .map(Bytes::len)
                     .sum::<usize>()
             };
-            let (old, new) = (length(&key.found), length(&found));
+            let old = length(&key.found);
+            let new = length(&found);
             self.kept_bytes = self.kept_bytes + new - old;
             self.reply_bytes = self.reply_bytes + new * key.uses as usize - old * key.uses as usize;
             key.found = found;
@@ -440,10 +455,6 @@ impl RangeRead {
             todo: Vec::new(),
             done: 0,
             looks: 0,
-            rounds: 0,
-            changed: Vec::new(),
-            is_blurred: false,
-            has_unchecked_absence: false,
         }
     }
 
@@ -475,7 +486,7 @@ impl RangeRead {
         (0..self.keys.len() as u32).map(|key| Slice(self.name(key)))
     }
 
-    /// Starts a new pass over all keys.
+    /// Starts a new pass over all keys. A check begins with the absent ones.
     fn begin(&mut self, pass: Pass) {
         self.pass = pass;
         self.todo = (0..self.keys.len() as u32).collect();
@@ -486,39 +497,18 @@ impl RangeRead {
         }
     }
 
-    /// Starts the next pass over the keys, which either reads them or checks their versions. Returns `false`
-    /// if no more passes are needed, and an error if the keys keep changing.
-    fn next_pass(&mut self) -> Result<bool, &'static str> {
-        match self.pass {
-            Pass::Whole => return Ok(false),
-            Pass::Read if self.looks == 1 => return Ok(false),
-            Pass::Read => self.begin(Pass::Check),
-            Pass::Check => {
-                self.rounds += 1;
-                let mut changed = std::mem::take(&mut self.changed);
-                if self.rounds > 1 {
-                    self.is_blurred = changed.iter().any(|key| !self.shares_tag(*key));
-                    changed.retain(|key| self.shares_tag(*key));
-                }
-                if changed.is_empty() {
-                    return Ok(false);
-                }
-                if self.rounds > ROUNDS_MAX {
-                    return Err(NEVER_STILL);
-                }
-                self.begin(Pass::Read);
-                self.todo = changed;
-            }
-        }
-        Ok(true)
-    }
-
-    /// Returns `true` if another key of the command shares this key's tag. The keys are sorted, so only its
-    /// neighbours need to be checked.
-    fn shares_tag(&self, key: u32) -> bool {
-        let beside = [key.checked_sub(1), Some(key + 1)].into_iter().flatten();
-        let mut beside = beside.filter(|other| (*other as usize) < self.keys.len());
-        beside.any(|other| tag::together(self.name(key), self.name(other)))
+    /// Returns `true` if `versions`, which answer the next keys of the check, prove that those keys had their
+    /// values at the check's first request.
+    fn confirms(&self, versions: &[Option<Bytes>]) -> bool {
+        let is_first_request = self.done == 0;
+        let mut checked = self.todo[self.done..].iter().zip(versions);
+        checked.all(
+            |(key, version)| match (&self.keys[*key as usize].found, version) {
+                (Some(found), Some(version)) => version[..] == found.version.to_le_bytes(),
+                (None, None) => is_first_request,
+                _ => false,
+            },
+        )
     }
 }
 

@@ -7,7 +7,7 @@ use crate::limits::{
     BACKLOG_BYTES_MAX, BACKLOG_BYTES_SOFT, CONNECTION_BYTES_MIN, NODE_BYTES_CROWDED, NODE_BYTES_MAX,
     REPLY_ALLOWANCE_BYTES,
 };
-use crate::limits::{CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, ROUNDS_MAX};
+use crate::limits::{CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX};
 use crate::room::{Share, TURNS_MAX};
 use crate::testing::Gateway;
 use std::io::{Read, Write as _};
@@ -101,11 +101,12 @@ fn keys_of_a_tag_are_of_one_moment_however_many_steps_it_takes() {
     let mut reply = String::new();
     while !rig.service.held().is_empty() {
         reply += &rig.release(0);
-        write(&rig, "c");
+        write(&rig, &(steps % 10).to_string());
         steps += 1;
     }
-    assert!(reply.starts_with("-TRYAGAIN "), "{}", &reply[..40]);
-    assert!(steps <= 10 * ROUNDS_MAX, "{steps}");
+    assert_eq!(steps, 5, "three batches, one check and the repetition");
+    let value = format!("${MIB}\r\n{}\r\n", "3".repeat(MIB));
+    assert!(reply == format!("*3\r\n{}", value.repeat(3)), "{reply:.40}");
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub(super) fn long_read_finds_renamed_key(testbed: &Testbed) -> Result<(), Findi
         let mut answered = 0;
         for _ in 0..LONG_READS {
             let values: Vec<Option<String>> = match cmd("MGET").arg(&names).query(&mut connection) {
-                // A read of keys with one tag may give up if they keep changing.
+                // On a busy machine, the read may time out while it waits for its locks.
                 Err(error) if error.code() == Some("TRYAGAIN") => continue,
                 values => values?,
             };
