@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::limits::{MESSAGE_BYTES_MAX, PEER_TIMEOUT};
+use crate::peer_call::PeerCallKind;
 use crate::waiters::Interruption;
 use bytes::Bytes;
 use flotilla_service::{Service, ask_peer};
@@ -9,9 +10,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::task::JoinSet;
-
-/// The first byte of an order. It differs from those of the other calls between gateways.
-const ORDER: u8 = 0x51;
 
 /// A condition that a client must meet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,13 +64,13 @@ impl Order {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![ORDER])
+        postcard::to_extend(self, vec![PeerCallKind::ClientOrder.tag()])
             .expect("plain data always encodes")
             .into()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Order> {
-        postcard::from_bytes(bytes.strip_prefix(&[ORDER])?).ok()
+        postcard::from_bytes(bytes.strip_prefix(&[PeerCallKind::ClientOrder.tag()])?).ok()
     }
 }
 

@@ -11,6 +11,7 @@
 //!
 //! 1. `protocol` parses commands and writes replies, and `long_work` frees a thread's other connections.
 //!    `sharing` records what each user takes of the node.
+//!    `peer_call` lists the kinds of calls between gateways.
 //! 2. `database` maps the keys of the selected database to stored keys, and `visibility` limits listings to the
 //!    keys that a user may read.
 //! 3. `fanout` spreads one command over several ranges or steps, and combines the answers.
@@ -53,6 +54,7 @@ mod login;
 mod long_work;
 mod node;
 mod notifier;
+mod peer_call;
 mod port;
 mod program;
 mod protocol;

@@ -14,6 +14,7 @@ use crate::lobby::Lobby;
 use crate::log_limit::LogLimit;
 use crate::notifier::Notifier;
 use crate::notifier::wire::Poll;
+use crate::peer_call::PeerCallKind;
 use crate::program::{ProgramCounters, Runner};
 use crate::protocol::spec::Spec;
 use crate::room::Room;
@@ -359,36 +360,56 @@ impl Node {
 
 /// Passes each message of another node to the part of `node` that it is meant for.
 fn listen(node: &Node) {
-    let (waiters, directory, sentinel) = (
-        node.waiters.clone(),
-        node.directory.clone(),
-        Arc::downgrade(&node.sentinel),
-    );
-    let (bus, scripts) = (Arc::downgrade(&node.bus), Arc::downgrade(&node.scripts));
+    let waiters = node.waiters.clone();
+    let directory = node.directory.clone();
+    // These parts own the service, which owns the listener.
+    let sentinel = Arc::downgrade(&node.sentinel);
+    let bus = Arc::downgrade(&node.bus);
+    let scripts = Arc::downgrade(&node.scripts);
     let notifier = Arc::downgrade(&node.notifier);
     let runtime = tokio::runtime::Handle::try_current().ok();
     node.service.listen(Box::new(move |message, respond| {
-        if let Some(key) = changed_key(&message) {
-            waiters.wake(key, None);
-            return respond(Some(Bytes::new()));
-        } else if message == sentinel::wire::POLL {
-            return respond(sentinel.upgrade().map(|sentinel| sentinel.respond()));
-        } else if let Some((order, runtime)) = Order::decode(&message).zip(runtime.as_ref()) {
-            let directory = directory.clone();
-            return drop(runtime.spawn(async move { respond(Some(directory.execute(&order).encode())) }));
-        } else if let Some(poll) = Poll::decode(&message)
-            && let Some((notifier, runtime)) = notifier.upgrade().zip(runtime.as_ref())
-        {
-            return drop(
-                runtime.spawn(async move { respond(notifier.serve(poll).await.map(|page| page.encode())) }),
-            );
-        }
-        let Some((bus, scripts)) = bus.upgrade().zip(scripts.upgrade()) else {
+        let Some(kind) = PeerCallKind::of(&message) else {
             return respond(None);
         };
-        match scripts::wire::Request::decode(&message) {
-            Some(request) => scripts.serve(request, respond),
-            None => bus.on_call(message, respond),
+        match kind {
+            PeerCallKind::Publish | PeerCallKind::ListSubscriptions | PeerCallKind::CountSubscribers => {
+                match bus.upgrade() {
+                    Some(bus) => bus.on_call(message, respond),
+                    None => respond(None),
+                }
+            }
+            PeerCallKind::KeyChanged => {
+                let Some(key) = changed_key(&message) else {
+                    return respond(None);
+                };
+                waiters.wake(key, None);
+                respond(Some(Bytes::new()));
+            }
+            PeerCallKind::FindScript | PeerCallKind::LoadScript | PeerCallKind::FlushScripts => {
+                match scripts.upgrade().zip(scripts::wire::Request::decode(&message)) {
+                    Some((scripts, request)) => scripts.serve(request, respond),
+                    None => respond(None),
+                }
+            }
+            PeerCallKind::PollStanding => match sentinel.upgrade() {
+                Some(sentinel) if message == sentinel::wire::POLL => respond(Some(sentinel.respond())),
+                _ => respond(None),
+            },
+            PeerCallKind::ClientOrder => {
+                let Some((order, runtime)) = Order::decode(&message).zip(runtime.as_ref()) else {
+                    return respond(None);
+                };
+                let directory = directory.clone();
+                runtime.spawn(async move { respond(Some(directory.execute(&order).encode())) });
+            }
+            PeerCallKind::PollJournal => match (Poll::decode(&message), notifier.upgrade(), &runtime) {
+                (Some(poll), Some(notifier), Some(runtime)) => {
+                    runtime
+                        .spawn(async move { respond(notifier.serve(poll).await.map(|page| page.encode())) });
+                }
+                _ => respond(None),
+            },
         }
     }));
 }

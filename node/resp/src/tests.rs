@@ -31,6 +31,7 @@ mod hyperloglog;
 mod joined;
 mod list;
 mod long_reads;
+mod peer_calls;
 mod program_faults;
 mod programs;
 mod pubsub;

@@ -1,4 +1,4 @@
-//! The calls between the gateways of two nodes, and their encoding.
+//! The calls between the buses of two nodes, and their encoding.
 //!
 //! ```text
 //! publish: 1 | sender u64 | epoch u64 | first u64 | previous age u64 | (age u64 | kind u8 | channel | payload)*
@@ -10,10 +10,9 @@
 //! response too large:   6
 //! ```
 //!
-//! The number 7 begins a notification of `flotilla_service::interests`.
-//!
 //! Integers are little-endian, and ages are in microseconds. Each byte string follows its length as a `u32`.
 
+use crate::peer_call::PeerCallKind;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::NodeId;
 use std::time::Duration;
@@ -88,7 +87,7 @@ impl Request {
         let mut out = BytesMut::new();
         match self {
             Request::Publish(batch) => {
-                out.put_u8(1);
+                out.put_u8(PeerCallKind::Publish.tag());
                 for number in [batch.sender.0, batch.epoch, batch.first] {
                     out.put_u64_le(number);
                 }
@@ -101,11 +100,11 @@ impl Request {
                 }
             }
             Request::Names(kind, pattern) => {
-                out.put_slice(&[2, *kind as u8]);
+                out.put_slice(&[PeerCallKind::ListSubscriptions.tag(), *kind as u8]);
                 put_string(&mut out, pattern);
             }
             Request::Counts(kind, names) => {
-                out.put_slice(&[3, *kind as u8]);
+                out.put_slice(&[PeerCallKind::CountSubscribers.tag(), *kind as u8]);
                 names.iter().for_each(|name| put_string(&mut out, name));
             }
         }
@@ -114,17 +113,21 @@ impl Request {
 
     /// Returns the request that `bytes` encode, or `None` if they are malformed.
     pub(crate) fn decode(mut bytes: Bytes) -> Option<Request> {
+        let call = PeerCallKind::of(&bytes)?;
+        bytes.advance(1);
         let input = &mut bytes;
-        let request = match input.try_get_u8().ok()? {
-            1 => Request::Publish(Batch {
+        let request = match call {
+            PeerCallKind::Publish => Request::Publish(Batch {
                 sender: NodeId(input.try_get_u64_le().ok()?),
                 epoch: input.try_get_u64_le().ok()?,
                 first: input.try_get_u64_le().ok()?,
                 previous_age: take_age(input)?,
                 messages: take_all(input, |input| Some((take_age(input)?, take_message(input)?)))?,
             }),
-            2 => Request::Names(take_kind(input)?, take_string(input)?),
-            3 => Request::Counts(take_kind(input)?, take_all(input, take_string)?),
+            PeerCallKind::ListSubscriptions => Request::Names(take_kind(input)?, take_string(input)?),
+            PeerCallKind::CountSubscribers => {
+                Request::Counts(take_kind(input)?, take_all(input, take_string)?)
+            }
             _ => return None,
         };
         bytes.is_empty().then_some(request)

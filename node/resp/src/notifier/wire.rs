@@ -1,11 +1,10 @@
 //! The poll with which a gateway reads the journal of a node, and the setting that it carries.
 
+use crate::peer_call::PeerCallKind;
 use bytes::Bytes;
 use flotilla_service::journal::{Cursor, Notice, Topics};
 use serde::{Deserialize, Serialize};
 
-/// The first byte of a poll. It differs from those of the other calls between gateways.
-const POLL: u8 = 0x52;
 /// The classes for which the letter `A` stands.
 const ALL_CLASSES: &str = "g$lshzxetd";
 
@@ -55,13 +54,13 @@ pub(crate) struct Poll {
 
 impl Poll {
     pub(crate) fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![POLL])
+        postcard::to_extend(self, vec![PeerCallKind::PollJournal.tag()])
             .expect("plain data always encodes")
             .into()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Poll> {
-        postcard::from_bytes(bytes.strip_prefix(&[POLL])?).ok()
+        postcard::from_bytes(bytes.strip_prefix(&[PeerCallKind::PollJournal.tag()])?).ok()
     }
 }
 

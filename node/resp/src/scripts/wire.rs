@@ -1,12 +1,9 @@
 //! The calls between the script caches of two nodes.
 //!
-//! A call is one byte, followed by its argument. The bytes differ from those of `bus::wire`.
+//! A call is the tag of its kind, followed by its argument.
 
+use crate::peer_call::PeerCallKind;
 use bytes::Bytes;
-
-const FIND: u8 = 0x40;
-const LOAD: u8 = 0x41;
-const FLUSH: u8 = 0x42;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
@@ -21,19 +18,19 @@ pub(crate) enum Request {
 impl Request {
     pub(crate) fn encode(&self) -> Bytes {
         let (kind, argument) = match self {
-            Request::Find(sha) => (FIND, &sha[..]),
-            Request::Load(source) => (LOAD, &source[..]),
-            Request::Flush => (FLUSH, &[][..]),
+            Request::Find(sha) => (PeerCallKind::FindScript, &sha[..]),
+            Request::Load(source) => (PeerCallKind::LoadScript, &source[..]),
+            Request::Flush => (PeerCallKind::FlushScripts, &[][..]),
         };
-        [&[kind], argument].concat().into()
+        [&[kind.tag()], argument].concat().into()
     }
 
     /// Returns `None` if `message` is no call about scripts.
     pub(crate) fn decode(message: &Bytes) -> Option<Request> {
-        match message[..] {
-            [FIND, ..] => Some(Request::Find(message.slice(1..))),
-            [LOAD, ..] => Some(Request::Load(message.slice(1..))),
-            [FLUSH] => Some(Request::Flush),
+        match PeerCallKind::of(message)? {
+            PeerCallKind::FindScript => Some(Request::Find(message.slice(1..))),
+            PeerCallKind::LoadScript => Some(Request::Load(message.slice(1..))),
+            PeerCallKind::FlushScripts if message.len() == 1 => Some(Request::Flush),
             _ => None,
         }
     }

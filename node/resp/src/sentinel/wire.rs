@@ -1,12 +1,13 @@
 //! The poll with which one gateway asks another for its standing, and its response.
 
+use crate::peer_call::PeerCallKind;
 use crate::standing::Standing;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The whole call. It differs from those of `bus::wire` and `scripts::wire`.
-pub(crate) const POLL: &[u8] = &[0x50];
+/// The whole call.
+pub(crate) const POLL: &[u8] = &[PeerCallKind::PollStanding.tag()];
 
 /// The address at which clients reach a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
