@@ -10,7 +10,7 @@ use super::draw::Draw;
 use super::flush::Flush;
 use super::keyspace::Info;
 use super::part::{NextAction, Part, keys_part, read_part};
-use super::reading::{MultiKeyRead, TOO_LONG};
+use super::reading::{MultiKeyRead, TAG_CHANGED, TOO_LONG};
 use super::watch::Watch;
 use crate::database::user_key;
 use crate::limits::{
@@ -255,6 +255,9 @@ impl Gather {
     fn fail(&mut self, problem: Problem) -> NextAction {
         // A read whose keys cannot all be locked keeps the values that it already has.
         if problem.is_limit() && self.reading().is_some_and(MultiKeyRead::is_repeated) {
+            if self.reading().is_some_and(MultiKeyRead::may_divide_tag) {
+                return self.fail(Problem::Other(TAG_CHANGED));
+            }
             return NextAction::Done;
         }
         self.join.forget();

@@ -15,7 +15,8 @@
 //!
 //! The repetition is a transaction, or a program if its values are too large for one (`large_read.rs`). A short
 //! read first tries to do without locks (`quiet_read.rs`). A command with more keys or ranges than a transaction
-//! can lock is neither checked nor repeated, so each value is one that its key held at some time during the command.
+//! can lock is not repeated, so each value is one that its key held at some time during the command. Keys that share
+//! a tag must still belong together, so such a command fails if the check finds that one of them has changed.
 //!
 //! A key that the command names several times is read once. All keys are read in a single request inside a
 //! transaction, and with `resp.strict`.
@@ -31,7 +32,7 @@ use flotilla_kv::limits::{
 };
 use flotilla_kv::query::multi_get::{may_be_partial, take_age};
 use flotilla_kv::record::Record;
-use flotilla_kv::{Failure, MultiGet, Query, Slice};
+use flotilla_kv::{Failure, MultiGet, Query, Slice, tag};
 use flotilla_service::{Kind, Service, Target};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
@@ -75,7 +76,7 @@ enum Consistency {
     /// All keys are being read again.
     Repeated(Repetition),
     /// The command has too many keys or ranges for a repetition.
-    Unchecked,
+    Unrepeatable,
 }
 
 /// The way in which all keys of a command are read again.
@@ -135,6 +136,9 @@ enum Pass {
 /// The error for a reply that would exceed `GATHERED_BYTES_MAX`.
 pub(crate) const TOO_LONG: &str =
     "ERR the reply would be too long: the limit is 64 MiB; request fewer keys, or use SCAN";
+/// The error for a command that cannot be repeated, and may have seen half of a write to one tag.
+pub(super) const TAG_CHANGED: &str = "TRYAGAIN keys with the same tag kept changing while they were read in \
+     several steps: nothing was changed; try again, or request fewer keys";
 const NO_ANSWER: &str =
     "ERR this node cannot decode the range's answer: check that all nodes run the same version";
 
@@ -188,8 +192,8 @@ impl MultiKeyRead {
             return;
         }
         self.is_dated = parts.len() > 1;
-        if self.key_count() > TRANSACTION_KEYS_MAX || self.courses.len() > TRANSACTION_RANGES_MAX {
-            self.consistency = Consistency::Unchecked;
+        if !self.fits_transaction() {
+            self.consistency = Consistency::Unrepeatable;
         }
         for (at, part) in parts.iter_mut().enumerate() {
             self.courses[at].begin(Pass::Read);
@@ -205,6 +209,21 @@ impl MultiKeyRead {
     /// Returns `true` once the repetition has begun.
     pub(crate) fn is_repeated(&self) -> bool {
         matches!(self.consistency, Consistency::Repeated(_))
+    }
+
+    /// Returns `true` if keys that share a tag may have been read by different requests.
+    pub(super) fn may_divide_tag(&self) -> bool {
+        self.courses.iter().any(RangeRead::may_divide_tag)
+    }
+
+    /// Returns `true` if one transaction can name and lock all keys.
+    fn fits_transaction(&self) -> bool {
+        let keys = self.key_count();
+        let name_bytes: usize = self.courses.iter().map(|course| course.names.len()).sum();
+        // The encoded length of a name has up to three bytes.
+        name_bytes + 3 * keys < PAYLOAD_BYTES_MAX
+            && keys <= TRANSACTION_KEYS_MAX
+            && self.courses.len() <= TRANSACTION_RANGES_MAX
     }
 
     /// Returns the number of distinct keys.
@@ -236,6 +255,9 @@ impl MultiKeyRead {
         }
         now.looks += 1;
         if now.pass == Pass::Check {
+            if self.consistency == Consistency::Unrepeatable && now.has_changed_tag(&answers) {
+                return Err(TAG_CHANGED);
+            }
             is_disturbed |= !now.confirms(&answers);
             now.done += answers.len();
         } else {
@@ -250,8 +272,13 @@ impl MultiKeyRead {
     /// Returns the request that follows an answer from the range with index `course`, if any.
     fn next_request(&mut self, course: usize) -> Option<Part> {
         let now = &mut self.courses[course];
-        let needs_check = now.looks > 1 && self.consistency == Consistency::Undisturbed;
-        if needs_check && now.pass == Pass::Read && now.done == now.todo.len() {
+        let is_read = now.pass == Pass::Read && now.done == now.todo.len();
+        let needs_check = match self.consistency {
+            Consistency::Undisturbed => now.looks > 1,
+            Consistency::Unrepeatable => now.pass == Pass::Check || (is_read && now.may_divide_tag()),
+            Consistency::Disturbed | Consistency::Repeated(_) => false,
+        };
+        if needs_check && is_read {
             now.begin(Pass::Check);
         }
         // A disturbed command still reads all values, because their size decides how it is repeated.
@@ -269,7 +296,7 @@ impl MultiKeyRead {
         } else {
             Repetition::Passes
         };
-        self.repeat(course, repetition)
+        Some(self.repeat(course, repetition))
     }
 
     /// Returns the request for a program if the repetition has failed because its values are too large.
@@ -278,14 +305,14 @@ impl MultiKeyRead {
             (
                 Consistency::Repeated(Repetition::Passes | Repetition::Transaction),
                 Failure::AnswerTooLong | Failure::TooMuch,
-            ) if self.values => self.repeat(course, Repetition::Program),
+            ) if self.values => Some(self.repeat(course, Repetition::Program)),
             _ => None,
         }
     }
 
-    /// Returns the request that reads all keys again, unless their names do not fit into one. It takes the place
-    /// of the requests to the range with index `course`.
-    fn repeat(&mut self, course: usize, repetition: Repetition) -> Option<Part> {
+    /// Returns the request that reads all keys again. It takes the place of the requests to the range with
+    /// index `course`.
+    fn repeat(&mut self, course: usize, repetition: Repetition) -> Part {
         let keys = self.courses.iter().flat_map(RangeRead::names).collect();
         let values = self.values;
         let (payload, answer_bytes) = match repetition {
@@ -293,11 +320,8 @@ impl MultiKeyRead {
             Repetition::Transaction => (whole(keys, values), GET_MANY_BYTES_MAX),
             Repetition::Program => (MultiGet { keys, values }.encode(), GATHERED_BYTES_MAX),
         };
-        if payload.len() > PAYLOAD_BYTES_MAX {
-            return None;
-        }
         self.consistency = Consistency::Repeated(repetition);
-        Some(Part {
+        Part {
             group: self.courses[course].group,
             target: Target::Keys(Bytes::copy_from_slice(self.courses[0].name(0))),
             kind: Kind::Read,
@@ -306,7 +330,7 @@ impl MultiKeyRead {
             payload,
             answer_bytes: if values { answer_bytes } else { 0 },
             keys: Keys::Several,
-        })
+        }
     }
 
     /// Replaces the values of all ranges with the answer to the repetition.
@@ -495,6 +519,28 @@ impl RangeRead {
             self.todo
                 .sort_by_key(|key| self.keys[*key as usize].found.is_some());
         }
+    }
+
+    /// Returns `true` if the range has needed several requests, and two of its keys share a tag.
+    fn may_divide_tag(&self) -> bool {
+        self.looks > 1 && (0..self.keys.len() as u32).any(|key| self.shares_tag(key))
+    }
+
+    /// Returns `true` if another key of the command shares this key's tag. The keys are sorted, so only its
+    /// neighbours need to be checked.
+    fn shares_tag(&self, key: u32) -> bool {
+        let beside = [key.checked_sub(1), Some(key + 1)].into_iter().flatten();
+        let mut beside = beside.filter(|other| (*other as usize) < self.keys.len());
+        beside.any(|other| tag::together(self.name(key), self.name(other)))
+    }
+
+    /// Returns `true` if `versions`, which answer the next keys of the check, show a change of a key that shares its tag.
+    fn has_changed_tag(&self, versions: &[Option<Bytes>]) -> bool {
+        self.todo[self.done..].iter().zip(versions).any(|(key, version)| {
+            let found = self.keys[*key as usize].found.as_ref();
+            let known = found.map(|found| found.version.to_le_bytes());
+            version.as_deref() != known.as_ref().map(|known| &known[..]) && self.shares_tag(*key)
+        })
     }
 
     /// Returns `true` if `versions`, which answer the next keys of the check, prove that those keys had their

@@ -114,3 +114,21 @@ fn more_keys_than_a_transaction_locks_are_read_once() {
     let batches = TRANSACTION_KEYS_MAX / LOOKED_KEYS_MAX + 1;
     assert_eq!(finish_without_locks(&mut rig), (batches, ":2".to_owned()));
 }
+
+#[test]
+fn a_read_that_cannot_be_repeated_fails_only_if_a_key_changes_that_shares_a_tag() {
+    let others: Vec<String> = (0..TRANSACTION_KEYS_MAX)
+        .map(|number| format!("{{t}}{number}"))
+        .collect();
+    for (changed, start) in [(["a", "z"], ":"), (["{t}0", "{t}99999"], "-TRYAGAIN")] {
+        let mut rig = Rig::new(RespOptions::default());
+        rig.service.hold();
+        rig.send(&command("EXISTS", &others));
+        // Both ranges answer their first batch before the write.
+        assert_eq!(rig.release(0), "");
+        assert_eq!(rig.release(0), "");
+        rig.service.write_atomically(&changed.map(|key| (key, "1")));
+        let (_, reply) = finish_without_locks(&mut rig);
+        assert!(reply.starts_with(start), "{changed:?}: {reply}");
+    }
+}
