@@ -35,6 +35,9 @@ const LOG_TARGET: &str = "flotilla::gateway::resp::connection";
 /// nothing, so a long pipeline of them would otherwise delay the other connections. Each KiB of its value counts
 /// as another read.
 const READS_PER_YIELD: usize = 1024;
+/// The number of reads after which a connection waits for its next turn while several users share the node.
+/// Every command then counts as a read.
+const READS_PER_TURN: usize = 64;
 
 /// The queue of answers that the connection's task has not processed yet.
 struct AnswerQueue {
@@ -132,13 +135,24 @@ impl Connection {
                 return Ok(());
             }
             if self.session.reads_left == 0 {
-                self.session.reads_left = READS_PER_YIELD;
-                tokio::task::yield_now().await;
+                self.yield_thread().await;
                 continue;
             }
             self.wait().await?;
             // Waiting for readiness never yields to other tasks while the client keeps sending.
             tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// Lets other connections run, and then permits further reads.
+    async fn yield_thread(&mut self) {
+        let link = &self.session.user_link;
+        if link.is_node_shared() {
+            link.user().wait_for_turn().await;
+            self.session.reads_left = READS_PER_TURN;
+        } else {
+            tokio::task::yield_now().await;
+            self.session.reads_left = READS_PER_YIELD;
         }
     }
 

@@ -43,7 +43,8 @@ pub(crate) struct ValueTurn {
     wake: Arc<Notify>,
     /// The end of the turn, once it has begun.
     pub(crate) deadline: Option<Instant>,
-    is_used: bool,
+    /// Whether a command has started in this turn.
+    pub(crate) is_used: bool,
     /// Whether the connection's next command waits for the beginning or the end of this turn.
     pub(crate) is_awaited: bool,
 }

@@ -9,7 +9,7 @@
 //!   of `pending.rs`, and `reservations.rs` renews and releases them.
 //! * `scouting.rs` finds the undeclared keys of a script, and `indexing.rs` builds the index of a sorted set.
 //! * `job.rs` defines the interface of a program, and `memory.rs` limits what all programs hold.
-//! * `pacer.rs` keeps the programs of one user from taking all cores.
+//! * `pacer.rs` keeps the scripts of one user from taking all cores.
 
 mod batch;
 mod indexing;
@@ -197,7 +197,6 @@ impl Runner {
 
     /// Runs `jobs` with the memory and the cores of `user`, and counts the result.
     fn run_batch(&self, jobs: Vec<Entry>, user: &Arc<UserLoad>) -> batch::BatchResult {
-        let deadline = jobs[0].job.deadline;
         let memory = self.memory(user.clone());
         let pacer = Pacer::new(&self.sharing, user);
         let ended = batch::run(&*self.service, &self.marker, &memory, &pacer, &self.holders, jobs);
@@ -208,8 +207,6 @@ impl Runner {
         };
         counter.fetch_add(ended.finished, Ordering::Relaxed);
         self.counters.retries.fetch_add(ended.retries, Ordering::Relaxed);
-        // Only scripts pause while they run, so a long command pauses after its reply.
-        pacer.pause(deadline);
         ended
     }
 

@@ -2,12 +2,17 @@
 //!
 //! A user who is alone may exhaust every limit. Each limit on programs therefore has a reserve for the users
 //! who hold little (`admits`). Time cannot be kept in reserve, so it is divided only while the node is
-//! *shared*, which means that several users have recently accessed keys.
+//! *shared*, which means that several users have recently accessed keys:
+//!
+//! * The connections of each user take turns on the gateway's threads (`UserLoad::wait_for_turn`).
+//! * Long scripts leave cores to other users (`program/pacer.rs`).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::Thread;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
 /// The number of calls of `Sharing::tick` for which a user counts as active. They take two seconds.
 pub(crate) const ACTIVE_TICKS: u8 = 20;
@@ -27,8 +32,10 @@ pub(crate) struct UserLoad {
     active_ticks: AtomicU8,
     /// The memory that is charged to the user's programs, in bytes.
     pub(crate) program_bytes: AtomicUsize,
-    /// The time until which the user's programs have used up their share of the cores.
-    pub(crate) computed_until: Mutex<Instant>,
+    /// The threads of the user's long scripts, in the order of their turns.
+    long_scripts: Mutex<VecDeque<Thread>>,
+    /// One permit for each of the gateway's threads.
+    turns: OnceLock<Semaphore>,
 }
 
 impl UserLoad {
@@ -37,8 +44,13 @@ impl UserLoad {
             name: name.into(),
             active_ticks: AtomicU8::new(0),
             program_bytes: AtomicUsize::new(0),
-            computed_until: Mutex::new(Instant::now()),
+            long_scripts: Mutex::default(),
+            turns: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn long_scripts(&self) -> MutexGuard<'_, VecDeque<Thread>> {
+        self.long_scripts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the user accesses keys.
@@ -47,6 +59,17 @@ impl UserLoad {
         if self.active_ticks.load(Ordering::Relaxed) != ACTIVE_TICKS {
             self.active_ticks.store(ACTIVE_TICKS, Ordering::Relaxed);
         }
+    }
+
+    /// Yields the thread. In each round of the scheduler, only one waiting connection of this user continues on
+    /// each thread, so more connections do not give a user more time.
+    pub(crate) async fn wait_for_turn(&self) {
+        let turns = self
+            .turns
+            .get_or_init(|| Semaphore::new(Handle::current().metrics().num_workers()));
+        // The permit is returned before the work begins, so a long command holds up no other connection.
+        let _permit = turns.acquire().await;
+        tokio::task::yield_now().await;
     }
 
     /// Counts one tick. Returns `true` if the user is still active.
@@ -125,13 +148,28 @@ impl UserLink {
         }
     }
 
+    pub(crate) fn is_node_shared(&self) -> bool {
+        self.sharing.is_shared()
+    }
+
     pub(crate) fn user(&self) -> &Arc<UserLoad> {
         &self.user
     }
 
+    /// Records that the connection starts a command of the user `name`.
+    pub(crate) fn note_command(&mut self, name: &str, is_about_data: bool) {
+        if *self.user.name != *name {
+            self.switch(name);
+        }
+        // Logins, health checks and monitoring must not make the node of one application count as shared.
+        if is_about_data {
+            self.user.note_active();
+        }
+    }
+
     /// Assigns the connection's further work to the user `name`.
     #[cold]
-    pub(crate) fn switch(&mut self, name: &str) {
+    fn switch(&mut self, name: &str) {
         let mut loads = self.sharing.loads();
         self.user = loads.named(name);
         loads.by_client.insert(self.client, self.user.clone());

@@ -1,6 +1,5 @@
 //! Sums up the work that the connections of a node have in flight. `connection/window.rs` defines its weight.
 
-use crate::sharing::UserLink;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -15,28 +14,12 @@ pub(crate) struct Workload {
 /// One connection's part of the `Workload`.
 pub(crate) struct WorkloadShare {
     workload: Arc<Workload>,
-    link: UserLink,
     weight: usize,
 }
 
 impl WorkloadShare {
-    pub(crate) fn new(workload: Arc<Workload>, link: UserLink) -> WorkloadShare {
-        WorkloadShare {
-            workload,
-            link,
-            weight: 0,
-        }
-    }
-
-    /// Records that the connection starts a command of the user `name`.
-    pub(crate) fn note_command(&mut self, name: &str, is_about_data: bool) {
-        if *self.link.user().name != *name {
-            self.link.switch(name);
-        }
-        // Logins, health checks and monitoring must not make the node of one application count as shared.
-        if is_about_data {
-            self.link.user().note_active();
-        }
+    pub(crate) fn new(workload: Arc<Workload>) -> WorkloadShare {
+        WorkloadShare { workload, weight: 0 }
     }
 
     /// Records the weight that the connection has in flight.

@@ -62,7 +62,6 @@ use crate::limits::{
 use crate::long_work::{self, SHORT_BYTES_MAX};
 use crate::node::Node;
 use crate::room::{Share, Turn};
-use crate::sharing::UserLink;
 use crate::task::{Class, Task};
 use crate::workload::WorkloadShare;
 use bytes::{Bytes, BytesMut};
@@ -159,7 +158,6 @@ impl Pipeline {
     pub(crate) fn new(node: &Arc<Node>, client: Arc<Client>, sink: Arc<dyn AnswerSink>) -> Pipeline {
         let allowance = REPLY_ALLOWANCE_BYTES + node.options.value_bytes_max;
         let memory = ReplyMemory::new(node.backlog.clone(), allowance, client.wake.clone());
-        let link = UserLink::new(node.runner.sharing.clone(), client.id);
         Pipeline {
             node: node.clone(),
             service: node.service.clone(),
@@ -197,16 +195,11 @@ impl Pipeline {
             share: Share::new(node.room.clone()),
             windows: Windows::new(
                 node.options.request_timeout,
-                WorkloadShare::new(node.workload.clone(), link),
+                WorkloadShare::new(node.workload.clone()),
             ),
             join_limit: JoinLimit::default(),
             timed: VecDeque::new(),
         }
-    }
-
-    /// Returns the connection's part of the node's workload.
-    pub(crate) fn workload(&mut self) -> &mut WorkloadShare {
-        &mut self.windows.share
     }
 
     pub(crate) fn is_empty(&self) -> bool {

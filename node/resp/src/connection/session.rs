@@ -28,6 +28,7 @@ use crate::protocol::codec::{Decoder, INVALID_BULK_LENGTH, ProtocolError};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
 use crate::room::Turn;
+use crate::sharing::UserLink;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flotilla_access::{Certificate, CommandId};
@@ -51,6 +52,8 @@ pub(crate) struct Session {
     /// The index of the previous command in `COMMANDS`. Clients often repeat a command, which saves a search.
     last_command: Option<usize>,
     pipeline: Pipeline,
+    /// The link to the user who has sent the latest command.
+    pub(super) user_link: UserLink,
     /// The bytes that were received and belong to commands that have not been executed yet.
     pub(crate) input: BytesMut,
     /// The size of the allocation of `input`, which includes the commands that were removed from its front.
@@ -110,6 +113,7 @@ impl Session {
         let state = SessionState::new(Login::new(node.clone(), client.clone(), certificate), client);
         let mut session = Session {
             pipeline: Pipeline::new(&node, state.client.clone(), sink),
+            user_link: UserLink::new(node.runner.sharing.clone(), state.client.id),
             node,
             state,
             decoder: Decoder::default(),
@@ -391,6 +395,10 @@ impl Session {
 
     /// Returns `true` if the decoded command of `length` bytes needs a turn among the large values.
     fn is_large(&self, input: &BytesMut, length: usize) -> bool {
+        // The node may have room again, but a turn that stays unused would hold up the other connections.
+        if self.value_turn.as_ref().is_some_and(|turn| !turn.is_used) {
+            return true;
+        }
         let arguments = self.decoder.arguments(input);
         if length > SMALL_BYTES_MAX && arguments.iter().any(|argument| argument.len() > SMALL_BYTES_MAX) {
             return true;
@@ -544,13 +552,12 @@ impl Session {
                 return;
             }
         }
-        self.pipeline
-            .workload()
-            .note_command(self.state.login.name(), spec.is_about_data());
         let timed = found
             .filter(|at| self.node.options.counters.called(*at))
             .map(|at| (at, std::time::Instant::now()));
-        self.reads_left -= usize::from(spec.flags.contains(&"readonly"));
+        self.user_link
+            .note_command(self.state.login.name(), spec.is_about_data());
+        self.reads_left -= usize::from(self.user_link.is_node_shared() || spec.flags.contains(&"readonly"));
         self.state.replies = self.state.replies.of_next();
         let layout = self.node.service.layout();
         let direct = self.pipeline.is_empty();

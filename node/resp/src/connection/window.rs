@@ -45,7 +45,7 @@ pub(crate) struct Cost {
 pub(super) struct Windows {
     commands: Window,
     scripts: Window,
-    pub(super) share: WorkloadShare,
+    share: WorkloadShare,
 }
 
 impl Windows {
@@ -218,7 +218,6 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sharing::UserLink;
     use crate::workload::Workload;
     use std::collections::VecDeque;
     use std::sync::Arc;
@@ -258,13 +257,7 @@ mod tests {
         /// Returns the longest time that a command has waited for its answer, and the duration of the import.
         fn run(self) -> (Duration, Duration) {
             let (workload, began) = (Arc::new(Workload::default()), Instant::now());
-            let connect = |_| {
-                let link = UserLink::new(Arc::default(), 0);
-                (
-                    Windows::new(TIMEOUT, WorkloadShare::new(workload.clone(), link)),
-                    0,
-                )
-            };
+            let connect = |_| (Windows::new(TIMEOUT, WorkloadShare::new(workload.clone())), 0);
             let mut connections: Vec<(Windows, u64)> = (0..self.connections).map(connect).collect();
             let (mut now, mut free_at, mut longest) = (began, began, Duration::ZERO);
             let (mut answers, mut ready) = (VecDeque::new(), 0..self.connections);

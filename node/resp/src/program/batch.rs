@@ -223,7 +223,7 @@ impl Batch<'_> {
             self.defer_from(1);
             return Err(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
         }
-        let remote = RemoteRows::new(self.service, reservations, self.memory, timing);
+        let remote = RemoteRows::new(self.service, reservations, self.memory, self.pacer, timing);
         remote.may_index.set(self.may_index);
         let mut keys: Vec<Bytes> = self
             .jobs
@@ -330,11 +330,11 @@ impl Batch<'_> {
             let result = job.program.run(&mut Environment {
                 workspace,
                 remote,
-                pacer: self.pacer,
                 deadline,
                 repetitions: Default::default(),
                 expansion: &mut self.expansion,
             });
+            self.pacer.end_turn();
             if remote.scout.has_begun() && !matches!(result, Err(Limit::Killed | Limit::Time)) {
                 return remote.fail(Fault::Scouted);
             }

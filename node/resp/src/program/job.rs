@@ -1,7 +1,6 @@
 //! The interface between a program and the threads that run it.
 
 use super::memory::Charge;
-use super::pacer::Pacer;
 use super::remote::RemoteRows;
 use crate::limits::{
     GATHERED_BYTES_MAX, PROGRAM_CHANGED_BYTES_MAX, PROGRAM_FETCHED_BYTES_MAX, PUBLISHED_BYTES_MAX,
@@ -148,7 +147,6 @@ impl Limit {
 pub(crate) struct Environment<'e, 's> {
     pub(super) workspace: &'e mut Workspace<'s>,
     pub(super) remote: &'s RemoteRows<'s>,
-    pub(super) pacer: &'e Pacer<'e>,
     /// The time at which this run must end.
     pub(crate) deadline: Instant,
     /// The charge for the members that the latest request has repeated. The program may still be converting them.
@@ -177,10 +175,9 @@ impl Environment<'_, '_> {
         self.remote.memory.budget()
     }
 
-    /// Pauses a long script if its user has exceeded its share of the cores.
+    /// Pauses a long script until its next turn among those of its user.
     pub(crate) fn pace(&self) {
-        self.pacer.note_running();
-        self.pacer.pause(self.deadline);
+        self.remote.pace(self.deadline);
     }
 
     /// Fails if the run must end, because a row could not be fetched or a key has changed. A program that computes for long

@@ -7,6 +7,7 @@
 //! and the batch gives up its thread and its keys (`queue.rs`).
 
 use super::memory::{Charge, Memory};
+use super::pacer::Pacer;
 use super::pending::{Pending, probe};
 use super::reservations::Reservations;
 use super::scouting::Scout;
@@ -86,7 +87,7 @@ pub(super) struct RemoteRows<'s> {
     /// The programs' time, which is fixed when their first keys have all arrived.
     time: OnceCell<u64>,
     /// The moment at which the programs began to run.
-    running_since: OnceCell<Instant>,
+    running_since: Cell<Option<Instant>>,
     /// The value of `head_reads` at the last check of the versions, and the running time before the next one.
     checked: Cell<(usize, Duration)>,
     pub(super) fault: RefCell<Option<Fault>>,
@@ -107,6 +108,7 @@ pub(super) struct RemoteRows<'s> {
     extension: Cell<Duration>,
     bytes: Cell<usize>,
     pub(super) memory: &'s Memory,
+    pacer: &'s Pacer<'s>,
     /// The charge for `bytes`.
     charge: Cell<Charge>,
 }
@@ -116,6 +118,7 @@ impl<'s> RemoteRows<'s> {
         service: &'s dyn Service,
         reservations: Option<&'s Reservations<'s>>,
         memory: &'s Memory,
+        pacer: &'s Pacer<'s>,
         timing: Timing,
     ) -> Self {
         RemoteRows {
@@ -125,7 +128,7 @@ impl<'s> RemoteRows<'s> {
             first_clock: OnceCell::new(),
             latest_time: Cell::new(None),
             time: OnceCell::new(),
-            running_since: OnceCell::new(),
+            running_since: Cell::new(None),
             checked: Cell::new((0, FIRST_CHECK_AFTER)),
             fault: RefCell::default(),
             scout: Scout::default(),
@@ -138,6 +141,7 @@ impl<'s> RemoteRows<'s> {
             bytes: Cell::new(0),
             extension: Cell::default(),
             memory,
+            pacer,
             charge: Cell::default(),
         }
     }
@@ -152,6 +156,16 @@ impl<'s> RemoteRows<'s> {
         self.extension.set(needed.min(EXTENSION_MAX));
     }
 
+    /// Waits for the script's next turn. That time does not count as running, so a script that misses its
+    /// deadline because of it gets an error that invites a retry.
+    pub(super) fn pace(&self, deadline: Instant) {
+        let paused = Instant::now();
+        self.pacer.next_turn(deadline);
+        let since = self.running_since.get();
+        self.running_since
+            .set(since.map(|since| since + paused.elapsed()));
+    }
+
     pub(super) fn has_failed(&self) -> bool {
         self.fault.borrow().is_some()
     }
@@ -163,7 +177,9 @@ impl<'s> RemoteRows<'s> {
 
     /// Notes that the declared keys have arrived, and that the programs begin to run.
     pub(super) fn begin_running(&self) {
-        self.running_since.get_or_init(Instant::now);
+        if self.running_since.get().is_none() {
+            self.running_since.set(Some(Instant::now()));
+        }
         self.waited.take();
     }
 
@@ -172,7 +188,7 @@ impl<'s> RemoteRows<'s> {
     pub(super) fn was_slow_at(&self, moment: Instant) -> bool {
         self.running_since
             .get()
-            .is_some_and(|since| moment - *since >= self.timing.timeout / 2)
+            .is_some_and(|since| moment - since >= self.timing.timeout / 2)
     }
 
     /// Sends a query that names its keys, and returns its answer unless the request or an earlier one has failed.
@@ -195,6 +211,7 @@ impl<'s> RemoteRows<'s> {
     /// Sends a read, and returns its outcome unless its range does not answer or an earlier request has failed.
     /// The batch releases its reservations if the read takes longer than `yields_after`.
     pub(super) fn request(&self, target: Target, payload: Bytes, yields_after: Duration) -> Option<Outcome> {
+        self.pacer.end_turn();
         match self.reservations {
             Some(reservations) => reservations.blocked(|| self.wait_for_read(target, payload, yields_after)),
             None => self.wait_for_read(target, payload, yields_after),
@@ -258,7 +275,10 @@ impl<'s> RemoteRows<'s> {
     /// reservation can be granted just behind a write that its read does not show yet.
     pub(super) fn check_if_due(&self, workspace: &Workspace<'_>) {
         let (reads, due) = self.checked.get();
-        let running = self.running_since.get().map_or(Duration::ZERO, Instant::elapsed);
+        let running = self
+            .running_since
+            .get()
+            .map_or(Duration::ZERO, |since| since.elapsed());
         if self.scout.is_idle() {
             self.fail::<()>(Fault::Scouted);
         } else if !self.scout.has_begun() && running >= due && reads < self.head_reads.get() {

@@ -56,8 +56,10 @@ fn a_full_node_expands_one_command_at_a_time() {
         }
         other.expect(&[("PING", "+PONG")]);
         assert!(rigs[1..].iter().all(|rig| !rig.session.input.is_empty()));
+        drop(share);
         for rig in &mut rigs {
             assert_eq!(rig.serve(None).trim_start_matches("*1 "), "+OK");
+            assert!(rig.session.delayed_until().is_none(), "the turn has ended");
         }
     }
 }

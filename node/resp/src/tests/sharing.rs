@@ -157,16 +157,40 @@ fn a_long_script_pauses_if_its_user_has_used_up_its_share_of_the_cores() {
     let mut rig = rig();
     rig.reply_to("PING");
     let user = rig.node.runner.sharing.user_of(7);
-    let until = Instant::now() + TIMEOUT;
-    *user.computed_until.lock().unwrap() = until;
-    rig.reply_to(LONG);
-    assert_eq!(
-        *user.computed_until.lock().unwrap(),
-        until,
-        "a single user is not paced"
-    );
+    let others = std::thread::available_parallelism().unwrap().get();
+    user.long_scripts().resize(others, std::thread::current());
+    assert_eq!(rig.reply_to(LONG), "$-1\r\n", "a single user needs no turn");
     rig.share_node();
-    let started = Instant::now();
-    rig.reply_to(LONG);
-    assert!(started.elapsed() >= Duration::from_secs(1));
+    let script = std::thread::spawn(move || rig.reply_to(LONG));
+    wait_until(|| user.long_scripts().len() > others);
+    assert!(!script.is_finished());
+    let mut queue = user.long_scripts();
+    queue.drain(..others);
+    queue[0].unpark();
+    drop(queue);
+    assert_eq!(script.join().unwrap(), "$-1\r\n");
+    assert!(user.long_scripts().is_empty());
+}
+
+#[tokio::test]
+async fn more_connections_give_a_user_no_more_turns() {
+    let mut light = rig();
+    light.reply_to("PING");
+    let _heavy = light.login(8, "heavy");
+    let sharing = &light.node.runner.sharing;
+    let turns = Arc::new(AtomicUsize::new(0));
+    for _ in 0..50 {
+        let user = sharing.user_of(8);
+        let turns = turns.clone();
+        tokio::spawn(async move {
+            loop {
+                user.wait_for_turn().await;
+                turns.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+    for _ in 0..100 {
+        sharing.user_of(7).wait_for_turn().await;
+    }
+    assert!((50..200).contains(&turns.load(Ordering::Relaxed)), "{turns:?}");
 }
