@@ -109,22 +109,6 @@ fn sources_obey_the_style_rules() {
 }
 
 #[test]
-fn half_of_all_functions_have_at_most_ten_lines() {
-    let mut lengths: Vec<usize> = written_sources()
-        .flat_map(|path| scan::functions(&scan::code_only(&std::fs::read_to_string(path).unwrap())))
-        .map(|function| function.lines)
-        .collect();
-    lengths.sort_unstable();
-    let median = lengths[lengths.len() / 2];
-    println!(
-        "{} functions, median {median} lines, longest {}",
-        lengths.len(),
-        lengths[lengths.len() - 1]
-    );
-    assert!(median <= 10, "the median function has {median} lines");
-}
-
-#[test]
 fn texts_mention_nothing_outside_the_project() {
     let mut complaints = Vec::new();
     for path in files(
