@@ -265,7 +265,10 @@ async fn transfer(
 /// known here.
 async fn connect(shared: &Shared, peer: &Peer) -> Result<GreetedConnection, DialError> {
     let known = dial::connect(shared, peer, Purpose::Bulk, 0).await;
-    let (Err(_), Some(link)) = (&known, peer.link().filter(|link| link.dialer == peer.id)) else {
+    if known.is_ok() {
+        return known;
+    }
+    let Some(link) = peer.link().filter(|link| link.dialer == peer.id) else {
         return known;
     };
     let seen = dial::connect_at(shared, peer, Purpose::Bulk, link.connection.remote_address()).await;

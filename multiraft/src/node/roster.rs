@@ -167,8 +167,10 @@ impl Known {
         if seen.disk != told.disk {
             return Err("is known with another disk: this one was emptied or replaced".to_owned());
         }
-        let (Some(last), Some(oldest)) = (seen.starts.last(), told.earlier.first().or(told.starts.first()))
-        else {
+        let Some(last) = seen.starts.last() else {
+            return Ok(());
+        };
+        let Some(oldest) = told.earlier.first().or(told.starts.first()) else {
             return Ok(());
         };
         let heard = self.heard.get(&node).copied().unwrap_or(0);

@@ -154,7 +154,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     fn begin_transfer(&mut self, order: Order) {
-        let key @ (group, _) = (order.address.group, order.address.to);
+        let group = order.address.group;
+        let key = (group, order.address.to);
         let earlier = self.transfers.outgoing.remove(&key);
         let status = TransferStatus {
             group,

@@ -510,6 +510,7 @@ async fn begin(
         Ok::<_, Error>((connection, position.offset))
     });
     let (connection, offset) = download.await.expect("the download runs to its end")?;
-    (checkpoint.offset, checkpoint.snapshot_end) = (offset, options.spool.snapshot_end()?);
+    checkpoint.snapshot_end = options.spool.snapshot_end()?;
+    checkpoint.offset = offset;
     Ok(connection)
 }

@@ -64,10 +64,12 @@ async fn copy(
         render(&import, &survey, arguments.dry_run, format),
     );
     if !arguments.dry_run {
-        let hint = match summary.has_pieces {
-            _ if settings.replaces => PARTLY_REPLACED,
-            true => PARTLY_WRITTEN_PIECES,
-            false => PARTLY_WRITTEN,
+        let hint = if settings.replaces {
+            PARTLY_REPLACED
+        } else if summary.has_pieces {
+            PARTLY_WRITTEN_PIECES
+        } else {
+            PARTLY_WRITTEN
         };
         let progress = Progress::default();
         let write = with_progress("importing", &progress, import.write(&cluster, &progress));

@@ -246,10 +246,12 @@ fn render(
         lines.insert(0, line);
     }
     lines.extend(users.map(|users| users.text(is_dry)));
-    lines.push(match outcome.is_complete {
-        _ if is_dry => format!("would restore the state of {time}: {}", restore.name()),
-        true => format!("restored the state of {time}"),
-        false => "this share is done; the restore is complete when all other shares are".to_owned(),
+    lines.push(if is_dry {
+        format!("would restore the state of {time}: {}", restore.name())
+    } else if outcome.is_complete {
+        format!("restored the state of {time}")
+    } else {
+        "this share is done; the restore is complete when all other shares are".to_owned()
     });
     lines.join("\n")
 }

@@ -171,10 +171,12 @@ fn assemble(
         };
     }
     for node in nodes {
-        members.entry(node.id).or_default().response = match node.live {
-            _ if live.contains(&node.id) => Response::Report(report(node.id)),
-            true => Response::NoAnswer,
-            false => Response::Unreachable,
+        members.entry(node.id).or_default().response = if live.contains(&node.id) {
+            Response::Report(report(node.id))
+        } else if node.live {
+            Response::NoAnswer
+        } else {
+            Response::Unreachable
         };
     }
     let Settings {

@@ -32,9 +32,10 @@ const STEP_OVERHEAD_BYTES: usize = 32;
 ///     .put("name:ada", "user:7")
 ///     .increment("users", 1);
 /// let outcome = client.transact(&register).await?;
-/// match outcome.is_committed() {
-///     true => println!("there are now {} users", outcome.sums[0]),
-///     false => println!("the name belongs to {:?}", outcome.reads[0]),
+/// if outcome.is_committed() {
+///     println!("there are now {} users", outcome.sums[0]);
+/// } else {
+///     println!("the name belongs to {:?}", outcome.reads[0]);
 /// }
 /// # Ok(()) }
 /// ```

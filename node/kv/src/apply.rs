@@ -72,7 +72,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         if self.is_fenced(keys) {
             // An earlier copy of a retried command may have taken effect before the fence was raised.
-            let (Some(mark), Some(key)) = (&write.mark, write.routing_key()) else {
+            let Some(mark) = &write.mark else {
+                return Err(Failure::Loading);
+            };
+            let Some(key) = write.routing_key() else {
                 return Err(Failure::Loading);
             };
             return self.kept_answer(key, mark)?.ok_or(Failure::Loading);

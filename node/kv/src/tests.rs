@@ -599,7 +599,8 @@ fn rows_of(keys: &[&'static [u8]]) -> BTreeMap<Bytes, Bytes> {
     let mut rows = BTreeMap::new();
     let mut applier = Applier::begin(&mut rows);
     for key in keys {
-        let (key, value) = (Slice(key), Slice(key));
+        let value = Slice(key);
+        let key = Slice(key);
         applier.command(Stamp(1), &StringCommand::Put { key, value }.encode());
     }
     applier.finish();

@@ -183,12 +183,15 @@ impl Pass {
                 .filter(|record| !record.is_collection)
                 .map(|record| record.value)
         };
-        match is_disturbed {
+        if read.service.layout() != read.layout {
             // After a merge, two requests may reach the same range, and a transaction within one range has no age.
-            _ if read.service.layout() != read.layout => Finding::Incomplete,
-            true => Finding::Disturbed,
-            false if read.values => Finding::Quiet(all.into_iter().map(|row| row.and_then(string)).collect()),
-            false => Finding::Quiet(all),
+            Finding::Incomplete
+        } else if is_disturbed {
+            Finding::Disturbed
+        } else if read.values {
+            Finding::Quiet(all.into_iter().map(|row| row.and_then(string)).collect())
+        } else {
+            Finding::Quiet(all)
         }
     }
 }

@@ -101,7 +101,7 @@ impl World {
             return;
         };
         let bytes: usize = entries.iter().map(Entry::cost).sum();
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+        let Some((first, last)) = entries.first().zip(entries.last()) else {
             return;
         };
         let key = (*group, envelope.term, envelope.to);

@@ -201,7 +201,8 @@ impl Options {
             }
             Bug::LeasedReadIgnoresCut => self.provoke_feeds(seed, Bug::CutHoldsNoAnswers),
             Bug::LeasedReadSeesHalfAnEntry => {
-                (self.groups, self.load.keys) = (1, self.groups * self.load.keys)
+                self.load.keys *= self.groups;
+                self.groups = 1;
             }
             _ => {}
         }

@@ -35,7 +35,10 @@ impl World {
             true => others.find(|group| self.checkers.range(*group).start < start),
             false => others.find(|group| self.checkers.range(*group).end.as_ref() == Some(&start)),
         };
-        let (Some(into), Some(node)) = (left, self.leader(right)) else {
+        let Some(into) = left else {
+            return;
+        };
+        let Some(node) = self.leader(right) else {
             return;
         };
         if is_late {

@@ -404,7 +404,10 @@ impl World {
             .router
             .as_mut()
             .and_then(|router| router.meta_client.placement_driver.as_mut());
-        let (Some(placement_driver), Some(placement)) = (placement_driver, &self.options.placement) else {
+        let Some(placement_driver) = placement_driver else {
+            return;
+        };
+        let Some(placement) = &self.options.placement else {
             return;
         };
         if process.paused_until > now {

@@ -286,7 +286,10 @@ impl<'a> Output<'a> {
     /// Applies `change`. If the outcome is unknown, it prints the generated password, which may be valid now.
     async fn submit(&self, client: &Client, change: UserChange) -> Result<Applied, Failure> {
         let outcome = edit(client, Edit::SetUsers(vec![change])).await;
-        let (Err(failure), Some(password)) = (&outcome, &self.generated) else {
+        let Err(failure) = &outcome else {
+            return outcome;
+        };
+        let Some(password) = &self.generated else {
             return outcome;
         };
         if !may_have_applied(failure) {

@@ -38,7 +38,10 @@ pub(super) struct TypeLookup {
 impl TypeLookup {
     /// Returns the lookup for `request` if it is a `Get`.
     pub(super) fn of(request: &service::Request, asked: &RequestKind) -> Option<TypeLookup> {
-        let (RequestKind::Get, Target::Key(key)) = (asked, &request.target) else {
+        if !matches!(asked, RequestKind::Get) {
+            return None;
+        }
+        let Target::Key(key) = &request.target else {
             return None;
         };
         Some(TypeLookup {

@@ -300,10 +300,12 @@ impl<'s> Cache<'s> {
             count: fetched.page_parts,
             holder: None,
         };
-        let page = match is_passing {
-            _ if first >= after => Page::default(),
-            true => self.source.passing_members(read)?,
-            false => self.source.members(read)?,
+        let page = if first >= after {
+            Page::default()
+        } else if is_passing {
+            self.source.passing_members(read)?
+        } else {
+            self.source.members(read)?
         };
         fetched.page_parts = FETCHED_PARTS.1.min(2 * fetched.page_parts);
         match (page.next, direction) {

@@ -182,14 +182,14 @@ fn begin(planning: &mut PlanningState<'_>, plan: &mut Plan, need: &Need) -> bool
     }
     if ends {
         let step = planning.planned(at, OperationKind::RemoveReplica, from);
+        let why = if planning.ranges[at].homes.len() > planning.wanted(at) {
+            enough(planning, at)
+        } else {
+            "no node is free, and the other replicas tolerate as many failures without it".to_owned()
+        };
         let reason = format!(
-            "{}. The replica is not replaced, because {}",
-            because(planning, need),
-            match planning.ranges[at].homes.len() > planning.wanted(at) {
-                true => enough(planning, at),
-                false =>
-                    "no node is free, and the other replicas tolerate as many failures without it".to_owned(),
-            }
+            "{}. The replica is not replaced, because {why}",
+            because(planning, need)
         );
         plan.begin(planning, step, known(planning, at, &[from]), reason);
         return true;
@@ -254,10 +254,14 @@ pub(crate) fn alternatives(planning: &PlanningState<'_>, at: usize, from: usize,
     });
     let against = |node: usize| {
         let site = &planning.nodes[node];
-        let why = obstacle(site.node, planning.settings).unwrap_or_else(|| match site.can_receive() {
-            _ if crowd(node) > crowd(to) => "would spread the replicas less widely".to_owned(),
-            false => "is at its limit on incoming moves".to_owned(),
-            true => format!("has {}", words::count(site.replicas.count, "replica")),
+        let why = obstacle(site.node, planning.settings).unwrap_or_else(|| {
+            if crowd(node) > crowd(to) {
+                "would spread the replicas less widely".to_owned()
+            } else if site.can_receive() {
+                format!("has {}", words::count(site.replicas.count, "replica"))
+            } else {
+                "is at its limit on incoming moves".to_owned()
+            }
         });
         format!("node {} {why}", site.id)
     };

@@ -228,7 +228,8 @@ fn answer(outcome: Outcome) -> Answer {
 }
 
 fn put(node: &Requests, key: &[u8]) {
-    let (key, value) = (Slice(key), Slice(key));
+    let value = Slice(key);
+    let key = Slice(key);
     assert_eq!(
         write(node, &Command::String(StringCommand::Put { key, value })),
         Answer::Done

@@ -233,10 +233,12 @@ pub(crate) fn note(call: &Call<'_>, reason: &'static str, object: Vec<u8>, usern
     let is_in_transaction = call.is_queued || call.session.transaction.is_some();
     let cause = Cause {
         reason,
-        context: match is_in_transaction {
-            _ if call.session.is_script => "lua",
-            true => "multi",
-            false => "toplevel",
+        context: if call.session.is_script {
+            "lua"
+        } else if is_in_transaction {
+            "multi"
+        } else {
+            "toplevel"
         },
         object,
         username: username.to_owned(),

@@ -214,7 +214,7 @@ fn a_long_read_finds_a_key_that_is_renamed_back_and_forth() {
         reply = rig.release(0);
         writer.send(&format!("RENAME {from} {to}\n"));
         assert_eq!(writer.release(rig.service.held().len() - 1), "+OK\r\n");
-        (from, to) = (to, from);
+        std::mem::swap(&mut from, &mut to);
     }
     assert_eq!(reply, ":1\r\n");
 }

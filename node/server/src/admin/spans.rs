@@ -143,8 +143,10 @@ impl Overview {
         deadline: Instant,
     ) -> Result<SpanResponse, Rejection> {
         let first = self.ask_range(&request, deadline).await?;
-        let (SpanRequest::Changes { mut after, wait_ms }, SpanResponse::Changes(changes)) = (request, &first)
-        else {
+        let SpanRequest::Changes { mut after, wait_ms } = request else {
+            return Ok(first);
+        };
+        let SpanResponse::Changes(changes) = &first else {
             return Ok(first);
         };
         let covers_all = after.last().is_some_and(|last| last.span.end == changes.end);

@@ -602,7 +602,7 @@ impl AutoSplit {
     /// samples.
     async fn find_half(&self, group: GroupId, until: Instant) -> Result<Bytes, Rejection> {
         let bad = Rejection::BadRequest;
-        let (Some(range), Some(_)) = (self.view.of(group), self.view.leads(group)) else {
+        let Some((range, _)) = self.view.of(group).zip(self.view.leads(group)) else {
             let (id, node) = (group.0, self.node.0);
             let why = format!(
                 "node {node} does not lead range {id}, and only the leader knows its load: find the leader \

@@ -292,7 +292,7 @@ fn welcome(options: &DevOptions, nodes: &[NodeOptions], ranges: usize, took: Dur
         )
         .expect("writing to a string");
     }
-    let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else {
+    let Some((first, last)) = nodes.first().zip(nodes.last()) else {
         return text;
     };
     write!(

@@ -87,7 +87,8 @@ impl Options {
     /// faults that expose the bug.
     pub(crate) fn provoke_feeds(&mut self, seed: u64, bug: Bug) {
         let every = |gap| {
-            let (gap, length) = (gap * MS, gap * MS);
+            let gap = gap * MS;
+            let length = gap;
             Some(Recurrence { gap, length })
         };
         self.provoke_transactions(seed, bug);

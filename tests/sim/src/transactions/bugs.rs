@@ -169,9 +169,10 @@ impl FaultyRange<'_> {
         let Ok(Command::Once { mark, command }) = Command::decode(payload) else {
             return None;
         };
-        let (Bug::InstallIgnoresVersions, Ok(Command::Install(mut install))) =
-            (self.bug, Command::decode(command.0))
-        else {
+        if self.bug != Bug::InstallIgnoresVersions {
+            return None;
+        }
+        let Ok(Command::Install(mut install)) = Command::decode(command.0) else {
             return None;
         };
         let rows = self.copy();

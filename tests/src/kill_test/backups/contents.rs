@@ -21,7 +21,7 @@ impl Contents {
             if record["key"].as_str().is_some_and(is_queue) {
                 continue;
             }
-            let (Some(key), Some(value)) = (record["key"].as_str(), record["value"].as_str()) else {
+            let Some((key, value)) = record["key"].as_str().zip(record["value"].as_str()) else {
                 return Err(format!(
                     "the export has a line without a key or a value: {line:.200}"
                 ));

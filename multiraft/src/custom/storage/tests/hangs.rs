@@ -26,10 +26,12 @@ impl HangingStore {
     }
 
     async fn enter(&self, method: &str) {
-        match self.method.get() == Some(&method) {
-            true if self.blocks => *self.released.wait(),
-            true => std::future::pending().await,
-            false => {}
+        if self.method.get() == Some(&method) {
+            if self.blocks {
+                self.released.wait();
+            } else {
+                std::future::pending::<()>().await;
+            }
         }
     }
 }

@@ -194,7 +194,10 @@ impl<'a> Planner<'a> {
         let survey = self.survey;
         for id in survey.ids() {
             let survivor = self.items.get(&id).and_then(|item| item.survivor.as_ref());
-            let (Some(survivor), Some((_, best))) = (survivor, survey.best(id)) else {
+            let Some(survivor) = survivor else {
+                continue;
+            };
+            let Some((_, best)) = survey.best(id) else {
                 continue;
             };
             let was_declined = |absorb: &&Absorb| {

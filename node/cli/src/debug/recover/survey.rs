@@ -128,10 +128,12 @@ impl<'a> Survey<'a> {
     }
 
     fn home(&self, node: u64) -> Home {
-        match self.lost.contains(&node) || self.left.contains(&node) {
-            _ if self.infos.contains_key(&node) => Home::Collected,
-            true => Home::Lost,
-            false => Home::Unknown,
+        if self.infos.contains_key(&node) {
+            Home::Collected
+        } else if self.lost.contains(&node) || self.left.contains(&node) {
+            Home::Lost
+        } else {
+            Home::Unknown
         }
     }
 

@@ -24,7 +24,10 @@ pub enum Error {
 /// Adds two numbers that are given as text, and returns the sum as text.
 pub fn add(first: &[u8], second: &[u8]) -> Result<String, Error> {
     let (first, second) = (parse(first)?, parse(second)?);
-    let (ParsedFloat::Finite(first), ParsedFloat::Finite(second)) = (first, second) else {
+    let ParsedFloat::Finite(first) = first else {
+        return Err(Error::NotFinite);
+    };
+    let ParsedFloat::Finite(second) = second else {
         return Err(Error::NotFinite);
     };
     let sum = first.plus(&second);

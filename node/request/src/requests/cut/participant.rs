@@ -45,9 +45,10 @@ impl AnswerSink for Collector {
 impl Shared {
     /// Serves an encoded call of a cut's coordinator. Malformed bytes get an empty reply.
     pub(in crate::requests) fn serve_cut(&self, call: &[u8], reply: Reply) {
-        let (Some(call), shared) = (Call::decode(call), self.arc()) else {
+        let Some(call) = Call::decode(call) else {
             return reply(Bytes::new());
         };
+        let shared = self.arc();
         spawn(async move {
             let response = shared
                 .respond(call)
