@@ -218,7 +218,10 @@ impl InboxSender {
         let (refused, wake) = {
             let mut queues = self.shared.lock();
             let refused = queues.push(event, &self.shared);
-            let wakes = refused.is_none() && std::mem::take(&mut queues.sleeps);
+            let wakes = refused.is_none() && queues.sleeps;
+            if wakes {
+                queues.sleeps = false;
+            }
             (refused, wakes)
         };
         queued();
@@ -248,7 +251,11 @@ impl InboxSender {
                     Some(refusal) => refused.push(refusal),
                 }
             }
-            is_heard && std::mem::take(&mut queues.sleeps)
+            let wakes = is_heard && queues.sleeps;
+            if wakes {
+                queues.sleeps = false;
+            }
+            wakes
         };
         queued();
         if wake {

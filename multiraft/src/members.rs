@@ -184,7 +184,10 @@ impl Members {
         }
         let is_known = |departed: &RemovedReplica| departed.node == node;
         let is_gone = is_final && self.departed.get(&replica).is_some_and(is_known);
-        is_gone && self.departed.remove(&replica).is_some()
+        if is_gone {
+            self.departed.remove(&replica);
+        }
+        is_gone
     }
 
     /// Returns the removed replicas that are due for a `Gone` notice from the leader, and schedules their

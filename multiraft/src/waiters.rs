@@ -178,7 +178,9 @@ impl Waiters {
 
     /// Returns the payload bytes of the proposals that were answered since the last call.
     pub(crate) fn released_bytes(&mut self) -> usize {
-        std::mem::replace(&mut self.counted, self.bytes) - self.bytes
+        let released = self.counted - self.bytes;
+        self.counted = self.bytes;
+        released
     }
 
     pub(crate) fn push_read(&mut self, query: Bytes, policy: ReadPolicy, ticket: Ticket) {

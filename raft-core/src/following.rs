@@ -120,7 +120,11 @@ impl Replica {
             Index(0)
         };
         let pledge = self.pledge();
-        let rests = rest && round > Round(0) && self.quiesce_follower(commit);
+        let rests = if rest && round > Round(0) {
+            self.quiesce_follower(commit)
+        } else {
+            false
+        };
         if let Some(node_pledge) = node_pledge.filter(|_| rests) {
             self.bind(from, round, node_pledge);
         }

@@ -340,7 +340,10 @@ impl Peer {
         let is_answer = previous.next() == self.next || previous == Index(0);
         let is_probed = matches!(self.progress, Progress::Probe { .. });
         let lost = is_answer && is_probed && previous <= self.matched && self.matched > Index(0);
-        (lost && !bugs::is_on(Bug::RejectionOfConfirmedIgnored)).then(|| std::mem::take(&mut self.matched))
+        if !lost || bugs::is_on(Bug::RejectionOfConfirmedIgnored) {
+            return None;
+        }
+        Some(std::mem::take(&mut self.matched))
     }
 
     /// Handles the peer's report that it has no state. Returns `false` if the report is stale, because the

@@ -118,7 +118,8 @@ impl LaneQueue {
             _ if state.has_room(bytes) => 0,
             WhenFull::DropOldest => state.make_room(bytes),
             WhenFull::DropNewest => {
-                let first = !std::mem::replace(&mut state.overflowed, true);
+                let first = !state.overflowed;
+                state.overflowed = true;
                 drop(state);
                 return Ok(self.dropped(1, first));
             }
@@ -126,7 +127,10 @@ impl LaneQueue {
         state.bytes += bytes;
         state.frames.push_back(frame);
         let wakes = state.frames.len() == 1;
-        let first = dropped > 0 && !std::mem::replace(&mut state.overflowed, true);
+        let first = dropped > 0 && !state.overflowed;
+        if first {
+            state.overflowed = true;
+        }
         drop(state);
         if wakes {
             self.wake.notify_one();

@@ -83,7 +83,8 @@ pub(super) async fn run_as_task(wakeup: &Wakeup, clock: HostClock, mut step: imp
             LoopAction::Turn => tokio::task::yield_now().await,
             LoopAction::Wait(None) => wakeup.task.notified().await,
             LoopAction::Wait(Some(due)) => {
-                if armed.replace(due) != Some(due) || timer.is_elapsed() {
+                if armed != Some(due) || timer.is_elapsed() {
+                    armed = Some(due);
                     timer
                         .as_mut()
                         .reset(tokio::time::Instant::now() + (due - clock.now()));

@@ -286,7 +286,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
 impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> WatchedWorker<S, N, M> {
     /// Returns `true` if the worker has work, but has taken no ordinary turn since the last call.
     fn is_stalled(&mut self, now: Instant) -> bool {
-        !std::mem::take(&mut self.has_turned)
+        let has_turned = std::mem::take(&mut self.has_turned);
+        !has_turned
             && (self.is_in_job || self.due.is_some_and(|due| due <= now) || !self.inner.inbox.is_empty())
     }
 }

@@ -64,7 +64,8 @@ impl Pledges {
                 let first = || (PledgeGiver::new(self.started, &self.options), losses);
                 let (giver, known) = self.given.entry(from).or_insert_with(first);
                 // A leader on that node may be gone, so its followers must become free to replace it.
-                if std::mem::replace(known, losses) != losses {
+                if *known != losses {
+                    *known = losses;
                     giver.withdraw();
                 }
                 let message = Message::HeartbeatReply {

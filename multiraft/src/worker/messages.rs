@@ -20,7 +20,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 continue;
             }
             // The decoder has expanded a list of commits, which was sent and counted as one message.
-            let is_listed = envelope.message.is_commit_report() && std::mem::replace(&mut has_commits, true);
+            let is_commit = envelope.message.is_commit_report();
+            let is_listed = is_commit && has_commits;
+            has_commits |= is_commit;
             self.counters.messages_in += u64::from(!is_listed);
             self.on_message(from, group, envelope);
         }

@@ -53,7 +53,8 @@ impl NodeLeases {
 
     /// Lists a leader for the next review if it has written without waking up.
     pub(super) fn note_writes(&mut self, id: GroupId, group: &mut Group) {
-        if group.replica().has_unreported_writes() && !std::mem::replace(&mut group.is_writer, true) {
+        if group.replica().has_unreported_writes() && !group.is_writer {
+            group.is_writer = true;
             self.writers.push(id);
         }
     }

@@ -261,9 +261,8 @@ impl Follower {
             self.fence().await?;
         }
         // With other limits, other keys are skipped, and the windows are not those of the earlier run.
-        if std::mem::replace(&mut self.checkpoint.snapshot_keys, import.summary.entries)
-            != import.summary.entries
-        {
+        if self.checkpoint.snapshot_keys != import.summary.entries {
+            self.checkpoint.snapshot_keys = import.summary.entries;
             self.checkpoint.windows = 0;
         }
         let progress = self.options.progress.clone();

@@ -90,11 +90,8 @@ impl Queue {
     /// Moves the `MSET` that is being collected, if there is one, to the outgoing bytes.
     fn end_merge(&mut self) {
         if self.merged_keys > 0 {
-            head(
-                b'*',
-                1 + 2 * std::mem::take(&mut self.merged_keys),
-                &mut self.outgoing,
-            );
+            head(b'*', 1 + 2 * self.merged_keys, &mut self.outgoing);
+            self.merged_keys = 0;
             put_strings(&[b"MSET"], &mut self.outgoing);
             self.outgoing.extend_from_slice(&self.merged);
             self.merged.clear();

@@ -62,7 +62,8 @@ impl Writer {
     /// must be set for a hash whose fields have any.
     pub fn begin(&mut self, key: &Key, length: u64, has_deadlines: bool) {
         (self.kind, self.counts, self.has_deadlines) = (key.kind, (length, 0), has_deadlines);
-        if self.is_file && self.database.replace(key.database) != Some(key.database) {
+        if self.is_file && self.database != Some(key.database) {
+            self.database = Some(key.database);
             self.out.put_u8(numbers::DATABASE);
             self.number(key.database.into());
         }

@@ -93,6 +93,8 @@ impl Database {
             page.rows.retain(|(key, _)| !database::is_reserved(key));
         }
         let next = page.next.as_ref().and_then(|next| self.resume(next));
-        std::mem::replace(&mut page.next, next) != page.next
+        let has_moved = page.next != next;
+        page.next = next;
+        has_moved
     }
 }

@@ -33,9 +33,8 @@ impl KeyCounts {
     /// Returns the section if there is a recent count.
     pub(crate) fn section(self: &Arc<Self>, service: &Arc<dyn Service>, timeout: Duration) -> Option<String> {
         let (runtime, mut state) = (tokio::runtime::Handle::try_current().ok()?, self.state());
-        if state.latest.as_ref().is_none_or(|(at, _)| at.elapsed() > PAUSE)
-            && !std::mem::replace(&mut state.is_counting, true)
-        {
+        if state.latest.as_ref().is_none_or(|(at, _)| at.elapsed() > PAUSE) && !state.is_counting {
+            state.is_counting = true;
             let (counts, service) = (self.clone(), service.clone());
             runtime.spawn(async move {
                 let text = count(&service, timeout).await;

@@ -65,8 +65,12 @@ impl ValueTurn {
     /// Returns `true` if a command may start. A turn serves one command.
     pub(crate) fn try_use(&mut self) -> bool {
         self.poll();
-        self.is_awaited = self.deadline.is_none() || std::mem::replace(&mut self.is_used, true);
-        !self.is_awaited
+        let may_start = self.deadline.is_some() && !self.is_used;
+        if may_start {
+            self.is_used = true;
+        }
+        self.is_awaited = !may_start;
+        may_start
     }
 
     /// Returns `true` if the turn has ended, given whether all commands of the connection are answered.

@@ -138,7 +138,10 @@ impl Login {
     /// Applies any change of the table to this connection. Returns `false` if the connection must be closed.
     #[inline]
     pub(crate) fn refresh(&mut self) -> bool {
-        self.version == Some(self.node.options.guard.version()) || self.follow_table()
+        if self.version == Some(self.node.options.guard.version()) {
+            return true;
+        }
+        self.follow_table()
     }
 
     #[cold]

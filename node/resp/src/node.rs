@@ -329,9 +329,7 @@ impl Node {
     /// Returns `true` if the command `spec` should wait, because the node has just started and does not know
     /// yet that all nodes support it.
     pub(crate) fn awaits_level(&self, spec: &Spec) -> bool {
-        // Among the commands on hashes, only those with the argument FIELDS have five or more words.
-        let has_fields = spec.arity <= -5 && spec.group == "hash";
-        (has_fields || spec.group == "geo" || matches!(spec.name, "dump" | "restore"))
+        (spec.has_fields_argument() || spec.group == "geo" || matches!(spec.name, "dump" | "restore"))
             && !self.service.allows(WINDOW_LEVEL)
             && self.started.elapsed() < self.options.request_timeout
     }

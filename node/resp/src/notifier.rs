@@ -115,7 +115,9 @@ impl Notifier {
     /// Asks for the changes of keys if, and only if, some client tracks them.
     pub(crate) fn follow_trackers(&self) {
         self.wish.send_if_modified(|wish| {
-            std::mem::replace(&mut wish.has_trackers, !self.trackers.is_empty()) != wish.has_trackers
+            let had_trackers = wish.has_trackers;
+            wish.has_trackers = !self.trackers.is_empty();
+            wish.has_trackers != had_trackers
         });
     }
 

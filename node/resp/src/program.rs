@@ -235,7 +235,9 @@ impl Runner {
                 .unwrap_or_else(PoisonError::into_inner);
             pool = guard;
             pool.idle -= 1;
-            if !std::mem::take(&mut pool.is_thread_coming) && waited.timed_out() {
+            if pool.is_thread_coming {
+                pool.is_thread_coming = false;
+            } else if waited.timed_out() {
                 pool.threads -= 1;
                 return;
             }

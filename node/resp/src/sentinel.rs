@@ -107,8 +107,13 @@ impl Sentinel {
     }
 
     fn advance(&self, to: Stage) {
-        self.stage
-            .send_if_modified(|stage| std::mem::replace(stage, to.max(*stage)) < to);
+        self.stage.send_if_modified(|stage| {
+            let advances = *stage < to;
+            if advances {
+                *stage = to;
+            }
+            advances
+        });
     }
 
     /// Starts the polls unless they are running.

@@ -128,7 +128,8 @@ impl Trackers {
     pub(crate) fn remove(&self, id: u64) {
         let mut table = self.table();
         table.broadcast.remove(&id);
-        if table.trackers.remove(&id).is_some() && table.trackers.is_empty() {
+        let was_tracking = table.trackers.remove(&id).is_some();
+        if was_tracking && table.trackers.is_empty() {
             *table = Table::default();
         }
     }

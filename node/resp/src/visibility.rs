@@ -80,6 +80,8 @@ impl Visibility {
             .map(|(key, value)| (copy(key), value.as_ref().map(copy)))
             .collect();
         let next = page.next.as_ref().and_then(|next| self.resume(next));
-        std::mem::replace(&mut page.next, next) != page.next || has_skipped
+        let has_moved = page.next != next;
+        page.next = next;
+        has_moved || has_skipped
     }
 }

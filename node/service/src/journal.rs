@@ -237,7 +237,9 @@ impl Journal {
         } else {
             end
         };
-        let has_gap = std::mem::replace(cursor, Cursor { session, next }) != *cursor;
+        let start = Cursor { session, next };
+        let has_gap = *cursor != start;
+        *cursor = start;
         let (mut notices, mut bytes) = (Vec::from_iter(has_gap.then_some(Notice::Gap)), 0);
         for entry in state.entries.range((next - state.first) as usize..) {
             cursor.next += 1;

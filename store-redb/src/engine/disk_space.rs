@@ -108,7 +108,8 @@ impl Engine {
         // The checkpoint thread and the merge thread both call this. The lock keeps their reports in order.
         let mut reported = lock(&self.space.reported);
         let now = self.disk_space();
-        if std::mem::replace(&mut reported.seen, now) != now {
+        if reported.seen != now {
+            reported.seen = now;
             self.wake_upkeep();
         }
         // Delay reports of a better level, because near a limit the level changes with every checkpoint and
@@ -351,7 +352,8 @@ impl Engine {
     /// Returns `true` if enough pages are free to be worth a sweep.
     pub(crate) fn is_sweep_due(&self, is_idle: bool) -> bool {
         let (reusable, geometry) = (self.reusable(), self.geometry());
-        let is_wanted = self.space.wants_sweep.swap(false, Ordering::Relaxed) || is_idle;
+        let was_requested = self.space.wants_sweep.swap(false, Ordering::Relaxed);
+        let is_wanted = was_requested || is_idle;
         // A sweep starts with a durable commit, and should return more than that commit writes.
         let least = geometry.batch_bytes().max(2 * self.state.allocator_bytes());
         if !self.has_freed_pages() || self.is_sweeping() {

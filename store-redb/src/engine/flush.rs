@@ -79,9 +79,10 @@ impl Engine {
         let (mut partition, mut key) = (&version.partitions[0], Vec::new());
         let mut last_slot = None;
         for (slot, user_key, value) in rows {
-            if last_slot.replace(slot) != Some(slot) && separates_slots {
+            if last_slot != Some(slot) && separates_slots {
                 writer.end_extent();
             }
+            last_slot = Some(slot);
             slot.put_key(user_key, &mut key);
             if partition.keys.end <= key {
                 writer.end_extent();

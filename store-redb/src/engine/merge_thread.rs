@@ -34,7 +34,10 @@ impl Engine {
 
     /// Blocks the merge thread until it is woken or the store stops, but at most for `SPACE_INTERVAL`.
     pub(super) fn wait_for_upkeep(&self) {
-        let is_quiet = |upkeep: &mut MergeWork| !std::mem::take(&mut upkeep.is_woken) && !self.is_stopping();
+        let is_quiet = |upkeep: &mut MergeWork| {
+            let was_woken = std::mem::take(&mut upkeep.is_woken);
+            !was_woken && !self.is_stopping()
+        };
         let waited = self
             .merge_wake
             .wait_timeout_while(lock(&self.merge_work), SPACE_INTERVAL, is_quiet);
@@ -220,7 +223,8 @@ impl Engine {
         let mut reviewed = Instant::now();
         while !self.is_stopping() {
             let count = self.counters.checkpoints.load(Ordering::Relaxed);
-            if std::mem::replace(&mut checkpoints, count) != count {
+            if checkpoints != count {
+                checkpoints = count;
                 quiet_since = Instant::now();
             }
             if reviewed.elapsed() >= IDLE_AFTER {

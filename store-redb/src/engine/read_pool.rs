@@ -71,7 +71,8 @@ impl Engine {
         let ended = loads.ended();
         let mut woken = Vec::new();
         for (worker, client) in loads.workers.iter_mut().enumerate() {
-            if client.seen < client.last.min(ended) && !std::mem::replace(&mut client.is_woken, true) {
+            if client.seen < client.last.min(ended) && !client.is_woken {
+                client.is_woken = true;
                 woken.push(worker);
             }
         }

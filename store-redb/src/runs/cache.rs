@@ -138,10 +138,13 @@ impl<T> Cache<T> {
             && shard.entries.len() > entries_min
             && let Some(oldest) = shard.queue.pop_front()
         {
-            let entry = shard.entries.get_mut(&oldest);
-            match entry.is_some_and(|entry| std::mem::take(&mut entry.is_used)) {
-                true => shard.queue.push_back(oldest),
-                false => self.remove_from(shard, oldest),
+            if let Some(entry) = shard.entries.get_mut(&oldest)
+                && entry.is_used
+            {
+                entry.is_used = false;
+                shard.queue.push_back(oldest);
+            } else {
+                self.remove_from(shard, oldest);
             }
         }
     }

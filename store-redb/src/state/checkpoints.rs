@@ -89,7 +89,11 @@ impl Cuts {
     pub(crate) fn finish(&mut self, workers: usize) -> bool {
         self.state = CutState::Idle;
         self.is_requested = self.again;
-        std::mem::take(&mut self.again) && self.begin(workers)
+        if !self.again {
+            return false;
+        }
+        self.again = false;
+        self.begin(workers)
     }
 
     /// Starts a new cut. Returns `false` if a cut or its checkpoint is already in progress.

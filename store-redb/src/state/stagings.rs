@@ -137,7 +137,8 @@ impl Stagings {
     pub(crate) fn fail_unsynced(&mut self) {
         self.overflowed = Some(Instant::now());
         for stage in self.open.values_mut() {
-            stage.has_overflowed |= std::mem::take(&mut stage.unsynced) > 0;
+            stage.has_overflowed |= stage.unsynced > 0;
+            stage.unsynced = 0;
         }
     }
 

@@ -162,7 +162,8 @@ impl SegmentReader {
             };
             self.offsets.1 += bytes.len() as u64;
             if self.offsets.1 > self.position {
-                let skipped = std::mem::replace(&mut self.position, self.offsets.1) - at;
+                let skipped = self.position - at;
+                self.position = self.offsets.1;
                 return Ok((time_ms, bytes.slice(skipped as usize..)));
             }
         }

@@ -147,9 +147,10 @@ impl Source {
                         .join()
                         .await;
                 let Some(mut block) = block? else { break };
-                if std::mem::take(&mut is_first) && decode_header(&mut block)? != path {
+                if is_first && decode_header(&mut block)? != path {
                     return Err(DecodeError::damaged("it has the content of another part"));
                 }
+                is_first = false;
                 let _ = self.blocks.send(Ok(Some(block))).await;
             }
         }

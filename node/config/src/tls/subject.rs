@@ -20,10 +20,11 @@ pub fn common_name(certificate: &[u8]) -> Option<&str> {
         let mut attributes = element(&mut subject, SET)?;
         while !attributes.is_empty() {
             let mut attribute = element(&mut attributes, SEQUENCE)?;
-            if element(&mut attribute, OBJECT_IDENTIFIER)? == COMMON_NAME
-                && found.replace(attribute).is_some()
-            {
-                return None;
+            if element(&mut attribute, OBJECT_IDENTIFIER)? == COMMON_NAME {
+                if found.is_some() {
+                    return None;
+                }
+                found = Some(attribute);
             }
         }
     }

@@ -269,11 +269,11 @@ impl<'s> Cache<'s> {
         fetched
             .summary()
             .filter(|summary| summary.generation == generation)?;
-        if 2 * fetched.page_parts >= FETCHED_PARTS.1
-            && self.ranked.remove(&key[..])
-            && !is_indexed(&key, &fetched.head.record.as_ref()?.value)
-        {
-            self.source.suggest_index(&key);
+        if 2 * fetched.page_parts >= FETCHED_PARTS.1 {
+            let was_ranked = self.ranked.remove(&key[..]);
+            if was_ranked && !is_indexed(&key, &fetched.head.record.as_ref()?.value) {
+                self.source.suggest_index(&key);
+            }
         }
         // Stop at the nearest known interval, so that the intervals stay disjoint.
         let (mut start, mut end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));

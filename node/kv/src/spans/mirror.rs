@@ -58,7 +58,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
             .iter_mut()
             .filter_map(|segment| segment.fence.as_mut());
         for fence in fences.filter(|fence| fence.restore == name) {
-            is_current &= match std::mem::replace(&mut fence.state, FenceState::Mirroring(step)) {
+            let previous = std::mem::replace(&mut fence.state, FenceState::Mirroring(step));
+            is_current &= match previous {
                 FenceState::Mirroring(reached) => reached <= step,
                 state => state == FenceState::Raised,
             };

@@ -124,6 +124,9 @@ pub(super) fn run(shared: &Arc<Shared>) {
 /// after that sweep wakes the thread. Returns `false` if the thread must keep sweeping.
 fn try_sleep(shared: &Shared) -> bool {
     shared.deadline_timer.asleep.store(true, Ordering::SeqCst);
-    let empty = shared.sweep() == 0;
-    empty || !shared.deadline_timer.asleep.swap(false, Ordering::SeqCst)
+    if shared.sweep() == 0 {
+        return true;
+    }
+    let was_asleep = shared.deadline_timer.asleep.swap(false, Ordering::SeqCst);
+    !was_asleep
 }

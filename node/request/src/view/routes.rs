@@ -199,7 +199,10 @@ impl Routes {
     }
 
     fn merge_keys(&mut self, range: &RangeDescriptor) -> bool {
-        !self.knows(range) && self.insert(range)
+        if self.knows(range) {
+            return false;
+        }
+        self.insert(range)
     }
 
     /// Inserts a range that has keys, or replaces its route. Returns `false` if newer ranges hold those keys.

@@ -250,7 +250,8 @@ impl Registry {
         let mut steps = 0;
         for (_, subscriber, own) in cheapest_first {
             for at in own {
-                steps += std::mem::take(&mut unpaid[at]) + PUSH_STEPS;
+                steps += unpaid[at] + PUSH_STEPS;
+                unpaid[at] = 0;
             }
             if steps > MESSAGE_STEPS_MAX {
                 disconnect_costly(subscriber);

@@ -112,9 +112,10 @@ fn asked_settings<'n>(call: &Call<'_>, settings: &[(&'n str, String)]) -> Option
     let longest = others.iter().map(|name| name.len()).max().unwrap_or(0);
     let (mut asked, mut steps, mut previous) = (Vec::new(), PATTERN_STEPS_MAX, None);
     for pattern in call.arguments.iter().skip(2) {
-        if others.is_empty() || previous.replace(pattern) == Some(pattern) {
+        if others.is_empty() || previous == Some(pattern) {
             continue;
         }
+        previous = Some(pattern);
         steps = steps.checked_sub(CONFIG_PATTERN_STEPS + 2 * pattern.len())?;
         let pattern = glob::simplify(&pattern.to_ascii_lowercase(), longest);
         for at in (0..others.len()).rev() {

@@ -293,8 +293,12 @@ impl Batch<'_> {
             return false;
         };
         let all = self.bulk.staging_all();
-        [Limit::Changes.outcome(), Outcome::Refused(Refusal::TooLarge)].contains(outcome)
-            && std::mem::replace(&mut self.bulk, all) != all
+        let is_too_large = [Limit::Changes.outcome(), Outcome::Refused(Refusal::TooLarge)].contains(outcome);
+        if !is_too_large || self.bulk == all {
+            return false;
+        }
+        self.bulk = all;
+        true
     }
 
     /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any.

@@ -112,7 +112,10 @@ impl Roster {
             .recent(SILENT_ROUNDS)
             .filter(|(_, report)| !matches!(report.standing, Standing::CutOff(_)));
         let new = Candidates(serving.map(|(node, report)| (node, report.clone())).collect());
-        (!new.0.is_empty() && new != self.candidates).then(|| std::mem::replace(&mut self.candidates, new))
+        if new.0.is_empty() || new == self.candidates {
+            return None;
+        }
+        Some(std::mem::replace(&mut self.candidates, new))
     }
 
     /// Returns the candidates that the rest of the cluster probably has, if this node is cut off.

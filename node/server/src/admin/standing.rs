@@ -56,10 +56,11 @@ impl Overview {
             // polled.
             tokio::time::sleep(TICK).await;
             let has_majority = self.has_majority(&mut contacts) || self.started.elapsed() < CONNECTING;
-            if std::mem::replace(&mut had_majority, has_majority) && !has_majority {
+            if had_majority && !has_majority {
                 let this = self.clone();
                 tokio::spawn(async move { this.survey(TICK, false).await });
             }
+            had_majority = has_majority;
             self.publish_standing(self.standing(has_majority));
         }
     }
@@ -109,7 +110,9 @@ impl Overview {
                 (Standing::CutOff(_), _) => tracing::info!(node = self.node.0, "serving Redis clients again"),
                 _ => {}
             }
-            std::mem::replace(old, new) != *old
+            let has_changed = *old != new;
+            *old = new;
+            has_changed
         });
     }
 }

@@ -379,7 +379,8 @@ impl<L: LocalNode> Replicator<L> {
             let is_learner = status.membership.learners.contains(&peer.id);
             (is_learner && (full.contains(&node) || self.local.lacks_space(group, peer.id))).then_some(node)
         });
-        if std::mem::replace(&mut task.short_node, short_node) != short_node {
+        if task.short_node != short_node {
+            task.short_node = short_node;
             task.told = None;
         }
         let step = match short_node {

@@ -87,7 +87,8 @@ impl StepAside {
         let stats = store.stats();
         self.fitness.set(Fault::FullDisk, stats.space != Space::Ample);
         let is_behind = backlog.check(stats.checkpoints, self.turns.refused_as_full());
-        if self.fitness.set(Fault::Backlog, is_behind) && is_behind {
+        let has_changed = self.fitness.set(Fault::Backlog, is_behind);
+        if has_changed && is_behind {
             // Only a checkpoint clears the backlog fault, and none may become due while writes are rejected.
             store.want_checkpoint();
         }

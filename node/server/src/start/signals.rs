@@ -126,9 +126,12 @@ async fn relay(mut incoming: SignalStreams, tell: Sender<ProcessEvent>) {
     let mut stopping = false;
     loop {
         let event = incoming.next().await;
-        if matches!(event, ProcessEvent::Stop) && std::mem::replace(&mut stopping, true) {
-            log::print_after_log("flotilla: stopped immediately; no acknowledged write is lost");
-            std::process::exit(i32::from(Code::Interrupted as u8));
+        if matches!(event, ProcessEvent::Stop) {
+            if stopping {
+                log::print_after_log("flotilla: stopped immediately; no acknowledged write is lost");
+                std::process::exit(i32::from(Code::Interrupted as u8));
+            }
+            stopping = true;
         }
         // The main thread may have dropped the receiver already.
         let _ = tell.send(event);

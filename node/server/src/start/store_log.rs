@@ -49,13 +49,14 @@ impl StoreLog {
         if let Some(since) = self.converting_since.take_if(|_| !stats.is_converting) {
             tracing::info!(node, took = ?since.elapsed(), "converted the state file to format 3");
         }
-        if std::mem::replace(&mut self.can_return_space, stats.can_return_space) && !stats.can_return_space {
+        if self.can_return_space && !stats.can_return_space {
             tracing::warn!(
                 node,
                 "the file system cannot punch holes into the state file, so deleting keys does not free disk space; \
                  move the data directory to ext4, XFS or Btrfs"
             );
         }
+        self.can_return_space = stats.can_return_space;
     }
 }
 

@@ -125,7 +125,8 @@ impl LogIndex {
                     .extend(stale(log.cold, keep).map(|range| (*group, range)));
                 plan.cold.push((*group, keep));
             }
-            if !ahead.contains(group) && std::mem::take(&mut log.is_dirty) {
+            if !ahead.contains(group) && log.is_dirty {
+                log.is_dirty = false;
                 plan.rows.push((*group, log.replica, log.encode_row()));
             }
         }

@@ -246,8 +246,10 @@ impl RemovedKeys {
 
     /// Ends the current streak of deleted keys, and records it as a gap if it is long enough.
     fn close(&mut self) {
-        let is_long = std::mem::take(&mut self.in_a_row) >= GAP_KEYS_MIN;
-        let is_stored = std::mem::take(&mut self.stored) >= GAP_KEYS_MIN;
+        let is_long = self.in_a_row >= GAP_KEYS_MIN;
+        let is_stored = self.stored >= GAP_KEYS_MIN;
+        self.in_a_row = 0;
+        self.stored = 0;
         self.found
             .extend(self.streak.take().filter(|_| is_long).map(|gap| (gap, is_stored)));
     }

@@ -69,7 +69,8 @@ impl Leaf {
 
     /// Sets the length of the prefix, and recomputes the hints if it has changed.
     fn set_prefix(&mut self, arena: &Arena, prefix_bytes: usize) {
-        if std::mem::replace(&mut self.prefix_bytes, prefix_bytes) != prefix_bytes {
+        if self.prefix_bytes != prefix_bytes {
+            self.prefix_bytes = prefix_bytes;
             for entry in &mut self.entries {
                 entry.hint = hint_of(&arena.key(entry.id)[prefix_bytes..]);
             }
