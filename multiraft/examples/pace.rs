@@ -157,10 +157,12 @@ fn run(writers: u64, groups: u64, writes: u64, bytes: usize) -> (f64, f64) {
         done: Mutex::new(done),
         this: this.clone(),
     });
-    let (began, spent) = (std::time::Instant::now(), cpu());
+    let began = std::time::Instant::now();
+    let spent = cpu();
     (0..writers).for_each(|number| all.propose(number));
     finished.recv().expect("the writers finish");
-    let (took, spent) = (began.elapsed(), cpu() - spent);
+    let took = began.elapsed();
+    let spent = cpu() - spent;
     assert!(!all.failed.load(Ordering::Relaxed), "a write was not answered");
     hosts.into_iter().for_each(Host::stop);
     let writes = writes.max(writers) as f64;

@@ -83,15 +83,16 @@ impl std::error::Error for Mismatch {}
 pub fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -> Result<(), Mismatch> {
     let Some(now) = told.last() else { return Ok(()) };
     if now.incarnation < newest {
-        return Err(match seen.contains(now) {
-            true => Mismatch::Superseded {
+        return Err(if seen.contains(now) {
+            Mismatch::Superseded {
                 newer: newest,
                 older: now.incarnation,
-            },
-            false => Mismatch::RolledBack(format!(
+            }
+        } else {
+            Mismatch::RolledBack(format!(
                 "presents incarnation {}, but was already seen with {newest}",
                 now.incarnation
-            )),
+            ))
         });
     }
     let twins = |start: &&Start| {

@@ -83,7 +83,8 @@ fn encode(contents: &Contents) -> Bytes {
 }
 
 fn seed(notices: &[Notice], messages: &[GroupMessage], is_short: bool) -> Vec<u8> {
-    let (notices, messages) = (notices.to_vec(), messages.to_vec());
+    let notices = notices.to_vec();
+    let messages = messages.to_vec();
     let contents = Contents {
         notices,
         messages,
@@ -157,7 +158,8 @@ fn addressed(message: Message) -> GroupMessage {
 
 fn messages() -> Vec<Message> {
     let last = EntryId::new(6, 400);
-    let (index, round) = (Index(401), Round(9));
+    let index = Index(401);
+    let round = Round(9);
     vec![
         Message::PreVote { last },
         Message::PreVoteReply { granted: true },

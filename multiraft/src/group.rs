@@ -160,7 +160,9 @@ impl Group {
 
     /// Records that no worker has a timer for the group, lists it as having work, or counts it as quiescent.
     pub(crate) fn unschedule(&mut self) {
-        (self.armed, self.visit, self.is_writer) = (None, Visit::default(), false);
+        self.armed = None;
+        self.visit = Visit::default();
+        self.is_writer = false;
     }
 
     /// Records whether the group is quiescent, and returns the resulting change in the worker's count of
@@ -304,12 +306,13 @@ impl Group {
     /// This is normally the replica's last entry. While its state predates its addition, it is the highest
     /// possible position in its current term.
     pub(crate) fn horizon(&self) -> EntryId {
-        match self.members.has_this() {
-            true => self.replica.last(),
-            false => EntryId {
+        if self.members.has_this() {
+            self.replica.last()
+        } else {
+            EntryId {
                 term: self.replica.status().hard_state.term,
                 index: Index(ORDINAL_MAX),
-            },
+            }
         }
     }
 
@@ -322,18 +325,20 @@ impl Group {
     /// Returns the removed replicas that are due for a `Gone` notice, which informs them of their removal.
     /// Returns none unless this replica leads.
     pub(crate) fn ask_departed(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
-        match self.waiters.leads {
-            true => self.members.ask_departed(now),
-            false => Vec::new(),
+        if self.waiters.leads {
+            self.members.ask_departed(now)
+        } else {
+            Vec::new()
         }
     }
 
     /// Returns the members that this replica should ask now whether it was removed. Returns none unless it
     /// has no vote and has received no messages for a while.
     pub(crate) fn members_to_ask(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
-        match self.membership_check_at().is_some_and(|at| at <= now) {
-            true => self.members.ask_others(now),
-            false => Vec::new(),
+        if self.membership_check_at().is_some_and(|at| at <= now) {
+            self.members.ask_others(now)
+        } else {
+            Vec::new()
         }
     }
 
@@ -396,9 +401,10 @@ impl Group {
     /// only while those wait for a disk load.
     fn read_horizon(&self) -> ReadHorizon {
         let applied = self.applied.index;
-        let ahead = match self.loads.is_waiting() && self.installing.is_none() {
-            true => self.replica.commit_index(),
-            false => applied,
+        let ahead = if self.loads.is_waiting() && self.installing.is_none() {
+            self.replica.commit_index()
+        } else {
+            applied
         };
         ReadHorizon { applied, ahead }
     }

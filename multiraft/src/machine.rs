@@ -74,7 +74,8 @@ impl<'a> Unapplied<'a> {
     /// Returns the entries after `index`, in order and without gaps. Returns none if they are not in memory,
     /// so the caller must check that it has reached [`last`](Self::last).
     pub fn after(&self, index: Index) -> impl Iterator<Item = &'a Entry> + use<'a> {
-        let (after, last) = (index.max(self.applied), self.last);
+        let after = index.max(self.applied);
+        let last = self.last;
         let (log, slice) = match self.source {
             Source::Log(replica) => (Some(replica.committed_after(after)), &[][..]),
             Source::Slice(all) => (None, &all[all.partition_point(|entry| entry.id.index <= after)..]),

@@ -42,10 +42,12 @@ enum MemberRole {
 
 impl MemberRole {
     fn of(replica: ReplicaId, membership: &Membership) -> MemberRole {
-        match membership.nodes.contains_key(&replica) {
-            false => MemberRole::Outside,
-            true if membership.learners.contains(&replica) => MemberRole::Learner,
-            true => MemberRole::Voter,
+        if !membership.nodes.contains_key(&replica) {
+            MemberRole::Outside
+        } else if membership.learners.contains(&replica) {
+            MemberRole::Learner
+        } else {
+            MemberRole::Voter
         }
     }
 }
@@ -108,7 +110,8 @@ impl Members {
         let mut has_left = false;
         for (replica, node) in before.nodes.into_iter().filter(|(id, _)| !here.contains_key(id)) {
             has_left |= replica == self.id;
-            let (asks, next) = (0, now);
+            let asks = 0;
+            let next = now;
             if replica != self.id && self.departed.len() < DEPARTED_MAX {
                 self.departed.insert(replica, RemovedReplica { node, asks, next });
             }

@@ -104,7 +104,8 @@ impl Liveness {
     /// marked as down.
     pub fn beat(&mut self) -> Vec<(NodeId, Beat)> {
         self.number += 1;
-        let (number, patience) = (self.number, self.patience);
+        let number = self.number;
+        let patience = self.patience;
         for neighbour in self.nodes.values_mut() {
             if !neighbour.has_recent_beat(number, patience) {
                 neighbour.lose();

@@ -62,9 +62,10 @@ impl Outbox {
     pub(crate) fn notify(&mut self, to: NodeId, notice: &Notice) {
         let is_in_process = self.is_in_process;
         let open = self.open(to, Lane::Control);
-        match is_in_process {
-            true => open.contents.notices.push(notice.clone()),
-            false => open.encoder.push_notice(notice),
+        if is_in_process {
+            open.contents.notices.push(notice.clone());
+        } else {
+            open.encoder.push_notice(notice);
         }
         self.close_full(to, Lane::Control);
     }
@@ -76,9 +77,10 @@ impl Outbox {
             ..Contents::default()
         };
         let chunks = Vec::new();
-        let frame = match self.is_in_process {
-            true => Frame { chunks, contents },
-            false => beat_frame(beat),
+        let frame = if self.is_in_process {
+            Frame { chunks, contents }
+        } else {
+            beat_frame(beat)
         };
         let lane = Lane::Control;
         self.full.push(Outgoing { to, lane, frame });
@@ -114,9 +116,10 @@ impl Outbox {
         let lane = lane_of(&message.envelope.message);
         let is_in_process = self.is_in_process;
         let open = self.open(to, lane);
-        match is_in_process {
-            true => open.push(message),
-            false => open.encoder.push(message.group, &message.envelope),
+        if is_in_process {
+            open.push(message);
+        } else {
+            open.encoder.push(message.group, &message.envelope);
         }
         self.close_full(to, lane);
     }

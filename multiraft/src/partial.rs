@@ -40,9 +40,10 @@ impl Reception {
             return Err(DISCARDED.to_owned());
         }
         if self.is_open() {
-            return Err(match self.slot.is_storing.load(Ordering::Relaxed) {
-                true => ResumeHint::Storing.to_string(),
-                false => ResumeHint::Busy.to_string(),
+            return Err(if self.slot.is_storing.load(Ordering::Relaxed) {
+                ResumeHint::Storing.to_string()
+            } else {
+                ResumeHint::Busy.to_string()
             });
         }
         let mut part = self.slot.part();

@@ -210,12 +210,13 @@ impl Incoming {
         let Stage::Asked(head) = std::mem::replace(&mut self.stage, Stage::Ended) else {
             return Err("cannot stage the snapshot: no offer is pending".to_owned());
         };
-        let part = match self.is_resumed() {
-            true => self.slot.part().take().ok_or(DISCARDED)?,
-            false => StagedPart {
+        let part = if self.is_resumed() {
+            self.slot.part().take().ok_or(DISCARDED)?
+        } else {
+            StagedPart {
                 writer: self.staging.stage_for(self.address.group)?,
                 prefix: Prefix::default(),
-            },
+            }
         };
         self.stage = Stage::Body(head, part);
         Ok(())

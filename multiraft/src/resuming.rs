@@ -66,7 +66,8 @@ impl ResumeHint {
             ResumeHint::STORING => Some(ResumeHint::Storing),
             _ => {
                 let (bytes, checksum) = reason.strip_prefix(ResumeHint::AFTER)?.split_once('/')?;
-                let (bytes, checksum) = (bytes.parse().ok()?, checksum.parse().ok()?);
+                let bytes = bytes.parse().ok()?;
+                let checksum = checksum.parse().ok()?;
                 Some(ResumeHint::After(Prefix { bytes, checksum }))
             }
         }

@@ -349,7 +349,8 @@ mod tests {
         };
         assert_eq!(admitted(&mut with(room(Space::Short))), 100);
         assert_eq!(admitted(&mut with(room(Space::Low))), 0);
-        let (mut leader, patience) = (with(room(Space::Ample)), Duration::from_secs(1));
+        let mut leader = with(room(Space::Ample));
+        let patience = Duration::from_secs(1);
         for round in [Instant(0), Instant(0) + patience] {
             leader.begin(round, room(Space::Ample));
             leader.on_short(NodeId(2), round, patience);

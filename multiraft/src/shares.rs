@@ -78,7 +78,8 @@ mod tests {
         for hogs in 1..20 {
             let held = taken_by(hogs, 10_000);
             let used: usize = held.iter().sum();
-            let (least, most) = (held.iter().min(), held.iter().max());
+            let least = held.iter().min();
+            let most = held.iter().max();
             assert!(used < 10_000, "{hogs} groups left nothing to others");
             assert!(used >= 8_000, "{hogs} groups leave {} unused", 10_000 - used);
             assert!(most.unwrap() - least.unwrap() <= 1, "{held:?}");

@@ -46,7 +46,8 @@ mod tests {
     #[test]
     fn a_postponed_deadline_adds_no_timer_and_an_earlier_one_does() {
         let mut timers = Timers::default();
-        let (group, mut armed) = (GroupId(3), None);
+        let group = GroupId(3);
+        let mut armed = None;
         timers.arm(group, &mut armed, None);
         assert_eq!(timers.next(), None);
         timers.arm(group, &mut armed, Some(Instant(50)));

@@ -411,9 +411,10 @@ impl Waiters {
             first.id.index, applied.index,
             "applied passed over a waiting proposal"
         );
-        let outcome = match first.id == applied {
-            true => Outcome::Answered(result),
-            false => replaced(replica),
+        let outcome = if first.id == applied {
+            Outcome::Answered(result)
+        } else {
+            replaced(replica)
         };
         answers.push((first.ticket, outcome));
     }
@@ -471,15 +472,18 @@ impl Waiters {
         (room, is_late): (&mut usize, &dyn Fn() -> bool),
         answers: &mut Answers,
     ) -> u64 {
-        let (mut served, mut looked) = (0, 0);
-        let (mut early, mut left) = (Vec::new(), Vec::new());
+        let mut served = 0;
+        let mut looked = 0;
+        let mut early = Vec::new();
+        let mut left = Vec::new();
         let applied = horizon.applied;
         for granted in self.granted.extract_if(.., |granted| granted.is_due(horizon)) {
             let GrantedReads {
                 index, stamp, until, ..
             } = granted;
             let unapplied = (index > applied).then(|| Unapplied::in_log(replica, applied, index));
-            let (mut queries, mut held) = (granted.queries.into_iter(), Vec::new());
+            let mut queries = granted.queries.into_iter();
+            let mut held = Vec::new();
             while (*room > 0 || looked == 0)
                 && let Some(mut query) = queries.next()
             {
@@ -617,7 +621,8 @@ impl Waiters {
         let changing = all.changing.map(|lost| lost.ticket);
         let lost = all.proposed.into_iter().map(|lost| lost.ticket).chain(changing);
         answers.extend(lost.map(|ticket| (ticket, Outcome::Unknown)));
-        (self.leads, self.counted) = (all.leads, all.counted);
+        self.leads = all.leads;
+        self.counted = all.counted;
     }
 
     /// Asserts the invariants of the pending requests at the end of a turn.

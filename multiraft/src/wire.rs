@@ -584,11 +584,13 @@ impl<'a> Reader<'a> {
 
 impl Reader<'_> {
     fn beat(&mut self) -> Result<Beat, DecodeError> {
-        let (incarnation, breaks) = (self.varint()?, self.ordinal("breaks")?);
+        let incarnation = self.varint()?;
+        let breaks = self.ordinal("breaks")?;
         let number = self.ordinal("beat")?;
-        let heard = match self.flag()? {
-            true => Some((self.varint()?, self.ordinal("beat")?)),
-            false => None,
+        let heard = if self.flag()? {
+            Some((self.varint()?, self.ordinal("beat")?))
+        } else {
+            None
         };
         Ok(Beat {
             incarnation,

@@ -510,7 +510,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.resting += group.count_rest();
         self.node_leases.note_writes(id, group);
         self.requests.waiting_bytes -= group.waiters.released_bytes();
-        let (now, room) = (self.moment.now, (&mut self.requests.reads_room, is_late));
+        let now = self.moment.now;
+        let room = (&mut self.requests.reads_room, is_late);
         if self.jobs.is_none() {
             self.counters.reads += group.serve(id, &mut self.machine, now, room, &mut self.requests.answers);
         }
@@ -535,8 +536,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let mut turn = std::mem::take(&mut self.turn);
         turn.now = self.moment.now;
         turn.took = clock.now() - turn.now;
-        turn.deadline = match self.busy.groups.is_empty() {
-            true => [
+        turn.deadline = if self.busy.groups.is_empty() {
+            [
                 self.timers.next(),
                 self.liveness.due(),
                 self.barred_check_at(),
@@ -547,8 +548,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             ]
             .into_iter()
             .flatten()
-            .min(),
-            false => Some(self.moment.now),
+            .min()
+        } else {
+            Some(self.moment.now)
         };
         turn
     }

@@ -135,9 +135,10 @@ impl Display for Message {
             } => {
                 let rests = if *rests { " rests" } else { "" };
                 write!(f, "HeartbeatReply round={round} matched={matched}{rests}")?;
-                match pledge.is_zero() {
-                    true => Ok(()),
-                    false => write!(f, " pledge={pledge:?}"),
+                if pledge.is_zero() {
+                    Ok(())
+                } else {
+                    write!(f, " pledge={pledge:?}")
                 }
             }
             Message::ReadIndex { request } => write!(f, "ReadIndex {request}"),
@@ -183,7 +184,8 @@ impl Display for ReadGrant {
 
 impl Display for LogFetch {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        let (first, last) = (self.range.start(), self.range.end());
+        let first = self.range.start();
+        let last = self.range.end();
         write!(f, "fetch {first}..={last} for {}", self.peer)
     }
 }
@@ -284,7 +286,9 @@ impl Display for RoleKind {
 impl Display for Status {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         let HardState { term, vote } = self.hard_state;
-        let (id, role, vote) = (self.id, self.role, OptionalId(vote));
+        let id = self.id;
+        let role = self.role;
+        let vote = OptionalId(vote);
         write!(f, "{id}@{term} {role} last={} vote={vote}", self.last)?;
         if let Some(leader) = self.leader.filter(|leader| *leader != id) {
             write!(f, " leader={leader}")?;

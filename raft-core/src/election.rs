@@ -123,9 +123,10 @@ impl Replica {
             return;
         }
         if !self.is_pledged() {
-            return match self.is_fit_to_lead() {
-                true => self.become_pre_candidate(),
-                false => self.become_follower(self.hard.term, None),
+            return if self.is_fit_to_lead() {
+                self.become_pre_candidate()
+            } else {
+                self.become_follower(self.hard.term, None)
             };
         }
         let until = self.doubt_bond().unwrap_or(self.pledged_until);
@@ -339,9 +340,12 @@ impl Replica {
             .filter(|peer| membership.voters.contains(&peer.id));
         let is_one_of_many = self.is_disk_hanging();
         let is_there = |peer: &Peer| self.now - peer.heard < self.options.election_timeout_min;
-        let rank = |peer: &&Peer| match is_one_of_many && is_there(peer) {
-            true => (peer.matched, Instant(Rng::new(peer.id.0).next())),
-            false => (peer.matched, peer.heard),
+        let rank = |peer: &&Peer| {
+            if is_one_of_many && is_there(peer) {
+                (peer.matched, Instant(Rng::new(peer.id.0).next()))
+            } else {
+                (peer.matched, peer.heard)
+            }
         };
         if let Some(id) = voters.max_by_key(rank).map(|peer| peer.id) {
             self.send(id, Message::TimeoutNow);

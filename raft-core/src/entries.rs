@@ -55,9 +55,10 @@ impl Entries {
     /// Otherwise a few entries would keep all of a large allocation in memory.
     pub(crate) fn trimmed(self) -> Entries {
         let whole = self.run.as_ref().map_or(0, |run| run.len());
-        match self.len() * 2 <= whole {
-            true => self.to_vec().into(),
-            false => self,
+        if self.len() * 2 <= whole {
+            self.to_vec().into()
+        } else {
+            self
         }
     }
 }

@@ -206,7 +206,8 @@ impl Replica {
     /// Asks the leader for a snapshot by rejecting index 0. All logs match at index 0, so this rejection can
     /// only mean that the replica has no state.
     fn ask_for_state(&mut self, leader: ReplicaId) {
-        let (previous, hint) = (Index(0), EntryId::ZERO);
+        let previous = Index(0);
+        let hint = EntryId::ZERO;
         self.send(
             leader,
             Message::AppendReply(AppendOutcome::Rejected { previous, hint }),

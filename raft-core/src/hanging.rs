@@ -108,9 +108,10 @@ impl Replica {
     /// disk, which is better than accepting a request that it cannot complete.
     pub(crate) fn begin_request(&mut self, now: Instant) -> Result<(), Refused> {
         self.advance_clock(now);
-        match self.step_down_if_hung() {
-            true => Err(Refused::NotLeader(None)),
-            false => Ok(()),
+        if self.step_down_if_hung() {
+            Err(Refused::NotLeader(None))
+        } else {
+            Ok(())
         }
     }
 }

@@ -93,7 +93,8 @@ impl Replica {
         if let Role::Follower(follower) = &mut self.role {
             // Drop any pending acknowledgement, because it refers to the log that the snapshot has just
             // replaced. The acknowledgement of the snapshot supersedes it.
-            (follower.matched, follower.owed) = (Index(0), None);
+            follower.matched = Index(0);
+            follower.owed = None;
         }
         self.confirm_position(from);
     }
@@ -109,9 +110,10 @@ impl Replica {
 
     /// Returns the last index that `ready` may pass to the host for applying.
     pub(crate) fn committed_through(&self) -> Index {
-        match self.installing.is_some() || self.marks.is_deferred {
-            true => self.marks.handed,
-            false => self.marks.commit.min(self.writes.durable()),
+        if self.installing.is_some() || self.marks.is_deferred {
+            self.marks.handed
+        } else {
+            self.marks.commit.min(self.writes.durable())
         }
     }
 }

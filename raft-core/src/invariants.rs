@@ -30,7 +30,8 @@ impl Replica {
 
     /// Asserts that the term never decreases, and that a vote never changes within a term (I1).
     fn check_votes(&mut self) {
-        let (before, now) = (self.checked.hard, self.hard);
+        let before = self.checked.hard;
+        let now = self.hard;
         assert!(
             now.term > before.term
                 || (now.term == before.term && (before.vote.is_none() || now.vote == before.vote)),
@@ -55,7 +56,8 @@ impl Replica {
     pub(crate) fn check_marks(&self) {
         let marks = &self.marks;
         let truncated = self.log.truncated().index;
-        let (durable, submitted) = (self.writes.durable(), self.writes.submitted());
+        let durable = self.writes.durable();
+        let submitted = self.writes.submitted();
         let last = self.log.last().index;
         // Until an install is durable, the state machine still has its old state.
         let is_base_held = truncated <= marks.checkpointed || self.installing.is_some();
@@ -115,7 +117,9 @@ impl Replica {
     /// Asserts that a quiescent replica's whole log is committed and durable, unless it writes under node
     /// pledges (I13).
     fn check_rest(&self) {
-        let (commit, durable, last) = (self.marks.commit, self.writes.durable(), self.log.last().index);
+        let commit = self.marks.commit;
+        let durable = self.writes.durable();
+        let last = self.log.last().index;
         let may_write = self.has_unreported_writes() || self.bond.is_some();
         let may_write = may_write || bugs::is_extra_on(ExtraBug::RestingLeaderIgnoresDisk);
         assert!(
@@ -131,7 +135,8 @@ impl Replica {
         if !self.options.leases || quorum::is_sole_voter(self.memberships.effective(), self.id) {
             return;
         }
-        let (end, contact) = (self.lease_end(), self.quorum_contact());
+        let end = self.lease_end();
+        let contact = self.quorum_contact();
         assert!(
             end <= contact + self.options.election_timeout_min,
             "I11: a lease until {end:?}, contact at {contact:?}"

@@ -73,9 +73,10 @@ impl Replica {
         // Some of the received entries may be truncated from this replica's log. Terms never decrease along a
         // log, so it is enough to compare the last of them with the log's truncation point.
         let last_gone = gone.checked_sub(1).map_or(previous, |last| entries[last].id);
-        let is_other = match last_gone.index == base.index {
-            true => last_gone.term != base.term,
-            false => last_gone.index < base.index && last_gone.term > base.term,
+        let is_other = if last_gone.index == base.index {
+            last_gone.term != base.term
+        } else {
+            last_gone.index < base.index && last_gone.term > base.term
         };
         let next = entries.get(known);
         is_other || next.is_some_and(|next| next.id.index <= self.marks.commit)

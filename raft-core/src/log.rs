@@ -147,9 +147,10 @@ impl Log {
     /// Reserves space for `count` calls of `push`. The first reservation is exact, because most groups push
     /// only one entry per turn.
     pub(crate) fn reserve(&mut self, count: usize) {
-        match self.open.is_empty() {
-            true => self.open.reserve_exact(count),
-            false => self.open.reserve(count),
+        if self.open.is_empty() {
+            self.open.reserve_exact(count);
+        } else {
+            self.open.reserve(count);
         }
     }
 
@@ -171,7 +172,8 @@ impl Log {
 
     /// Updates the terms, the cumulative size and the last ID for `entries`, which are about to be appended.
     fn follow(&mut self, entries: &[Entry]) {
-        let (mut last, mut cost) = (self.last, self.cost_through_last);
+        let mut last = self.last;
+        let mut cost = self.cost_through_last;
         for entry in entries {
             let id = entry.id;
             assert!(
@@ -187,7 +189,8 @@ impl Log {
             cost += entry.cost() as u64;
             last = id;
         }
-        (self.last, self.cost_through_last) = (last, cost);
+        self.last = last;
+        self.cost_through_last = cost;
     }
 
     /// Combines the entries that were pushed one by one into a shared slice (`Run`).
@@ -284,7 +287,8 @@ impl Log {
         let newest = self.milestones.back();
         let mut milestone = newest.map_or(self.cost_through_base, |(_, cost)| *cost);
         let mut cost = self.cost_through_cold;
-        (self.cold, self.cost_through_cold) = (last, cost_through);
+        self.cold = last;
+        self.cost_through_cold = cost_through;
         if cost_through < milestone + MILESTONE_BYTES {
             return; // usually no sample is due, so the entries need not be read
         }
@@ -403,9 +407,10 @@ impl Log {
         self.close();
         let from = self.tail.partition_point(|run| run.last < first);
         let run = &self.tail[from];
-        match last <= run.last {
-            true => run.part(first, last),
-            false => self.join(from, first, last),
+        if last <= run.last {
+            run.part(first, last)
+        } else {
+            self.join(from, first, last)
         }
     }
 
@@ -420,7 +425,8 @@ impl Log {
             entries.extend_from_slice(&run.part(first.max(run.first()), last.min(run.last)));
         }
         let entries = Entries::from(entries);
-        let (oldest, newest) = (&self.tail[from], &self.tail[upto]);
+        let oldest = &self.tail[from];
+        let newest = &self.tail[upto];
         let cost_through = newest.cost_through;
         if (oldest.first(), newest.last) == (first, last) && cost_of(&entries) < RUN_BYTES_MAX {
             self.tail.drain(from + 1..=upto);
@@ -484,9 +490,10 @@ impl Log {
     /// `open`.
     fn run_of(&self, index: Index) -> Option<&Run> {
         let newest = self.tail.back()?;
-        match newest.first() <= index {
-            true => Some(newest).filter(|run| index <= run.last),
-            false => self.tail.get(self.tail.partition_point(|run| run.last < index)),
+        if newest.first() <= index {
+            Some(newest).filter(|run| index <= run.last)
+        } else {
+            self.tail.get(self.tail.partition_point(|run| run.last < index))
         }
     }
 

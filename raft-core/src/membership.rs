@@ -333,9 +333,10 @@ impl Replica {
                     .iter()
                     .any(|peer| peer.id == id && self.is_active(peer))
         };
-        match next.voters == before.voters || quorum::agreed(&Members::of(&next), is_active) == Some(true) {
-            true => Ok(next),
-            false => Err(ChangeRefused::QuorumInactive),
+        if next.voters == before.voters || quorum::agreed(&Members::of(&next), is_active) == Some(true) {
+            Ok(next)
+        } else {
+            Err(ChangeRefused::QuorumInactive)
         }
     }
 
@@ -352,9 +353,10 @@ impl Replica {
         let commit = self.marks.commit;
         // Pipeline mode does not rule out a snapshot, because the leader detects the need only when it next
         // sends. `cost_between` does not reveal that need either, because it ignores truncated entries.
-        let matched_min = match bugs::is_extra_on(ExtraBug::PromotionIgnoresSnapshot) {
-            true => Index(0),
-            false => self.log.truncated().index.max(Index(1)),
+        let matched_min = if bugs::is_extra_on(ExtraBug::PromotionIgnoresSnapshot) {
+            Index(0)
+        } else {
+            self.log.truncated().index.max(Index(1))
         };
         let lacks = |peer: &Peer| self.log.cost_between(peer.matched.min(commit), commit);
         let mut peers = leader.peers.iter().filter(|peer| peer.id == id);
@@ -366,7 +368,8 @@ impl Replica {
     }
 
     fn append_membership(&mut self, next: Membership) -> Index {
-        let (since, commit) = (self.memberships.effective_since(), self.marks.commit);
+        let since = self.memberships.effective_since();
+        let commit = self.marks.commit;
         assert!(
             since <= commit,
             "I9: a change at {since} is in flight, commit {commit}"

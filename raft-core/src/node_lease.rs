@@ -32,7 +32,8 @@ pub(crate) struct Bond {
 impl Bond {
     /// Returns `true` if `envelope` proves that the leader no longer counts on this bond (G4).
     fn is_ended_by(&self, envelope: &Envelope) -> bool {
-        let (is_later, is_of_leader) = (envelope.term > self.term, envelope.from == self.leader);
+        let is_later = envelope.term > self.term;
+        let is_of_leader = envelope.from == self.leader;
         let is_current = is_of_leader && envelope.term == self.term;
         match envelope.message {
             Message::Heartbeat { round, .. } => is_later || is_current && round > self.round,
@@ -83,7 +84,8 @@ impl Replica {
     /// A leader that is alive wakes up, and its next heartbeat ends the bond. Otherwise the node must withdraw its
     /// pledge. That comes second, because it takes the pledge from all other groups too.
     pub(crate) fn doubt_bond(&mut self) -> Option<Instant> {
-        let (now, interval) = (self.now, self.options.heartbeat_interval);
+        let now = self.now;
+        let interval = self.options.heartbeat_interval;
         let bond = self.bond.as_mut().filter(|bond| now < bond.pledge.until())?;
         if now - *bond.doubted.get_or_insert(now) >= 2 * interval {
             bond.pledge.withdraw();
@@ -144,7 +146,10 @@ impl Replica {
             match (skips, peer.round == leader.round) {
                 (true, true) => peer.heard = self.now,
                 // The round was probably lost. The peer must agree again before another round is skipped.
-                (false, false) if has_skipped => (peer.heard, peer.rested) = (self.now, Default::default()),
+                (false, false) if has_skipped => {
+                    peer.heard = self.now;
+                    peer.rested = Default::default();
+                }
                 _ => {}
             }
         }

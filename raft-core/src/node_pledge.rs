@@ -102,9 +102,10 @@ pub struct PledgeHolder(Option<NodePledge>);
 impl PledgeHolder {
     /// Handles a response that arrived before `now`, to a request that this process sent after `asked` (N3, N4).
     pub fn receive(&mut self, now: Instant, asked: Instant, length: Duration, options: &Options) {
-        let until = match bugs::is_extra_on(ExtraBug::NodePledgeIgnoresDrift) {
-            true => asked + length,
-            false => asked + options.lease_of(length),
+        let until = if bugs::is_extra_on(ExtraBug::NodePledgeIgnoresDrift) {
+            asked + length
+        } else {
+            asked + options.lease_of(length)
         };
         let revives = bugs::is_extra_on(ExtraBug::ExpiredNodePledgeRevives);
         match &self.0 {

@@ -222,9 +222,10 @@ impl Peer {
         } else if self.is_stateless || self.next <= log.truncated().index {
             // Request no snapshot for an unresponsive peer, because it would occupy a transfer slot that
             // another peer could use.
-            match now - self.heard < options.election_timeout_max {
-                true => NextSend::Snapshot,
-                false => NextSend::Wait,
+            if now - self.heard < options.election_timeout_max {
+                NextSend::Snapshot
+            } else {
+                NextSend::Wait
             }
         } else if self.next <= log.cold() {
             NextSend::Fetch
@@ -249,7 +250,8 @@ impl Peer {
 
     /// Records that the host did not send the append after `previous`, or any later one.
     pub(crate) fn defer(&mut self, previous: Index) {
-        (self.is_deferred, self.check_due) = (true, None);
+        self.is_deferred = true;
+        self.check_due = None;
         match &mut self.progress {
             Progress::Probe { .. } => self.probe(self.next),
             Progress::Replicate(inflight) => {
@@ -294,7 +296,8 @@ impl Peer {
             Progress::Replicate(inflight) => {
                 if news {
                     inflight.acknowledge(now, index);
-                    (self.retries, self.check_due) = (0, None);
+                    self.retries = 0;
+                    self.check_due = None;
                 }
                 self.next = self.next.max(self.matched.next());
             }
@@ -379,8 +382,10 @@ impl Peer {
     /// Changes the replication mode, and forgets what was in flight.
     fn enter(&mut self, progress: Progress) {
         self.progress = progress;
-        (self.fetching, self.probed) = (None, None);
-        (self.retries, self.check_due) = (0, None);
+        self.fetching = None;
+        self.probed = None;
+        self.retries = 0;
+        self.check_due = None;
     }
 
     /// Looks for lost appends after the peer reported, in a heartbeat response, that it has the leader's log
@@ -491,7 +496,8 @@ mod tests {
 
     #[test]
     fn large_appends_are_not_repeated_because_a_peer_reports_no_match() {
-        let (start, options) = (Instant(0), Options::default());
+        let start = Instant(0);
+        let options = Options::default();
         for (bytes, next, check) in [(100, Index(2), None), (4 << 20, Index(10), Some(Index(9)))] {
             let mut peer = Peer::new(ReplicaId(2), Index(1), start);
             peer.on_matched(start, Index(1));

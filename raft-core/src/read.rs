@@ -184,9 +184,10 @@ struct Question {
 impl FollowerReads {
     pub(crate) fn new(seed: u64) -> FollowerReads {
         FollowerReads {
-            number: match bugs::is_on(Bug::QuestionReused) {
-                true => 0,
-                false => Rng::new(!seed).next() >> 20,
+            number: if bugs::is_on(Bug::QuestionReused) {
+                0
+            } else {
+                Rng::new(!seed).next() >> 20
             },
             waiting: Vec::new(),
             flight: VecDeque::new(),
@@ -397,9 +398,10 @@ impl Replica {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
-        let needed = match bugs::is_extra_on(ExtraBug::LeaseIgnoresUnapplied) {
-            true => leader.first,
-            false => self.marks.commit.max(leader.first),
+        let needed = if bugs::is_extra_on(ExtraBug::LeaseIgnoresUnapplied) {
+            leader.first
+        } else {
+            self.marks.commit.max(leader.first)
         };
         let lease = (self.marks.applied >= needed).then(|| self.lease());
         lease.filter(|lease| lease.until > Instant(0) || lease.voters.is_some())

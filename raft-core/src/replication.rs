@@ -39,7 +39,8 @@ impl Replica {
         }
         leader.sends_due = true;
         let first = self.log.last().index.next();
-        let (committed, most) = (self.cost_committed(), self.options.uncommitted_bytes_max as u64);
+        let committed = self.cost_committed();
+        let most = self.options.uncommitted_bytes_max as u64;
         // While the uncommitted entries are below their size limit, one more entry is accepted, however large
         // it is.
         let has_room = |log: &Log| log.cost_through_last() - committed < most;
@@ -59,9 +60,10 @@ impl Replica {
     /// Returns the total size of the log up to the commit index. It is computed from the log, because a
     /// separate counter of uncommitted bytes could leak (etcd-raft a370b6f).
     fn cost_committed(&self) -> u64 {
-        self.log.cost_at(match bugs::is_on(Bug::UncommittedBytesLeak) {
-            true => self.log.truncated().index,
-            false => self.marks.commit,
+        self.log.cost_at(if bugs::is_on(Bug::UncommittedBytesLeak) {
+            self.log.truncated().index
+        } else {
+            self.marks.commit
         })
     }
 
@@ -205,9 +207,10 @@ impl Replica {
     pub(crate) fn advance_commit(&mut self) {
         self.advance_replicated();
         let Role::Leader(leader) = &self.role else { return };
-        let agreed = self.agreed(match bugs::is_on(Bug::LeaderCountsItselfEarly) {
-            true => self.log.last().index,
-            false => self.writes.durable(),
+        let agreed = self.agreed(if bugs::is_on(Bug::LeaderCountsItselfEarly) {
+            self.log.last().index
+        } else {
+            self.writes.durable()
         });
         if agreed > self.marks.commit && (agreed >= leader.first || bugs::is_on(Bug::OldTermCounted)) {
             assert_eq!(
@@ -338,7 +341,8 @@ impl Replica {
                 });
             }
             NextSend::Append => {
-                let (id, next) = (peer.id, peer.next);
+                let id = peer.id;
+                let next = peer.next;
                 let entries = if next <= last {
                     self.log.batch(next, last, self.options.append_bytes_max as u64)
                 } else {

@@ -118,7 +118,8 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer(from)
         {
-            (peer.rested, peer.node_pledge) = ((round, matched), pledge);
+            peer.rested = (round, matched);
+            peer.node_pledge = pledge;
         }
         self.rest_if_others_do();
     }
@@ -171,9 +172,10 @@ impl Replica {
         if let Role::Follower(follower) = &mut self.role {
             follower.rests = false;
             follower.contact = None;
-            follower.deadline = match is_paused {
-                true => self.now + wait,
-                false => follower.deadline.min(self.now + wait),
+            follower.deadline = if is_paused {
+                self.now + wait
+            } else {
+                follower.deadline.min(self.now + wait)
             };
         }
     }
@@ -195,7 +197,8 @@ impl Leader {
     /// woken up too.
     pub(crate) fn end_quiescence(&mut self) {
         if std::mem::take(&mut self.rests) {
-            (self.voters, self.unreported) = (None, None);
+            self.voters = None;
+            self.unreported = None;
             let peers = self.peers.iter_mut();
             peers.for_each(|peer| peer.rested = (Round(0), Index(0)));
         }

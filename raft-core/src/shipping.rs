@@ -46,7 +46,8 @@ impl Replica {
             return; // the snapshot request was cancelled in the meantime
         }
         self.shipments.open.remove(&peer);
-        let (now, last) = (self.now, self.log.last().index);
+        let now = self.now;
+        let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else {
             return;
         };

@@ -77,10 +77,12 @@ impl Directory {
             .into(),
             error => Cause::from(error),
         })?;
-        let (store, roster) = (opened.store, path.join(ROSTER));
+        let store = opened.store;
+        let roster = path.join(ROSTER);
         // Each worker gets an equal share of the ring's free space, and two checkpoints are only guaranteed
         // to free half of the ring. A worker's share of that half must hold the largest entry.
-        let (ring, largest) = (store.stats().ring_bytes, store.payload_bytes_max() as u64);
+        let ring = store.stats().ring_bytes;
+        let largest = store.payload_bytes_max() as u64;
         if ring / 2 / (workers as u64) < largest {
             let mib = 32 * workers;
             let message = format!(

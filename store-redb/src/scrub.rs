@@ -333,11 +333,12 @@ impl Node {
 }
 
 fn same_rows(name: &str, found: u64, expected: u64) -> Result<(), Fault> {
-    match found == expected {
-        true => Ok(()),
-        false => Err(Damage(format!(
+    if found == expected {
+        Ok(())
+    } else {
+        Err(Damage(format!(
             "table {name} shows {found} rows, but should have {expected}"
-        ))),
+        )))
     }
 }
 

@@ -32,7 +32,8 @@ fn allocations(address: SocketAddr, prefix: &str, value_bytes: usize) -> f64 {
             pipeline.get_packed_pipeline(),
         )
     };
-    let (mut clients, mut reply): (Vec<_>, _) = ((0..CLIENTS).map(connect).collect(), String::new());
+    let mut clients: Vec<_> = (0..CLIENTS).map(connect).collect();
+    let mut reply = String::new();
     let round = |_| {
         let region = Region::new(ALLOCATOR);
         for (stream, pipeline) in &mut clients {
@@ -56,10 +57,8 @@ fn allocations(address: SocketAddr, prefix: &str, value_bytes: usize) -> f64 {
 
 #[test]
 fn three_nodes_make_at_most_10_allocations_for_a_set_and_40_for_an_hset() {
-    let (directory, first_port) = (
-        tempfile::tempdir().expect("a temporary directory"),
-        free_block().start,
-    );
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let first_port = free_block().start;
     let layers = Layers {
         file: None,
         env: &|name| (name == "FLOTILLA_RANGES").then(|| "1".into()),

@@ -101,7 +101,8 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
             let _ = incoming.retry();
             continue;
         }
-        let (shared, refused) = (shared.clone(), refused.clone());
+        let shared = shared.clone();
+        let refused = refused.clone();
         tokio::spawn(async move {
             let address = incoming.remote_address();
             let taken = take(&shared, incoming).await;
@@ -160,7 +161,8 @@ async fn log_refusals(mut refusals: mpsc::Receiver<(SocketAddr, AcceptFailure)>)
             continue;
         }
         tracing::warn!(%address, %reason, %why, not_logged = silent, "connection refused");
-        (last, silent) = (Some(Instant::now()), 0);
+        last = Some(Instant::now());
+        silent = 0;
     }
 }
 
@@ -187,9 +189,10 @@ async fn take(shared: &Arc<Shared>, incoming: Incoming) -> Result<AcceptedConnec
         if let Some(closed @ ConnectionError::ApplicationClosed(_)) = connection.close_reason() {
             return closed.into();
         }
-        match shared.stopping() {
-            true => connection.close(Code::Stopping.into(), b"the node is stopping"),
-            false => connection.close(refused.code().into(), refused.to_string().as_bytes()),
+        if shared.stopping() {
+            connection.close(Code::Stopping.into(), b"the node is stopping");
+        } else {
+            connection.close(refused.code().into(), refused.to_string().as_bytes());
         }
         refused
     })
@@ -279,9 +282,10 @@ async fn welcome_bulk(
 
 fn peer_name(shared: &Shared, connection: &Connection) -> Result<CertifiedName, AcceptFailure> {
     let certificate = peer_certificate(connection);
-    Ok(match shared.accepts_shared {
-        true => certified_or_shared_name(&certificate)?,
-        false => certified_name(&certificate)?,
+    Ok(if shared.accepts_shared {
+        certified_or_shared_name(&certificate)?
+    } else {
+        certified_name(&certificate)?
     })
 }
 
@@ -332,7 +336,8 @@ async fn serve_client(shared: Arc<Shared>, connection: Connection, name: Certifi
     };
     if let Err(violation) = served {
         shared.violations.fetch_add(1, Ordering::Relaxed);
-        let (name, address) = (&client.name, client.address);
+        let name = &client.name;
+        let address = client.address;
         tracing::warn!(%name, %address, reason = %violation, "client violated the protocol");
         connection.close(Code::Protocol.into(), violation.as_bytes());
     }
@@ -351,7 +356,9 @@ async fn serve_streams(
         tokio::select! {
             stream = connection.accept_bi() => {
                 let Ok((send, receive)) = stream else { return Ok(()) };
-                let (shared, client, session) = (shared.clone(), client.clone(), session.cloned());
+                let shared = shared.clone();
+                let client = client.clone();
+                let session = session.cloned();
                 streams.spawn(async move {
                     let deliver = |payload, reply| match &session {
                         Some(session) => session.call(payload, reply),
@@ -380,7 +387,8 @@ mod tests {
 
     #[test]
     fn an_unknown_caller_is_reported_only_after_repeated_calls() {
-        let (mut calls, start) = (None, Instant::now());
+        let mut calls = None;
+        let start = Instant::now();
         let mut call = |seconds| is_persistent(&mut calls, start + Duration::from_secs(seconds));
         assert_eq!([call(0), call(1), call(2), call(3)], [false, false, true, true]);
         assert!(!call(600), "another one");

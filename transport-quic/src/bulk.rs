@@ -240,7 +240,8 @@ async fn transfer(
     let connection = match connect(shared, peer).await {
         Ok(greeted) => greeted.connection,
         Err(error) => {
-            let (id, address) = (peer.id.0, peer.address());
+            let id = peer.id.0;
+            let address = peer.address();
             // A stop is expected, and a lost link is logged elsewhere. Any other failure deserves a warning.
             if shared.stopping() || peer.link().is_none() || error.may_be_stop() {
                 tracing::info!(peer = id, address, reason = %error, "cannot connect to send a bulk stream");
@@ -320,14 +321,17 @@ async fn while_changing<T>(
     limit: Duration,
     work: impl Future<Output = T>,
 ) -> Option<T> {
-    let (mut work, mut last, mut since) = (pin!(work), None, Instant::now());
+    let mut work = pin!(work);
+    let mut last = None;
+    let mut since = Instant::now();
     loop {
         if let Ok(result) = timeout(limit / STALL_CHECKS, &mut work).await {
             return Some(result);
         }
         let count = Some(counter());
         if count != last {
-            (last, since) = (count, Instant::now());
+            last = count;
+            since = Instant::now();
         } else if since.elapsed() >= limit {
             return None;
         }
@@ -345,8 +349,10 @@ async fn write_pieces(
     stream: &mut Stream,
     pieces: &mut mpsc::Receiver<SourceRead>,
 ) -> Result<WriteEnd, StreamFailure> {
-    let (mut checksum, mut total) = (crc32fast::Hasher::new(), 0_u64);
-    let (mut batch, began) = (Batch::default(), Instant::now());
+    let mut checksum = crc32fast::Hasher::new();
+    let mut total = 0_u64;
+    let mut batch = Batch::default();
+    let began = Instant::now();
     loop {
         match pieces.recv().await {
             Some(SourceRead::Piece(piece)) => {
@@ -472,7 +478,8 @@ async fn read_pieces(
     receiver: Box<dyn BulkReceiver>,
 ) -> Result<Result<Bytes, String>, StreamFailure> {
     let (pieces, receiving) = hand_over(receiver);
-    let (mut checksum, mut total) = (crc32fast::Hasher::new(), 0_u64);
+    let mut checksum = crc32fast::Hasher::new();
+    let mut total = 0_u64;
     loop {
         let message = tokio::select! {
             message = unless_stalled(connection, BULK_STALL_TIMEOUT, reader.next()) => message,

@@ -88,10 +88,12 @@ impl Bounds {
     /// Records that the loss of `bytes` bytes was detected at `now`. The last lost packet was sent at `sent`.
     fn on_loss(&mut self, now: Instant, sent: Instant, bytes: u64) {
         if self.lost.is_none_or(|lost| sent > lost) {
-            (self.doubles_below, self.lost) = (self.ceiling / 2, Some(now));
+            self.doubles_below = self.ceiling / 2;
+            self.lost = Some(now);
             // An ECN mark reports congestion without a lost byte.
             if bytes == 0 {
-                (self.floor, self.ceiling) = (self.floor * 7 / 10, self.ceiling * 7 / 10);
+                self.floor = self.floor * 7 / 10;
+                self.ceiling = self.ceiling * 7 / 10;
             }
         }
         self.floor = self.floor.saturating_sub(bytes / 2).max(FLOOR_MIN);
@@ -159,7 +161,8 @@ impl Controller for BoundedController {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        let (inner, bounds) = (self.inner.clone_box(), self.bounds);
+        let inner = self.inner.clone_box();
+        let bounds = self.bounds;
         Box::new(BoundedController { inner, bounds })
     }
 

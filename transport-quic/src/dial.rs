@@ -134,7 +134,8 @@ struct OutageLog {
 
 impl OutageLog {
     fn log_failure(&mut self, peer: &Peer, reason: &str, is_passing: bool) {
-        let (id, address) = (peer.id.0, peer.address());
+        let id = peer.id.0;
+        let address = peer.address();
         let since = *self.since.get_or_insert_with(Instant::now);
         if peer.link().is_some() {
             tracing::debug!(peer = id, %address, %reason, "dial failed, but another link is up");

@@ -238,7 +238,8 @@ mod tests {
 
     /// Parses `wire` into messages, feeding it to the parser `step` bytes at a time.
     fn cut(wire: &[u8], step: usize, allowed: RangeInclusive<usize>) -> Result<Vec<Bytes>, FrameError> {
-        let (mut found, mut message) = (Vec::new(), PartialMessage::default());
+        let mut found = Vec::new();
+        let mut message = PartialMessage::default();
         for part in wire.chunks(step) {
             let mut chunk = Bytes::copy_from_slice(part);
             while let Some(whole) = message.take_from(&mut chunk, &allowed)? {
@@ -256,10 +257,8 @@ mod tests {
 
     #[test]
     fn small_messages_share_one_piece_and_large_ones_are_not_copied() {
-        let (small, large) = (
-            Bytes::from(vec![1; 100]),
-            Bytes::from(vec![2; OWN_CHUNK_BYTES_MIN]),
-        );
+        let small = Bytes::from(vec![1; 100]);
+        let large = Bytes::from(vec![2; OWN_CHUNK_BYTES_MIN]);
         let mut batch = Batch::default();
         message(&mut batch, std::slice::from_ref(&small));
         message(&mut batch, std::slice::from_ref(&small));

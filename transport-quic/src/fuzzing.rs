@@ -33,7 +33,8 @@ pub fn frames(data: &[u8]) -> bool {
 /// Returns the messages in `pieces`, and whether the last one is complete. The second value is `None` if a
 /// length prefix was rejected.
 fn cut_all<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, Option<bool>) {
-    let (mut message, mut found) = (PartialMessage::default(), Vec::new());
+    let mut message = PartialMessage::default();
+    let mut found = Vec::new();
     for piece in pieces {
         let mut chunk = Bytes::copy_from_slice(piece);
         loop {

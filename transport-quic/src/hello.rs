@@ -210,7 +210,8 @@ impl Hello {
 
     pub(crate) fn decode(mut body: Bytes) -> Result<ReceivedHello, HelloError> {
         let mut version = || body.try_get_u16().map_err(|_| HelloError::Garbled);
-        let (min, max) = (version()?, version()?);
+        let min = version()?;
+        let max = version()?;
         let wire = WIRE_VERSIONS.agree(WireVersions { min, max })?;
         let hello = postcard::from_bytes(&body).map_err(|_| HelloError::Garbled)?;
         Ok(ReceivedHello { hello, wire })

@@ -177,7 +177,9 @@ impl CloseReason {
 
 /// Runs the streams of an installed link until it closes, then removes it from `peer` and logs the reason.
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
-    let (id, dialer, incarnation) = (peer.id.0, link.dialer.0, link.process.incarnation);
+    let id = peer.id.0;
+    let dialer = link.dialer.0;
+    let incarnation = link.process.incarnation;
     tracing::info!(peer = id, dialer, incarnation, wire = link.wire, "link up");
     let ended = run_streams(&shared, &peer, &link).await;
     let closed = link.connection.close_reason();
@@ -282,9 +284,12 @@ async fn receive(
                 other => return Err(HelloError::Unexpected(other).into()),
             }
             let send = hello::prioritized(send, CALLS_PRIORITY);
-            let deliver = |payload, reply: Reply| match reply.is_to_probe() {
-                true => reply.send(Bytes::new()),
-                false => shared.sinks.calls.call(peer.id, payload, reply),
+            let deliver = |payload, reply: Reply| {
+                if reply.is_to_probe() {
+                    reply.send(Bytes::new())
+                } else {
+                    shared.sinks.calls.call(peer.id, payload, reply)
+                }
             };
             calls::serve((send, receive), deliver).await?;
             Ok(StreamKind::Calls)

@@ -370,7 +370,8 @@ impl Peer {
     /// The incarnation is durable and increases with every start, so a lower one indicates an older process,
     /// or a disk that was copied or rolled back.
     fn duplicate(&self, newest: Process, old: Option<&Link>, newcomer: &Link) -> Option<String> {
-        let (id, theirs) = (self.id.0, newcomer.process);
+        let id = self.id.0;
+        let theirs = newcomer.process;
         if theirs.incarnation < newest.incarnation {
             return Some(format!(
                 "node {id} connected with incarnation {}, but was seen with {}: an older process still runs, or its \

@@ -75,9 +75,10 @@ impl Credentials {
         check_key(&chain, &key).map_err(unusable("the key does not match the certificate"))?;
         let mut trusted = RootCertStore::empty();
         trusted.add_parsable_certificates(roots.iter().cloned());
-        let problem = match trusted.is_empty() {
-            true => "the CA cannot be used",
-            false => "the certificate is not issued by this CA, or is not valid at this time",
+        let problem = if trusted.is_empty() {
+            "the CA cannot be used"
+        } else {
+            "the certificate is not issued by this CA, or is not valid at this time"
         };
         check_issued(&chain, Arc::new(trusted)).map_err(unusable(problem))?;
         Ok(Credentials {
@@ -112,9 +113,10 @@ pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     // PKCS #8 marks an encrypted key in its label, and OpenSSL's traditional format marks it in a header.
     let is_marker = |line: &str| line.contains("BEGIN ENCRYPTED") || line.ends_with("4,ENCRYPTED");
     PrivateKeyDer::from_pem_slice(pem).map_err(|error| {
-        match String::from_utf8_lossy(pem).lines().any(is_marker) {
-            true => PemError::Encrypted,
-            false => PemError::Malformed(error.to_string()),
+        if String::from_utf8_lossy(pem).lines().any(is_marker) {
+            PemError::Encrypted
+        } else {
+            PemError::Malformed(error.to_string())
         }
     })
 }

@@ -304,9 +304,12 @@ impl ClientSink for ArrivalSink {
 
 impl Gate for ArrivalSink {
     fn admit(&self, node: NodeId, _incarnation: u64, introduction: &[u8]) -> Result<(), String> {
-        let words = |rejection: Rejection| match rejection.is_final {
-            true => format!("{}; {MUST_END}", rejection.words),
-            false => rejection.words,
+        let words = |rejection: Rejection| {
+            if rejection.is_final {
+                format!("{}; {MUST_END}", rejection.words)
+            } else {
+                rejection.words
+            }
         };
         self.0.admit(node, introduction).map_err(words)
     }

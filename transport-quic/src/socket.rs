@@ -256,12 +256,14 @@ mod tests {
     #[test]
     fn every_datagram_wakes_its_reader_though_only_one_read_is_made() {
         on_a_runtime(async {
-            let (sender, socket) = (bound(), Datagrams::new(bound()).expect("registered"));
+            let sender = bound();
+            let socket = Datagrams::new(bound()).expect("registered");
             let to = socket.local_addr().expect("an address");
             for round in 0..200_u8 {
                 let sender = sender.try_clone().expect("a descriptor");
                 let sending = tokio::spawn(async move { sender.send_to(&[round], to).map(|_| ()) });
-                let (mut bytes, mut meta) = ([[0; 64]; 4], [RecvMeta::default(); 4]);
+                let mut bytes = [[0; 64]; 4];
+                let mut meta = [RecvMeta::default(); 4];
                 let mut buffers = bytes.each_mut().map(|buffer| IoSliceMut::new(buffer));
                 let received = poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut meta)).await;
                 assert_eq!((received.expect("read"), buffers[0][0]), (1, round));
@@ -271,7 +273,8 @@ mod tests {
     }
 
     async fn read(socket: &Datagrams) -> io::Result<u8> {
-        let (mut bytes, mut meta) = ([[0; 64]; 4], [RecvMeta::default(); 4]);
+        let mut bytes = [[0; 64]; 4];
+        let mut meta = [RecvMeta::default(); 4];
         let mut buffers = bytes.each_mut().map(|buffer| IoSliceMut::new(buffer));
         poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut meta)).await?;
         Ok(buffers[0][0])
@@ -280,11 +283,10 @@ mod tests {
     #[test]
     fn a_transient_error_loses_no_datagram() {
         on_a_runtime(async {
-            let (other, socket) = (bound(), bound());
-            let (there, here) = (
-                other.local_addr().expect("bound"),
-                socket.local_addr().expect("bound"),
-            );
+            let other = bound();
+            let socket = bound();
+            let there = other.local_addr().expect("bound");
+            let here = socket.local_addr().expect("bound");
             socket.connect(there).expect("an address");
             drop(other);
             socket.send(b"x").expect("nobody has refused yet"); // makes the next read fail with "refused"

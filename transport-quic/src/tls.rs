@@ -45,10 +45,8 @@ pub(crate) fn endpoint(
         source,
     };
     let socket = given.map_or_else(|| socket(config.listen), Ok).map_err(listen)?;
-    let (socket, keys) = (
-        Datagrams::new(socket).map_err(listen)?,
-        endpoint_config(&config.secret),
-    );
+    let socket = Datagrams::new(socket).map_err(listen)?;
+    let keys = endpoint_config(&config.secret);
     let runtime = Arc::new(TokioRuntime);
     let endpoint = Endpoint::new_with_abstract_socket(keys, Some(server), socket.clone(), runtime);
     Ok((endpoint.map_err(listen)?, socket))
@@ -62,7 +60,8 @@ pub(crate) fn dialing(
     accepts_shared: bool,
 ) -> Result<ClientConfig, StartError> {
     let builder = rustls::ClientConfig::builder_with_provider(crypto()).with_protocol_versions(&[&TLS13]);
-    let (builder, roots) = (builder.map_err(tls)?, roots(credentials)?);
+    let builder = builder.map_err(tls)?;
+    let roots = roots(credentials)?;
     let builder = if accepts_shared {
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto()).build();
         let verifier = Arc::new(OwnOrShared(verifier.map_err(tls)?));
@@ -229,10 +228,8 @@ fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
 /// Logs a hint if the system granted smaller buffers than were requested.
 fn warn_if_small(socket: &Socket) -> io::Result<()> {
     let factor = if cfg!(target_os = "linux") { 2 } else { 1 }; // Linux reports twice the granted size
-    let (receive, send) = (
-        socket.recv_buffer_size()? / factor,
-        socket.send_buffer_size()? / factor,
-    );
+    let receive = socket.recv_buffer_size()? / factor;
+    let send = socket.send_buffer_size()? / factor;
     if receive < SOCKET_BYTES || send < SOCKET_BYTES {
         tracing::info!(
             receive,

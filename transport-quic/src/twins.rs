@@ -63,7 +63,8 @@ pub(crate) async fn admit(
     theirs: &Hello,
     at: SocketAddr,
 ) -> Result<(), LinkRejection> {
-    let (id, newcomer) = (peer.id, Process::of(theirs));
+    let id = peer.id;
+    let newcomer = Process::of(theirs);
     let older = peer.link().filter(|link| {
         let is_older = link.process.incarnation < newcomer.incarnation;
         is_older && link.is_alive() && !same(link.connection.remote_address(), at)

@@ -210,7 +210,8 @@ impl OpenStorage for Open {
 impl Drop for Open {
     fn drop(&mut self) {
         self.shared.send(Job::Stop);
-        let (shared, writer) = (Arc::clone(&self.shared), self.writer.take());
+        let shared = Arc::clone(&self.shared);
+        let writer = self.writer.take();
         let closed = self.shared.backend.watchdog.supervise(move || {
             if let Some(writer) = writer {
                 // The writer reports its own panics to the handler.

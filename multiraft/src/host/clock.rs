@@ -58,7 +58,8 @@ impl BootInstant {
         static AHEAD: AtomicU64 = AtomicU64::new(0);
         static LAST: AtomicU64 = AtomicU64::new(0);
         loop {
-            let (ahead, last) = (AHEAD.load(Ordering::SeqCst), LAST.load(Ordering::SeqCst));
+            let ahead = AHEAD.load(Ordering::SeqCst);
+            let last = LAST.load(Ordering::SeqCst);
             let now = since_boot() + ahead;
             if now >= last {
                 LAST.fetch_max(now, Ordering::SeqCst);

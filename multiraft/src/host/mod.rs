@@ -190,9 +190,10 @@ impl Host {
         // A node with quiescence turned off needs the failure detector too, to respond to node heartbeats.
         let incarnation = RandomState::new().build_hasher().finish();
         let neighbours = Neighbours::new(incarnation, parts.len(), &options.replica);
-        let neighbours = Arc::new(match intake.has_node_leases {
-            true => neighbours.with_node_leases(intake.clock().now(), &options.replica),
-            false => neighbours,
+        let neighbours = Arc::new(if intake.has_node_leases {
+            neighbours.with_node_leases(intake.clock().now(), &options.replica)
+        } else {
+            neighbours
         });
         intake.watch(Arc::clone(&neighbours));
         let (ends, ended) = mpsc::channel();
@@ -205,7 +206,8 @@ impl Host {
                 machine,
                 restored,
             } = parts;
-            let (network, clock) = (Arc::clone(&network), intake.clock());
+            let network = Arc::clone(&network);
+            let clock = intake.clock();
             let mut worker = Worker::new(storage, network, machine, restored, options.clone(), clock.now());
             worker.connect(intake.way_into(number));
             worker.spread(number, intake.workers());

@@ -182,7 +182,8 @@ impl Raft {
     /// [`metrics`](Self::metrics) then shows whether it took effect.
     pub async fn change_membership(&self, changes: Vec<MemberChange>) -> Result<(), Failure> {
         let pending = SingleOutcome::new();
-        let (group, ticket) = (self.group, pending.ticket());
+        let group = self.group;
+        let ticket = pending.ticket();
         self.intake.order(Control::Change {
             group,
             changes,
@@ -210,7 +211,8 @@ impl Raft {
     /// `Overloaded` while another transfer is in progress.
     pub async fn transfer_leadership(&self, target: ReplicaId) -> Result<(), Failure> {
         let pending = SingleOutcome::new();
-        let (group, ticket) = (self.group, pending.ticket());
+        let group = self.group;
+        let ticket = pending.ticket();
         self.intake.order(Control::Transfer {
             group,
             target,
@@ -249,7 +251,8 @@ impl Raft {
     /// Returns an error if this node has no replica of the group or the host is stopping.
     pub async fn snapshot(&self) -> Result<Index, Failure> {
         let pending = SingleOutcome::new();
-        let (group, ticket) = (self.group, pending.ticket());
+        let group = self.group;
+        let ticket = pending.ticket();
         self.intake.order(Control::Checkpoint { group, ticket });
         let position = result(pending.await)?;
         Ok(wire::decode_position(&position).expect("a checkpoint is answered with its position"))

@@ -76,7 +76,8 @@ pub(super) fn run_on_thread(wakeup: &Wakeup, clock: HostClock, mut step: impl Fn
 pub(super) async fn run_as_task(wakeup: &Wakeup, clock: HostClock, mut step: impl FnMut() -> LoopAction) {
     // pace: This timer wakes the worker at its deadline. It is set only when that changes, because Tokio makes a
     // system call for each timer that becomes the runtime's earliest.
-    let (mut timer, mut armed) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
+    let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+    let mut armed = None;
     loop {
         match step() {
             // Yield between turns, because the network's tasks may run on the same thread.

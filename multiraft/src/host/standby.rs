@@ -177,7 +177,9 @@ where
         let mut slot = shared.reclaim();
         let watched = slot.as_mut()?;
         let turn = watched.inner.guarded(WorkerLoop::turn)?;
-        (watched.due, watched.has_turned, watched.stall) = (turn.deadline, true, None);
+        watched.due = turn.deadline;
+        watched.has_turned = true;
+        watched.stall = None;
         let Some((mut job, mut state)) = watched.inner.worker.take_job() else {
             return Some(watched.inner.next_action(turn.now, turn.deadline));
         };
@@ -190,9 +192,11 @@ where
         }
         let result = catch_unwind(AssertUnwindSafe(|| M::run(&mut state, &mut job, &shared.clock)));
 
-        let (mut slot, now) = (shared.reclaim(), shared.clock.now());
+        let mut slot = shared.reclaim();
+        let now = shared.clock.now();
         let watched = slot.as_mut()?;
-        (watched.is_in_job, self.was_slow) = (false, now - began >= SLOW_JOB);
+        watched.is_in_job = false;
+        self.was_slow = now - began >= SLOW_JOB;
         let needs_turn = watched.inner.guarded(|inner| {
             result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             let needs_turn = inner.worker.finish_job(job, state, now);
@@ -241,9 +245,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
                     self.wakeup.start_standby();
                 }
             }
-            let action = match self.wakeup.is_standby_on() {
-                true => self.standby_step(now, interval),
-                false => LoopAction::Wait(None),
+            let action = if self.wakeup.is_standby_on() {
+                self.standby_step(now, interval)
+            } else {
+                LoopAction::Wait(None)
             };
             match action {
                 LoopAction::Turn => {}

@@ -193,7 +193,8 @@ fn a_group_with_large_requests_leaves_bytes_for_the_others() {
         ..InboxLimits::default()
     };
     let (mut inbox, sender) = Inbox::new(limits, Arc::new(SilentBell));
-    let (flood, other) = (Arc::new(Answers::default()), Arc::new(Answers::default()));
+    let flood = Arc::new(Answers::default());
+    let other = Arc::new(Answers::default());
     let read_of = |group, bytes, answers: &Arc<Answers>| {
         sender.push(Event::Read {
             policy: ReadPolicy::Confirmed,

@@ -29,7 +29,8 @@ impl Pair {
     /// Advances both nodes by `intervals` intervals, and delivers their beats.
     fn advance(&mut self, intervals: u64) {
         for _ in 0..intervals {
-            let (from_a, from_b) = (self.a.beat(), self.b.beat());
+            let from_a = self.a.beat();
+            let from_b = self.b.beat();
             if !self.is_cut[0] {
                 from_a.iter().for_each(|(_, beat)| self.b.on_beat(A, *beat));
             }

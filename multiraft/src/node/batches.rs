@@ -37,12 +37,13 @@ impl Shared {
             .await
             .map_err(Miss::Later)?;
         self.signals.news.notify_one();
-        match self.roster.is_level_in_use() {
-            true => Ok(()),
-            false => Err(self.check_versions().err().map_or(
+        if self.roster.is_level_in_use() {
+            Ok(())
+        } else {
+            Err(self.check_versions().err().map_or(
                 Miss::Later("not all nodes are known to run multiraft 0.1.2".to_owned()),
                 Miss::Failed,
-            )),
+            ))
         }
     }
 
@@ -64,7 +65,8 @@ impl Shared {
 
 /// Builds the reply from the outcomes of a batch's entries.
 fn reply(outcomes: Vec<Result<Bytes, Failure>>) -> Attempt {
-    let (mut list, mut included) = (Vec::new(), 0);
+    let mut list = Vec::new();
+    let mut included = 0;
     let room = BODY_BYTES_MAX - 2 * LENGTH_BYTES - IN_DOUBT.len();
     for response in outcomes.iter().map_while(|outcome| outcome.as_ref().ok()) {
         if list.len() + response.len() <= room {

@@ -140,7 +140,10 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     /// Panics if [`Machine::load`] panics, unless [`stop_on_fatal_error`](Self::stop_on_fatal_error) is set.
     pub fn start(self) -> Result<Node<M>, StartError> {
         let runtime = self.checked_runtime()?;
-        let (id, mut storage, network, options) = (self.id, self.storage, self.network, self.options);
+        let id = self.id;
+        let mut storage = self.storage;
+        let network = self.network;
+        let options = self.options;
         let background = Background::start(runtime.clone()).map_err(StartError::Thread)?;
         let intake = Intake::new(options.workers, InboxLimits::default());
         let signals = Arc::new(Signals::new(intake.clone()));
@@ -169,7 +172,8 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             .iter_mut()
             .map(|parts| Arc::clone(&parts.machine.adapter().export_requests))
             .collect();
-        let (way_out, of_workers) = (Arc::new(network.clone()), worker_options(&options));
+        let way_out = Arc::new(network.clone());
+        let of_workers = worker_options(&options);
         let spawn = |number, worker| spawn(number, worker, runtime.as_ref(), &signals);
         let observers = (tallies.clone() as _, fatal);
         let host = Host::start_with_jobs(intake.clone(), way_out, parts, &of_workers, observers, spawn);
@@ -317,7 +321,8 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
         let groups = std::mem::take(&mut self.groups);
         let loaded = signals.supervise(context::inheriting(move || {
             for found in groups {
-                let (group, worker) = (found.group, worker_of(found.group, parts.len()));
+                let group = found.group;
+                let worker = worker_of(found.group, parts.len());
                 let loaded = parts[worker].machine.adapter().load(group);
                 loaded.map_err(|why| StartError::Load { group, why })?;
                 parts[worker].restored.push(found);

@@ -128,16 +128,18 @@ impl Deadlines {
 
     /// Wakes the requests that must not wait any longer, and returns the time of the next scan.
     fn scan(&self) -> Option<Instant> {
-        let (now, mut expired) = (now(), Vec::new());
+        let now = now();
+        let mut expired = Vec::new();
         let mut guard = lock(&self.table);
         let table = &mut *guard;
         // Keep a scan that is still ahead, even if its request has completed. Otherwise each request of a
         // lone writer would have to wake the scanning task.
         let mut next = table.next_scan.filter(|scan| *scan > now);
         for (_, (deadline, waker)) in &mut table.requests {
-            match table.is_stopped || *deadline <= now {
-                true => expired.extend(waker.take()),
-                false => next = Some(next.map_or(*deadline, |next| next.min(*deadline))),
+            if table.is_stopped || *deadline <= now {
+                expired.extend(waker.take());
+            } else {
+                next = Some(next.map_or(*deadline, |next| next.min(*deadline)));
             }
         }
         table.next_scan = next;
@@ -157,7 +159,8 @@ mod tests {
         let deadlines = Deadlines::default();
         let long = deadlines.within(Duration::MAX, pending::<()>());
         let short = async {
-            let (began, time) = (now(), Duration::from_millis(20));
+            let began = now();
+            let time = Duration::from_millis(20);
             assert_eq!(deadlines.within(time, pending::<()>()).await, None);
             assert!(began.elapsed() >= time);
             assert_eq!(lock(&deadlines.table).requests.len(), 1, "the long one waits");

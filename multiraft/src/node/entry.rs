@@ -107,7 +107,8 @@ impl Action<'_> {
                 Some(Action::Sequenced(sequence, command))
             }
             IMPORT => {
-                let (export, number) = (rest.try_get_u128().ok()?, rest.try_get_u64().ok()?);
+                let export = rest.try_get_u128().ok()?;
+                let number = rest.try_get_u64().ok()?;
                 Some(Action::Import(export, number, Block::parse(rest)?))
             }
             _ => None,

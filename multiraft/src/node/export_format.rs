@@ -118,7 +118,8 @@ impl<W: Write> Encoder<W> {
         block.put_u128(head.id);
         block.put_u64(head.index);
         block.put_u64(head.clock);
-        let (number, rows) = (0, vec![ROWS]);
+        let number = 0;
+        let rows = vec![ROWS];
         let mut encoder = Encoder { out, number, rows };
         encoder.write_block(&block)?;
         Ok(encoder)
@@ -181,12 +182,13 @@ impl<R: Read> Decoder<R> {
     pub(super) fn new(mut input: R) -> io::Result<Decoder<R>> {
         let mut magic = Vec::new();
         input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut magic)?;
-        match magic == MAGIC {
-            true => Ok(Decoder {
+        if magic == MAGIC {
+            Ok(Decoder {
                 input,
                 number: Some(0),
-            }),
-            false => Err(damaged("it is not an export, or was written by a newer version")),
+            })
+        } else {
+            Err(damaged("it is not an export, or was written by a newer version"))
         }
     }
 
@@ -197,7 +199,8 @@ impl<R: Read> Decoder<R> {
             return Ok(None);
         };
         let frame = self.read(8)?;
-        let (length, sum) = ((&frame[..4]).get_u32() as usize, (&frame[4..]).get_u32());
+        let length = (&frame[..4]).get_u32() as usize;
+        let sum = (&frame[4..]).get_u32();
         let block = self.read(length.min(BLOCK_BYTES_MAX))?;
         let parsed = Block::parse(&block).filter(|_| checksum(number, &block) == sum);
         self.number = match (number, parsed) {
@@ -211,9 +214,10 @@ impl<R: Read> Decoder<R> {
     fn read(&mut self, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.input.by_ref().take(length as u64).read_to_end(&mut bytes)?;
-        match bytes.len() == length {
-            true => Ok(bytes),
-            false => Err(damaged("it is truncated")),
+        if bytes.len() == length {
+            Ok(bytes)
+        } else {
+            Err(damaged("it is truncated"))
         }
     }
 }

@@ -216,7 +216,8 @@ impl Shared {
                 self.id
             )));
         }
-        let (mut obstacle, mut forced) = ("not all nodes responded".to_owned(), None);
+        let mut obstacle = "not all nodes responded".to_owned();
+        let mut forced = None;
         let attempts = async {
             let mut pauses = Pauses::new();
             loop {
@@ -291,7 +292,8 @@ impl Shared {
 
     /// Asks all nodes for their reports. Fails if one of the `lost` nodes responds.
     async fn survey(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> Result<Survey, Miss> {
-        let (mut survey, request) = (Survey::new(), Request::Report(group));
+        let mut survey = Survey::new();
+        let request = Request::Report(group);
         for node in self.roster.peers().into_keys().chain([self.id]) {
             let why = match self
                 .within(SURVEY_TIME, self.ask(node, &request, &Bytes::new()))
@@ -343,7 +345,9 @@ impl Shared {
             .status(group)
             .await
             .filter(|status| status.last == entry.previous);
-        let (status, term, node) = (status.ok_or_else(changed)?, entry.term, entry.sender);
+        let status = status.ok_or_else(changed)?;
+        let term = entry.term;
+        let node = entry.sender;
         let index = entry.previous.index.next();
         let messages = vec![entry.into_append(group, &status)];
         self.intake.hand_over(
@@ -369,7 +373,8 @@ impl Shared {
 
 impl ForcedEntry {
     pub(super) fn into_append(self, group: GroupId, receiver: &Status) -> GroupMessage {
-        let (term, index) = (self.term, self.previous.index.next());
+        let term = self.term;
+        let index = self.previous.index.next();
         let entry = Entry {
             id: EntryId { term, index },
             payload: Payload::Membership(self.membership.into()),

@@ -93,15 +93,18 @@ impl Shared {
     /// founded the group. This node is then a late founder, and the membership has changed meanwhile.
     async fn collect_promises(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<bool, Miss> {
         let needs_all = self.living.lock().is_empty() || self.is_starting();
-        let (promise, nothing) = (Request::Promise(group, founders.clone()), Bytes::new());
+        let promise = Request::Promise(group, founders.clone());
+        let nothing = Bytes::new();
         let nodes = self.roster.peers().into_keys().chain(founders.iter().copied());
-        let (mut refusal, mut exists) = (None, false);
+        let mut refusal = None;
+        let mut exists = false;
         for node in nodes.collect::<BTreeSet<_>>() {
             let asked = self.ask(node, &promise, &nothing);
             let is_needed = needs_all || founders.contains(&node);
-            let reply = match is_needed {
-                true => Some(asked.await),
-                false => self.within(BYSTANDER_TIME, asked).await,
+            let reply = if is_needed {
+                Some(asked.await)
+            } else {
+                self.within(BYSTANDER_TIME, asked).await
             };
             match reply {
                 Some(Ok(body)) => exists |= body == EXISTS,
@@ -119,14 +122,18 @@ impl Shared {
     }
 
     async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
-        let (began, nothing) = (Instant::now(), Bytes::new());
+        let began = Instant::now();
+        let nothing = Bytes::new();
         if !self.collect_promises(group, founders).await? {
             return self.create_founder(group, founders).await;
         }
         let bind = Request::Bind(group, founders.clone());
-        let check_time = || match began.elapsed() > PROMISE_TIME / 2 {
-            true => Err(Miss::Later("the founders responded too slowly".to_owned())),
-            false => Ok(()),
+        let check_time = || {
+            if began.elapsed() > PROMISE_TIME / 2 {
+                Err(Miss::Later("the founders responded too slowly".to_owned()))
+            } else {
+                Ok(())
+            }
         };
         for node in founders.iter().filter(|_| founders.len() > 1) {
             check_time()?;

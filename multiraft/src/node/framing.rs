@@ -23,7 +23,8 @@ pub(super) fn take<'a>(list: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// Returns all items of `list` without copying them, or `None` if it is truncated.
 pub(super) fn split(list: &Bytes) -> Option<Vec<Bytes>> {
-    let (mut rest, mut items) = (&list[..], Vec::new());
+    let mut rest = &list[..];
+    let mut items = Vec::new();
     while !rest.is_empty() {
         items.push(list.slice_ref(take(&mut rest)?));
     }

@@ -25,11 +25,12 @@ enum Form {
 
 impl Level {
     fn inner<T: Serialize + ?Sized>(self, value: &T) -> Result<Form, Error> {
-        match self.0 < DEPTH_MAX {
-            true => value.serialize(Level(self.0 + 1)),
-            false => Err(Error::custom(format!(
+        if self.0 < DEPTH_MAX {
+            value.serialize(Level(self.0 + 1))
+        } else {
+            Err(Error::custom(format!(
                 "it is nested more than {DEPTH_MAX} levels deep"
-            ))),
+            )))
         }
     }
 }

@@ -162,7 +162,8 @@ impl Shared {
 
     /// Durably merges `known` into the roster, and stops this node if the cluster has forgotten it.
     pub(super) async fn learn(&self, known: Known) -> Result<(), String> {
-        let (id, signals) = (self.id, Arc::clone(&self.signals));
+        let id = self.id;
+        let signals = Arc::clone(&self.signals);
         let learn = move |roster: &Roster| {
             if roster.learn(known)? {
                 signals.news.notify_one();

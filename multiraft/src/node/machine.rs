@@ -234,7 +234,8 @@ impl Context<'_> {
     /// Reads one page of rows from `start` into `page`. Returns the start key of the next page, or `None` if
     /// there are no more rows.
     fn read_page(&self, start: &[u8], page: &mut VecDeque<(Bytes, Bytes)>) -> Option<Vec<u8>> {
-        let (mut bytes, mut next) = (0, None);
+        let mut bytes = 0;
+        let mut next = None;
         self.rows
             .scan(self.group, start, &[PREFIX + 1], &mut |key, value| {
                 page.push_back((Bytes::copy_from_slice(&key[1..]), Bytes::copy_from_slice(value)));

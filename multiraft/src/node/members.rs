@@ -103,9 +103,10 @@ impl Shared {
         // that is higher than all earlier ones. The founders' IDs are at most `MEMBERS_MAX`.
         let index = decode::<Result<u64, Error>>(&self.rafts.of(group).write(MARK_ENTRY).await?)??;
         let status = self.leading(group).await?;
-        match before.is_joint() || status.membership != before {
-            true => Err(in_progress()),
-            false => Ok((status, index)),
+        if before.is_joint() || status.membership != before {
+            Err(in_progress())
+        } else {
+            Ok((status, index))
         }
     }
 
@@ -151,7 +152,8 @@ impl Shared {
         voters: &BTreeSet<NodeId>,
         index: u64,
     ) -> Result<(), Miss> {
-        let (began, mut pauses) = (now(), Pauses::new());
+        let began = now();
+        let mut pauses = Pauses::new();
         loop {
             let status = self.leading(group).await?;
             let current = status.peers.iter().filter(|peer| peer.matched.0 >= index);
@@ -215,11 +217,12 @@ impl Shared {
         if let Some(rejection) = self.roster.banned(node) {
             return Err(Error::Invalid(rejection.words).into());
         }
-        match self.roster.known().met.contains_key(&node) {
-            true => Ok(()),
-            false => Err(Miss::Later(format!(
+        if self.roster.known().met.contains_key(&node) {
+            Ok(())
+        } else {
+            Err(Miss::Later(format!(
                 "{node} has never connected: start it with the address of one node of the cluster, and with the same version of multiraft"
-            ))),
+            )))
         }
     }
 

@@ -181,7 +181,8 @@ impl<M: Machine> Node<M> {
 
 impl<M> Drop for Node<M> {
     fn drop(&mut self) {
-        let (signals, roster) = (&self.shared.signals, Arc::clone(&self.shared.roster));
+        let signals = &self.shared.signals;
+        let roster = Arc::clone(&self.shared.roster);
         signals.end("it was dropped".to_owned());
         // A step fails only after a fatal error, which has been logged. The remaining steps must still run.
         let host = self.host.take();

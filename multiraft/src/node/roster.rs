@@ -180,9 +180,10 @@ impl Known {
         // proves nothing, because that process may have ended before it recorded this node. A later meeting
         // does prove a copy. Release 0.1.1 has no log positions to compare, so its gaps are not accepted.
         let is_skipped = oldest.0 <= last.0 && !told.starts.contains(last) && !told.earlier.contains(last);
-        match is_skipped && (seen.last_meeting > Some(oldest.0) || told.records.is_empty()) {
-            true => Err("was started with an older copy of its disk".to_owned()),
-            false => Ok(()),
+        if is_skipped && (seen.last_meeting > Some(oldest.0) || told.records.is_empty()) {
+            Err("was started with an older copy of its disk".to_owned())
+        } else {
+            Ok(())
         }
     }
 
@@ -412,9 +413,10 @@ impl Roster {
         let mut next = before.clone();
         change(&mut next);
         // New log positions alone are not written here, so that a node with a full disk still admits its peers.
-        match next == before {
-            true => Ok(false),
-            false => self.keep(next).map(|()| true),
+        if next == before {
+            Ok(false)
+        } else {
+            self.keep(next).map(|()| true)
         }
     }
 

@@ -77,7 +77,8 @@ impl Route {
     /// The first attempt goes straight to the local worker. On the leader, a write thus needs none of the
     /// state for routing and retrying.
     pub(super) async fn write<M: Machine>(&self, payload: Bytes) -> Result<M::Answer, Error> {
-        let (shared, began) = (&*self.shared, now());
+        let shared = &*self.shared;
+        let began = now();
         shared.runs()?;
         shared.check_size(payload.len())?;
         // A command that cannot be decoded would stop every replica, so it is decoded before it is proposed.
@@ -110,7 +111,8 @@ impl Route {
 
     /// Evaluates a query on the local replica, whatever the age of its state.
     pub(super) async fn read_local(&self, query: Bytes) -> Result<Bytes, Error> {
-        let (shared, raft) = (&self.shared, self.shared.rafts.of(self.group));
+        let shared = &self.shared;
+        let raft = self.shared.rafts.of(self.group);
         let attempts = async {
             let mut pauses = Pauses::new();
             loop {
@@ -218,7 +220,8 @@ impl RoutedRequest<'_> {
         }
         let is_repeatable = !matches!(self.request, Request::Write(_));
         let is_write = matches!(self.request, Request::Write(_) | Request::Batch(_));
-        let (mut pauses, mut waited) = (Pauses::new(), Duration::ZERO);
+        let mut pauses = Pauses::new();
+        let mut waited = Duration::ZERO;
         loop {
             standing.is_open = is_write;
             let attempt = self.attempt(miss.take(), waited).await;

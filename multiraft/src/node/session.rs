@@ -57,7 +57,8 @@ struct Job {
 impl<M: Machine> Session<M> {
     pub(super) fn start(route: Route) -> Session<M> {
         let (queue, jobs) = mpsc::unbounded_channel();
-        let (group, runtime) = (route.group, route.shared.background.sessions.clone());
+        let group = route.group;
+        let runtime = route.shared.background.sessions.clone();
         runtime.spawn(Sender::new(route).run(jobs));
         Session {
             group,
@@ -98,7 +99,8 @@ impl<M: Machine> Session<M> {
             encode_into(&mut encoded, &command).map(|()| start..encoded.len())
         };
         let payloads: Vec<_> = commands.into_iter().map(encode).collect();
-        let (count, (done, responses)) = (payloads.len(), oneshot::channel());
+        let count = payloads.len();
+        let (done, responses) = oneshot::channel();
         let job = Job {
             payloads,
             encoded,
@@ -210,9 +212,10 @@ impl Sender {
     }
 
     fn add(&mut self, job: Job) {
-        match job.payloads.is_empty() {
-            true => drop(job.done.send(Vec::new())),
-            false => self.jobs.push_back(job),
+        if job.payloads.is_empty() {
+            drop(job.done.send(Vec::new()));
+        } else {
+            self.jobs.push_back(job);
         }
     }
 
@@ -246,7 +249,10 @@ impl Sender {
         if self.has_written && session_term(id) >= self.term + TERM_GAP / 2 {
             return Err(lost_writes());
         }
-        (self.id, self.term, self.next, self.in_doubt) = (Some(id), session_term(id), 0, 0);
+        self.id = Some(id);
+        self.term = session_term(id);
+        self.next = 0;
+        self.in_doubt = 0;
         Ok(id)
     }
 
@@ -257,7 +263,9 @@ impl Sender {
             let places = job.payloads[job.responses.len()..].iter();
             places.map(|place| place.as_ref().map(|place| &job.encoded[place.clone()]))
         });
-        let (mut body, mut number, oldest) = (Vec::new(), self.next, self.next);
+        let mut body = Vec::new();
+        let mut number = self.next;
+        let oldest = self.next;
         // Resend the commands in doubt without newer ones. If the leader refused an old command that it had
         // already applied, a new one behind it would take effect, although the reply reports only the refusal.
         let count = match self.in_doubt.saturating_sub(self.next) {
@@ -296,7 +304,8 @@ impl Sender {
             None => self.open().await?,
         };
         let (body, count) = self.batch(session)?;
-        let (first, end) = (self.next, self.next + count);
+        let first = self.next;
+        let end = self.next + count;
         let (reply, was_unknown) = self
             .route
             .send_reporting(Request::Batch(self.route.group), body)

@@ -161,10 +161,14 @@ impl BulkSource for Source {
         // A reader that has failed may have skipped rows, so no later stream may continue it. The network
         // reads ahead, and can report a lost stream instead of this error.
         let piece = replay.next(reader.as_mut());
-        let piece = piece.inspect_err(|_| (*replay, *start) = (Replay::default(), Start::Beginning))?;
+        let piece = piece.inspect_err(|_| {
+            *replay = Replay::default();
+            *start = Start::Beginning;
+        })?;
         let mut progress = self.progress.lock();
         progress.has_advanced |= replay.read.bytes > progress.bytes;
-        (progress.bytes, progress.is_out) = (replay.read.bytes, piece.is_none());
+        progress.bytes = replay.read.bytes;
+        progress.is_out = piece.is_none();
         Ok(piece)
     }
 

@@ -326,7 +326,8 @@ fn a_slow_receiver_holds_the_sender_and_no_frame<H: NetworkHarness>(harness: &mu
     let [(one, _), (two, _)] = pair.harness.ends();
     for number in 0..200_u32 {
         let chunks = vec![Bytes::copy_from_slice(&number.to_le_bytes())];
-        let (to, lane) = (two, Lane::Entries);
+        let to = two;
+        let lane = Lane::Entries;
         let frame = Frame::from(chunks);
         pair.harness.ends()[0].1.send(Outgoing { to, lane, frame });
         let arrived = pair.harness.receive(two).expect("frames pass");

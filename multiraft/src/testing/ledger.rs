@@ -76,9 +76,10 @@ impl Machine for Ledger {
     /// leftover chunk of an earlier, larger state.
     fn load(&mut self, saved: &[u8]) -> Result<(), Cause> {
         *self = decode(saved)?;
-        match self.save()? == saved {
-            true => Ok(()),
-            false => Err("more is loaded than was saved".into()),
+        if self.save()? == saved {
+            Ok(())
+        } else {
+            Err("more is loaded than was saved".into())
         }
     }
 }

@@ -149,7 +149,8 @@ fn a_restarted_node_is_admitted_again<N: Network>(network: &mut impl FnMut(NodeI
     let [one, two] = Probe::pair(network);
     let unanswered = one.call(TWO, HOLD);
     two.wait("the call", |record| !record.held.is_empty());
-    let (links, held) = (one.record().links, two.record().held.pop());
+    let links = one.record().links;
+    let held = two.record().held.pop();
     drop((two, held));
     let two = Probe::open(network(TWO), TWO, "restarted");
     one.dial(&two);

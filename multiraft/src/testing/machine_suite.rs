@@ -369,7 +369,8 @@ impl<'h, H: MachineHarness> Run<'h, H> {
     ) -> Vec<(GroupId, usize)> {
         end(self.harness, self.machine.take().expect("a process runs"));
         let (machine, restored) = self.harness.start();
-        (self.machine, self.survived) = (Some(machine), what);
+        self.machine = Some(machine);
+        self.survived = what;
         let position = |found: &RestoredGroup| (found.group, found.restored.applied.0 as usize);
         restored.iter().map(position).collect()
     }

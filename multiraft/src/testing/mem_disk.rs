@@ -82,7 +82,8 @@ impl MemDisk {
     pub fn copy(&self) -> MemDisk {
         let copy = MemDisk::new(self.lock().mode);
         {
-            let (from, mut to) = (self.lock(), copy.lock());
+            let from = self.lock();
+            let mut to = copy.lock();
             to.logs.clone_from(&from.logs);
             to.rows.clone_from(&from.rows);
             to.states.clone_from(&from.states);
@@ -359,7 +360,8 @@ struct MemReader {
 impl SnapshotReader for MemReader {
     fn open(&mut self) -> Result<SnapshotHead, String> {
         let disk = self.disk.lock();
-        let (row, state) = (disk.rows.get(&self.group), disk.states.get(&self.group));
+        let row = disk.rows.get(&self.group);
+        let state = disk.states.get(&self.group);
         let (row, state) = row.zip(state).ok_or("no checkpoint holds the group yet")?;
         self.state = state.clone();
         Ok(SnapshotHead {

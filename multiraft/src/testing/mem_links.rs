@@ -48,7 +48,8 @@ impl Network for MemNetwork {
     }
 
     fn open(self, caller: Caller, arrivals: Arc<dyn Arrivals>) -> Result<Arc<dyn OpenNetwork>, Cause> {
-        let (node, new) = (caller.node, RunningNetwork { caller, arrivals });
+        let node = caller.node;
+        let new = RunningNetwork { caller, arrivals };
         let mut links = self.links();
         if links.nodes.get(&node).is_some_and(Option::is_some) {
             return Err(format!("{node} is already running").into());
@@ -113,7 +114,8 @@ impl OpenNetwork for Open {
     }
 
     fn call(&self, to: NodeId, payload: Bytes, answer: Answer) {
-        let (from, network) = (self.0, self.1.network().clone());
+        let from = self.0;
+        let network = self.1.network().clone();
         let Some(arrivals) = self.linked(to).filter(|_| !network.is_cut((from, to))) else {
             return answer(Err(CallFault::NotSent("no link is up".to_owned())));
         };

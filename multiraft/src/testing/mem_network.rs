@@ -124,9 +124,10 @@ impl MemNetwork {
     /// Cuts or restores the path from node `from` to node `to`. The opposite direction is not affected.
     pub fn set_cut(&self, from: NodeId, to: NodeId, is_cut: bool) {
         let mut cut = self.cut.lock().expect("nothing panics while it holds the cuts");
-        match is_cut {
-            true => cut.insert((from, to)),
-            false => cut.remove(&(from, to)),
+        if is_cut {
+            cut.insert((from, to));
+        } else {
+            cut.remove(&(from, to));
         };
     }
 }

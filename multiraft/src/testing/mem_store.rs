@@ -53,7 +53,8 @@ impl MemStore {
     /// Ends a failure or a crash, and cancels a crash that has not happened yet.
     pub fn recover(&self) {
         let mut contents = self.lock();
-        (contents.crash, contents.is_failing) = (None, false);
+        contents.crash = None;
+        contents.is_failing = false;
     }
 
     /// Returns the number of writes that were applied.

@@ -129,7 +129,8 @@ impl Transport for MemTransport {
         if self.inject(faults.duplication) {
             tokio::spawn(deliver());
         }
-        let (is_lost, hangs) = (self.inject(faults.loss), self.inject(faults.hang));
+        let is_lost = self.inject(faults.loss);
+        let hangs = self.inject(faults.hang);
         if !is_lost && !hangs {
             return deliver().await;
         }

@@ -143,7 +143,8 @@ fn advance<H: MachineHarness>(run: &mut Run<'_, H>, traces: [&Trace; 2], kept: u
 
 /// Starts a machine in which both groups lag behind, and installs the snapshot `pieces` in the first group.
 fn receive<'h, H: SnapshotHarness>(harness: &'h mut H, traces: [&Trace; 2], pieces: &[Bytes]) -> Run<'h, H> {
-    let ([trace, other], group) = (traces, traces[0].group);
+    let [trace, other] = traces;
+    let group = traces[0].group;
     let mut run = Run::begin_with(harness, &GROUPS, BEHIND);
     advance(&mut run, traces, BEHIND_KEPT, BEHIND);
 

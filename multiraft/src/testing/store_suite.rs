@@ -46,12 +46,14 @@ pub fn store_suite<S: Store>(open: impl Fn(u64) -> S) {
 }
 
 fn put(key: &[u8], value: &[u8]) -> Change {
-    let (key, value) = (key.to_vec(), value.to_vec());
+    let key = key.to_vec();
+    let value = value.to_vec();
     Change::Put { key, value }
 }
 
 fn delete_range(start: &[u8], end: &[u8]) -> Change {
-    let (start, end) = (start.to_vec(), end.to_vec());
+    let start = start.to_vec();
+    let end = end.to_vec();
     Change::DeleteRange { start, end }
 }
 

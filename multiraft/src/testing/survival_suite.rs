@@ -158,7 +158,8 @@ impl<S: Storage + Clone, T: StateMachine> MachineHarness for OnDisk<'_, S, T> {
             .keep_roster(&self.last.1)
             .expect("the roster is kept");
         let (log, rows) = opened.workers.pop().expect("one worker was asked for");
-        let (storage, (sender, completions)) = (opened.storage, channel());
+        let storage = opened.storage;
+        let (sender, completions) = channel();
         storage.start(vec![Arc::new(Queue(sender))]);
         self.process = Some(Process {
             log,

@@ -156,7 +156,8 @@ fn a_broken_bulk_stream_is_never_finished_and_a_lost_answer_is_no_refusal() {
         one.network().take_bulk(NodeId(2), Arc::new(recorder));
         one.network().break_bulk(fault);
         let (source, watch) = BulkRun::new(Bytes::from(vec![7; 10_000]), 1000, false);
-        let (to, header) = (NodeId(2), Bytes::new());
+        let to = NodeId(2);
+        let header = Bytes::new();
         one.send_bulk(Bulk { to, header, source });
         let outcome = watch.outcome();
         assert!(matches!(outcome, BulkOutcome::Lost(_)), "{outcome:?}");

@@ -36,7 +36,8 @@ impl Waiters {
     pub(crate) fn tickets(&self, last: Index) -> impl Iterator<Item = (EntryId, Ticket)> {
         let due = self.proposed.iter().take_while(move |it| it.id.index <= last);
         due.map(|proposal| {
-            let (sink, number) = (proposal.ticket.sink.clone(), proposal.ticket.number);
+            let sink = proposal.ticket.sink.clone();
+            let number = proposal.ticket.number;
             (proposal.id, Ticket { sink, number })
         })
     }
@@ -69,7 +70,9 @@ impl Waiters {
         reads: impl Iterator<Item = DueRead>,
         answers: &mut Answers,
     ) -> u64 {
-        let (mut served, mut early, mut left) = (0, Vec::new(), Vec::new());
+        let mut served = 0;
+        let mut early = Vec::new();
+        let mut left = Vec::new();
         for DueRead {
             result,
             query,

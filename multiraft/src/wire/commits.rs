@@ -40,8 +40,10 @@ impl Reader<'_> {
                 return Err(DecodeError::TooMany("commits"));
             }
             let group = GroupId(self.varint()?);
-            let (from, to) = (ReplicaId(self.varint()?), ReplicaId(self.varint()?));
-            let (term, commit) = (Term(self.ordinal("term")?), self.index()?);
+            let from = ReplicaId(self.varint()?);
+            let to = ReplicaId(self.varint()?);
+            let term = Term(self.ordinal("term")?);
+            let commit = self.index()?;
             let message = Message::commit_report(commit, self.index_near(commit)?);
             let envelope = Envelope {
                 from,

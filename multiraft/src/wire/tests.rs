@@ -73,7 +73,8 @@ fn append() -> impl Strategy<Value = (u64, Message)> {
 }
 
 fn small_message() -> impl Strategy<Value = Message> {
-    let (n, flag) = (number, any::<bool>);
+    let n = number;
+    let flag = any::<bool>;
     prop_oneof![
         entry_id().prop_map(|last| Message::PreVote { last }),
         flag().prop_map(|granted| Message::PreVoteReply { granted }),

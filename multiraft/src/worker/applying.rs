@@ -130,7 +130,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Applies the committed entries that replicas handed out in this turn. Entries that cannot be applied
     /// yet are returned to their replicas.
     pub(super) fn apply(&mut self, clock: &impl Clock) {
-        let (mut queues, mut born) = (std::mem::take(&mut self.applying.queues), Vec::new());
+        let mut queues = std::mem::take(&mut self.applying.queues);
+        let mut born = Vec::new();
         for queue in &mut queues {
             self.apply_queue(queue, clock, &mut born);
         }
@@ -177,7 +178,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     ) {
         loop {
             let group = &mut self.groups[&id];
-            let (batch, results) = (group.loads.batch(committed), &mut self.applying.results);
+            let batch = group.loads.batch(committed);
+            let results = &mut self.applying.results;
             let load = apply_batch(&mut self.machine, id, batch, group.loads.rounds, results);
             let entries = &batch[..results.len()];
             if !entries.is_empty() {

@@ -77,9 +77,10 @@ impl Backpressure {
 
     fn enqueue(&mut self, node: NodeId, append: DeferredAppend) {
         let line = self.lines.entry(node).or_default();
-        match append.bytes <= SMALL_APPEND_BYTES_MAX {
-            true => line.small.push_back(append),
-            false => line.large.push_back(append),
+        if append.bytes <= SMALL_APPEND_BYTES_MAX {
+            line.small.push_back(append);
+        } else {
+            line.large.push_back(append);
         }
     }
 }

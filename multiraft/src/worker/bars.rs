@@ -38,7 +38,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.wake_followers(barred.replica());
         self.machine.bar(id, barred.applied);
         let row = Some(barred.row(id, self.machine.descriptor(id)));
-        let (replica, horizon) = (barred.id, barred.horizon());
+        let replica = barred.id;
+        let horizon = barred.horizon();
         self.lifecycle.barred.insert(
             id,
             BarredReplica {
@@ -53,12 +54,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Registers a restored replica whose state records that it is quarantined, without starting it.
     pub(super) fn keep_barred(&mut self, id: GroupId, replica: ReplicaId, restored: &Restored) {
-        let horizon = match was_member(restored, replica) {
-            true => entry_id_at(restored, restored.applied),
-            false => EntryId {
+        let horizon = if was_member(restored, replica) {
+            entry_id_at(restored, restored.applied)
+        } else {
+            EntryId {
                 term: restored.hard_state.term,
                 index: Index(ORDINAL_MAX),
-            },
+            }
         };
         let row = None;
         self.lifecycle.barred.insert(

@@ -248,9 +248,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
                 0 => self.applying.postpone(queue, id),
                 _ => self.on_applied(id, &entries[..applied], answers.by_ref().take(applied)),
             }
-            match applied < entries.len() {
-                true => self.hand_back(id),
-                false => self.visit_if_needed(id),
+            if applied < entries.len() {
+                self.hand_back(id);
+            } else {
+                self.visit_if_needed(id);
             }
         }
         drop(answers);

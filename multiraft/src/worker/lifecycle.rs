@@ -349,9 +349,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if self.lifecycle.held_back.contains_key(&group) || self.is_barred(group, to) {
             return false; // The replica is about to start, or is quarantined and must stay silent.
         }
-        match self.groups.contains_key(&group) {
-            true => self.counters.misaddressed += 1,
-            false => self.counters.unknown_group += 1,
+        if self.groups.contains_key(&group) {
+            self.counters.misaddressed += 1;
+        } else {
+            self.counters.unknown_group += 1;
         }
         if may_be_first_contact(&envelope.message) && !self.lifecycle.leaving.contains_key(&group) {
             let notice = Notice {
@@ -410,9 +411,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if descriptor.len() > DESCRIPTOR_BYTES_MAX {
             return;
         }
-        let outbox = match is_durable {
-            true => &mut self.output.sends,
-            false => &mut self.output.after_fsync,
+        let outbox = if is_durable {
+            &mut self.output.sends
+        } else {
+            &mut self.output.after_fsync
         };
         for (to, node) in unheard {
             let saying = Saying::Contact {
@@ -642,9 +644,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// `replica` if a tombstone or a newer replica blocks `replica`.
     fn lowest(&self, group: GroupId, replica: ReplicaId) -> ReplicaId {
         let here = self.resident(group).unwrap_or(ReplicaId(0));
-        match self.storage.may_bear(group, replica) {
-            true => here,
-            false => here.max(ReplicaId(replica.0 + 1)),
+        if self.storage.may_bear(group, replica) {
+            here
+        } else {
+            here.max(ReplicaId(replica.0 + 1))
         }
     }
 

@@ -62,7 +62,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 // send the entries again.
                 return;
             }
-            let (machine, most) = (&self.machine, self.options.payload_bytes_max);
+            let machine = &self.machine;
+            let most = self.options.payload_bytes_max;
             let full = self.allowance.refusals.appends_full;
             let taken = self
                 .allowance

@@ -44,9 +44,10 @@ impl NodeLeases {
             return input(touch(busy, id, group));
         }
         let (result, needs_visit) = group.pass_at_rest(busy.waiting_since, input);
-        match needs_visit {
-            true => _ = touch(busy, id, group),
-            false => self.unvisited.push(id),
+        if needs_visit {
+            _ = touch(busy, id, group);
+        } else {
+            self.unvisited.push(id);
         }
         result
     }

@@ -51,9 +51,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     ) {
         self.machine
             .open(id, descriptor, entry_id_at(&restored, restored.applied));
-        match self.machine.is_barred(id) {
-            true => self.keep_barred(id, replica, &restored),
-            false => self.add_replica(id, replica, restored, expected),
+        if self.machine.is_barred(id) {
+            self.keep_barred(id, replica, &restored);
+        } else {
+            self.add_replica(id, replica, restored, expected);
         }
     }
 

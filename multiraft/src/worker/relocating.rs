@@ -105,7 +105,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         });
         let leaving: Vec<GroupId> = stored.take(RELOCATIONS_PER_TURN_MAX).collect();
         // A release takes a pass over the memtable, and the new worker must insert the group's writes again.
-        let (late, mut is_late) = (clock.now() + APPLY_TIME_SOFT, false);
+        let late = clock.now() + APPLY_TIME_SOFT;
+        let mut is_late = false;
         for id in &leaving {
             self.release(*id);
             is_late = clock.now() >= late;
@@ -167,9 +168,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         // This worker's view of the other nodes must be at least as new as that of the old worker (M6).
         self.check_liveness_now();
         for arrival in arrivals {
-            match self.stopped {
-                true => arrival.fail_pending(),
-                false => self.adopt(arrival),
+            if self.stopped {
+                arrival.fail_pending();
+            } else {
+                self.adopt(arrival);
             }
         }
         // A batch has at most one write for each group, so the empty writes get a batch of their own.

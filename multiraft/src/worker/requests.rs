@@ -38,10 +38,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.allowance.refusals.too_large += 1;
             return ticket.answer(Outcome::Refused(Refusal::TooLarge));
         }
-        let (growth, rewritten) = (
-            self.machine.growth(&payload),
-            self.machine.rewrites(group, &payload),
-        );
+        let growth = self.machine.growth(&payload);
+        let rewritten = self.machine.rewrites(group, &payload);
         let grows_slightly = growth == 0 && self.machine.may_grow_slightly(&payload);
         let full = self.allowance.refusals.log;
         match self.admit(group, Some((payload.len(), growth, grows_slightly))) {
@@ -86,9 +84,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         if let Some((bytes, growth, grows_slightly)) = write {
             let membership = found.replica().membership();
-            let admitted = match grows_slightly {
-                true => self.allowance.admit_slight_growth(membership, bytes),
-                false => self.allowance.admit_proposal(membership, bytes, growth),
+            let admitted = if grows_slightly {
+                self.allowance.admit_slight_growth(membership, bytes)
+            } else {
+                self.allowance.admit_proposal(membership, bytes, growth)
             };
             self.counters.overloaded += u64::from(admitted == Err(Refusal::Overloaded));
             admitted?;

@@ -63,9 +63,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             checked.map_err(|why| why.to_string())
         });
         let group = offer.address.group;
-        let verdict = checked.and_then(|()| match self.machine.fits(group, &offer.descriptor) {
-            true => Ok(offer.snapshot.index),
-            false => Err(OVERLAPS.to_owned()),
+        let verdict = checked.and_then(|()| {
+            if self.machine.fits(group, &offer.descriptor) {
+                Ok(offer.snapshot.index)
+            } else {
+                Err(OVERLAPS.to_owned())
+            }
         });
         self.counters.snapshots_declined += u64::from(verdict.is_err());
         let verdict = verdict.and_then(|index| self.transfers.incoming.admit(offer, now).map(|()| index));
@@ -85,9 +88,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let checked = found.offer(now, address.from, address.term, head.snapshot);
             checked.map_err(|why| why.to_string())
         });
-        let decided = checked.and_then(|()| match self.machine.claim(address.group, &head.descriptor) {
-            true => Ok(()),
-            false => Err(OVERLAPS.to_owned()),
+        let decided = checked.and_then(|()| {
+            if self.machine.claim(address.group, &head.descriptor) {
+                Ok(())
+            } else {
+                Err(OVERLAPS.to_owned())
+            }
         });
         match decided {
             Ok(()) => {

@@ -239,7 +239,8 @@ impl Trio {
             if self.cut_off.contains(&node) || self.cut_off.contains(&to) {
                 continue;
             }
-            let (from, frame) = (NodeId(node as u64 + 1), outgoing.frame.to_bytes());
+            let from = NodeId(node as u64 + 1);
+            let frame = outgoing.frame.to_bytes();
             let wire::Contents {
                 notices,
                 mut messages,
@@ -328,7 +329,8 @@ impl Trio {
     }
 
     fn read(&mut self, node: usize, group: GroupId, query: &'static [u8]) -> u64 {
-        let (ticket, query) = (self.ticket(), Bytes::from_static(query));
+        let ticket = self.ticket();
+        let query = Bytes::from_static(query);
         let policy = ReadPolicy::Confirmed;
         self.nodes[node].sender.push(Event::Read {
             group,
@@ -522,7 +524,8 @@ fn a_read_that_needs_a_later_clock_commits_one_stamp_for_all() {
 #[test]
 fn a_follower_refuses_and_names_the_leader() {
     let mut trio = Trio::led_by_first(1);
-    let (write, read) = (trio.propose(1, GROUP, Tally::add(1)), trio.read(1, GROUP, b""));
+    let write = trio.propose(1, GROUP, Tally::add(1));
+    let read = trio.read(1, GROUP, b"");
     let unknown = trio.propose(1, GroupId(99), Tally::add(1));
     trio.turn(1);
     assert_eq!(trio.outcome(write), refused(Refusal::NotLeader(Some(NodeId(1)))));
@@ -667,7 +670,8 @@ fn requests_beyond_the_pending_limit_are_rejected_at_once() {
     trio.settle();
     assert_eq!(trio.outcome(others[2]), answered(1));
     trio.nodes[0].disk.set_room(Room::NONE);
-    let (write, read) = (trio.propose(0, GROUP, Tally::add(1)), trio.read(0, GROUP, b""));
+    let write = trio.propose(0, GROUP, Tally::add(1));
+    let read = trio.read(0, GROUP, b"");
     trio.settle();
     assert_eq!(
         trio.outcome(write),

@@ -82,10 +82,12 @@ struct Transfer {
 
 impl Transfer {
     fn note_progress(&mut self, progress: &ShipmentProgress) {
-        (self.needs_after, self.status.bytes) = (progress.index, progress.bytes);
-        self.status.phase = match progress.is_interrupted {
-            true => TransferPhase::Interrupted,
-            false => TransferPhase::Sending,
+        self.needs_after = progress.index;
+        self.status.bytes = progress.bytes;
+        self.status.phase = if progress.is_interrupted {
+            TransferPhase::Interrupted
+        } else {
+            TransferPhase::Sending
         };
     }
 
@@ -110,7 +112,8 @@ impl Transfer {
         let missing = leader.last.index.0.saturating_sub(self.needs_after.0);
         self.status.phase = TransferPhase::CatchingUp(missing);
         if missing < self.missing_min {
-            (self.missing_min, self.since) = (missing, now);
+            self.missing_min = missing;
+            self.since = now;
         }
         let failure = if leader.truncated > self.needs_after {
             "the leader had to truncate the entries after the snapshot"
@@ -119,7 +122,8 @@ impl Transfer {
         } else {
             return;
         };
-        (self.status.phase, self.since) = (TransferPhase::Failed, now);
+        self.status.phase = TransferPhase::Failed;
+        self.since = now;
         self.status.failure = Some(failure.to_owned());
     }
 
@@ -178,7 +182,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Records the outcome of a stream. Returns `true` if no other stream continues the snapshot.
     pub(super) fn end_stream(&mut self, sent: &Sent) -> bool {
-        let (now, key) = (self.moment.now, (sent.group, sent.peer));
+        let now = self.moment.now;
+        let key = (sent.group, sent.peer);
         let transfer = self.transfers.outgoing.get_mut(&key);
         let transfer = transfer.filter(|it| (it.order.life, it.order.id) == (sent.life, sent.order));
         let progress = transfer.as_ref().and_then(|it| self.shipping.progress(&it.order));

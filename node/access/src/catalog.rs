@@ -213,7 +213,8 @@ impl CommandSet {
 
     /// Adds `command` to the set or removes it.
     pub(crate) fn set(&mut self, command: CommandId, is_member: bool) {
-        let (word, bit) = (&mut self.0[usize::from(command.0 / 64)], 1 << (command.0 % 64));
+        let word = &mut self.0[usize::from(command.0 / 64)];
+        let bit = 1 << (command.0 % 64);
         *word = if is_member { *word | bit } else { *word & !bit };
     }
 }

@@ -162,9 +162,10 @@ impl UserChange {
             .into_iter()
             .chain(others.map(|(_, kind)| kind.to_owned()))
             .collect();
-        match kinds.is_empty() {
-            true => shown_name(&self.name),
-            false => format!("{} ({})", shown_name(&self.name), kinds.join(", ")),
+        if kinds.is_empty() {
+            shown_name(&self.name)
+        } else {
+            format!("{} ({})", shown_name(&self.name), kinds.join(", "))
         }
     }
 }
@@ -316,12 +317,13 @@ impl Draft<'_> {
     /// Rejects a Redis command that concerns a user with a role. Otherwise `+acl` would be enough to set the
     /// password of an admin.
     fn check_port(&self, name: &str, user: &User) -> Result<(), EditError> {
-        match self.actor.port != Port::Native && user.role.is_some() {
-            true => Err(EditError::new(
+        if self.actor.port != Port::Native && user.role.is_some() {
+            Err(EditError::new(
                 EditErrorKind::Denied,
                 format!("the user {name} has a role, so only `flotilla user` can change it"),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -385,12 +387,13 @@ impl Draft<'_> {
             .filter(|_| self.actor.port == Port::Native);
         let is_demoted =
             own.is_some_and(|own| !matches!(after.judge(own), Judgement::Node | Judgement::Unnamed));
-        match !self.table.has_admin() && (self.table.strict || is_demoted) {
-            true => Err(conflict(
+        if !self.table.has_admin() && (self.table.strict || is_demoted) {
+            Err(conflict(
                 "no enabled admin with a certificate would be left: first run `flotilla user add NAME --role \
                  admin --cert-name NAME --no-password`",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
@@ -421,12 +424,13 @@ fn is_name(name: &str) -> bool {
 }
 
 fn check_name(kind: &str, name: &str) -> Result<(), EditError> {
-    match is_name(name) {
-        true => Ok(()),
-        false => Err(invalid(format!(
+    if is_name(name) {
+        Ok(())
+    } else {
+        Err(invalid(format!(
             "the name of a {kind} must have between 1 and {NAME_BYTES_MAX} bytes, contain no spaces or control \
              characters, and not start with >, <, # or !"
-        ))),
+        )))
     }
 }
 

@@ -149,7 +149,9 @@ impl Guard {
 
     /// Starts an edit like [`Guard::edit`], for a client that chooses the ID so that it can repeat the request.
     pub fn edit_once(self: &Arc<Self>, actor: Actor, id: u64, edit: Edit, done: EditDone) {
-        let (guard, sender, action) = (self.clone(), actor.clone(), edit.summary());
+        let guard = self.clone();
+        let sender = actor.clone();
+        let action = edit.summary();
         let done: EditDone = Box::new(move |result| {
             // The message of an invalid edit quotes its input, which may be a mistyped password.
             let outcome = match &result {

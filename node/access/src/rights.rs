@@ -71,9 +71,10 @@ impl KeyPattern {
     fn matches_within(&self, key: &[u8], steps: &mut usize) -> Option<bool> {
         let pattern = self.pattern.as_bytes();
         *steps = steps.checked_sub(1)?;
-        match self.is_prefix {
-            true => Some(key.starts_with(&pattern[..pattern.len() - 1])),
-            false => glob::matches_within(pattern, key, steps),
+        if self.is_prefix {
+            Some(key.starts_with(&pattern[..pattern.len() - 1]))
+        } else {
+            glob::matches_within(pattern, key, steps)
         }
     }
 }
@@ -151,10 +152,22 @@ impl Rights {
             "" | "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" => {}
             "allcommands" | "+@all" => self.reset_commands(true),
             "nocommands" | "-@all" => self.reset_commands(false),
-            "allkeys" | "~*" => (self.all_keys, self.keys) = (true, Vec::new()),
-            "resetkeys" => (self.all_keys, self.keys) = (false, Vec::new()),
-            "allchannels" | "&*" => (self.all_channels, self.channels) = (true, Vec::new()),
-            "resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
+            "allkeys" | "~*" => {
+                self.all_keys = true;
+                self.keys = Vec::new();
+            }
+            "resetkeys" => {
+                self.all_keys = false;
+                self.keys = Vec::new();
+            }
+            "allchannels" | "&*" => {
+                self.all_channels = true;
+                self.channels = Vec::new();
+            }
+            "resetchannels" => {
+                self.all_channels = false;
+                self.channels = Vec::new();
+            }
             "alldbs" => self.databases = None,
             "resetdbs" => self.databases = Some(BTreeSet::new()),
             _ if lower.starts_with("db=") => self.databases = Some(parse_databases(&lower[3..])?),
@@ -285,9 +298,10 @@ impl Rights {
     /// Returns, for each pattern that permits reading, the literal bytes before its first wildcard, and
     /// whether the pattern matches every key with that prefix.
     pub fn readable_prefixes(&self) -> Vec<(Vec<u8>, bool)> {
-        match self.all_keys {
-            true => vec![(Vec::new(), true)],
-            false => self.patterns(KeyAccess::Read).map(literal_prefix).collect(),
+        if self.all_keys {
+            vec![(Vec::new(), true)]
+        } else {
+            self.patterns(KeyAccess::Read).map(literal_prefix).collect()
         }
     }
 
@@ -383,9 +397,10 @@ fn check_count(count: usize) -> Result<(), RuleError> {
 
 /// Returns a copy of `pattern`, or an error if it contains a character that separates rules.
 fn check_pattern(pattern: &str) -> Result<String, RuleError> {
-    match pattern.contains(|character: char| character.is_whitespace() || character == '\0') {
-        true => Err(RuleError::new(SYNTAX)),
-        false => Ok(pattern.to_owned()),
+    if pattern.contains(|character: char| character.is_whitespace() || character == '\0') {
+        Err(RuleError::new(SYNTAX))
+    } else {
+        Ok(pattern.to_owned())
     }
 }
 

@@ -90,8 +90,14 @@ impl User {
             "" => {}
             "on" => self.enabled = true,
             "off" => self.enabled = false,
-            "nopass" => (self.nopass, self.passwords) = (true, Vec::new()),
-            "resetpass" => (self.nopass, self.passwords) = (false, Vec::new()),
+            "nopass" => {
+                self.nopass = true;
+                self.passwords = Vec::new();
+            }
+            "resetpass" => {
+                self.nopass = false;
+                self.passwords = Vec::new();
+            }
             "reset" => {
                 *self = User {
                     role: self.role,

@@ -164,7 +164,8 @@ impl Backlog {
 impl Pause<'_> {
     /// Fetches all changes up to `cut`, and returns those of its keys that are lost. Cancel it only to drop the backlog.
     pub(crate) async fn catch_up(&self, cut: &Cut) -> Result<SpanSet, ExtendError> {
-        let (reader, failure) = (self.reader, &OnceLock::new());
+        let reader = self.reader;
+        let failure = &OnceLock::new();
         let lanes = lanes(cut, &reader.job.scope);
         reader.state.lock().await.lanes.clone_from(&lanes);
         // A failure does not cancel the other lanes, because one of them may have added half of a page.
@@ -212,7 +213,9 @@ impl Reader {
     /// Fetches the changes that `lane` has now, and returns `true` if it is busy. Errors are ignored, because they
     /// recur when a backup catches up.
     async fn poll(&self, lane: &Lane) -> bool {
-        let (deadline, mut rest, mut bytes) = (Instant::now() + RANGE_TIME_MAX, Some(lane.span.clone()), 0);
+        let deadline = Instant::now() + RANGE_TIME_MAX;
+        let mut rest = Some(lane.span.clone());
+        let mut bytes = 0;
         while let Some(span) = rest.take() {
             let request = self
                 .state
@@ -254,7 +257,9 @@ impl Reader {
 
 /// Polls the busy ranges in every round, and the others in turns.
 async fn drain(reader: Arc<Reader>) {
-    let (reader, mut busy, mut turn) = (&*reader, SpanSet::default(), 0);
+    let reader = &*reader;
+    let mut busy = SpanSet::default();
+    let mut turn = 0;
     loop {
         // pace: one request for the changes of a round is cheaper for the nodes than one for each change.
         tokio::time::sleep(ROUND_PAUSE).await;

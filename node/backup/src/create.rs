@@ -48,12 +48,11 @@ pub fn create<'a>(
             let _ = job.stop.guard(feed::remove(job, &feed_name)).await;
             let cut = full::pin(job).await?;
             let id = BackupId::full(cut.cut().time_ms);
-            let contents = match share == Share::WHOLE {
-                true => job.stop.guard(copy_share(job, &cut, &id, share)).await,
-                false => {
-                    let plan = share::Plan::new(job, &cluster, &lock, &cut, &id, share);
-                    share::lead(job, &cut, &plan, share_wait).await
-                }
+            let contents = if share == Share::WHOLE {
+                job.stop.guard(copy_share(job, &cut, &id, share)).await
+            } else {
+                let plan = share::Plan::new(job, &cluster, &lock, &cut, &id, share);
+                share::lead(job, &cut, &plan, share_wait).await
             };
             cut.release().await;
             match full::complete(job, &cluster, &id, contents, &Cursor::default()).await {

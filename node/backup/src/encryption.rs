@@ -142,7 +142,8 @@ impl Identity {
             Secret::File(file) => return filter(identity_arguments("--decrypt", file), input, output).await,
             Secret::Temporary(key) => key.clone(),
         };
-        let (mut input, mut sealed) = (std::pin::pin!(input), Vec::new());
+        let mut input = std::pin::pin!(input);
+        let mut sealed = Vec::new();
         while let Some(chunk) = input.next().await {
             sealed.extend_from_slice(&chunk?);
         }
@@ -164,9 +165,10 @@ fn check_identity_file(file: &Path) -> std::io::Result<()> {
     }
     let mut start = Vec::new();
     std::fs::File::open(file)?.take(64).read_to_end(&mut start)?;
-    match ENCRYPTED_FILE.iter().any(|magic| start.starts_with(magic)) {
-        true => Err(std::io::Error::other("it has a passphrase")),
-        false => Ok(()),
+    if ENCRYPTED_FILE.iter().any(|magic| start.starts_with(magic)) {
+        Err(std::io::Error::other("it has a passphrase"))
+    } else {
+        Ok(())
     }
 }
 

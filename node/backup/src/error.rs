@@ -87,12 +87,13 @@ impl Error {
         let is_starting = matches!(&error, SpanError::Request(error) if error.is_unsupported());
         let is_temporary = is_starting || error.is_transient();
         let error = Error::from(error);
-        match is_temporary {
-            true => Error {
+        if is_temporary {
+            Error {
                 kind: ErrorKind::Unavailable,
                 ..error
-            },
-            false => error,
+            }
+        } else {
+            error
         }
     }
 

@@ -32,8 +32,10 @@ pub fn from_cut<'a>(
 ) -> LocalBoxFuture<'a, Result<()>> {
     Box::pin(async move {
         progress.set_total(cut.bytes().filter(|_| *scope == Scope::All).unwrap_or(0));
-        let (mut pages, mut grouper) = (cut.pages(&scope.spans()), Grouper::default());
-        let (mut writer, time_ms) = (RecordWriter::new(form, sink, progress), cut.cut().time_ms);
+        let mut pages = cut.pages(&scope.spans());
+        let mut grouper = Grouper::default();
+        let mut writer = RecordWriter::new(form, sink, progress);
+        let time_ms = cut.cut().time_ms;
         // A cut includes large collections that have expired.
         let exists = |record: &Record| record.collection.is_none() || is_live(record, time_ms);
         while let Some(records) = pages.next().await? {
@@ -60,10 +62,8 @@ pub fn from_backup<'a>(
     progress: &'a Progress,
 ) -> LocalBoxFuture<'a, Result<()>> {
     Box::pin(async move {
-        let (mut writer, time_ms) = (
-            RecordWriter::new(form, sink, progress),
-            selection.backup.time_ms(),
-        );
+        let mut writer = RecordWriter::new(form, sink, progress);
+        let time_ms = selection.backup.time_ms();
         let chain = Chain::open(selection, progress).await?;
         progress.reset();
         progress.set_total(chain.estimate_bytes(chain.sections()));

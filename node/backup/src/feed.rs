@@ -13,9 +13,10 @@ const NAME_BYTES_MAX: usize = 256;
 /// Returns the name of the feed that serves `purpose` for the repository at the absolute `location`.
 pub(crate) fn name(purpose: &str, location: &str) -> String {
     let name = format!("{purpose}:{location}");
-    match name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control) {
-        true => name,
-        false => format!("{purpose}:{}", sha256(location.as_bytes())),
+    if name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control) {
+        name
+    } else {
+        format!("{purpose}:{}", sha256(location.as_bytes()))
     }
 }
 
@@ -43,9 +44,10 @@ pub(crate) async fn remove(job: &Job, name: &str) -> Result<()> {
     let describe = |client: Client| async move { client.segments(hull).await };
     let segments = job.cluster.retry(None, describe).await?;
     let mut feeds = segments.iter().flat_map(|segment| &segment.feeds);
-    match feeds.any(|feed| feed.name == name) {
-        true => send(job, &|span| SpanRequest::RemoveFeed(span, name.to_owned())).await,
-        false => Ok(()),
+    if feeds.any(|feed| feed.name == name) {
+        send(job, &|span| SpanRequest::RemoveFeed(span, name.to_owned())).await
+    } else {
+        Ok(())
     }
 }
 

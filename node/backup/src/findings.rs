@@ -94,7 +94,8 @@ impl Findings {
 
 /// Returns the fault of the backup in `folder` if it has a mark.
 pub(crate) fn marked_fault(repository: &Repository, folder: &Folder) -> Option<Error> {
-    let (id, mark) = (&folder.id, repository.locate(&folder.find(MARK)?.path));
+    let id = &folder.id;
+    let mark = repository.locate(&folder.find(MARK)?.path);
     let message = format!("backup {id} is marked as damaged, for the reason in {mark}");
     Some(Error::new(ErrorKind::Damaged, message))
 }

@@ -126,9 +126,10 @@ impl Follower<'_> {
     async fn run(&mut self) -> Result<()> {
         let stop = &self.job.stop;
         stop.guard(self.add_feed()).await?;
-        match self.options.is_new_chain {
-            true => self.start_chain("a new chain was requested".to_owned()),
-            false => self.find_chain().await?,
+        if self.options.is_new_chain {
+            self.start_chain("a new chain was requested".to_owned());
+        } else {
+            self.find_chain().await?;
         }
         let mut ticks = tokio::time::interval(self.options.every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -232,12 +233,15 @@ impl Follower<'_> {
 
     /// Abandons a chain that cannot be continued.
     fn break_chain(&mut self, why: String) {
-        (self.chain, self.tail) = (None, None);
+        self.chain = None;
+        self.tail = None;
         self.report(FollowEvent::ChainBroken(why));
     }
 
     fn spawn_full(&mut self) {
-        let (job, cluster, events) = (self.job.clone(), self.cluster.clone(), self.events.clone());
+        let job = self.job.clone();
+        let cluster = self.cluster.clone();
+        let events = self.events.clone();
         self.full = Some(tokio::spawn(async move {
             let (manifest, backlog) = full::start_chain(&job, &cluster).await?;
             let _ = events.send(FollowEvent::Completed(manifest.clone().into()));

@@ -121,7 +121,8 @@ impl Follower {
                 .spool
                 .lock(FOLLOWER_LOCK)?
                 .ok_or_else(|| conflict("has a running follower", "stop that process first"))?;
-            let (mut checkpoint, mut connection) = (options.spool.load::<Checkpoint>(CHECKPOINT)?, None);
+            let mut checkpoint = options.spool.load::<Checkpoint>(CHECKPOINT)?;
+            let mut connection = None;
             // A spool never begins again, or a supervisor that repeats --replace could delete the only copy
             // of the keys.
             match (checkpoint.phase, &options.server) {
@@ -153,7 +154,8 @@ impl Follower {
                 }
                 _ => {}
             }
-            (options.settings.databases, options.settings.follows) = (checkpoint.databases, true);
+            options.settings.databases = checkpoint.databases;
+            options.settings.follows = true;
             Ok(Follower {
                 mirror: Mirror::new(
                     &options.cluster,
@@ -198,7 +200,8 @@ impl Follower {
                         name: path.display().to_string(),
                     })
                 })?;
-                let (settings, progress) = (self.options.settings, self.options.progress.clone());
+                let settings = self.options.settings;
+                let progress = self.options.progress.clone();
                 let check = spawn_blocking(move || Import::check(vec![input], settings, &progress));
                 let checked = check.await.expect("the check runs to its end");
                 self.checked = Some(checked.map_err(|error| match error.kind() {
@@ -246,7 +249,8 @@ impl Follower {
 
     /// Saves the checkpoint with this `phase`, and with new steps for the changes that follow.
     fn save(&mut self, phase: Phase) -> Result<()> {
-        (self.checkpoint.phase, self.checkpoint.step) = (phase, self.checkpoint.step + INSTALL_STEPS);
+        self.checkpoint.phase = phase;
+        self.checkpoint.step += INSTALL_STEPS;
         self.options.spool.save(CHECKPOINT, &self.checkpoint)
     }
 
@@ -268,11 +272,13 @@ impl Follower {
         let progress = self.options.progress.clone();
         progress.reset();
         progress.set_total(import.summary.bytes);
-        let (mut windows, mut number) = (Windows::read(import, true), 0);
+        let mut windows = Windows::read(import, true);
+        let mut number = 0;
         while let Some(window) = windows.next().await? {
             if number >= self.checkpoint.windows {
                 self.received()?;
-                (self.checkpoint.windows, self.checkpoint.copied_keys) = (number, progress.keys());
+                self.checkpoint.windows = number;
+                self.checkpoint.copied_keys = progress.keys();
                 self.save(Phase::Copying)?;
                 self.mirror
                     .install(self.checkpoint.step, window.changes())
@@ -330,12 +336,11 @@ impl Follower {
     }
 
     async fn apply_until_finished(&mut self) -> Result<()> {
-        let (mut queue, mut goal) = (
-            CommandQueue::open(&self.options.spool, self.checkpoint.offset)?,
-            None,
-        );
+        let mut queue = CommandQueue::open(&self.options.spool, self.checkpoint.offset)?;
+        let mut goal = None;
         loop {
-            let (received, applied) = (self.received()?, self.checkpoint.offset);
+            let received = self.received()?;
+            let applied = self.checkpoint.offset;
             goal = self.goal(goal, &received).await?;
             let is_reached = goal
                 .as_ref()
@@ -415,7 +420,8 @@ impl Follower {
     pub fn watch<'a>(&'a mut self, late: &'a mut LateWrites) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let mut queue = CommandQueue::open(&self.options.spool, self.checkpoint.offset)?;
-            let (deadline, mut selected) = (Instant::now() + LATE_WRITES_TIME, self.checkpoint.selected);
+            let deadline = Instant::now() + LATE_WRITES_TIME;
+            let mut selected = self.checkpoint.selected;
             loop {
                 let Reception { end, problem } = self.reception.borrow().clone();
                 while queue.fill(end.offset)?
@@ -466,12 +472,10 @@ async fn begin(
     server: &Server,
     checkpoint: &mut Checkpoint,
 ) -> Result<SourceConnection> {
-    let (
-        spool,
-        Settings {
-            databases, replaces, ..
-        },
-    ) = (options.spool.clone(), options.settings);
+    let spool = options.spool.clone();
+    let Settings {
+        databases, replaces, ..
+    } = options.settings;
     if !checkpoint.fence.is_empty() && !replaces {
         // An earlier attempt may have been killed after it had raised its fence.
         Mirror::new(&options.cluster, checkpoint.fence.clone(), None)
@@ -495,7 +499,8 @@ async fn begin(
         mirror.raise(false).await?;
         mirror.lift().await?;
     }
-    let (server, progress) = (server.clone(), options.progress.clone());
+    let server = server.clone();
+    let progress = options.progress.clone();
     let download = spawn_blocking(move || {
         let mut connection = SourceConnection::open(&server)?;
         connection.primary_state()?;

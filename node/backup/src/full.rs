@@ -50,10 +50,8 @@ pub(crate) async fn pin(job: &Job) -> Result<PinnedCut> {
 pub(crate) async fn start_chain(job: &Job, cluster: &str) -> Result<(Manifest, Backlog)> {
     let job = &job.with_witness(Witness::default());
     let cut = pin(job).await?;
-    let (id, cursor) = (
-        BackupId::full(cut.cut().time_ms),
-        cursor_of(cut.cut(), &job.scope),
-    );
+    let id = BackupId::full(cut.cut().time_ms);
+    let cursor = cursor_of(cut.cut(), &job.scope);
     let backlog = Backlog::start_at(job, cut.cut());
     let contents = job.stop.guard(copy_share(job, &cut, &id, Share::WHOLE)).await;
     cut.release().await;
@@ -97,7 +95,8 @@ pub(crate) async fn resume(
         "the full backup starts over, and keeps its progress from now on: {disturbance}"
     ));
     let job = &job.with_witness(Witness::default());
-    let (backlog, mut staging) = (Backlog::start(job, Cursor::default()), Staging::new(job));
+    let backlog = Backlog::start(job, Cursor::default());
+    let mut staging = Staging::new(job);
     let outcome = async {
         let StagedCut {
             cut,
@@ -127,7 +126,8 @@ async fn stage_all(
     staging: &mut Staging,
     mut feed_to_add: Option<&Feed>,
 ) -> Result<StagedCut> {
-    let (mut progressed, mut pause) = (Instant::now(), PAUSE_MIN);
+    let mut progressed = Instant::now();
+    let mut pause = PAUSE_MIN;
     job.progress.reset();
     loop {
         let attempt = async {
@@ -142,7 +142,8 @@ async fn stage_all(
             outcome => return outcome,
         };
         if staging.take_has_grown() {
-            (progressed, pause) = (Instant::now(), PAUSE_MIN);
+            progressed = Instant::now();
+            pause = PAUSE_MIN;
         } else if progressed.elapsed() >= STALL_MAX {
             return Err(error.context(format!("the backup has made no progress for {STALL_MAX:?}")));
         }

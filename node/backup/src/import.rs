@@ -51,21 +51,20 @@ impl Import {
     /// been written by then.
     pub fn write<'a>(self, cluster: &'a Cluster, progress: &'a Progress) -> LocalBoxFuture<'a, Result<()>> {
         progress.set_total(self.summary.bytes);
-        match self.settings.replaces {
-            true => Box::pin(self.replace(cluster, progress)),
-            false => Box::pin(open::write(self, cluster, progress)),
+        if self.settings.replaces {
+            Box::pin(self.replace(cluster, progress))
+        } else {
+            Box::pin(open::write(self, cluster, progress))
         }
     }
 
     async fn replace(self, cluster: &Cluster, progress: &Progress) -> Result<()> {
-        let (mirror, mut step) = (
-            Mirror::new(
-                cluster,
-                fence::mirror_name("files"),
-                self.settings.target_database(),
-            ),
-            0,
+        let mirror = Mirror::new(
+            cluster,
+            fence::mirror_name("files"),
+            self.settings.target_database(),
         );
+        let mut step = 0;
         ImportFence::clear_within(cluster, &self.settings.scope()).await?;
         mirror.raise(true).await?;
         mirror.clear(step, None).await?;

@@ -148,7 +148,8 @@ impl Job {
 
     /// Fails unless `found`, which the repository is used for, describes the keys of this job.
     pub(crate) fn check_source(&self, cluster: &str, found: &str) -> Result<()> {
-        let (own, location) = (self.source(cluster), self.repository.location());
+        let own = self.source(cluster);
+        let location = self.repository.location();
         if own == found {
             return Ok(());
         }

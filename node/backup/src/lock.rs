@@ -279,9 +279,10 @@ impl Claim {
 
 impl std::fmt::Display for Claim {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.host.is_empty() {
-            true => write!(f, "process {} on an unknown host", self.pid),
-            false => write!(f, "process {} on {}", self.pid, self.host.escape_debug()),
+        if self.host.is_empty() {
+            write!(f, "process {} on an unknown host", self.pid)
+        } else {
+            write!(f, "process {} on {}", self.pid, self.host.escape_debug())
         }
     }
 }

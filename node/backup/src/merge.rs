@@ -140,7 +140,8 @@ impl Chain {
 }
 
 fn spans_of(mapping: &Mapping, part: &Part) -> Vec<KeySpan> {
-    let (first, last) = (&part.first, &part.last);
+    let first = &part.first;
+    let last = &part.last;
     mapping.spans_of((first.database, &first.key), (last.database, &last.key))
 }
 

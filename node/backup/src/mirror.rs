@@ -119,7 +119,8 @@ impl Mirror {
     /// The first piece of a new collection discards the old members, so it goes into the first step. All
     /// other pieces can be applied in any order.
     pub(crate) async fn install(&self, last_step: u64, changes: Vec<Change<'_>>) -> Result<()> {
-        let (mut first, mut second) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         for change in changes {
             let Content::Collection(CollectionChange {
                 head,

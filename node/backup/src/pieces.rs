@@ -46,7 +46,8 @@ impl Grouper {
     /// Begins the collection whose key, head and deadline are those of `record`.
     pub(crate) fn open(&mut self, record: Record) {
         let collection = Some(Piece::default());
-        (self.open, self.bytes) = (Some(Record { collection, ..record }), 0);
+        self.open = Some(Record { collection, ..record });
+        self.bytes = 0;
     }
 
     /// Returns the key of the open collection.
@@ -65,7 +66,8 @@ impl Grouper {
             piece.members.push(member);
             return None;
         }
-        (piece.next, self.bytes) = (Some(member.part.clone()), member.bytes());
+        piece.next = Some(member.part.clone());
+        self.bytes = member.bytes();
         let next = Piece {
             from: member.part.clone(),
             next: None,
@@ -88,7 +90,9 @@ impl Grouper {
 
 /// Divides `members` into at least one group, each of which fits into a piece.
 pub(crate) fn divide<T>(members: impl IntoIterator<Item = T>, size_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let (mut groups, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut group = Vec::new();
+    let mut bytes = 0;
     for member in members {
         bytes += size_of(&member);
         if group.len() == LOAD_MEMBERS_MAX || (bytes > PIECE_BYTES_MAX && !group.is_empty()) {

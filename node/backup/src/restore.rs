@@ -122,10 +122,12 @@ impl Restore {
 
     /// Collects the warnings about the chosen backup, and fails if one of them forbids deleting keys.
     async fn check_backup(&mut self) -> Result<()> {
-        let (backup, choice) = (&self.name.backup, &self.settings.choice);
-        let found = match self.is_resumed() {
-            true => Vec::from_iter(doubts::of_time(backup, choice, now_ms())),
-            false => self.selection.doubts(choice).await?,
+        let backup = &self.name.backup;
+        let choice = &self.settings.choice;
+        let found = if self.is_resumed() {
+            Vec::from_iter(doubts::of_time(backup, choice, now_ms()))
+        } else {
+            self.selection.doubts(choice).await?
         };
         if self.deletes_keys()
             && !matches!(choice, Choice::Id(_))
@@ -175,7 +177,8 @@ impl Restore {
             return Err(other_restore(&fence.name.to_string()));
         }
         self.selection.backup = fence.name.backup.clone();
-        (self.name, self.phase) = (fence.name, Some(fence.phase));
+        self.name = fence.name;
+        self.phase = Some(fence.phase);
         self.check_phase(fence.phase)
     }
 
@@ -387,10 +390,11 @@ impl Restore {
             SpanError::Refused(SpanRefusal::Fenced(other)) => other_restore(&other),
             other => Error::from(other).context("cannot fence the keys"),
         };
-        match is_undone {
-            true => Err(error),
+        if is_undone {
+            Err(error)
+        } else {
             // The error's own hint would say that nothing was changed.
-            false => Err(self.explain_stop(Error::new(error.kind(), error.to_string()))),
+            Err(self.explain_stop(Error::new(error.kind(), error.to_string())))
         }
     }
 
@@ -417,7 +421,8 @@ impl Restore {
         }
         if matches!(fence.phase, Phase::Fencing | Phase::Loading) {
             let unloaded = |section: &&Section| {
-                let (span, parts) = (fence.unloaded(&section.span)?, section.parts.clone());
+                let span = fence.unloaded(&section.span)?;
+                let parts = section.parts.clone();
                 Some(Section { span, parts })
             };
             let loader = load::Loader {

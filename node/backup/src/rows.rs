@@ -167,7 +167,10 @@ pub(crate) fn batches<'a, T>(
     routes: &Routes,
     describe: impl Fn(&'a T) -> (&'a [u8], usize, usize),
 ) -> Vec<&'a [T]> {
-    let (mut batches, mut start, mut home, mut totals) = (Vec::new(), 0, None, (0, 0));
+    let mut batches = Vec::new();
+    let mut start = 0;
+    let mut home = None;
+    let mut totals = (0, 0);
     for (at, (key, bytes, members)) in items.iter().map(describe).enumerate() {
         let place = (
             routes.locate(key).0,
@@ -179,7 +182,8 @@ pub(crate) fn batches<'a, T>(
             at - start == LOADED_KEYS_MAX || totals.0 > PIECE_BYTES_MAX || totals.1 > LOAD_MEMBERS_MAX;
         if home.replace(place).is_some_and(|home| home != place || is_full) {
             batches.push(&items[start..at]);
-            (start, totals) = (at, (key.len() + bytes, members));
+            start = at;
+            totals = (key.len() + bytes, members);
         }
     }
     batches.extend(Some(&items[start..]).filter(|rest| !rest.is_empty()));

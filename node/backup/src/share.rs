@@ -90,7 +90,8 @@ impl std::str::FromStr for Share {
     fn from_str(text: &str) -> Result<Share, String> {
         let parse = || {
             let (number, count) = text.split_once('/')?;
-            let (number, count) = (number.trim().parse().ok()?, count.trim().parse().ok()?);
+            let number = number.trim().parse().ok()?;
+            let count = count.trim().parse().ok()?;
             ((1..=count).contains(&number) && count <= SHARES_MAX).then_some(Share { number, count })
         };
         parse().ok_or_else(|| {

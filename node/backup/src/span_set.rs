@@ -24,10 +24,8 @@ impl SpanSet {
     pub(crate) fn insert(&mut self, mut span: KeySpan) {
         let is_before = |own: &KeySpan| own.end.as_ref().is_some_and(|end| *end < span.start);
         let starts_in_time = |own: &KeySpan| span.end.as_ref().is_none_or(|end| own.start <= *end);
-        let (first, after) = (
-            self.0.partition_point(is_before),
-            self.0.partition_point(starts_in_time),
-        );
+        let first = self.0.partition_point(is_before);
+        let after = self.0.partition_point(starts_in_time);
         for joined in self.0.drain(first..after) {
             span.start = span.start.min(joined.start);
             span.end = span.end.zip(joined.end).map(|(one, other)| one.max(other));
@@ -37,7 +35,8 @@ impl SpanSet {
 
     /// Divides `span` at the borders of the set. Returns the parts in key order, each with `true` if it is in the set.
     pub(crate) fn divide(&self, span: &KeySpan) -> Vec<(KeySpan, bool)> {
-        let (mut parts, mut rest) = (Vec::new(), Some(span.clone()));
+        let mut parts = Vec::new();
+        let mut rest = Some(span.clone());
         let later = &self.0[self.first_ending_after(&span.start)..];
         for inside in later.iter().map_while(|own| own.overlap(span)) {
             let before = rest.and_then(|rest| rest.before(&inside.start));

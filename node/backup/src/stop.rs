@@ -63,7 +63,8 @@ mod tests {
 
     #[tokio::test]
     async fn work_may_finish_after_the_signal_but_only_within_the_grace_period() {
-        let (stop, reason) = (Stop::default(), Error::new(ErrorKind::Interrupted, "stopped"));
+        let stop = Stop::default();
+        let reason = Error::new(ErrorKind::Interrupted, "stopped");
         let short = async {
             stop.trigger(reason.clone());
             // With `Stop::guard`, the work would be cancelled at one of these points.

@@ -214,7 +214,8 @@ impl Verifier<'_> {
 
     /// Returns the faults in a backup's files, and the number of records if all were decoded.
     async fn check_files(&self, manifest: &Manifest) -> Result<(Vec<Error>, Option<u64>)> {
-        let (id, contents) = (&manifest.id, &manifest.contents);
+        let id = &manifest.id;
+        let contents = &manifest.contents;
         let mut index_fault = None;
         if self.identity.is_some() || !manifest.is_encrypted() {
             match self.repository.read_index(manifest, self.identity).await {

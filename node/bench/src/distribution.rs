@@ -70,7 +70,8 @@ impl Random {
     fn zipf_rank(&mut self, ranks: u64) -> u64 {
         const POWER: f64 = 1.0 - SKEW;
         let area_until = |x: f64| (x.powf(POWER) - 1.0) / POWER;
-        let (low, high) = (area_until(1.5) - 1.0, area_until(ranks as f64 + 0.5));
+        let low = area_until(1.5) - 1.0;
+        let high = area_until(ranks as f64 + 0.5);
         loop {
             let fraction = (self.next() >> 11) as f64 / (1_u64 << 53) as f64;
             let area = low + fraction * (high - low);
@@ -95,7 +96,8 @@ mod tests {
 
     /// Returns how often each key is chosen.
     fn counts(distribution: Distribution, loaded: u64, existing: u64) -> Vec<usize> {
-        let (mut random, mut counts) = (Random(1), vec![0; existing as usize]);
+        let mut random = Random(1);
+        let mut counts = vec![0; existing as usize];
         for _ in 0..SAMPLES {
             counts[distribution.choose(&mut random, loaded, existing) as usize] += 1;
         }

@@ -116,7 +116,8 @@ impl Fill {
 
     /// Writes one key. Retries after errors, because the write is idempotent.
     async fn put(&self, writer: usize, key: &[u8], value: &[u8]) -> Result<(), RequestError> {
-        let (mut first_error, mut pause) = (None, RETRY_PAUSE_MIN);
+        let mut first_error = None;
+        let mut pause = RETRY_PAUSE_MIN;
         while let Err(error) = self.target.put(writer, key, value).await {
             let timeout = match error {
                 _ if self.target.is_lost(writer) => {
@@ -140,15 +141,14 @@ impl Fill {
     }
 
     fn show_progress(&self) {
-        let (written, plan) = (self.written.get(), &self.plan);
+        let written = self.written.get();
+        let plan = &self.plan;
         if !written.is_multiple_of(PROGRESS_KEYS) {
             return;
         }
         let text = || {
-            let (bytes, rate) = (
-                size(plan.data_bytes(written)),
-                written as f64 / self.start.elapsed().as_secs_f64(),
-            );
+            let bytes = size(plan.data_bytes(written));
+            let rate = written as f64 / self.start.elapsed().as_secs_f64();
             format!(
                 "loaded {written} of {} keys ({bytes}), {rate:.0} keys/s",
                 plan.keys

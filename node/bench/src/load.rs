@@ -75,7 +75,9 @@ async fn measure(target: Rc<Target>, plan: Plan) -> (Report, bool) {
     tasks.await;
     let recorder = run.recorder.replace(Recorder::new(&run.plan));
     let mut report = recorder.into_report(&run.plan, run.target.connections());
-    (report.measured, report.cpu, report.unsent) = (watched.measured, watched.cpu, unsent);
+    report.measured = watched.measured;
+    report.cpu = watched.cpu;
+    report.unsent = unsent;
     report.fatal_error = run.fatal_error.take();
     report.inserted = run.records.borrow().existing() - run.plan.keys;
     (report, watched.interrupted)
@@ -92,7 +94,8 @@ impl Run {
         let mut requests = Requests::new(&self.plan, client);
         while let Some(intended) = self.turn().await {
             let request = requests.next(&mut self.records.borrow_mut());
-            let (operation, outcome) = (request.operation, self.target.ask(client, &request).await);
+            let operation = request.operation;
+            let outcome = self.target.ask(client, &request).await;
             if operation == Operation::Insert {
                 self.records
                     .borrow_mut()
@@ -234,7 +237,8 @@ mod tests {
     /// Answers every command with `+OK`, but pauses for `stall` at the 50th. Counts commands by their
     /// asterisks, so values must be empty.
     async fn answer_all(mut stream: TcpStream, stall: Duration) {
-        let (mut answered, mut bytes) = (0, [0; 4096]);
+        let mut answered = 0;
+        let mut bytes = [0; 4096];
         while let Ok(length) = stream.read(&mut bytes).await
             && length > 0
         {

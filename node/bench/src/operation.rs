@@ -59,7 +59,8 @@ impl Mix {
     /// Parses a mix such as `put=20,get=80`.
     pub fn parse(text: &str) -> Result<Mix, String> {
         const WEIGHT_MAX: u64 = 1_000_000;
-        let (mut put, mut get) = (0, 0);
+        let mut put = 0;
+        let mut get = 0;
         for part in text.split(',') {
             let (name, weight) = part.split_once('=').ok_or("write it like put=20,get=80")?;
             let weight: u64 = weight

@@ -233,7 +233,8 @@ mod tests {
 
     /// Passes the first `count` requests of a client to `visit`. Every insert succeeds.
     fn each_request(plan: &Plan, count: usize, mut visit: impl FnMut(&Request<'_>)) {
-        let (mut requests, mut records) = (Requests::new(plan, 0), Records::new(plan.keys));
+        let mut requests = Requests::new(plan, 0);
+        let mut records = Records::new(plan.keys);
         for _ in 0..count {
             let request = requests.next(&mut records);
             if request.operation == Operation::Insert {
@@ -253,7 +254,8 @@ mod tests {
             (Workload::E, "zipfian scan=95 insert=5"),
             (Workload::F, "zipfian read=50 rmw=50"),
         ] {
-            let (plan, mut counts) = (workload(name), BTreeMap::new());
+            let plan = workload(name);
+            let mut counts = BTreeMap::new();
             each_request(&plan, 50_000, |request| {
                 *counts.entry(request.operation).or_insert(0) += 1
             });
@@ -267,7 +269,8 @@ mod tests {
 
     #[test]
     fn workload_d_inserts_new_records_and_mostly_reads_recent_ones() {
-        let (mut existing, mut recent) = (512, 0);
+        let mut existing = 512;
+        let mut recent = 0;
         each_request(&workload(Workload::D), 10_000, |request| {
             if request.operation == Operation::Insert {
                 assert_eq!(request.number, existing);

@@ -137,7 +137,8 @@ impl Timeline {
         self.seconds
             .resize(self.seconds.len().max(index + 1), Second::default());
         let second = &mut self.seconds[index];
-        (second.keys, second.slowest) = (second.keys + 1, second.slowest.max(latency));
+        second.keys += 1;
+        second.slowest = second.slowest.max(latency);
     }
 }
 

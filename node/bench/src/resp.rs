@@ -283,10 +283,10 @@ fn take_reply(rest: &mut &[u8], keeps_values: bool) -> Result<Reply> {
 /// Takes the two elements of a scan's reply: the next key, and an array in which keys and values alternate.
 fn take_page(rest: &mut &[u8], keeps_values: bool) -> Result<Page> {
     let next = take_string(take_line(rest)?, rest)?;
-    let (elements, mut first) = (length_after(b'*', take_line(rest)?)?, None);
-    let (mut strings, copy) = (Vec::new(), |string: Option<&[u8]>| {
-        Bytes::copy_from_slice(string.unwrap_or_default())
-    });
+    let elements = length_after(b'*', take_line(rest)?)?;
+    let mut first = None;
+    let mut strings = Vec::new();
+    let copy = |string: Option<&[u8]>| Bytes::copy_from_slice(string.unwrap_or_default());
     for _ in 0..elements {
         let string = take_string(take_line(rest)?, rest)?;
         first = first.or(string);
@@ -351,7 +351,8 @@ mod tests {
         let stream = b"+OK\r\n$3\r\na\r\n\r\n$-1\r\n-ERR no\r\n:7\r\n*2\r\n$-1\r\n*0\r\n\
             *2\r\n$1\r\nc\r\n*4\r\n$1\r\na\r\n$0\r\n\r\n$1\r\nb\r\n$2\r\n\r\n\r\n";
         let page = |first: Option<&'static str>, records, next: Option<&'static str>, rows| {
-            let (first, next) = (first.map(Bytes::from), next.map(Bytes::from));
+            let first = first.map(Bytes::from);
+            let next = next.map(Bytes::from);
             Reply::Page(Page {
                 first,
                 records,
@@ -374,7 +375,8 @@ mod tests {
             ),
         ];
         for step in 1..stream.len() {
-            let (mut bytes, mut seen) = (BytesMut::new(), Vec::new());
+            let mut bytes = BytesMut::new();
+            let mut seen = Vec::new();
             for piece in stream.chunks(step) {
                 bytes.extend_from_slice(piece);
                 while let Some(reply) = parse(&mut bytes, true).expect("sound") {
@@ -411,7 +413,8 @@ mod tests {
         let at = listener.local_addr().expect("bound").to_string();
         let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.expect("a client");
-            let (mut seen, mut expected) = (BytesMut::new(), BytesMut::new());
+            let mut seen = BytesMut::new();
+            let mut expected = BytesMut::new();
             stream.read_buf(&mut BytesMut::new()).await.expect("PING");
             stream.write_all(b"+PONG\r\n").await.expect("sent");
             encode(&[b"MSET", b"a", b"1", b"b", b"2"], &mut expected);

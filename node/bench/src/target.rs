@@ -81,10 +81,13 @@ impl Target {
                 self.put(client, key, value).await.map(|()| 1)
             }
             Operation::Get | Operation::Read => Ok(exists().await?.into()),
-            Operation::ReadModifyWrite => match exists().await? {
-                true => self.put(client, key, value).await.map(|()| 1),
-                false => Ok(0),
-            },
+            Operation::ReadModifyWrite => {
+                if exists().await? {
+                    self.put(client, key, value).await.map(|()| 1)
+                } else {
+                    Ok(0)
+                }
+            }
             Operation::Scan => {
                 self.scan(client, key, request.end, request.limit, verified_size)
                     .await
@@ -167,7 +170,8 @@ impl Target {
             Ok::<Page, RequestError>(page)
         };
         let mut page = verify_all(self.page(client, start, end, limit).await?)?;
-        let (mut first, mut records) = (page.first, page.records);
+        let mut first = page.first;
+        let mut records = page.records;
         while records < limit
             && let Some(next) = page.next
         {
@@ -175,7 +179,8 @@ impl Target {
             if page.next.as_ref().is_some_and(|after| *after <= next) {
                 return Err(RequestError::unexpected_reply());
             }
-            (first, records) = (first.or(page.first), records + page.records);
+            first = first.or(page.first);
+            records += page.records;
         }
         Ok(if first.as_deref() == Some(start) {
             records
@@ -203,7 +208,8 @@ impl Target {
                 })
             }
             Target::Resp(clients, timeout) => {
-                let (connection, limit) = (&clients[client % clients.len()], limit.to_string());
+                let connection = &clients[client % clients.len()];
+                let limit = limit.to_string();
                 let command = [
                     SCAN_COMMAND.as_bytes(),
                     start,

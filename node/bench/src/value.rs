@@ -22,7 +22,8 @@ pub(crate) fn generate(key: &[u8], salt: u64, value: &mut [u8]) {
 
 /// Checks that `value` has `size` bytes and was generated for `key`. The error describes the difference.
 pub(crate) fn verify(key: &[u8], value: &[u8], size: usize) -> Result<(), String> {
-    let (name, found) = (key.escape_ascii(), value.len());
+    let name = key.escape_ascii();
+    let found = value.len();
     let Some(salt) = value.first_chunk::<SALT_BYTES>().filter(|_| found == size) else {
         return Err(format!(
             "key {name} has a value of {found} bytes instead of {size}"
@@ -30,11 +31,12 @@ pub(crate) fn verify(key: &[u8], value: &[u8], size: usize) -> Result<(), String
     };
     let mut expected = vec![0; size];
     generate(key, u64::from_le_bytes(*salt), &mut expected);
-    match value == expected {
-        true => Ok(()),
-        false => Err(format!(
+    if value == expected {
+        Ok(())
+    } else {
+        Err(format!(
             "key {name} has a value that no workload has written to it"
-        )),
+        ))
     }
 }
 
@@ -45,7 +47,8 @@ mod tests {
     #[test]
     fn any_changed_bit_another_key_and_another_size_are_detected() {
         for size in [VERIFIABLE_BYTES_MIN as usize, 21, 100] {
-            let (key, mut value) = (b"ycsb:e220a8397b1dcdaf", vec![0; size]);
+            let key = b"ycsb:e220a8397b1dcdaf";
+            let mut value = vec![0; size];
             generate(key, 7, &mut value);
             assert_eq!(verify(key, &value, size), Ok(()));
             assert!(verify(b"ycsb:e220a8397b1dcdae", &value, size).is_err());

@@ -150,16 +150,18 @@ async fn strict(client: &Client, is_dry: bool, format: Format) -> Result<(), Fai
         access_client::nodes(client)
     )?;
     let plan = StrictPlan::new(&identity, &nodes);
-    let applied = match is_dry {
-        true => Applied {
+    let applied = if is_dry {
+        Applied {
             version: copy.table.version,
             ..Applied::default()
-        },
-        false => edit(client, Edit::Strict).await?,
+        }
+    } else {
+        edit(client, Edit::Strict).await?
     };
-    let text = match copy.table.strict && applied.count == 0 {
-        true => "access is already strict: nothing was changed".to_owned(),
-        false => plan.text(is_dry),
+    let text = if copy.table.strict && applied.count == 0 {
+        "access is already strict: nothing was changed".to_owned()
+    } else {
+        plan.text(is_dry)
     };
     report(&applied, &text, plan.json(is_dry), format);
     Ok(())
@@ -188,9 +190,10 @@ async fn status(client: &Client, format: Format) -> Result<(), Failure> {
 
 /// Returns a phrase for the mode, as `status`, `access status` and `user whoami` show it.
 pub(super) fn mode(is_strict: bool) -> &'static str {
-    match is_strict {
-        true => "strict: certificates that no user names are denied",
-        false => "open: certificates that no user names are admins",
+    if is_strict {
+        "strict: certificates that no user names are denied"
+    } else {
+        "open: certificates that no user names are admins"
     }
 }
 

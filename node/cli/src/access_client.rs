@@ -43,7 +43,8 @@ pub(super) async fn table_with_hashes(
 ) -> Result<TableCopy, Failure> {
     let identity = identity(client).await?;
     if !identity.role.is_some_and(|role| role.has(right)) {
-        let (name, roles) = (identity.user.unwrap_or(identity.certificate), right.roles());
+        let name = identity.user.unwrap_or(identity.certificate);
+        let roles = right.roles();
         return Err(denied(format!(
             "{DENIED}: the user {name} needs the role {roles} to {action}"
         )));

@@ -391,7 +391,8 @@ mod tests {
     #[test]
     fn the_time_left_of_a_maintenance_does_not_depend_on_the_wall_clock() {
         let mut cluster_state = cluster(3, 3);
-        (cluster_state.maintenance, cluster_state.meta_clock) = (BTreeMap::from([(2, 7_201_000)]), 1_000);
+        cluster_state.maintenance = BTreeMap::from([(2, 7_201_000)]);
+        cluster_state.meta_clock = 1_000;
         assert_eq!(
             remarks(&cluster_state, 2, &cluster_state.nodes[&2]),
             ["maintenance ends in 2h"]

@@ -137,10 +137,8 @@ pub(super) fn run(command: CertCommand, output: Format) -> Result<(), Failure> {
 }
 
 fn render(whom: &str, files: &Files, output: Format) -> String {
-    let (certificate, key) = (
-        files.certificate.display().to_string(),
-        files.key.display().to_string(),
-    );
+    let certificate = files.certificate.display().to_string();
+    let key = files.key.display().to_string();
     match output {
         Format::Table | Format::Wide => format!("created {certificate} and {key} for {whom}"),
         Format::Json => json_list(

@@ -144,7 +144,8 @@ fn check_stuck(views: &[View], stuck: &StuckReplicas) -> Vec<Finding> {
     let frozen = by_range(views).into_iter().filter_map(|(range, sightings)| {
         let generation = sightings.iter().map(|(_, range)| range.generation).max()?;
         let frozen = stuck.freeze_of(range, generation).filter(FrozenRange::is_long)?;
-        let (seconds, into) = (frozen.frozen_ms / 1000, frozen.into);
+        let seconds = frozen.frozen_ms / 1000;
+        let into = frozen.into;
         let what = format!(
             "the range has been frozen for {seconds} s for a merge into range {into}, and serves no \
              requests: restore a majority of both ranges"
@@ -387,7 +388,8 @@ mod tests {
                 generation,
                 frozen_ms,
             }];
-            let (mut stuck, removed) = (StuckReplicas::default(), removed.to_vec());
+            let mut stuck = StuckReplicas::default();
+            let removed = removed.to_vec();
             stuck.add(5, flotilla_request::view::Stuck { frozen, removed });
             check_stuck(&views, &stuck)
         };

@@ -62,9 +62,10 @@ impl ConnectArguments {
     /// Reads the `dev` profile in `directory`. Returns `None` if there is none, or if all settings were given,
     /// because a damaged profile must not affect a command that takes no setting from it.
     fn profile(&self, directory: &Path) -> Result<Option<Profile>, Failure> {
-        match self.endpoints.is_empty() || !self.has_all_files() {
-            true => Profile::read(directory),
-            false => Ok(None),
+        if self.endpoints.is_empty() || !self.has_all_files() {
+            Profile::read(directory)
+        } else {
+            Ok(None)
         }
     }
 
@@ -219,9 +220,10 @@ pub(super) async fn require_role(client: &Client) -> Result<(), Failure> {
 
 /// Returns the failure for a request that lacks a role or a rule. `why` names it.
 pub(super) fn denied(why: String) -> Failure {
-    let login = match why.starts_with("NOPERM") {
-        true => "user with --user and --password",
-        false => "certificate with --cert and --key",
+    let login = if why.starts_with("NOPERM") {
+        "user with --user and --password"
+    } else {
+        "certificate with --cert and --key"
     };
     Failure::new(Code::Denied, why).hint(format!("use another {login}, or ask an admin for access"))
 }

@@ -71,9 +71,10 @@ struct LogDirectory {
 impl LogDirectory {
     /// Returns the paths of the state file and the log, given either a data directory or a state file.
     fn files(&self, path: &Path) -> Files {
-        let files = match path.is_dir() {
-            true => Files::in_directory(path),
-            false => Files::beside(path),
+        let files = if path.is_dir() {
+            Files::in_directory(path)
+        } else {
+            Files::beside(path)
         };
         match &self.log_dir {
             Some(directory) => files.with_log_in(directory),
@@ -135,9 +136,10 @@ fn inspect_store(command: &StoreCommand, output: Format) -> Result<(), Failure> 
             let mut rows = Vec::new();
             let mut take = |cells: Cells| {
                 rows.push(cells);
-                match rows.len() <= *limit {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
+                if rows.len() <= *limit {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
                 }
             };
             let offline = open(&file.log.files(&file.path))?;

@@ -77,7 +77,8 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
                 .hint("add --file dump.rdb"),
         );
     }
-    let (sink, progress) = (Sink::open(path).map_err(backup_failure)?, Progress::default());
+    let sink = Sink::open(path).map_err(backup_failure)?;
+    let progress = Progress::default();
     let time_ms = block_on(async {
         match &arguments.from {
             Some(location) => {
@@ -132,13 +133,15 @@ async fn of_backup(
     progress: &Progress,
     format: Format,
 ) -> Result<u64, Failure> {
-    let (repository, identity) = (arguments.s3.open(location)?, arguments.identity.load().await?);
+    let repository = arguments.s3.open(location)?;
+    let identity = arguments.identity.load().await?;
     let choice = arguments.choice.choice();
     let selection = Selection::choose(repository, identity, &choice, &scope.into())
         .await
         .map_err(backup_failure)?;
     let doubts = selection.doubts(&choice).await.map_err(backup_failure)?;
-    let (repository, time_ms) = (selection.repository.clone(), selection.backup.time_ms());
+    let repository = selection.repository.clone();
+    let time_ms = selection.backup.time_ms();
     let warn = async || {
         super::backup::warn_of_future(&repository).await;
         for doubt in &doubts {
@@ -164,19 +167,23 @@ async fn supervise(
     progress: &Progress,
     work: impl Future<Output = Result<u64, Failure>>,
 ) -> Result<u64, Failure> {
-    let hint = match sink.is_file() {
-        true => "the file was not written",
-        false => "the output is incomplete",
+    let hint = if sink.is_file() {
+        "the file was not written"
+    } else {
+        "the output is incomplete"
     };
     let work = interruptible("the export", hint, work);
-    match sink.is_file() || !std::io::stdout().is_terminal() {
-        true => with_progress("exporting", progress, work).await,
-        false => work.await,
+    if sink.is_file() || !std::io::stdout().is_terminal() {
+        with_progress("exporting", progress, work).await
+    } else {
+        work.await
     }
 }
 
 fn render(progress: &Progress, time_ms: u64, format: Format) -> String {
-    let (keys, bytes, time) = (progress.keys(), progress.bytes(), format_time(time_ms));
+    let keys = progress.keys();
+    let bytes = progress.bytes();
+    let time = format_time(time_ms);
     match format {
         Format::Json => json_list(
             "Export",

@@ -95,7 +95,8 @@ fn add(arguments: &AddArguments, output: Format) -> Result<(), Failure> {
         return Err(Failure::new(Code::Usage, message).hint("choose another name with --name"));
     }
     let mut options = FeedOptions::default();
-    (options.keep, options.bytes_max) = (arguments.keep, arguments.max_bytes);
+    options.keep = arguments.keep;
+    options.bytes_max = arguments.max_bytes;
     let is_new = with_client(&arguments.connection, async |client| {
         let client = client.with_database(arguments.database);
         let added = client.add_feed(&name, &prefix, &options).await;
@@ -133,12 +134,13 @@ fn not_added(error: FeedError, key_format: KeyFormat) -> Failure {
 
 /// Converts the error of a command that changes a feed one range at a time.
 fn not_completed(error: SpanError) -> Failure {
-    match error.is_transient() {
-        true => span_failure(error).hint(
+    if error.is_transient() {
+        span_failure(error).hint(
             "the change may have reached only some ranges; repeat the command when `flotilla status` shows a \
              healthy cluster",
-        ),
-        false => span_failure(error),
+        )
+    } else {
+        span_failure(error)
     }
 }
 
@@ -155,10 +157,11 @@ fn span_failure(error: SpanError) -> Failure {
 
 /// Converts the error of a request for a feed into a failure.
 pub(super) fn request_failure(error: Error) -> Failure {
-    match error.is_unsupported() {
-        true => Failure::new(Code::Failed, "some node of the cluster is too old for feeds")
-            .hint("upgrade all nodes; `flotilla node ls` shows their versions"),
-        false => failure(error),
+    if error.is_unsupported() {
+        Failure::new(Code::Failed, "some node of the cluster is too old for feeds")
+            .hint("upgrade all nodes; `flotilla node ls` shows their versions")
+    } else {
+        failure(error)
     }
 }
 
@@ -235,9 +238,10 @@ fn scope(feed: &Feed, key_format: KeyFormat) -> [String; 2] {
     let database = feed
         .database
         .map_or("all".to_owned(), |number| number.to_string());
-    match feed.prefix.is_empty() {
-        true => [database, "''".to_owned()],
-        false => [database, key_format.show(&feed.prefix)],
+    if feed.prefix.is_empty() {
+        [database, "''".to_owned()]
+    } else {
+        [database, key_format.show(&feed.prefix)]
     }
 }
 

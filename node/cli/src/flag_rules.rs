@@ -60,7 +60,8 @@ fn flags() -> BTreeMap<String, Vec<(String, Arg)>> {
             collect(&format!("{path} {}", command.get_name()), command, flags);
         }
     }
-    let (mut root, mut flags) = (Arguments::command(), BTreeMap::new());
+    let mut root = Arguments::command();
+    let mut flags = BTreeMap::new();
     root.build();
     collect("flotilla", &root, &mut flags);
     flags

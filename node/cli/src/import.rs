@@ -59,10 +59,8 @@ async fn copy(
     })
     .await?;
     import.check_cluster(&cluster).await.map_err(backup_failure)?;
-    let (summary, report) = (
-        import.summary,
-        render(&import, &survey, arguments.dry_run, format),
-    );
+    let summary = import.summary;
+    let report = render(&import, &survey, arguments.dry_run, format);
     if !arguments.dry_run {
         let hint = if settings.replaces {
             PARTLY_REPLACED
@@ -114,10 +112,8 @@ fn survey(server: &Server, format: Format) -> Result<SourceSurvey, Failure> {
     if format != Format::Json {
         survey.warnings.iter().for_each(|warning| warn(warning));
         for (name, calls) in &survey.commands {
-            let (name, times) = (
-                name.to_uppercase().replace('|', " "),
-                counted(*calls as usize, "time"),
-            );
+            let name = name.to_uppercase().replace('|', " ");
+            let times = counted(*calls as usize, "time");
             warn(&format!(
                 "Flotilla lacks the command {name}, which the source has run {times}"
             ));
@@ -128,7 +124,8 @@ fn survey(server: &Server, format: Format) -> Result<SourceSurvey, Failure> {
 
 /// Clears the fences of all imports, and returns the report.
 async fn abort(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
-    let (cluster, is_dry) = (connect_cluster(&arguments.connection).await?, arguments.dry_run);
+    let cluster = connect_cluster(&arguments.connection).await?;
+    let is_dry = arguments.dry_run;
     let mut fences = ImportFence::find(&cluster, &KeySpan::ALL)
         .await
         .map_err(backup_failure)?;
@@ -166,7 +163,8 @@ async fn abort(arguments: &ImportArguments, format: Format) -> Result<String, Fa
         return Ok(json_list("ImportAbort", fences.iter().map(item).collect()));
     }
     let line = |fence: &ImportFence| {
-        let (name, keys) = (&fence.name, if fence.is_of_key() { "key" } else { "keys" });
+        let name = &fence.name;
+        let keys = if fence.is_of_key() { "key" } else { "keys" };
         match (is_dry, fence.is_incomplete) {
             (true, true) => format!("would abort the {name}, and delete the incomplete {keys}"),
             (true, false) => format!("would abort the {name}, and keep the {keys}"),

@@ -41,16 +41,18 @@ pub(super) struct InitArguments {
 }
 
 pub(super) fn run(arguments: &InitArguments, output: Format) -> Result<(), Failure> {
-    let (is_new, member) = match arguments.if_new {
-        true => runtime()?.block_on(if_new::init(&arguments.connection))?,
-        false => (
+    let (is_new, member) = if arguments.if_new {
+        runtime()?.block_on(if_new::init(&arguments.connection))?
+    } else {
+        (
             runtime()?.block_on(init(&arguments.connection))?,
             arguments.connection.clone(),
-        ),
+        )
     };
-    let strict = match arguments.strict {
-        true => runtime()?.block_on(strict::ensure(&member))?,
-        false => None,
+    let strict = if arguments.strict {
+        runtime()?.block_on(strict::ensure(&member))?
+    } else {
+        None
     };
     output::print(&render(is_new, strict.is_some(), output));
     strict.iter().for_each(warn_of_unconfirmed);

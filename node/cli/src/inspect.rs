@@ -104,7 +104,8 @@ async fn fetch_range_details(
     })?;
     let members = nodes.iter().filter(|node| range.homes().contains(&node.id));
     let looks = members.map(|node| tokio::spawn(fetch_member(connection.clone(), node.clone(), id)));
-    let (looks, mut seen) = (looks.collect::<Vec<_>>(), Vec::new());
+    let looks = looks.collect::<Vec<_>>();
+    let mut seen = Vec::new();
     let frozen = StuckReplicas::ask(&client).await.freeze_of(id, range.generation);
     for look in looks {
         seen.push(look.await.expect("the task that queries a node does not panic"));

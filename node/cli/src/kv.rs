@@ -286,7 +286,8 @@ fn get(key: &[u8], raw: bool, shared: &Shared, output: Format) -> Result<(), Fai
 }
 
 fn render_found(key: &[u8], found: &Found) -> String {
-    let (key, value) = (json_bytes(key), json_bytes(&found.value));
+    let key = json_bytes(key);
+    let value = json_bytes(&found.value);
     json_list(
         "KeyValueList",
         vec![json!({ "key": key, "value": value, "version": found.version })],
@@ -383,7 +384,8 @@ async fn scan(
 ) -> Result<(Option<Bytes>, Omitted), Failure> {
     const PAGE: usize = 1000;
     let (start, end) = &what.bounds;
-    let (mut left, mut next) = (what.limit, Some(Bytes::copy_from_slice(start)));
+    let mut left = what.limit;
+    let mut next = Some(Bytes::copy_from_slice(start));
     let mut omitted = Omitted::default();
     while let Some(from) = next.take()
         && output::ended().is_none()

@@ -289,9 +289,12 @@ fn without_blanks(command: clap::Command) -> clap::Command {
         let value = arg.get_env().and_then(std::env::var_os);
         value.is_some_and(|value| value.to_string_lossy().trim().is_empty())
     };
-    let command = command.mut_args(|arg| match is_blank(&arg) {
-        true => arg.env(None::<&'static str>),
-        false => arg,
+    let command = command.mut_args(|arg| {
+        if is_blank(&arg) {
+            arg.env(None::<&'static str>)
+        } else {
+            arg
+        }
     });
     command.mut_subcommands(without_blanks)
 }

@@ -95,7 +95,8 @@ impl<'a> StepwiseMerge<'a> {
         state.ranges.values_mut().for_each(|range| range.bytes = 0);
         weigh(&state, &request(left, generation))?;
         if !stays_whole {
-            let (total, limit) = (size(total), size(state.split_bytes));
+            let total = size(total);
+            let limit = size(state.split_bytes);
             let why = format!("the ranges hold {total} together, and a range is split again above {limit}");
             return Err(Failure::new(Code::Conflict, why).hint("raise split.bytes on all nodes first"));
         }
@@ -159,12 +160,15 @@ impl<'a> StepwiseMerge<'a> {
                 return Ok(false);
             }
             if operation.state == OperationState::Ended(Ending::Failed) && self.retries < RETRIES_MAX {
-                (self.operation, self.retries, self.progressed) = (None, self.retries + 1, Instant::now());
+                self.operation = None;
+                self.retries += 1;
+                self.progressed = Instant::now();
                 return Ok(false);
             }
             ops::check(&operation).map_err(|why| failed(why.message))?;
         }
-        let (id, mut ranges) = (self.left, ranges_from(self.client, self.left).await?);
+        let id = self.left;
+        let mut ranges = ranges_from(self.client, self.left).await?;
         let is_before_goal = |key: &Vec<u8>| self.goal.as_ref().is_none_or(|goal| key < goal);
         ranges.retain(|range| is_before_goal(&range.start));
         let (left, rest) = ranges
@@ -181,7 +185,9 @@ impl<'a> StepwiseMerge<'a> {
         if end < self.reached {
             return Err(failed(format!("range {id} was split during the merge")));
         } else if end > self.reached {
-            (self.reached, self.retries, self.progressed) = (end, 0, Instant::now());
+            self.reached = end;
+            self.retries = 0;
+            self.progressed = Instant::now();
             if output != Format::Json {
                 output::remark(&format!("{} left to merge", counted(rest.len(), "part")));
             }
@@ -215,7 +221,8 @@ impl<'a> StepwiseMerge<'a> {
     /// Splits a range into small parts, or fails if one would still be too large. Keys with one tag stay
     /// together, so there may be fewer parts than planned.
     async fn split(&mut self, range: &RangeRow, bytes: u64) -> Result<(), Failure> {
-        let (id, generation) = (range.id, range.generation);
+        let id = range.id;
+        let generation = range.generation;
         if self
             .splitting
             .is_some_and(|sent| sent.0 == id && sent.1 != generation)

@@ -127,7 +127,8 @@ impl LocalMembers {
                 found = members_on(&other).await;
             }
         }
-        let (found, row_of) = (found?, |id: u64| nodes.iter().find(|node| node.id == id));
+        let found = found?;
+        let row_of = |id: u64| nodes.iter().find(|node| node.id == id);
         let members = found.iter().map(|member| {
             let row = row_of(member.node);
             let zone = row.and_then(|row| row.labels.iter().find(|(name, _)| name == "zone"));
@@ -161,13 +162,14 @@ impl LocalMembers {
         if !self.unreachable.is_empty() {
             why += &format!("; {} cannot be reached", named("node", &self.unreachable));
         }
-        let hint = match self.has_majority() {
-            true => "try again in a few seconds, or run `flotilla status` to see what is wrong".to_owned(),
-            false => format!(
+        let hint = if self.has_majority() {
+            "try again in a few seconds, or run `flotilla status` to see what is wrong".to_owned()
+        } else {
+            format!(
                 "the group needs {} of its {}: start the missing nodes, or use `flotilla debug recover` if they are lost",
                 self.voters / 2 + 1,
                 counted(self.voters, "voter")
-            ),
+            )
         };
         Failure::new(Code::NotHealthy, why).hint(hint)
     }
@@ -269,12 +271,13 @@ fn reworded(stored: &str) -> String {
         ["node", node, "wants", count] => {
             (count.parse().ok()).map(|count| format!("node {node} requests {}", counted(count, "ID")))
         }
-        ["ids", first, "to", last, "are", "node", owner] => {
-            owner.strip_suffix("'s").map(|node| match first == last {
-                true => format!("allocated ID {first} to node {node}"),
-                false => format!("allocated IDs {first} to {last} to node {node}"),
-            })
-        }
+        ["ids", first, "to", last, "are", "node", owner] => owner.strip_suffix("'s").map(|node| {
+            if first == last {
+                format!("allocated ID {first} to node {node}")
+            } else {
+                format!("allocated IDs {first} to {last} to node {node}")
+            }
+        }),
         ["operation", id, kind, group] => (group.strip_prefix('g').and_then(|group| group.parse().ok()))
             .map(|group| format!("operation {id} {kind} of {}", named("range", &[group]))),
         ["node", node, ..] => node.parse().ok().and_then(|node| {
@@ -445,10 +448,8 @@ mod tests {
     #[test]
     fn output_matches_the_golden_file() {
         let faces = [Format::Table, Format::Json].map(|output| {
-            let (status, members) = (
-                render_status(&sample(), 260_000, output),
-                render_members(&members_of(&sample()), output),
-            );
+            let status = render_status(&sample(), 260_000, output);
+            let members = render_members(&members_of(&sample()), output);
             format!("{status}\n\n{members}")
         });
         golden("meta.txt", &faces.join("\n\n"));

@@ -103,7 +103,8 @@ pub(super) fn run(command: &MoveCommand, output: Format) -> Result<(), Failure> 
             },
         ),
         MoveCommand::MoveReplica { from, to, range } => {
-            let (from, to) = (range.node(from)?, range.target(to.as_ref())?);
+            let from = range.node(from)?;
+            let to = range.target(to.as_ref())?;
             (range, Change::Move { from, to })
         }
         MoveCommand::Merge { range, .. } => (range, Change::Merge),
@@ -116,7 +117,8 @@ pub(super) fn run(command: &MoveCommand, output: Format) -> Result<(), Failure> 
     };
     with_client(&arguments.order.connection, async |client| {
         if let MoveCommand::Merge { through, .. } = command {
-            let (left, wait) = ((arguments.range, arguments.generation), &arguments.wait);
+            let left = (arguments.range, arguments.generation);
+            let wait = &arguments.wait;
             if let Some(merge) = StepwiseMerge::plan(&client, left, *through, wait.is_asked()).await? {
                 return merge.run(wait, arguments.order.dry_run, output).await;
             }

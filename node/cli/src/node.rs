@@ -152,7 +152,8 @@ pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Fail
 fn replace_warning(cluster_state: &ClusterState, id: u64) -> Result<Option<String>, Failure> {
     let known = cluster_state.nodes.get(&id).map(|node| (node.state, node.health));
     if matches!(known, None | Some((_, Health::Live))) {
-        let (node, action) = (id, NodeAction::Replace);
+        let node = id;
+        let action = NodeAction::Replace;
         weigh(cluster_state, &AdminRequest::Node { node, action })?;
     }
     // Warn even if this cluster state would reject the request, because the request is checked again later and
@@ -371,7 +372,8 @@ mod tests {
         assert!(warning(Health::Live).is_err(), "the request is not sent");
         assert!(replace_warning(&cluster_state, 9).is_err(), "the node is unknown");
         let node = cluster_state.nodes.get_mut(&2).unwrap();
-        (node.state, node.health) = (NodeState::Expected, Health::Silent(1));
+        node.state = NodeState::Expected;
+        node.health = Health::Silent(1);
         assert!(
             replace_warning(&cluster_state, 2)
                 .unwrap()

@@ -118,7 +118,8 @@ async fn ended(client: &Client, id: u64) -> Result<Option<Operation>, Failure> {
 
 /// Returns an error if the operation failed or was cancelled.
 pub(super) fn check(operation: &Operation) -> Result<(), Failure> {
-    let (id, state) = (operation.id, operation.state);
+    let id = operation.id;
+    let state = operation.state;
     match state {
         OperationState::Running | OperationState::Ended(Ending::Done) => Ok(()),
         OperationState::Ended(Ending::Failed) => Err(Failure::new(
@@ -134,7 +135,8 @@ pub(super) fn check(operation: &Operation) -> Result<(), Failure> {
 
 async fn cancel(client: &Client, id: u64, is_dry: bool) -> Result<Operation, Failure> {
     if let Some(operation) = ended(client, id).await? {
-        let (state, step) = (operation.state, operation.step_text());
+        let state = operation.state;
+        let step = operation.step_text();
         let why = format!("operation {id} has already finished: {state}, {step}");
         return Err(Failure::new(Code::Conflict, why));
     }
@@ -228,7 +230,8 @@ fn render_one(operation: &Operation, now: u64, output: Format) -> String {
         return json_list("OperationList", vec![operation_json(operation)]);
     }
     let planned = &operation.planned;
-    let (begun, changed) = (age(operation.begun, now), age(operation.changed, now));
+    let begun = age(operation.begun, now);
+    let changed = age(operation.changed, now);
     let where_ = match origin(planned) {
         Some(from) => format!("from node {from} to node {}", planned.node.0),
         None => format!("on node {}", planned.node.0),
@@ -302,7 +305,8 @@ mod tests {
         moved[0].planned.reason = attribution::append("requested by an operator", "alice");
         let faces = [Format::Table, Format::Wide, Format::Json].map(|output| {
             let faces = [&all, &moved].map(|all| {
-                let (list, one) = (render(all, 66_000, output), render_one(&all[0], 66_000, output));
+                let list = render(all, 66_000, output);
+                let one = render_one(&all[0], 66_000, output);
                 format!("{list}\n\n{one}")
             });
             faces.join("\n\n")

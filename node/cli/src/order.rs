@@ -111,12 +111,13 @@ pub(super) async fn submit_order(
     is_dry: bool,
 ) -> Result<AcceptedOrder, Failure> {
     let channel = ClientChannel { client, order };
-    let SubmittedOrder { decision, operation } = match is_dry {
-        true => SubmittedOrder {
+    let SubmittedOrder { decision, operation } = if is_dry {
+        SubmittedOrder {
             decision: weigh(&channel.cluster_state().await?, order)?,
             operation: None,
-        },
-        false => submit(&channel, order).await?,
+        }
+    } else {
+        submit(&channel, order).await?
     };
     Ok(AcceptedOrder {
         has_effect: decision.command.is_some(),

@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn direction_marks_are_escaped_except_in_json() {
-        let (key, text) = ("א\u{202e}b\u{2066}\u{61c}", r"א\xe2\x80\xaeb\xe2\x81\xa6\xd8\x9c");
+        let key = "א\u{202e}b\u{2066}\u{61c}";
+        let text = r"א\xe2\x80\xaeb\xe2\x81\xa6\xd8\x9c";
         assert_eq!(KeyFormat::Escaped.show(key.as_bytes()), text);
         assert_eq!(KeyFormat::Escaped.show_stored(key.as_bytes()), text);
         assert_eq!(KeyFormat::Escaped.read(text).as_deref(), Ok(key.as_bytes()));

@@ -25,9 +25,12 @@ pub(super) fn range_cells(range: &RangeRow, key_format: KeyFormat) -> Vec<String
     let leader = range
         .leader
         .map_or("none".to_string(), |leader| format!("node {leader}"));
-    let [term, applied] = [range.term, range.applied].map(|figure| match has_figures(range) {
-        true => figure.to_string(),
-        false => "-".to_owned(),
+    let [term, applied] = [range.term, range.applied].map(|figure| {
+        if has_figures(range) {
+            figure.to_string()
+        } else {
+            "-".to_owned()
+        }
     });
     vec![
         range.id.to_string(),

@@ -45,7 +45,8 @@ fn descendants<'a>(name: &str, command: &'a Command) -> Vec<(String, &'a Command
 /// Converts help text to Markdown. Escapes markup outside code spans, and restores the final period that clap
 /// removes.
 fn prose(help: &str) -> String {
-    let (mut text, mut is_code) = (String::new(), false);
+    let mut text = String::new();
+    let mut is_code = false;
     for character in help.trim().chars() {
         is_code ^= character == '`';
         if !is_code && matches!(character, '<' | '*' | '\\') {

@@ -45,7 +45,8 @@ struct Survey {
 pub(super) fn run(arguments: &RepairClockArguments, output: Format) -> Result<(), Failure> {
     with_client(&arguments.connection, async |client| {
         let mut deadline = Instant::now() + arguments.connection.timeout;
-        let (mut wrong, mut repair) = (BTreeMap::new(), Vec::new());
+        let mut wrong = BTreeMap::new();
+        let mut repair = Vec::new();
         let last = loop {
             let mut survey = survey(&client, arguments.id, repair).await?;
             for clock in survey.clocks.values().filter(|clock| clock.is_wrong()) {
@@ -91,7 +92,8 @@ async fn survey(client: &Client, id: Option<u64>, repair: Vec<u64>) -> Result<Su
         let why = format!("there is no range {id}");
         return Err(Failure::new(Code::NotFound, why).hint("run `flotilla range ls` to list the ranges"));
     }
-    let (mut clocks, mut obstacles) = (BTreeMap::new(), Vec::new());
+    let mut clocks = BTreeMap::new();
+    let mut obstacles = Vec::new();
     for (node, answer) in inquire::through::<RangeClocks>(client, &Question::RangeClocks { repair }).await? {
         match answer {
             Ok(Ok(led)) => clocks.extend(led.into_iter().map(|clock| (clock.range, clock))),

@@ -85,9 +85,10 @@ pub(super) fn run(arguments: &RestoreArguments, format: Format) -> Result<(), Fa
     if let (Mapping::Prefix { to, .. }, Some(text)) = (&mut mapping, &arguments.new_prefix) {
         *to = arguments.keys.decode(text)?;
     }
-    let report = match arguments.abort {
-        true => block_on(abort(arguments, mapping, format))?,
-        false => block_on(async {
+    let report = if arguments.abort {
+        block_on(abort(arguments, mapping, format))?
+    } else {
+        block_on(async {
             let outcome = restore(arguments, &mapping, format).await;
             if !arguments.dry_run
                 && outcome
@@ -97,23 +98,22 @@ pub(super) fn run(arguments: &RestoreArguments, format: Format) -> Result<(), Fa
                 report_damage(&arguments.repository.open()?, &arguments.connection).await;
             }
             outcome
-        })?,
+        })?
     };
     output::print(&report);
     Ok(())
 }
 
 async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format) -> Result<String, Failure> {
-    let (repository, identity) = (arguments.repository.open()?, arguments.identity.load().await?);
+    let repository = arguments.repository.open()?;
+    let identity = arguments.identity.load().await?;
     let choice = arguments.choice.choice();
     let selection = Selection::choose(repository, identity, &choice, mapping)
         .await
         .map_err(backup_failure)?;
     super::backup::warn_of_future(&selection.repository).await;
-    let (target, cluster) = (
-        selection.mapping.target(),
-        connect_cluster(&arguments.connection).await?,
-    );
+    let target = selection.mapping.target();
+    let cluster = connect_cluster(&arguments.connection).await?;
     let settings = Settings {
         choice,
         replaces: arguments.replace,
@@ -128,16 +128,17 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
     let restore = Restore::inspect(&cluster, selection, settings)
         .await
         .map_err(backup_failure)?;
-    let users = match imports_users {
-        true => Some(
+    let users = if imports_users {
+        Some(
             UserImport::of_backup(
                 &cluster.client(),
                 &restore.users().await.map_err(backup_failure)?,
                 arguments.replace,
             )
             .await?,
-        ),
-        false => None,
+        )
+    } else {
+        None
     };
     if format != Format::Json {
         announce(&restore, arguments.dry_run);
@@ -212,7 +213,8 @@ fn render(
     is_dry: bool,
     format: Format,
 ) -> String {
-    let (tally, time) = (outcome.tally, format_time(restore.backup().time_ms()));
+    let tally = outcome.tally;
+    let time = format_time(restore.backup().time_ms());
     if format == Format::Json {
         let item = json!({
             "backup": restore.backup(),
@@ -285,9 +287,10 @@ fn render_abort(abort: &Abort, is_dry: bool, format: Format) -> Result<String, F
     if abort.effect() == AbortEffect::Completes {
         let message =
             format!("the restore of {name} cannot be aborted, because clients already use some of its keys");
-        return Err(Failure::new(Code::Conflict, message).hint(match is_dry {
-            true => "all keys are loaded; repeat the restore to remove the rest of its fence",
-            false => "all keys were loaded, so the restore has been completed instead, and its fence is gone",
+        return Err(Failure::new(Code::Conflict, message).hint(if is_dry {
+            "all keys are loaded; repeat the restore to remove the rest of its fence"
+        } else {
+            "all keys were loaded, so the restore has been completed instead, and its fence is gone"
         }));
     }
     let deletes = abort.effect() != AbortEffect::KeepsOldKeys;

@@ -42,9 +42,10 @@ pub(super) fn run(arguments: &RevokeArguments, format: Format) -> Result<(), Fai
         (Some(file), _) => identify(file, arguments.undo)?,
         (None, key) => (key.expect("clap requires a file or a fingerprint"), String::new()),
     };
-    let change = match arguments.undo {
-        true => Edit::Unrevoke(key),
-        false => Edit::Revoke(key, note.clone()),
+    let change = if arguments.undo {
+        Edit::Unrevoke(key)
+    } else {
+        Edit::Revoke(key, note.clone())
     };
     let applied = with_client(&arguments.connection, async |client| edit(&client, change).await)?;
     let subject = match note.as_str() {
@@ -68,7 +69,8 @@ pub(super) fn run(arguments: &RevokeArguments, format: Format) -> Result<(), Fai
 /// Returns the fingerprint of the first certificate in `file`, and its name if it has one. Unless `is_undo` is set,
 /// it rejects the certificate of a node or a CA, because clients would still trust those keys.
 fn identify(file: &Path, is_undo: bool) -> Result<(Fingerprint, String), Failure> {
-    let (name, text) = (small_file::name(file), small_file::read(file)?);
+    let name = small_file::name(file);
+    let text = small_file::read(file)?;
     let unreadable = || {
         Failure::new(Code::Usage, format!("{name} holds no certificate in PEM form"))
             .hint("pass the file that `flotilla cert client` created as client.crt")

@@ -119,10 +119,11 @@ async fn check(client: &Client, node: u64, output: Format) -> Result<Verdict, Fa
             "note: node {node} has pinned a cut; if it stops, a running backup must take a new cut, and an export may fail"
         ));
     }
-    match verdict.facts.nodes.contains_key(&node) || !verdict.facts.is_confirmed {
-        true => Ok(verdict),
-        false => Err(Failure::new(Code::NotFound, format!("there is no node {node}"))
-            .hint("run `flotilla node ls` to list the nodes")),
+    if verdict.facts.nodes.contains_key(&node) || !verdict.facts.is_confirmed {
+        Ok(verdict)
+    } else {
+        Err(Failure::new(Code::NotFound, format!("there is no node {node}"))
+            .hint("run `flotilla node ls` to list the nodes"))
     }
 }
 
@@ -143,7 +144,8 @@ async fn wait(
     output: Format,
 ) -> Result<Verdict, Failure> {
     let begun = Instant::now();
-    let (mut answered, mut shown) = (begun, Vec::new());
+    let mut answered = begun;
+    let mut shown = Vec::new();
     loop {
         let checked = check(client, node, output).await;
         let is_over = limit.is_some_and(|limit| begun.elapsed() >= limit);
@@ -154,7 +156,8 @@ async fn wait(
                 if reasons != shown && output != Format::Json {
                     output::remark(&refusal(node, &reasons));
                 }
-                (answered, shown) = (Instant::now(), reasons);
+                answered = Instant::now();
+                shown = reasons;
             }
             // Retry, because the connected node may be the one that was just restarted.
             Err(failure) if failure.code.is_retryable() && !is_over && answered.elapsed() < RETRY_TIMEOUT => {

@@ -11,18 +11,20 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// Returns the name of the input for a message.
 pub(super) fn name(path: &Path) -> String {
-    match path == Path::new("-") {
-        true => "standard input".to_owned(),
-        false => path.display().to_string(),
+    if path == Path::new("-") {
+        "standard input".to_owned()
+    } else {
+        path.display().to_string()
     }
 }
 
 /// Returns the content of `path`, or of standard input for `-`. Converts UTF-16 to UTF-8, and removes a byte order
 /// mark.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    let text = match path == Path::new("-") {
-        true => read_text(io::stdin().lock()),
-        false => File::open(path).and_then(read_text),
+    let text = if path == Path::new("-") {
+        read_text(io::stdin().lock())
+    } else {
+        File::open(path).and_then(read_text)
     };
     text.map_err(|error| {
         let is_missing = error.kind() == ErrorKind::NotFound;
@@ -32,7 +34,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 fn read_text(input: impl Read) -> io::Result<Vec<u8>> {
-    let (mut stored, mut text) = (Vec::new(), Vec::new());
+    let mut stored = Vec::new();
+    let mut text = Vec::new();
     if input.take(BYTES_MAX as u64 + 1).read_to_end(&mut stored)? > BYTES_MAX {
         return Err(io::Error::other(format!(
             "it is larger than {} MiB",

@@ -84,7 +84,8 @@ async fn judged_stats(client: &Client) -> Result<Responses<Stats>, Failure> {
         inquire::through::<Stats>(client, &Question::Stats),
         survey::verdict(client)
     );
-    let (told, verdict) = (told?.into_iter(), verdict?);
+    let told = told?.into_iter();
+    let verdict = verdict?;
     Ok(told
         .map(|(node, stats)| (node, stats.map(|stats| stats.judged(node, &verdict))))
         .collect())
@@ -132,7 +133,8 @@ fn render_stats(told: &Responses<Stats>, now: u64, output: Format) -> String {
             let mut item = stats
                 .as_ref()
                 .map_or_else(|why| json!({ "silent": why }), |stats| json!(stats));
-            (item["node"], item["entriesBehind"]) = (json!(node), json!(behind(told, *node)));
+            item["node"] = json!(node);
+            item["entriesBehind"] = json!(behind(told, *node));
             item
         };
         return json_list("NodeStatsList", told.iter().map(item).collect());

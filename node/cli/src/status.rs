@@ -76,15 +76,17 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
         backup_note::fetch_quickly(client)
     );
     let asked = client.status().await.map_err(failure)?;
-    let (verdict, now) = (verdict?, meta::now());
+    let verdict = verdict?;
+    let now = meta::now();
     // Default to empty lists, because an older node reports neither statistics nor clocks.
     let stats = stats.unwrap_or_default();
     let mut warnings = warnings(&stats, now);
     warnings.extend(backups::warnings(backups.as_deref().unwrap_or_default(), now));
     // Only the ranges have the names, and a request wakes them. So they are asked only if there is a fence.
-    let restores = match has_fence(&stats) {
-        true => unfinished_restores(client).await,
-        false => BTreeSet::new(),
+    let restores = if has_fence(&stats) {
+        unfinished_restores(client).await
+    } else {
+        BTreeSet::new()
     };
     let own = stats.get(&asked.node).and_then(|own| own.as_ref().ok());
     Ok(ClusterStatus {
@@ -142,7 +144,8 @@ fn clock_json(clock: &ClockRow) -> serde_json::Value {
 
 fn backups_json(all: &[BackupState], now: u64) -> Vec<serde_json::Value> {
     let item = |state: &BackupState| {
-        let (backup, faults) = (&state.last, backups::faults(state, now));
+        let backup = &state.last;
+        let faults = backups::faults(state, now);
         json!({
             "repository": backup.repository,
             "timeMs": backup.time_ms,
@@ -176,7 +179,8 @@ fn render(status: &ClusterStatus, output: Format) -> String {
 
 fn render_json(status: &ClusterStatus) -> String {
     let ClusterStatus { verdict, asked, .. } = status;
-    let ((live, nodes), ranges) = (verdict.live_nodes(), verdict.counts());
+    let (live, nodes) = verdict.live_nodes();
+    let ranges = verdict.counts();
     let led = ranges.total - ranges.no_leader - ranges.unknown;
     let item = json!({
         "clusterId": asked.cluster_id,
@@ -205,7 +209,8 @@ fn render_json(status: &ClusterStatus) -> String {
 
 fn render_text(status: &ClusterStatus) -> String {
     let ClusterStatus { verdict, asked, .. } = status;
-    let ((live, nodes), ranges) = (verdict.live_nodes(), verdict.counts());
+    let (live, nodes) = verdict.live_nodes();
+    let ranges = verdict.counts();
     let led = ranges.total - ranges.no_leader - ranges.unknown;
     let health = verdict
         .problems
@@ -244,7 +249,8 @@ fn render_text(status: &ClusterStatus) -> String {
             .iter()
             .map(|backup| format!("backup    {backup}")),
     );
-    let (restores, feeds) = (status.restores.iter(), status.feeds.text(status.now));
+    let restores = status.restores.iter();
+    let feeds = status.feeds.text(status.now);
     lines.extend(restores.map(|name| format!("restore   unfinished: {name}")));
     lines.extend(feeds.map(|feeds| format!("feeds     {feeds}")));
     lines.extend(

@@ -97,7 +97,8 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
         loads
     );
     let observer = status.map_err(failure)?.node;
-    let (nodes, ranges) = (nodes.map_err(failure)?, ranges.map_err(failure)?);
+    let nodes = nodes.map_err(failure)?;
+    let ranges = ranges.map_err(failure)?;
     // The facts are unconfirmed only if fetching the cluster state failed. A version that has no cluster
     // state also has no drains or placement rules that the facts could miss.
     let is_confirmed = !matches!(cluster_state, Some(Err(_)));
@@ -163,7 +164,8 @@ fn assemble(
     let mut members: BTreeMap<u64, NodeFacts> = BTreeMap::new();
     for (id, node) in &cluster_state.nodes {
         let facts = members.entry(*id).or_default();
-        (facts.state, facts.zone) = (node.state, zone_of(&node.labels, &cluster_state.settings));
+        facts.state = node.state;
+        facts.zone = zone_of(&node.labels, &cluster_state.settings);
         facts.replaced_in_seconds = match node.health {
             Health::Live => None,
             Health::Silent(seconds) => Some(cluster_state.dead_after.saturating_sub(seconds)),

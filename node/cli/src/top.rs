@@ -25,9 +25,10 @@ pub(super) struct TopArguments {
 }
 
 pub(super) fn run(arguments: &TopArguments, output: Format) -> Result<(), Failure> {
-    let watch = match arguments.once || output == Format::Json {
-        true => arguments.watch.clone(),
-        false => arguments.watch.on_terminal(),
+    let watch = if arguments.once || output == Format::Json {
+        arguments.watch.clone()
+    } else {
+        arguments.watch.on_terminal()
     };
     watch.run(output, || {
         let told = inquire::all::<Hottest>(&arguments.connection, &Question::Top)?;
@@ -77,9 +78,10 @@ fn render(hottest: &Hottest, output: Format) -> String {
                 .chain([escape_direction_marks(&hot.name)])
                 .collect()
         };
-        match all.is_empty() {
-            true => format!("no {} stands out", kind.to_lowercase()),
-            false => table(&columns, all.iter().map(cells).collect()),
+        if all.is_empty() {
+            format!("no {} stands out", kind.to_lowercase())
+        } else {
+            table(&columns, all.iter().map(cells).collect())
         }
     };
     let all = format!(

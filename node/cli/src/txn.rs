@@ -65,7 +65,9 @@ struct Listing<'a> {
 
 impl<'a> Listing<'a> {
     fn of(responses: &'a Responses<TransactionList>, limit: usize) -> Listing<'a> {
-        let (mut rows, mut total, mut missing) = (Vec::new(), 0, Vec::new());
+        let mut rows = Vec::new();
+        let mut total = 0;
+        let mut missing = Vec::new();
         for (node, response) in responses {
             match response {
                 Ok(list) => {

@@ -28,7 +28,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 /// Acquires and releases a lock that expires if its holder crashes.
 async fn lock(client: &Client) -> Result<(), Error> {
-    let (key, lease) = (b"tour:lock", Duration::from_secs(10));
+    let key = b"tour:lock";
+    let lease = Duration::from_secs(10);
     let Swapped::Yes(version) = client
         .cas_with_ttl(key, Condition::Absent, b"mine", lease)
         .await?
@@ -61,7 +62,8 @@ async fn cart(client: &Client) -> Result<(), Error> {
     client
         .put_many(&[("{tour:cart}apples", "3"), ("{tour:cart}pears", "5")])
         .await?;
-    let (mut rows, mut keys) = (client.scan_prefix(b"{tour:cart}"), Vec::new());
+    let mut rows = client.scan_prefix(b"{tour:cart}");
+    let mut keys = Vec::new();
     while let Some((key, value)) = rows.next().await.transpose()? {
         println!("{} = {}", key.escape_ascii(), value.escape_ascii());
         keys.push(key);

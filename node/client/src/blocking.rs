@@ -55,7 +55,8 @@ impl Thread {
             .build();
         let runtime =
             runtime.map_err(|error| ConnectError(vec![("thread".to_owned(), error.to_string())]))?;
-        let (handle, runtime) = (runtime.handle().clone(), Some(runtime));
+        let handle = runtime.handle().clone();
+        let runtime = Some(runtime);
         Ok(Arc::new(Thread { handle, runtime }))
     }
 }
@@ -105,7 +106,8 @@ impl Client {
     /// Returns a client that shares this connection, but reads and writes the keys of another database. See
     /// [`crate::Client::with_database`].
     pub fn with_database(&self, database: u16) -> Client {
-        let (via, thread) = (self.via.with_database(database), self.thread.clone());
+        let via = self.via.with_database(database);
+        let thread = self.thread.clone();
         Client { via, thread }
     }
 
@@ -265,20 +267,16 @@ impl Client {
 
     /// Returns an iterator over all keys that start with `prefix`, in order, with their values.
     pub fn scan_prefix(&self, prefix: &[u8]) -> Rows {
-        let (rows, thread) = (
-            crate::Rows::with_prefix(self.via.clone(), prefix),
-            self.thread.clone(),
-        );
+        let rows = crate::Rows::with_prefix(self.via.clone(), prefix);
+        let thread = self.thread.clone();
         Rows { rows, thread }
     }
 
     /// Returns an iterator over all keys from `start` (inclusive) to `end` (exclusive), in order, with their
     /// values. An `end` of `None` means the end of the key space.
     pub fn scan_range(&self, start: &[u8], end: Option<&[u8]>) -> Rows {
-        let (rows, thread) = (
-            crate::Rows::between(self.via.clone(), start, end),
-            self.thread.clone(),
-        );
+        let rows = crate::Rows::between(self.via.clone(), start, end);
+        let thread = self.thread.clone();
         Rows { rows, thread }
     }
 

@@ -614,9 +614,10 @@ impl Client {
         if envelope.action.is_for_keys() {
             envelope.database = self.database.into();
         }
-        let outcome = match is_once {
-            true => self.call_until_answered(envelope, read).await,
-            false => self.exchange(envelope, read).await,
+        let outcome = if is_once {
+            self.call_until_answered(envelope, read).await
+        } else {
+            self.exchange(envelope, read).await
         };
         outcome.map_err(Error::explained)
     }
@@ -679,7 +680,8 @@ impl Client {
         let deadline = Instant::now() + self.timeout;
         let session = self.session().await?;
         let mut wanted = session.mark(self.timeout, CLOCKS_DIFFER_MAX);
-        let (mut is_open, mut wait) = (false, RESEND_WAIT_MIN);
+        let mut is_open = false;
+        let mut wait = RESEND_WAIT_MIN;
         loop {
             write.mark = Some(wanted.mark);
             match self.attempt(&mut write, deadline, &read).await {

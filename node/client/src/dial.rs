@@ -73,7 +73,8 @@ impl Dialer {
         let mut attempts = JoinSet::new();
         let count = self.endpoints.len();
         for i in 0..count {
-            let (dialer, endpoint) = (self.clone(), self.endpoints[(self.first + i) % count].clone());
+            let dialer = self.clone();
+            let endpoint = self.endpoints[(self.first + i) % count].clone();
             attempts.spawn(async move {
                 // pace: stagger the attempts, so that earlier endpoints get a head start.
                 sleep(DIAL_STAGGER * i as u32).await;

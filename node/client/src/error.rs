@@ -167,9 +167,10 @@ impl ConnectError {
     pub fn cause(&self) -> ConnectCause {
         // Search the messages, because QUIC reports a failed handshake only with the text of the TLS library
         // on the side that rejected it.
-        match self.0.iter().any(|(_, message)| message.contains("certificate")) {
-            true => ConnectCause::Certificate,
-            false => ConnectCause::Other,
+        if self.0.iter().any(|(_, message)| message.contains("certificate")) {
+            ConnectCause::Certificate
+        } else {
+            ConnectCause::Other
         }
     }
 }

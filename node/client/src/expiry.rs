@@ -34,7 +34,9 @@ impl Client {
     /// [`Error::Unknown`] if the request may have taken effect, for example because its response was lost.
     /// Otherwise fails if the request was rejected or could not be sent.
     pub async fn put_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<(), Error> {
-        let (key, value, ttl_ms) = (Slice(key), Slice(value), milliseconds(ttl));
+        let key = Slice(key);
+        let value = Slice(value);
+        let ttl_ms = milliseconds(ttl);
         self.call(Request::PutWithTtl { key, value, ttl_ms }, done).await
     }
 

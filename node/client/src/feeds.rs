@@ -198,7 +198,8 @@ mod tests {
     }
 
     fn segment(start: &'static str, end: Option<&'static str>, feeds: &[&Feed]) -> Segment {
-        let (start, end) = (start.into(), end.map(Bytes::from));
+        let start = start.into();
+        let end = end.map(Bytes::from);
         Segment {
             span: KeySpan { start, end },
             feeds: feeds.iter().copied().cloned().collect(),
@@ -208,11 +209,9 @@ mod tests {
 
     #[test]
     fn a_feed_is_complete_if_its_segments_cover_its_prefix() {
-        let (all, whole, half) = (
-            feed("all", None, ""),
-            feed("b", Some(0), "b"),
-            feed("c", Some(0), "c"),
-        );
+        let all = feed("all", None, "");
+        let whole = feed("b", Some(0), "b");
+        let half = feed("c", Some(0), "c");
         let range = |history_bytes, segments| SpanResponse::Segments {
             end: None,
             segments,

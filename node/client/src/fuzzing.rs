@@ -110,7 +110,8 @@ pub fn frames(data: &[u8]) -> bool {
 }
 
 fn cut_all<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<(u64, Bytes)>, Result<(), Malformed>) {
-    let (mut frames, mut found) = (Frames::default(), Vec::new());
+    let mut frames = Frames::default();
+    let mut found = Vec::new();
     for piece in pieces {
         frames.push(piece);
         loop {
@@ -125,7 +126,8 @@ fn cut_all<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<(u64, Bytes)>, Re
 }
 
 fn requests() -> Vec<Request<'static>> {
-    let (key, value) = (Slice(b"key"), Slice(b"\x00value\xff"));
+    let key = Slice(b"key");
+    let value = Slice(b"\x00value\xff");
     let cas = |expect, value| Request::Cas { key, expect, value };
     vec![
         Request::Ping,
@@ -173,8 +175,11 @@ fn requests() -> Vec<Request<'static>> {
 
 /// Returns the requests that were introduced with protocol version 2.
 fn newer_requests() -> Vec<Request<'static>> {
-    let (key, value, ttl_ms) = (Slice(b"key"), Slice(b"\x00value\xff"), 30_000);
-    let (expect, keys) = (Expect::Version(300), vec![key, value]);
+    let key = Slice(b"key");
+    let value = Slice(b"\x00value\xff");
+    let ttl_ms = 30_000;
+    let expect = Expect::Version(300);
+    let keys = vec![key, value];
     vec![
         Request::PutWithTtl { key, value, ttl_ms },
         Request::CasWithTtl {
@@ -249,7 +254,8 @@ pub fn envelope_seeds() -> Vec<Vec<u8>> {
 
 /// Returns a seed corpus for [`transacted`], with each verdict.
 pub fn transacted_seeds() -> Vec<Vec<u8>> {
-    let (value, version) = (Slice(b"value"), 300);
+    let value = Slice(b"value");
+    let version = 300;
     let verdicts = [
         Verdict::Committed {
             sums: vec![-2, i64::MAX],

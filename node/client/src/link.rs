@@ -283,7 +283,8 @@ impl Shared {
 
     fn up(&self, version: Version) {
         let mut queue = self.lock();
-        (queue.up, queue.version) = (true, version);
+        queue.up = true;
+        queue.version = version;
         drop(queue);
         self.state.send_replace(State::Up);
     }
@@ -317,9 +318,10 @@ pub(crate) async fn keep(shared: Arc<Shared>, dialer: Dialer, mut link: Link) {
 /// requests go there, while those in flight finish where they are.
 async fn serve(shared: &Shared, dialer: &Dialer, mut link: Link) -> String {
     let first = async {
-        match dialer.returns && link.is_fallback {
-            true => dialer.dial_first(link.version).await,
-            false => pending().await,
+        if dialer.returns && link.is_fallback {
+            dialer.dial_first(link.version).await
+        } else {
+            pending().await
         }
     };
     let mut reading = pin!(read(shared, link.receive, link.frames));

@@ -131,7 +131,9 @@ impl Via {
     ) -> Vec<Result<T, Error>> {
         let begun = Instant::now();
         let mut outcomes: Vec<_> = parts.iter().map(|_| Err(Error::TimedOut)).collect();
-        let (mut unsent, mut asked, mut bytes) = (parts.iter().enumerate(), FuturesUnordered::new(), 0);
+        let mut unsent = parts.iter().enumerate();
+        let mut asked = FuturesUnordered::new();
+        let mut bytes = 0;
         loop {
             let left = self.timeout.saturating_sub(begun.elapsed());
             while !left.is_zero()
@@ -209,7 +211,8 @@ fn bytes_of(part: &[Item<'_>]) -> usize {
 /// Returns the results of all requests of a multi-key call if all succeeded. Otherwise returns the keys of
 /// the requests that failed.
 fn all_done<T>(parts: &[Part<'_>], outcomes: Vec<Result<T, Error>>) -> Result<Vec<T>, Incomplete> {
-    let (mut answers, mut failed) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut failed = Vec::new();
     for (part, outcome) in parts.iter().zip(outcomes) {
         match outcome {
             Ok(answer) => answers.push(answer),

@@ -793,7 +793,8 @@ mod tests {
     use bytes::BytesMut;
 
     fn requests() -> Vec<Request<'static>> {
-        let (key, value) = (Slice(b"k"), Slice(b"\x00\xff"));
+        let key = Slice(b"k");
+        let value = Slice(b"\x00\xff");
         vec![
             Request::Ping,
             Request::Get { key },

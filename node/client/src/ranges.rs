@@ -290,7 +290,8 @@ mod tests {
             let mut dice = Dice(u64::wrapping_mul(seed, 0x9e37_79b9_7f4a_7c15));
             let mut truth = ModelCluster::new();
             (0..dice.roll(25)).for_each(|_| truth.change(&mut dice));
-            let (mut ranges, mut told) = (Ranges::default(), Vec::new());
+            let mut ranges = Ranges::default();
+            let mut told = Vec::new();
             for _ in 0..60 {
                 let news = truth.history[dice.roll(truth.history.len())].clone();
                 ranges.learn(news.clone());

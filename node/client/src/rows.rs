@@ -106,11 +106,14 @@ impl Rows {
 
     /// Starts the request for the next page, or returns `None` if there is no next page.
     fn ask(&mut self) -> Option<BoxFuture<'static, Result<Page, Error>>> {
-        let (start, end) = (self.start.take()?, self.end.clone());
+        let start = self.start.take()?;
+        let end = self.end.clone();
         if end.as_ref().is_some_and(|end| *end <= start) {
             return None;
         }
-        let (client, limit, values) = (self.via.client(&start), self.page_rows, self.values);
+        let client = self.via.client(&start);
+        let limit = self.page_rows;
+        let values = self.values;
         Some(Box::pin(async move {
             client.scan(&start, end.as_deref(), limit, values).await
         }))
@@ -136,7 +139,10 @@ impl Stream for Rows {
             let answer = ready!(asked.as_mut().poll(context));
             rows.asked = None;
             match answer {
-                Ok(page) => (rows.page, rows.start) = (page.rows.into_iter(), page.next),
+                Ok(page) => {
+                    rows.page = page.rows.into_iter();
+                    rows.start = page.next;
+                }
                 Err(error) => return Poll::Ready(Some(Err(error))),
             }
         }

@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn no_two_writes_have_the_same_mark() {
-        let (one, other) = (Session::begin(1_000), Session::begin(1_000));
+        let one = Session::begin(1_000);
+        let other = Session::begin(1_000);
         let second = Duration::from_secs(1);
         let mark = |session: &Session| session.mark(second, CLOCKS_DIFFER_MAX).mark;
         let marks = [mark(&one), mark(&one), mark(&other)];

@@ -108,7 +108,8 @@ impl Client {
         span: KeySpan,
         request: &impl Fn(KeySpan) -> SpanRequest,
     ) -> Result<Vec<SpanResponse>, SpanError> {
-        let (mut responses, mut rest) = (Vec::new(), Some(span));
+        let mut responses = Vec::new();
+        let mut rest = Some(span);
         while let Some(part) = rest {
             let response = self.span_call(request(part.clone())).await?;
             let (SpanResponse::Done { end } | SpanResponse::Segments { end, .. }) = &response else {
@@ -126,7 +127,8 @@ impl Client {
     ///
     /// Fails if the node does not respond.
     pub async fn divide(&self, span: &KeySpan) -> Result<Vec<KeySpan>, Error> {
-        let (mut parts, mut rest) = (Vec::new(), span.clone());
+        let mut parts = Vec::new();
+        let mut rest = span.clone();
         for range in self.routes(true).await?.ranges {
             if range.start[..] > rest.start[..] && rest.contains(&range.start) {
                 let border = Bytes::from(range.start);
@@ -195,7 +197,8 @@ impl Client {
         let outside = || Error::BadRequest("the span does not start within the cut".to_owned());
         let range = cut.range_of(&span.start).ok_or_else(outside)?;
         let span = span.overlap(&range.position.span).ok_or_else(outside)?;
-        let (start, node) = (span.start.clone(), range.node);
+        let start = span.start.clone();
+        let node = range.node;
         let request = SpanRequest::ReadCut {
             cut: cut.id,
             node,
@@ -214,9 +217,10 @@ impl Client {
     pub(crate) fn spans_of(&self, prefix: &[u8]) -> Result<Vec<KeySpan>, Error> {
         let spans = KeySpan::of_prefix(self.database(), prefix);
         let reserved = "in database 0, this prefix is reserved for the keys of the other databases";
-        match spans.is_empty() {
-            true => Err(Error::BadRequest(reserved.to_owned())),
-            false => Ok(spans),
+        if spans.is_empty() {
+            Err(Error::BadRequest(reserved.to_owned()))
+        } else {
+            Ok(spans)
         }
     }
 }
@@ -242,11 +246,11 @@ impl Cut {
     /// Converts a deadline from the clock of `range` to the clock of the cut, so that the key keeps its
     /// remaining time. The deadline does not change unless the two clocks are seconds apart.
     pub fn deadline(&self, range: &CutRange, deadline: u64) -> u64 {
-        match range.time_ms.abs_diff(self.time_ms) <= SKEW_IGNORED_MS {
-            true => deadline,
-            false => self
-                .time_ms
-                .saturating_add(deadline.saturating_sub(range.time_ms)),
+        if range.time_ms.abs_diff(self.time_ms) <= SKEW_IGNORED_MS {
+            deadline
+        } else {
+            self.time_ms
+                .saturating_add(deadline.saturating_sub(range.time_ms))
         }
     }
 
@@ -302,9 +306,10 @@ fn changed(pinned: Option<Record>, event: &KeyEvent, version: u64) -> Option<Rec
             is_new,
             members,
         } => {
-            let piece = match is_new {
-                true => Piece::default(),
-                false => pinned.filter(is_large)?.collection?,
+            let piece = if is_new {
+                Piece::default()
+            } else {
+                pinned.filter(is_large)?.collection?
             };
             (head, deadline, Some(with_changes(piece, members)))
         }
@@ -337,7 +342,8 @@ pub(crate) async fn retry<T, F>(timeout: Duration, attempt: impl Fn() -> F) -> R
 where
     F: Future<Output = Result<T, SpanError>>,
 {
-    let (deadline, mut wait) = (Instant::now() + timeout, RESEND_WAIT_MIN);
+    let deadline = Instant::now() + timeout;
+    let mut wait = RESEND_WAIT_MIN;
     loop {
         match attempt().await {
             Err(error) if error.is_transient() && Instant::now() + wait < deadline => {}

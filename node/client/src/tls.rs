@@ -65,7 +65,8 @@ impl<'a> Pem<'a> {
     }
 
     fn in_memory(name: &'a str, text: &'a [u8]) -> Pem<'a> {
-        let (name, text) = (Path::new(name), text.into());
+        let name = Path::new(name);
+        let text = text.into();
         Pem { name, text }
     }
 
@@ -80,14 +81,15 @@ impl<'a> Pem<'a> {
         // An encrypted key contains the word `ENCRYPTED`, both in PKCS #8 and in OpenSSL's traditional
         // format.
         let is_encrypted = || String::from_utf8_lossy(&self.text).contains("ENCRYPTED");
-        PrivateKeyDer::from_pem_slice(&self.text).map_err(|error| match is_encrypted() {
-            true => wrong(
+        PrivateKeyDer::from_pem_slice(&self.text).map_err(|error| if is_encrypted() {
+wrong(
                 self.name,
                 "the key is encrypted with a passphrase; remove the passphrase with `openssl pkey -in OLD \
                  -out NEW`",
-            ),
-            false => wrong(self.name, error),
-        })
+            )
+} else {
+wrong(self.name, error)
+})
     }
 }
 

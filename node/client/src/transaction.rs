@@ -120,13 +120,15 @@ impl Transaction {
 
     /// Adds a write that sets `key` to `value`, and removes any time to live.
     pub fn put(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Transaction {
-        let (value, ttl_ms) = (value.as_ref().to_vec(), None);
+        let value = value.as_ref().to_vec();
+        let ttl_ms = None;
         self.write(key.as_ref(), OwnedChange::Put { value, ttl_ms })
     }
 
     /// Adds a write that sets `key` to a value that expires after `ttl`, which must not be zero.
     pub fn put_with_ttl(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) -> Transaction {
-        let (value, ttl_ms) = (value.as_ref().to_vec(), Some(milliseconds(ttl)));
+        let value = value.as_ref().to_vec();
+        let ttl_ms = Some(milliseconds(ttl));
         self.write(key.as_ref(), OwnedChange::Put { value, ttl_ms })
     }
 

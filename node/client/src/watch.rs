@@ -211,7 +211,9 @@ impl Watch {
     pub async fn next_batch(&mut self, limit: usize) -> Result<Vec<WatchEvent>, WatchError> {
         let mut page = self.next_page().await?;
         // Nothing may wait from here on, because the cursor moves past the events.
-        let (limit, mut events, mut bytes) = (limit.max(1), Vec::new(), 0);
+        let limit = limit.max(1);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         loop {
             bytes += page.take(limit - events.len(), &mut self.cursor, &mut events);
             self.page = Some(page).filter(|page| !page.is_empty());
@@ -257,7 +259,8 @@ impl Watch {
         }
         if now >= self.borders_due && self.lanes.len() > 1 {
             self.borders_due = now + BORDERS_INTERVAL;
-            let (client, spans) = (self.via.client(b""), self.cursor.spans());
+            let client = self.via.client(b"");
+            let spans = self.cursor.spans();
             self.in_flight.push(Box::pin(async move {
                 Completion::Borders(start::divide(&client, &spans).await.ok())
             }));
@@ -294,13 +297,15 @@ impl Watch {
                 return if is_retried { Ok(()) } else { Err(error) };
             }
         };
-        (self.was_served, self.cursor.sightings) = (true, self.witness.sightings());
+        self.was_served = true;
+        self.cursor.sightings = self.witness.sightings();
         if !self.lanes.succeed(&turn, progress, Instant::now()) {
             return Ok(());
         }
-        match page.is_empty() {
-            true => _ = page.take(0, &mut self.cursor, &mut Vec::new()),
-            false => self.page = Some(page),
+        if page.is_empty() {
+            _ = page.take(0, &mut self.cursor, &mut Vec::new());
+        } else {
+            self.page = Some(page);
         }
         Ok(())
     }

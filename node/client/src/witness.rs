@@ -125,9 +125,10 @@ impl Sightings {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        match self.is_empty() {
-            true => Vec::new(),
-            false => postcard::to_stdvec(self).expect("a vector accepts any number of bytes"),
+        if self.is_empty() {
+            Vec::new()
+        } else {
+            postcard::to_stdvec(self).expect("a vector accepts any number of bytes")
         }
     }
 

@@ -92,7 +92,8 @@ impl FakeNode {
     fn start(&self, authority: &Authority) -> (SocketAddr, quinn::Endpoint) {
         let at = "127.0.0.1:0".parse().expect("an address");
         let endpoint = quinn::Endpoint::server(authority.server(), at).expect("a socket");
-        let (node, accepting) = (self.clone(), endpoint.clone());
+        let node = self.clone();
+        let accepting = endpoint.clone();
         tokio::spawn(async move {
             while let Some(incoming) = accepting.accept().await {
                 let node = node.clone();
@@ -428,7 +429,8 @@ async fn a_write_that_may_have_taken_effect_keeps_its_mark() {
     node.clock.store(30 * DAY, Ordering::SeqCst);
     let (client, _node) = connected_as(&node, true).await;
     let client = client.with_timeout(Duration::from_millis(600));
-    let (write, clock) = (client.put(b"unknown", b"v"), node.clock.clone());
+    let write = client.put(b"unknown", b"v");
+    let clock = node.clock.clone();
     let sleep = async {
         while node.marks.lock().expect("not poisoned").is_empty() {
             tokio::task::yield_now().await;
@@ -443,7 +445,8 @@ async fn a_write_that_may_have_taken_effect_keeps_its_mark() {
 
 #[tokio::test]
 async fn another_endpoint_takes_over() {
-    let (authority, node) = (Authority::new(), FakeNode::default());
+    let authority = Authority::new();
+    let node = FakeNode::default();
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let silent = silent.local_addr().expect("bound").to_string();
     let (first, endpoint) = node.start(&authority);
@@ -463,7 +466,8 @@ async fn another_endpoint_takes_over() {
 
 #[tokio::test]
 async fn certificates_of_another_ca_fail_the_connection() {
-    let (authority, stranger) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let stranger = Authority::new();
     let (at, _node) = FakeNode::default().start(&authority);
     let (chain, key) = stranger.issue("client-test");
     let forged = Tls::from_der(authority.ca.clone(), chain, key).expect("usable");
@@ -496,7 +500,8 @@ fn holds(node: &FakeNode, key: &[u8]) -> bool {
 
 #[tokio::test]
 async fn a_pool_asks_the_leader_and_follows_it() {
-    let (authority, nodes) = (Authority::new(), [FakeNode::default(), FakeNode::default()]);
+    let authority = Authority::new();
+    let nodes = [FakeNode::default(), FakeNode::default()];
     lead(&nodes, 2);
     let (first, _one) = nodes[0].start(&authority);
     let (second, two) = nodes[1].start(&authority);
@@ -529,7 +534,8 @@ async fn a_pool_asks_the_leader_and_follows_it() {
 
 #[tokio::test]
 async fn a_pool_returns_to_a_node_that_did_not_respond_at_first_and_loses_no_request() {
-    let (authority, nodes) = (Authority::new(), [FakeNode::default(), FakeNode::default()]);
+    let authority = Authority::new();
+    let nodes = [FakeNode::default(), FakeNode::default()];
     lead(&nodes, 2);
     let (first, _one) = nodes[0].start(&authority);
     let (second, two) = nodes[1].start(&authority);
@@ -690,7 +696,8 @@ async fn a_request_larger_than_a_frame_is_not_sent() {
 #[test]
 fn a_blocking_client_keeps_its_connection_between_calls() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let (node, authority) = (FakeNode::default(), Authority::new());
+    let node = FakeNode::default();
+    let authority = Authority::new();
     let (at, _endpoint) = runtime.block_on(async { node.start(&authority) });
     let client = blocking::Client::connect(ClientOptions::new([at.to_string()], authority.tls())).unwrap();
     // pace: stay idle for longer than the idle timeout, so that only keep-alives can preserve the connection.
@@ -705,7 +712,8 @@ fn a_blocking_client_keeps_its_connection_between_calls() {
 #[test]
 fn errors_for_pem_in_memory_name_the_invalid_part() {
     let made = rcgen::generate_simple_self_signed(["client-test".to_owned()]).unwrap();
-    let (cert, key) = (&made.cert.pem()[..], &made.signing_key.serialize_pem()[..]);
+    let cert = &made.cert.pem()[..];
+    let key = &made.signing_key.serialize_pem()[..];
     assert!(Tls::from_pem(cert, cert, key).is_ok());
     let why = |ca, cert, key| Tls::from_pem(ca, cert, key).unwrap_err().to_string();
     assert!(why(key, cert, key).starts_with("<ca>: "));
@@ -718,10 +726,8 @@ fn errors_for_pem_in_memory_name_the_invalid_part() {
 #[tokio::test]
 async fn a_batch_whose_retry_is_rejected_has_an_unknown_outcome() {
     let (client, _node) = connected_as(&FakeNode::default(), true).await;
-    let (client, writes) = (
-        client.with_timeout(Duration::from_secs(60)),
-        [Write::Delete(b"drop once")],
-    );
+    let client = client.with_timeout(Duration::from_secs(60));
+    let writes = [Write::Delete(b"drop once")];
     assert_eq!(client.batch(&writes).await, Err(Error::Unknown));
     assert_eq!(
         client.batch(&writes).await,

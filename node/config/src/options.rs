@@ -832,7 +832,9 @@ fn check_client_ports(options: &NodeOptions, origins: &Origins) -> Result<(), Co
             hint: hint.to_string(),
         })
     };
-    let (listen, certs, clients) = (&options.listen, &options.certs, options.resp.tls_clients);
+    let listen = &options.listen;
+    let certs = &options.certs;
+    let clients = options.resp.tls_clients;
     let is_open = |port: &SocketAddr| {
         !port.ip().is_loopback() && options.resp.default_user && options.resp.password.is_none()
     };

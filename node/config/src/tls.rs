@@ -294,7 +294,8 @@ pub fn create_client_in(
     lifetime: Duration,
 ) -> Result<Files, TlsError> {
     check_client_name(name)?;
-    let (files, copy) = (Files::of_client(target), Files::of_ca(target).certificate);
+    let files = Files::of_client(target);
+    let copy = Files::of_ca(target).certificate;
     // If `ca.crt` cannot be read, `issue` reports why.
     let ca = std::fs::read(Files::of_ca(directory).certificate).unwrap_or_default();
     let needs_copy = match std::fs::read(&copy) {

@@ -95,7 +95,9 @@ mod tests {
 
     #[test]
     fn leader_losses_and_changes_are_reported_once_and_first_elections_are_not() {
-        let (mut leaders, start, group) = (Leaders::default(), Instant::now(), GroupId(2));
+        let mut leaders = Leaders::default();
+        let start = Instant::now();
+        let group = GroupId(2);
         let mut look = |second, by: Option<u64>| {
             let led = LeaderInfo {
                 by: by.map(NodeId),

@@ -204,9 +204,10 @@ impl<R: Reply> Native<R> {
     fn call_after(&self, waited: Duration, session: &Arc<Session>, payload: &Bytes, reply: R) {
         let version = Version::of(payload);
         let mut reply = CheckedReply::new(reply, session, payload, &self.0.usage);
-        let prepared = match reply.admit() {
-            true => self.0.prepare(session, payload, waited),
-            false => Err(Rejection::Refused(Reason::Overloaded).into()),
+        let prepared = if reply.admit() {
+            self.0.prepare(session, payload, waited)
+        } else {
+            Err(Rejection::Refused(Reason::Overloaded).into())
         };
         match prepared {
             Ok((request, asked)) => {
@@ -253,7 +254,9 @@ impl<R: Reply> Native<R> {
         aside: SideAction,
         reply: CheckedReply<R>,
     ) {
-        let (admin, version, principal) = (&self.0.admin, Version::of(payload), session.principal());
+        let admin = &self.0.admin;
+        let version = Version::of(payload);
+        let principal = session.principal();
         let client = Some(principal.actor.address);
         let done = |reply: CheckedReply<R>| -> ResponseCallback {
             Box::new(move |response| reply.send(response.encode_in(version)))
@@ -306,7 +309,8 @@ impl<R: Reply> AnswerSink for Inner<R> {
     fn answer(&self, number: u64, outcome: Outcome) {
         let waiting = self.lock().try_remove(number as usize);
         let waiting = waiting.expect("a ticket is answered once");
-        let (reply, version) = (waiting.reply, waiting.version);
+        let reply = waiting.reply;
+        let version = waiting.version;
         match waiting.type_lookup {
             Some(lookup) if TypeLookup::is_needed(&outcome) => {
                 lookup.reject(self.service.clone(), version, |payload| reply.send(payload));
@@ -395,7 +399,8 @@ impl<R> Inner<R> {
                 limit,
                 values,
             } => {
-                let (start, end) = (start.0, end.map(|end| end.0));
+                let start = start.0;
+                let end = end.map(|end| end.0);
                 match principal.limited_user("scan")? {
                     Some(user) if !user.rights.allows_all_keys(KeyAccess::Read) => {
                         Err(SideAction::LimitedScan(Box::new(LimitedScan {
@@ -426,7 +431,8 @@ fn scan(
     timeout: Duration,
 ) -> PreparedRequest {
     let Some((window, bounds)) = ScanWindow::open(scope.database, start, end) else {
-        let (rows, next) = (Vec::new(), None);
+        let rows = Vec::new();
+        let next = None;
         return at_once(Response::Page { rows, next });
     };
     let request = service::Request {
@@ -440,7 +446,8 @@ fn scan(
 
 /// Prepares a valid request that names its keys. `envelope` borrows from `payload`.
 fn for_keys(envelope: Envelope<'_>, scope: Scope, payload: &Bytes) -> PreparedRequest {
-    let (timeout, mark) = (timeout_of(&envelope), envelope.mark);
+    let timeout = timeout_of(&envelope);
+    let mark = envelope.mark;
     with_stored_keys(scope.database, envelope.action, |action| {
         let Some((key, body, asked)) = commands::body(action) else {
             return at_once(of_no_keys(action));

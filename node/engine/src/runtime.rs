@@ -98,9 +98,11 @@ mod tests {
     #[test]
     fn the_threads_of_a_pool_run_concurrently() {
         let runtime = Runtime::start_pool("runtime-test", 3).expect("threads");
-        let (barrier, (passed, passes)) = (Arc::new(std::sync::Barrier::new(3)), mpsc::channel());
+        let barrier = Arc::new(std::sync::Barrier::new(3));
+        let (passed, passes) = mpsc::channel();
         for _ in 0..3 {
-            let (barrier, passed) = (barrier.clone(), passed.clone());
+            let barrier = barrier.clone();
+            let passed = passed.clone();
             runtime.handle().spawn(async move { passed.send(barrier.wait()) });
         }
         passes

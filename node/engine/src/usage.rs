@@ -69,7 +69,8 @@ impl UsageSource {
 
     /// Returns this node's usage report.
     pub fn here(&self) -> Usage {
-        let (rates, learners) = (self.loads.rates(), self.notes.learners());
+        let rates = self.loads.rates();
+        let learners = self.notes.learners();
         let used = |group: GroupId| {
             let load = rates.get(&group).filter(|_| group != GroupId::META);
             let load = load.copied().unwrap_or_default();
@@ -83,7 +84,9 @@ impl UsageSource {
         let barred: Vec<u64> = self.audits.barred().keys().map(|group| group.0).collect();
         let waits = |group: &GroupId| {
             let crossings = self.view.locks().crossings(*group);
-            let (node, start, end) = (self.node.0, crossings.start, crossings.end);
+            let node = self.node.0;
+            let start = crossings.start;
+            let end = crossings.end;
             (start > 0 || end > 0).then_some((group.0, BorderWaits { node, start, end }))
         };
         let led = self.view.led_here();

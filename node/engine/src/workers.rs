@@ -33,7 +33,9 @@ pub fn start(
     options: &WorkerOptions,
     turns: &Arc<Turns>,
 ) -> Host {
-    let (to, link, observer) = (intake.clone(), transport.clone(), turns.clone());
+    let to = intake.clone();
+    let link = transport.clone();
+    let observer = turns.clone();
     match parts.len() {
         1 => Host::start_on(network, to, link, parts, options, observer),
         _ => Host::start(to, link, parts, options, observer),

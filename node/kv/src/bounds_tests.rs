@@ -165,7 +165,8 @@ fn commands_that_remove_keys_read_no_values() {
     let names: Vec<String> = (0..KEYS).map(name).collect();
     let keys: Vec<Slice<'_>> = names.iter().map(|name| Slice(name.as_bytes())).collect();
     let operations = keys.iter().map(|key| Operation::Delete(*key)).collect();
-    let (start, end) = (Slice(b""), None);
+    let start = Slice(b"");
+    let end = None;
     for command in [
         Command::Key(KeyCommand::Delete { keys }),
         Command::String(StringCommand::Batch { operations }),
@@ -226,7 +227,9 @@ fn a_look_answers_a_part_and_only_for_its_own_keys() {
 #[test]
 fn weighing_in_steps_counts_every_key() {
     let rows = MeteredState::new();
-    let (mut next, mut keys, mut steps) = (Some(Bytes::new()), 0, 0);
+    let mut next = Some(Bytes::new());
+    let mut keys = 0;
+    let mut steps = 0;
     while let Some(start) = next {
         let query = Query::Weigh {
             start: Slice(&start),
@@ -237,7 +240,8 @@ fn weighing_in_steps_counts_every_key() {
             panic!("not weighed");
         };
         keys += u64::from_le_bytes(values[0].as_deref().unwrap().try_into().unwrap());
-        (next, steps) = (values[2].clone(), steps + 1);
+        next = values[2].clone();
+        steps += 1;
     }
     assert_eq!((keys, steps), (KEYS as u64, KEYS));
 }

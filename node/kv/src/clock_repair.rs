@@ -69,9 +69,10 @@ impl Repair {
 
     /// Returns the encoded answer to a `Repair` entry, or to a command that arrives during a repair.
     pub fn answer(is_accepted: bool) -> Bytes {
-        match is_accepted {
-            true => Answer::Done.encode(),
-            false => Answer::Failed(Failure::WrongRange).encode(),
+        if is_accepted {
+            Answer::Done.encode()
+        } else {
+            Answer::Failed(Failure::WrongRange).encode()
         }
     }
 }
@@ -202,10 +203,14 @@ impl<S: State + ?Sized> Applier<'_, S> {
         {
             return None;
         }
-        let (start, [(_, end), _]) = (user_row(from), rows_of(self.span));
-        let (mut rows, mut next_key) = (Vec::new(), None);
-        let (mut examined, mut bytes) = (0, 0);
-        let (start, end) = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+        let start = user_row(from);
+        let [(_, end), _] = rows_of(self.span);
+        let mut rows = Vec::new();
+        let mut next_key = None;
+        let mut examined = 0;
+        let mut bytes = 0;
+        let start = Bound::Included(&start[..]);
+        let end = Bound::Excluded(&end[..]);
         self.state.scan_heads(start, end, &mut |row, head, length| {
             if examined == STEP_KEYS_MAX || bytes >= STEP_BYTES_MAX {
                 next_key = user_key(row).map(<[u8]>::to_vec);
@@ -286,8 +291,10 @@ mod tests {
     fn a_repaired_range_equals_one_whose_clock_was_always_right() {
         for error in [YEAR, 240_000, -3_600_000] {
             let wrong = RIGHT.saturating_add_signed(error);
-            let (mut rows, mut repairs) = (rows_at(wrong), Repairs::default());
-            let (shift_ms, time) = (-error, RIGHT + 500);
+            let mut rows = rows_at(wrong);
+            let mut repairs = Repairs::default();
+            let shift_ms = -error;
+            let time = RIGHT + 500;
             let repair = Repair::decode(&Repair { shift_ms, time }.encode()).unwrap();
             // When the repair begins, 500 keys have expired but are not deleted yet.
             let begun = repairs.begin((&mut rows, Span::ALL), Stamp(wrong + 500), repair);
@@ -311,8 +318,10 @@ mod tests {
     #[test]
     fn stamps_and_repairs_from_before_a_repair_have_no_effect() {
         let wrong = Stamp(RIGHT.saturating_add_signed(YEAR));
-        let (mut rows, mut repairs) = (Rows::new(), Repairs::default());
-        let (shift_ms, time) = (-YEAR, RIGHT);
+        let mut rows = Rows::new();
+        let mut repairs = Repairs::default();
+        let shift_ms = -YEAR;
+        let time = RIGHT;
         let repair = Repair { shift_ms, time };
         let late = Stamp(wrong.0 + TOLERANCE_MS + 1);
         assert_eq!(repairs.begin((&mut rows, Span::ALL), late, repair), None);

@@ -61,7 +61,8 @@ pub fn clock_repair(data: &[u8]) -> bool {
         return false;
     };
     assert_eq!(Repair::decode(&repair.encode()), Some(repair));
-    let (mut rows, mut repairs) = (rows(), Repairs::default());
+    let mut rows = rows();
+    let mut repairs = Repairs::default();
     if let Some(time) = repairs.begin((&mut rows, Span::ALL), Stamp(1_000), repair) {
         assert_eq!((crate::clock(&rows), Repairs::load(&rows)), (time, repairs));
     }
@@ -148,7 +149,9 @@ fn set<'a>(key: &'a [u8], value: &'a [u8], milliseconds: i64) -> Command<'a> {
 
 /// Returns seed inputs with a command of each kind.
 pub fn command_seeds() -> Vec<Vec<u8>> {
-    let (key, value, bytes_max) = (Slice(b"key"), Slice(b"val\x00ue"), 1 << 20);
+    let key = Slice(b"key");
+    let value = Slice(b"val\x00ue");
+    let bytes_max = 1 << 20;
     let compare = |expect, value| {
         Command::String(StringCommand::CompareAndSet {
             key,
@@ -323,7 +326,8 @@ fn exec(bytes_max: u64) -> Command<'static> {
 
 /// Returns seed inputs with a query of each kind.
 pub fn query_seeds() -> Vec<Vec<u8>> {
-    let (key, keys) = (Slice(b"key"), vec![Slice(b"key"), Slice(b"soon")]);
+    let key = Slice(b"key");
+    let keys = vec![Slice(b"key"), Slice(b"soon")];
     let queries = vec![
         Query::Get { key },
         Query::GetMany { keys: keys.clone() },
@@ -364,7 +368,8 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
         }
         .encode()
     });
-    let (key, from) = (Slice(b""), Slice(&[0, 0, 1]));
+    let key = Slice(b"");
+    let from = Slice(&[0, 0, 1]);
     let expiring = Expiring {
         key,
         from,

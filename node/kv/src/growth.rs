@@ -217,8 +217,12 @@ mod tests {
 
     #[test]
     fn the_growth_of_a_write_is_at_least_its_size() {
-        let (key, value, lifetime) = (KEY, VALUE, Lifetime::Forever);
-        let (condition, get, bytes_max) = (Condition::Always, false, 9);
+        let key = KEY;
+        let value = VALUE;
+        let lifetime = Lifetime::Forever;
+        let condition = Condition::Always;
+        let get = false;
+        let bytes_max = 9;
         let operations = vec![Operation::Delete(KEY), Operation::Put(KEY, VALUE)];
         let expect = Expect::Absent;
         for command in [

@@ -80,13 +80,14 @@ impl<'a> Install<'a> {
             }
             _ => false,
         };
-        match is_valid {
-            true => Ok(self
+        if is_valid {
+            Ok(self
                 .checks
                 .iter()
                 .all(|check| version(check.key.0) == check.version)
-                && !self.changes.iter().any(is_late)),
-            false => Err(Failure::Undecodable),
+                && !self.changes.iter().any(is_late))
+        } else {
+            Err(Failure::Undecodable)
         }
     }
 

@@ -57,9 +57,10 @@ impl PendingWrites {
             self.examined = entry.id.index;
             self.ends_with_barrier = !self.note(entry);
         }
-        let is_clear = match self.ends_with_barrier {
-            true => unapplied.last() < self.examined,
-            false => unapplied.last() <= self.examined,
+        let is_clear = if self.ends_with_barrier {
+            unapplied.last() < self.examined
+        } else {
+            unapplied.last() <= self.examined
         };
         is_clear && keys.iter().all(|key| !self.last_write.contains_key(&hash(*key)))
     }

@@ -371,13 +371,11 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         let Some(from) = self.counters.uncounted.clone().filter(|_| self.may_scan()) else {
             return;
         };
-        let (span, mut index) = (
-            Span {
-                start: &from,
-                ..self.span
-            },
-            Vec::new(),
-        );
+        let span = Span {
+            start: &from,
+            ..self.span
+        };
+        let mut index = Vec::new();
         heads(self.state, span, COUNTED_KEYS_MAX + 1, |key, head| {
             let deadline = Record::decode(head.clone()).and_then(|record| record.deadline);
             index.extend(deadline.map(|deadline| deadline_row(deadline, key)));
@@ -388,7 +386,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     }
 
     fn expired(&mut self) {
-        let (most, mut keys) = (self.purges * PURGE_KEYS_MAX, Vec::new());
+        let most = self.purges * PURGE_KEYS_MAX;
+        let mut keys = Vec::new();
         let (start, end) = deadline_rows();
         self.state
             .scan(start, end, &mut |row, _| match read_deadline_row(row) {
@@ -405,7 +404,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     /// row `from`.
     fn answers(&self, from: &[u8], sweeps: usize) {
         let mut left = sweeps * SWEPT_MAX + 1;
-        let (start, end) = (Bound::Included(from), Bound::Excluded(BEHIND));
+        let start = Bound::Included(from);
+        let end = Bound::Excluded(BEHIND);
         self.state
             .scan_heads(start, end, &mut |_, _, _| count_down(&mut left));
     }

@@ -259,9 +259,10 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
         budget: &Budget::of_request(query.len()),
     };
     if let Ok(expiring) = Expiring::decode(query) {
-        return Queried::Answer(match span.contains(expiring.key.0) {
-            true => reader.expiring(&expiring),
-            false => answer::failed(Failure::WrongRange),
+        return Queried::Answer(if span.contains(expiring.key.0) {
+            reader.expiring(&expiring)
+        } else {
+            answer::failed(Failure::WrongRange)
         });
     }
     let answer = match (Query::decode(query), MultiGet::decode(query)) {
@@ -326,7 +327,8 @@ pub(crate) fn evaluate_now<S: State + ?Sized>(
     span: Span<'_>,
     budget: &Budget,
 ) -> Bytes {
-    let (clock, stamp) = (counters.clock, counters.clock);
+    let clock = counters.clock;
+    let stamp = counters.clock;
     let reader = Reader {
         state,
         clock,
@@ -527,7 +529,8 @@ impl<S: State + ?Sized> Reader<'_, S> {
 
     /// Returns the values of `keys`, or `None` if their total size exceeds the limit.
     fn get_many(&self, keys: &[Slice<'_>]) -> Result<Option<Vec<Option<Bytes>>>, AdvanceClock> {
-        let (mut values, mut bytes) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut bytes = 0;
         for key in keys {
             let record = self.row(key.0)?.map(|(_, record)| record);
             let value = record
@@ -562,17 +565,21 @@ impl<S: State + ?Sized> Reader<'_, S> {
             Expect::Value(_) => self.row(key)?.map(|(_, record)| record),
             _ => self.head(key, &mut 0)?.map(|(record, _)| record),
         };
-        Ok(match expect.holds_for(record.as_ref()) {
-            true => answer::done(),
-            false => answer::mismatch(record.map(|record| record.version)),
+        Ok(if expect.holds_for(record.as_ref()) {
+            answer::done()
+        } else {
+            answer::mismatch(record.map(|record| record.version))
         })
     }
 
     fn weigh(&self, start: &[u8], end: Option<&[u8]>, most: u32) -> Bytes {
         let most = u64::from(most.clamp(1, SCAN_EXAMINED_MAX));
-        let (mut keys, mut bytes, mut next) = (0, 0, None);
+        let mut keys = 0;
+        let mut bytes = 0;
+        let mut next = None;
         let (goes_on, within) = self.span.cut(end);
-        let (start, end) = (user_row(start), within.map(user_row));
+        let start = user_row(start);
+        let end = within.map(user_row);
         let end = end
             .as_ref()
             .map_or(user_rows().1, |end| Bound::Excluded(&end[..]));
@@ -616,11 +623,11 @@ impl<S: State + ?Sized> Reader<'_, S> {
             }
         };
         let start = Bound::Included(&start[..]);
-        match scan.values {
-            true => self.state.scan(start, end, &mut visit),
-            false => self
-                .state
-                .scan_heads(start, end, &mut |row, head, _| visit(row, head)),
+        if scan.values {
+            self.state.scan(start, end, &mut visit);
+        } else {
+            self.state
+                .scan_heads(start, end, &mut |row, head, _| visit(row, head));
         }
         if undecided {
             return Err(AdvanceClock);
@@ -700,7 +707,8 @@ fn byte_range(length: usize, start: i64, end: i64) -> std::ops::Range<usize> {
             at
         }
     };
-    let (start, end) = (from_end(start), from_end(end).min(length - 1));
+    let start = from_end(start);
+    let end = from_end(end).min(length - 1);
     if start > end {
         return 0..0;
     }

@@ -25,7 +25,8 @@ pub fn decode(read: &[u8]) -> Option<Vec<Slice<'_>>> {
 
 /// Returns the answer to a batch, given a function that answers one query. Returns `None` as soon as that function does.
 pub fn answer(queries: &[Slice<'_>], mut answer_one: impl FnMut(&[u8]) -> Option<Bytes>) -> Option<Bytes> {
-    let (mut answers, mut bytes) = (Vec::with_capacity(queries.len()), 0);
+    let mut answers = Vec::with_capacity(queries.len());
+    let mut bytes = 0;
     for query in queries {
         let answer = answer_one(query.0)?;
         bytes += answer.len();

@@ -45,7 +45,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
 /// Returns the encoded commands for these collections. Small hashes share their entries.
 fn commands(ready: Vec<(Bytes, Summary)>) -> Vec<Option<Bytes>> {
-    let (mut small, mut large) = (Vec::new(), Vec::new());
+    let mut small = Vec::new();
+    let mut large = Vec::new();
     for (key, summary) in ready {
         let operation = match summary.kind {
             Kind::Hash => ReapOperation::ExpiredFields,

@@ -22,7 +22,8 @@ struct Range {
 
 impl Range {
     fn run(&mut self, now: u64, command: &Command<'_>) {
-        let (start, end) = (&self.start[..], Some(&self.end[..]));
+        let start = &self.start[..];
+        let end = Some(&self.end[..]);
         let mut applier = Applier::begin_within(&mut self.rows, Span { start, end });
         applier.command(Stamp(now), &command.encode());
         applier.finish();
@@ -35,7 +36,8 @@ impl Range {
     }
 
     fn count(&self, now: u64) -> Option<Answer> {
-        let (start, end) = (&self.start[..], Some(&self.end[..]));
+        let start = &self.start[..];
+        let end = Some(&self.end[..]);
         let span = Span { start, end };
         match evaluate_within(&self.rows, &Query::Count.encode(), Stamp(now), span) {
             Queried::Answer(answer) => Answer::decode(answer),
@@ -81,7 +83,9 @@ impl Range {
 }
 
 fn whole() -> Range {
-    let (start, end, rows) = ([0], [KEYS], Rows::new());
+    let start = [0];
+    let end = [KEYS];
+    let rows = Rows::new();
     Range { start, end, rows }
 }
 
@@ -102,10 +106,12 @@ fn play(mut seed: u64) {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         seed.to_be_bytes()[0] % below
     };
-    let (mut ranges, mut map) = (vec![whole()], BTreeMap::<u8, u64>::new());
+    let mut ranges = vec![whole()];
+    let mut map = BTreeMap::<u8, u64>::new();
     for now in 1..=400 {
         map.retain(|_, deadline| *deadline > now);
-        let (key, ms) = ([draw(KEYS)], 1 + draw(60));
+        let key = [draw(KEYS)];
+        let ms = 1 + draw(60);
         let (lifetime, deadline) = match draw(3) {
             0 => (Lifetime::Forever, u64::MAX),
             _ => (Lifetime::After(ms.into()), now + u64::from(ms)),
@@ -184,7 +190,8 @@ fn rows_of_a_neighbour_that_are_still_coming_are_not_counted() {
     for key in [[1], [5]] {
         left.run(1, &set(&key, Lifetime::Forever));
     }
-    let (right, row) = (left.split([4]), user_row(&[5]));
+    let right = left.split([4]);
+    let row = user_row(&[5]);
     left.rows.insert(row.clone(), right.rows[&row].clone());
     assert_eq!(left.count(1), Some(Answer::Integer(1)));
 }

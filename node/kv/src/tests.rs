@@ -138,7 +138,8 @@ fn a_failed_step_stops_no_other_and_an_invalid_step_stops_all() {
         apply(&mut rows, 2, inner.clone()),
         Answer::Many(vec![Answer::Failed(Failure::NotInteger), Answer::Done])
     );
-    let (inner, other) = (inner.encode(), put("b", "1").encode());
+    let inner = inner.encode();
+    let other = put("b", "1").encode();
     for bad in [&inner[..], b"", b"\x01\xff", b"\x02"] {
         let steps = vec![Step::Write(Slice(&other)), Step::Write(Slice(bad))];
         let command = Command::Transaction {
@@ -157,7 +158,8 @@ fn a_transaction_names_the_keys_of_its_steps() {
         start: b"a",
         end: Some(b"m"),
     };
-    let (inside, outside) = (put("b", "1").encode(), put("z", "1").encode());
+    let inside = put("b", "1").encode();
+    let outside = put("z", "1").encode();
     let read = Query::Versions {
         keys: vec![key("b"), key("z")],
     }
@@ -441,11 +443,10 @@ fn within_a_transaction(name: Slice<'_>, other: Slice<'_>, value: Slice<'_>) -> 
         to: name,
         absent: false,
     });
-    let (rename, take) = (rename.encode(), StringCommand::Take { key: name }.encode());
-    let (put, read) = (
-        StringCommand::Put { key: name, value }.encode(),
-        Query::Get { key: other }.encode(),
-    );
+    let rename = rename.encode();
+    let take = StringCommand::Take { key: name }.encode();
+    let put = StringCommand::Put { key: name, value }.encode();
+    let read = Query::Get { key: other }.encode();
     let watched = vec![Watched {
         key: other,
         version: None,
@@ -469,7 +470,9 @@ fn steps() -> impl Strategy<Value = GeneratedEntry> {
         any::<bool>(),
     )
         .prop_map(|(kind, name, other, value, lifetime, condition, flag)| {
-            let (name, other, value) = (key(name), key(other), key(value));
+            let name = key(name);
+            let other = key(other);
+            let value = key(value);
             let command = match kind {
                 0 => Command::String(StringCommand::Put { key: name, value }),
                 12 => Command::Key(KeyCommand::Rename {
@@ -528,7 +531,9 @@ fn steps() -> impl Strategy<Value = GeneratedEntry> {
 /// Applies `history` in batches whose sizes cycle through `batches`, and checks the rows after every batch.
 /// Returns the final rows and the answers.
 fn replay(history: &[GeneratedEntry], batches: &[usize]) -> (Rows, Vec<Bytes>) {
-    let (mut rows, mut answers, mut now) = (Rows::new(), Vec::new(), 0);
+    let mut rows = Rows::new();
+    let mut answers = Vec::new();
+    let mut now = 0;
     let mut rest = history;
     for size in batches.iter().cycle() {
         let (batch, later) = rest.split_at((*size).min(rest.len()));
@@ -558,7 +563,8 @@ fn check_rows(rows: &Rows) {
         .filter(|row| state::read_deadline_row(row).is_some())
         .cloned()
         .collect();
-    let (mut keys, mut size) = (0, 0);
+    let mut keys = 0;
+    let mut size = 0;
     for (row, bytes) in rows {
         let Some(key) = state::user_key(row) else { continue };
         keys += 1;

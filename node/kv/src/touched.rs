@@ -187,7 +187,8 @@ mod tests {
                 write(wanted, wanted, wanted)
             );
         }
-        let (start, end) = (Slice(b"a"), Some(Slice(b"x")));
+        let start = Slice(b"a");
+        let end = Some(Slice(b"x"));
         let flush = KeyCommand::FlushSpan { start, end }.encode();
         let whole = Some(TouchedKeys {
             first: b"a",
@@ -195,10 +196,8 @@ mod tests {
             extent: Some((b"a", b"a")),
         });
         assert_eq!(TouchedKeys::by_command(&flush, 1), whole);
-        let (get, put) = (
-            Query::Get { key: Slice(b"a") }.encode(),
-            StringCommand::Take { key: Slice(b"b") }.encode(),
-        );
+        let get = Query::Get { key: Slice(b"a") }.encode();
+        let put = StringCommand::Take { key: Slice(b"b") }.encode();
         let exec = Command::Exec {
             watched: vec![],
             steps: vec![Step::Read(Slice(&get)), Step::Write(Slice(&put))],

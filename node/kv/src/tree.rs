@@ -85,7 +85,8 @@ impl Tree {
 
     /// Decodes the tree at the start of `bytes`, and removes it. Returns `None` if it is malformed.
     pub(crate) fn decode(bytes: &mut Bytes, depth: usize) -> Option<Tree> {
-        let (tag, number) = (bytes.try_get_u8().ok()?, get_varint(bytes)?);
+        let tag = bytes.try_get_u8().ok()?;
+        let number = get_varint(bytes)?;
         let next =
             |bytes: &mut Bytes| Tree::decode(bytes, Some(depth + 1).filter(|depth| *depth <= DEPTH_MAX)?);
         let block =

@@ -214,7 +214,8 @@ impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
         run: impl FnOnce(&mut Self) -> Result<Bytes, Failure>,
     ) -> Option<Result<Bytes, Failure>> {
         let before = (self.counters.clone(), self.spans.clone(), self.steps);
-        let (changed, noticed) = (self.changed_collections.len(), self.notices.mark());
+        let changed = self.changed_collections.len();
+        let noticed = self.notices.mark();
         self.state.begin_trial();
         let outcome = run(self);
         if self.state.end_trial().is_some() {

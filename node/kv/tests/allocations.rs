@@ -64,7 +64,9 @@ impl CachedState for Memtable {
 type Write = fn(Slice<'_>, Slice<'_>) -> Bytes;
 
 fn typed<'a>(key: Slice<'a>, operation: impl Into<TypedOperation<'a>>) -> Bytes {
-    let (keys, seed, operation) = (vec![key], 0, operation.into());
+    let keys = vec![key];
+    let seed = 0;
+    let operation = operation.into();
     Command::Typed(Typed {
         keys,
         seed,
@@ -94,7 +96,8 @@ fn exec(commands: &[Bytes]) -> Bytes {
 
 /// Applies `entries` as one batch, and returns their allocations without those of the batch itself.
 fn apply(rows: &mut Memtable, entries: &[Bytes]) -> u64 {
-    let (mut rows, locks) = (TrialRows::new(rows), Locks::default());
+    let mut rows = TrialRows::new(rows);
+    let locks = Locks::default();
     let mut applier = Applier::try_begin(&mut rows, Span::ALL).expect("all rows are cached");
     applier.changed_collections.reserve(COMMANDS as usize);
     let allocations = allocation_counter::measure(|| {

@@ -316,7 +316,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         };
         match rows::get::<JournalEntry, S>(self.state, &newest) {
             Some(last) if is_same(&last, &entry) => {
-                (entry.number, entry.times) = (last.number, last.times + 1);
+                entry.number = last.number;
+                entry.times = last.times + 1;
             }
             _ => self.ledger.journal += 1,
         }

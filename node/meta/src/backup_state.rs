@@ -102,9 +102,10 @@ impl BackupState {
 
     /// Adds `fault` if `is_present` is set, and removes it otherwise.
     pub fn set(&mut self, fault: BackupFault, is_present: bool) {
-        match is_present {
-            true => self.faults.insert(fault),
-            false => self.faults.remove(&fault),
+        if is_present {
+            self.faults.insert(fault);
+        } else {
+            self.faults.remove(&fault);
         };
     }
 }

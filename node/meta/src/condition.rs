@@ -62,7 +62,8 @@ impl Majorities {
 /// same at every step of the operation.
 pub fn before_and_after(homes: &[u64], running: Option<&Planned>) -> [Vec<u64>; 2] {
     let (comes, goes) = running.map_or((None, None), |planned| planned.kind.changes(planned.node));
-    let (comes, goes) = (comes.map(|node| node.0), goes.map(|node| node.0));
+    let comes = comes.map(|node| node.0);
+    let goes = goes.map(|node| node.0);
     let set = |with: Option<u64>, without: Option<u64>| {
         let all: BTreeSet<u64> = homes.iter().copied().chain(with).collect();
         all.into_iter().filter(|home| Some(*home) != without).collect()

@@ -76,7 +76,9 @@ fn node_list<S: State + ?Sized>(state: &S, ledger: &Ledger, known_version: u64) 
 
 fn ranges<S: State + ?Sized>(state: &S, from: &[u8], limit: u32) -> Answer {
     let most = limit.clamp(1, PAGE_ROWS_MAX) as usize;
-    let (mut page, mut bytes, mut next) = (Vec::<KnownRange>::new(), 0, None);
+    let mut page = Vec::<KnownRange>::new();
+    let mut bytes = 0;
+    let mut next = None;
     rows::ranges_behind(state, from, |_, range| {
         if page.len() == most || bytes > PAGE_BYTES_MAX {
             next = page

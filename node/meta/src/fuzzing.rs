@@ -287,7 +287,9 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
 
 /// Returns encoded answers of every kind, as initial inputs for a fuzzer.
 pub fn answer_seeds() -> Vec<Vec<u8>> {
-    let (node, operation, entry) = (record(), operation(), entry());
+    let node = record();
+    let operation = operation();
+    let entry = entry();
     let node_list = |news| NodeList {
         version: 9,
         news,

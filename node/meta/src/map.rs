@@ -155,7 +155,8 @@ pub(crate) fn end<S: State + ?Sized>(state: &mut S, ledger: &mut Ledger, group: 
 /// Returns the lowest generation that the map still accepts for each group that was ever reported. The value
 /// is `None` if the group was merged away.
 pub fn generations<S: State + ?Sized>(state: &S) -> BTreeMap<u64, Option<u64>> {
-    let (mut found, first) = (BTreeMap::new(), rows::single(Table::Groups));
+    let mut found = BTreeMap::new();
+    let first = rows::single(Table::Groups);
     rows::scan(
         state,
         Table::Groups,
@@ -224,7 +225,8 @@ fn judge(
     // Keep the known leader unless the report has a higher term. A term has only one leader, and a report
     // from an older term does not show the current one.
     if known.leader != NOBODY && term <= known.term {
-        (new.leader, new.term) = (known.leader, known.term);
+        new.leader = known.leader;
+        new.term = known.term;
     }
     if new == *known {
         Err(Verdict::Known)

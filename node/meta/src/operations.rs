@@ -31,9 +31,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let Planned {
             kind, group, node, ..
         } = planned;
-        let what = match is_of_first_rules(kind) {
-            true => format!("{kind} {group} on node {}", node.0),
-            false => format!("{kind} of range {} on node {}", group.0, node.0),
+        let what = if is_of_first_rules(kind) {
+            format!("{kind} {group} on node {}", node.0)
+        } else {
+            format!("{kind} of range {} on node {}", group.0, node.0)
         };
         match self.may_begin(&planned) {
             Ok(Some(id)) => Ok(Answer::Begun(id)),
@@ -50,9 +51,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 Ok(Answer::Begun(id))
             }
             Err(refused) => {
-                let inputs = match is_of_first_rules(kind) {
-                    true => what,
-                    false => format!("{what}: {}", planned.inputs),
+                let inputs = if is_of_first_rules(kind) {
+                    what
+                } else {
+                    format!("{what}: {}", planned.inputs)
                 };
                 self.note(JournalKind::Operation, false, inputs, refused.to_string());
                 Err(refused)
@@ -66,9 +68,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.node(planned.node)?;
         let running: Vec<Operation> = rows::all(self.state, Table::Running);
         if let Some(other) = running.iter().find(|other| other.planned.group == planned.group) {
-            return match other.planned == *planned {
-                true => Ok(Some(other.id)),
-                false => Err(Refused::Busy { id: other.id }),
+            return if other.planned == *planned {
+                Ok(Some(other.id))
+            } else {
+                Err(Refused::Busy { id: other.id })
             };
         }
         check_count(

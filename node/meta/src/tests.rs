@@ -81,7 +81,8 @@ fn report(node: u64, ranges: Vec<RangeDescriptor>) -> Command {
 }
 
 fn map_of(rows: &Rows) -> Vec<KnownRange> {
-    let (mut all, mut from) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut from = Vec::new();
     loop {
         let Answer::Ranges { ranges, next } = ask(rows, &Query::Ranges { from, limit: 2 }) else {
             panic!("no ranges");
@@ -310,11 +311,9 @@ fn a_split_is_learned_in_any_order_of_reports() {
         );
         rows
     };
-    let (old, left, right) = (
-        range(3, "m", None, 1),
-        range(3, "m", Some("t"), 2),
-        range(10, "t", None, 2),
-    );
+    let old = range(3, "m", None, 1);
+    let left = range(3, "m", Some("t"), 2);
+    let right = range(10, "t", None, 2);
     let mut rows = granted();
     apply(&mut rows, 1, &report(1, vec![left.clone(), right.clone()]));
     assert_eq!(shown(&rows), ["g2 [, m) 1", "g3 [m, t) 2", "g10 [t, ..) 2"]);
@@ -530,7 +529,8 @@ fn the_journal_and_the_ended_operations_are_bounded() {
             apply(&mut rows, id, &Command::Begin(planned(2, 1))),
             Answer::Begun(id)
         );
-        let (ending, reason) = (Ending::Failed, String::new());
+        let ending = Ending::Failed;
+        let reason = String::new();
         assert_eq!(
             apply(&mut rows, id, &Command::End { id, ending, reason }),
             Answer::Done
@@ -606,7 +606,8 @@ fn changes() -> impl Strategy<Value = Change> {
 /// New IDs start at 10.
 fn history(changes: &[Change]) -> (Vec<RangeDescriptor>, Vec<RangeDescriptor>) {
     let mut now = vec![range(2, "", Some("m"), 1), range(3, "m", None, 1)];
-    let (mut all, mut id) = (now.clone(), 10);
+    let mut all = now.clone();
+    let mut id = 10;
     for change in changes {
         match change {
             Change::Split(which, key) => {
@@ -758,7 +759,9 @@ proptest! {
             commands.push(Command::Begin(planned(2 + at % 3, at % 4)));
         }
         let replay = |batches: &[usize]| {
-            let (mut rows, mut answers, mut rest) = (Rows::new(), Vec::new(), &commands[..]);
+            let mut rows = Rows::new();
+            let mut answers = Vec::new();
+            let mut rest = &commands[..];
             for size in batches.iter().cycle() {
                 let (batch, later) = rest.split_at((*size).min(rest.len()));
                 let mut applier = Applier::begin(&mut rows);

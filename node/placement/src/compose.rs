@@ -58,13 +58,15 @@ pub(crate) fn hold(nodes: &BTreeMap<u64, Node>, ranges: &BTreeMap<u64, Range>) -
     let (live, all) = serving.fold((0, 0), |(live, all), (_, node)| {
         (live + usize::from(node.health == Health::Live), all + 1)
     });
-    match live * 2 > all {
-        true => String::new(),
-        false if all == 0 => "no node has joined the cluster yet".to_owned(),
-        false => format!(
+    if live * 2 > all {
+        String::new()
+    } else if all == 0 {
+        "no node has joined the cluster yet".to_owned()
+    } else {
+        format!(
             "only {live} of {} responded recently, but a majority is required",
             counted(all, "node")
-        ),
+        )
     }
 }
 
@@ -97,7 +99,8 @@ pub fn add_usage(
     usual.retain(|id, _| cluster_state.ranges.contains_key(id));
     for (id, range) in &mut cluster_state.ranges {
         if let Some(AverageUsage { used, .. }) = usual.get(id) {
-            (range.bytes, range.requests) = (used.bytes, used.requests);
+            range.bytes = used.bytes;
+            range.requests = used.requests;
             range.learners.clone_from(&used.learners);
         }
         range.learners.retain(|home| range.homes.contains(home));

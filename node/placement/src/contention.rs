@@ -59,7 +59,8 @@ impl Border {
             return true;
         }
         self.rate = self.waits as f64 / passed.as_secs_f64();
-        (self.period, self.waits) = (now, 0);
+        self.period = now;
+        self.waits = 0;
         self.rate > WAITS_MAX
     }
 }
@@ -155,9 +156,11 @@ mod tests {
     /// Returns a cluster with the adjacent ranges 2, 3 and 4 of 1 MiB each.
     fn three() -> ClusterState {
         let mut cluster_state = with_equal(cluster(&["a", "b", "c"]), 3);
-        (cluster_state.settings.ranges, cluster_state.split_bytes) = (16, 256 << 20);
+        cluster_state.settings.ranges = 16;
+        cluster_state.split_bytes = 256 << 20;
         for (id, range) in &mut cluster_state.ranges {
-            (range.bytes, range.next) = (1 << 20, (*id < 4).then_some(id + 1));
+            range.bytes = 1 << 20;
+            range.next = (*id < 4).then_some(id + 1);
         }
         cluster_state
     }
@@ -165,7 +168,8 @@ mod tests {
     /// Runs one round a second for 200 seconds, in which range 3 reports the counts `counts(second)`. Returns each
     /// merge with its second.
     fn merges(mut cluster_state: ClusterState, counts: impl Fn(u64) -> BorderWaits) -> Vec<(u64, Planned)> {
-        let (mut contention, start) = (Contention::default(), Instant::now());
+        let mut contention = Contention::default();
+        let start = Instant::now();
         let round = |second| {
             cluster_state.border_waits.insert(3, counts(second));
             contention.observe(&cluster_state, start + Duration::from_secs(second));
@@ -232,7 +236,8 @@ mod tests {
     #[test]
     fn only_a_merge_for_contention_keeps_its_range_together_for_an_hour() {
         let mut merge = running(OperationKind::MergeRange { into: GroupId(3) }, 4, 1);
-        (merge.state, merge.changed) = (OperationState::Ended(Ending::Done), 1000);
+        merge.state = OperationState::Ended(Ending::Done);
+        merge.changed = 1000;
         assert!(!is_kept_together(GroupId(3), std::slice::from_ref(&merge), 1000));
         // Other versions have stored this text.
         merge.planned.reason =

@@ -318,9 +318,10 @@ impl<'a> View<'a> {
             .range(range)
             .and_then(state)
             .and_then(|state| self.absence(range, id, state));
-        let leads = match self.leader(range) == Some(id) {
-            true => "it leads the range; ",
-            false => "",
+        let leads = if self.leader(range) == Some(id) {
+            "it leads the range; "
+        } else {
+            ""
         };
         let site = self.planning.site(id).expect("every node has a site");
         let why = match self.planning.nodes[site].flaw {
@@ -358,8 +359,10 @@ impl<'a> View<'a> {
 
     /// Explains why no replica of the range moves to node `to`, although that node is eligible.
     fn no_better(&self, at: usize, to: usize) -> String {
-        let (planning, placed) = (&self.planning, &self.planning.ranges[at]);
-        let (taker, homes) = (&planning.nodes[to], placed.homes.iter().copied());
+        let planning = &self.planning;
+        let placed = &self.planning.ranges[at];
+        let taker = &planning.nodes[to];
+        let homes = placed.homes.iter().copied();
         let as_far = |home: &usize| {
             let here = planning.crowd(at, *home, planning.nodes[*home].place);
             planning.crowd(at, *home, taker.place) <= here

@@ -36,7 +36,8 @@ fn done(cluster_state: &mut ClusterState, step: &Planned, balances: bool) {
         return;
     };
     let (comes, goes) = step.kind.changes(step.node);
-    let (comes, goes) = (comes.map(|node| node.0), goes.map(|node| node.0));
+    let comes = comes.map(|node| node.0);
+    let goes = goes.map(|node| node.0);
     let leads = (step.kind == OperationKind::TransferLeader).then_some(step.node.0);
     let Range { homes, leader, .. } = range;
     change(homes, leader, (comes, goes), leads);

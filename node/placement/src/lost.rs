@@ -16,7 +16,8 @@ impl Node {
 /// Returns the operator's advice for ranges with replicas on the nodes in `homes`, or `None` if
 /// `flotilla debug recover` declared none of those nodes lost.
 pub(crate) fn advice<'a>(homes: impl IntoIterator<Item = (u64, &'a Node)>) -> Option<String> {
-    let (mut lost, mut down) = (BTreeSet::new(), BTreeSet::new());
+    let mut lost = BTreeSet::new();
+    let mut down = BTreeSet::new();
     for (id, node) in homes {
         if node.is_declared_lost() {
             lost.insert(id);
@@ -24,9 +25,10 @@ pub(crate) fn advice<'a>(homes: impl IntoIterator<Item = (u64, &'a Node)>) -> Op
             down.insert(id);
         }
     }
-    let first = match down.is_empty() {
-        true => String::new(),
-        false => format!("Only {} can be started again. ", words::nodes(down)),
+    let first = if down.is_empty() {
+        String::new()
+    } else {
+        format!("Only {} can be started again. ", words::nodes(down))
     };
     (!lost.is_empty()).then(|| {
         format!(
@@ -57,7 +59,8 @@ mod tests {
 
     fn declare_lost(cluster_state: &mut ClusterState, id: u64, health: Health) {
         let node = cluster_state.nodes.get_mut(&id).unwrap();
-        (node.state, node.health) = (NodeState::Leaving, health);
+        node.state = NodeState::Leaving;
+        node.health = health;
         node.labels
             .insert(LOST_LABEL.to_owned(), "debug-recover".to_owned());
     }

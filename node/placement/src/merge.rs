@@ -74,7 +74,8 @@ fn candidates(cluster_state: &ClusterState) -> impl Iterator<Item = (u64, u64)> 
 
 fn merge(cluster_state: &ClusterState, left: u64, right: u64) -> Planned {
     let range = &cluster_state.ranges[&right];
-    let (kib, count) = (bytes(cluster_state, left, right) >> 10, count(cluster_state));
+    let kib = bytes(cluster_state, left, right) >> 10;
+    let count = count(cluster_state);
     Planned {
         kind: OperationKind::MergeRange { into: GroupId(left) },
         group: GroupId(right),
@@ -99,7 +100,8 @@ mod tests {
         cluster_state.settings.ranges = 16;
         let last = count as u64 + 1;
         for (id, range) in cluster_state.ranges.range_mut(2..) {
-            (range.bytes, range.requests) = (1 << 20, 1);
+            range.bytes = 1 << 20;
+            range.requests = 1;
             range.next = (*id < last).then_some(*id + 1);
         }
         cluster_state
@@ -107,7 +109,8 @@ mod tests {
 
     #[test]
     fn small_neighbours_merge_when_they_were_cold_for_long() {
-        let (mut cold, begun) = (MergeCandidates::default(), Instant::now());
+        let mut cold = MergeCandidates::default();
+        let begun = Instant::now();
         let mut cluster_state = small(30);
         cluster_state.ranges.get_mut(&9).expect("a range").bytes = 5;
         assert_eq!(cold.next(&cluster_state, begun), None);
@@ -129,7 +132,9 @@ mod tests {
 
     #[test]
     fn a_merge_that_failed_is_not_tried_again_at_once() {
-        let (mut cold, begun, cluster_state) = (MergeCandidates::default(), Instant::now(), small(30));
+        let mut cold = MergeCandidates::default();
+        let begun = Instant::now();
+        let cluster_state = small(30);
         cold.next(&cluster_state, begun);
         let first = cold.next(&cluster_state, begun + COLD).expect("it is time");
         let second = cold
@@ -141,7 +146,8 @@ mod tests {
     #[test]
     fn merges_keep_the_minimum_number_of_ranges_and_stop_while_paused() {
         let later = |cluster_state: &ClusterState| {
-            let (mut cold, begun) = (MergeCandidates::default(), Instant::now());
+            let mut cold = MergeCandidates::default();
+            let begun = Instant::now();
             cold.next(cluster_state, begun);
             cold.next(cluster_state, begun + COLD).is_some()
         };

@@ -330,9 +330,10 @@ fn check_room(now: &ClusterState, then: &ClusterState) -> Result<(), AdminError>
     // on those nodes, as they do just after `--replicas 5`.
     let can_host = |(id, node): &(&u64, &Node)| obstacle(&now.settings, **id, node).is_none();
     let most = most.max(now.nodes.iter().filter(can_host).count());
-    let needed = match then.settings.replicas > now.settings.replicas {
-        true => rule,
-        false => rule.min(most),
+    let needed = if then.settings.replicas > now.settings.replicas {
+        rule
+    } else {
+        rule.min(most)
     };
     let present = then
         .nodes
@@ -359,14 +360,11 @@ fn check_room(now: &ClusterState, then: &ClusterState) -> Result<(), AdminError>
         counted(hosts, "node"),
         counted(needed, "replica")
     );
-    let hint = match then.settings.require.is_empty() {
-        true => {
-            "add a node first (`flotilla start --join`), or lower the replica count (`flotilla balance \
+    let hint = if then.settings.require.is_empty() {
+        "add a node first (`flotilla start --join`), or lower the replica count (`flotilla balance \
              rules --replicas`)"
-        }
-        false => {
-            "give more nodes the required labels (`flotilla node label`), or first add a node that has them"
-        }
+    } else {
+        "give more nodes the required labels (`flotilla node label`), or first add a node that has them"
     };
     Err(conflict(why + &aside(&obstacles)).hint(hint))
 }

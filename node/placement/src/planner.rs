@@ -118,7 +118,8 @@ impl PlannerMemory {
             let has = |node: NodeId| range.is_some_and(|range| range.homes.contains(&node.0));
             if planned.kind.changes(planned.node).1.is_some_and(has) {
                 let (count, time) = self.failures.entry(planned.group.0).or_insert((0, now));
-                (*count, *time) = (*count + 1, now);
+                *count += 1;
+                *time = now;
             }
         }
     }
@@ -233,7 +234,8 @@ impl<M: MetaGroup> Planner<M> {
                 .extend(contended.or_else(|| begun.cold.next(&cluster_state, now)));
         }
         for (number, planned) in plan.steps.into_iter().enumerate() {
-            let (group, kind) = (planned.group, planned.kind);
+            let group = planned.group;
+            let kind = planned.kind;
             let balances = number >= plan.repairs;
             if balances && begun.last.contains_key(&group.0) {
                 continue;
@@ -268,7 +270,8 @@ impl<M: MetaGroup> Planner<M> {
                 .await?;
         }
         for (id, reason) in begun.gone(cluster_state, now) {
-            let (node, state) = (NodeId(id), NodeState::Left);
+            let node = NodeId(id);
+            let state = NodeState::Left;
             let left = Command::SetNode { node, state, reason };
             if self.order(cluster_state, &left).await?.is_some() {
                 tracing::info!(target: LOG_TARGET, node = id, "a node has left the cluster and can be shut down");
@@ -328,11 +331,10 @@ fn abort_reason(cluster_state: &ClusterState, operation: &Operation, silence: Du
             STUCK.as_secs() / 60
         ));
     }
-    let (kind, id) = (operation.planned.kind, operation.planned.node);
-    let (comes, leads) = (
-        kind.changes(id).0.is_some(),
-        kind == OperationKind::TransferLeader,
-    );
+    let kind = operation.planned.kind;
+    let id = operation.planned.node;
+    let comes = kind.changes(id).0.is_some();
+    let leads = kind == OperationKind::TransferLeader;
     let node = cluster_state.nodes.get(&id.0).filter(|_| comes || leads)?;
     match node.state {
         NodeState::Draining | NodeState::Leaving | NodeState::Left => {

@@ -233,9 +233,10 @@ impl<'a> PlanningState<'a> {
     /// That is `from` if it is live, and otherwise the range's leader, if there is one.
     pub(crate) fn sender(&self, at: Option<usize>, from: usize) -> usize {
         let leader = at.and_then(|at| self.ranges[at].leader);
-        match self.nodes[from].is_live {
-            true => from,
-            false => leader.unwrap_or(from),
+        if self.nodes[from].is_live {
+            from
+        } else {
+            leader.unwrap_or(from)
         }
     }
 
@@ -319,7 +320,8 @@ impl<'a> PlanningState<'a> {
 
     /// Returns the average weight of `load` over the nodes for which `may` holds.
     pub(crate) fn average(&self, may: fn(&Site<'_>) -> bool, load: fn(&Site<'_>) -> Load) -> Weight {
-        let (mut sum, mut count) = (Weight::default(), 0);
+        let mut sum = Weight::default();
+        let mut count = 0;
         for node in self.nodes.iter().filter(|node| may(node)) {
             sum += load(node).weight;
             count += 1;

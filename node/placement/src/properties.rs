@@ -32,7 +32,8 @@ fn is_live(cluster_state: &ClusterState, node: u64) -> bool {
 }
 
 fn check_step(cluster_state: &ClusterState, step: &Planned) {
-    let (range, node) = (&cluster_state.ranges[&step.group.0], step.node.0);
+    let range = &cluster_state.ranges[&step.group.0];
+    let node = step.node.0;
     let (comes, goes) = step.kind.changes(step.node);
     let before: BTreeSet<u64> = range.homes.iter().copied().collect();
     let mut after = before.clone();
@@ -245,20 +246,24 @@ proptest! {
         let mut cluster_state = cluster(&zones.iter().map(|zone| &zone[..]).collect::<Vec<_>>());
         for (id, (bytes, _)) in (2..).zip(&loads) {
             let homes: BTreeSet<u64> = (0..3).map(|at| (id + at) % nodes + 1).collect();
-            let (homes, bytes) = (homes.into_iter().collect::<Vec<_>>(), *bytes);
+            let homes = homes.into_iter().collect::<Vec<_>>();
+            let bytes = *bytes;
             cluster_state.ranges.insert(id, Range { leader: Some(homes[0]), homes, bytes, ..Range::default() });
         }
         let mut gone: BTreeSet<(u64, u64, u64)> = BTreeSet::new();
         for (round, noise) in noise.into_iter().enumerate() {
             for ((range, (_, requests)), noise) in cluster_state.ranges.values_mut().zip(&loads).zip(noise) {
-                (range.requests, range.moves) = (requests * noise / 100, 0);
+                range.requests = requests * noise / 100;
+                range.moves = 0;
             }
             let (steps, then, _) = forecast(&cluster_state, 10_000);
             cluster_state = then;
             // Skip the first round, in which the cluster reaches its initial balance.
             for step in steps.iter().filter(|_| round > 0) {
                 if let OperationKind::MoveReplica { from } = step.kind {
-                    let (range, from, to) = (step.group.0, from.0, step.node.0);
+                    let range = step.group.0;
+                    let from = from.0;
+                    let to = step.node.0;
                     prop_assert!(!gone.contains(&(range, to, from)), "range {range}: {from} -> {to} again");
                     gone.insert((range, from, to));
                 }

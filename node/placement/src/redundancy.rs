@@ -22,7 +22,8 @@ pub(crate) fn verdict(cluster_state: &ClusterState) -> Verdict {
     for (id, node) in &cluster_state.nodes {
         facts.nodes.entry(*id).or_default().state = node.state;
     }
-    (facts.replicas, facts.is_confirmed) = (cluster_state.settings.replicas, true);
+    facts.replicas = cluster_state.settings.replicas;
+    facts.is_confirmed = true;
     judge(facts)
 }
 
@@ -34,7 +35,8 @@ pub(crate) fn zone_dependence(cluster_state: &ClusterState) -> BTreeMap<String, 
     ideal.facts = None;
     ideal.nodes.retain(|_, node| node.state != NodeState::Left);
     for node in ideal.nodes.values_mut() {
-        (node.state, node.health) = (NodeState::Joined, Health::Live);
+        node.state = NodeState::Joined;
+        node.health = Health::Live;
         node.unfit.clear();
     }
     ideal.ranges.values_mut().for_each(|range| range.barred.clear());
@@ -89,7 +91,8 @@ fn presumed_facts(cluster_state: &ClusterState) -> Facts {
 /// Describes when the missing replicas will be replaced. Returns `None` if none is missing, or if no repair
 /// is needed or possible.
 pub fn outlook(cluster_state: &ClusterState, verdict: &Verdict) -> Option<String> {
-    let (counts, mut down) = (verdict.counts(), verdict.nodes_down());
+    let counts = verdict.counts();
+    let mut down = verdict.nodes_down();
     down.retain(|id| !cluster_state.maintenance.contains_key(id));
     if counts.short == 0 || counts.no_majority > 0 || !cluster_state.hold.is_empty() {
         return None;
@@ -102,7 +105,8 @@ pub fn outlook(cluster_state: &ClusterState, verdict: &Verdict) -> Option<String
             counted(count, "new replica")
         ));
     }
-    let (mut then, mut seconds) = (cluster_state.clone(), 0);
+    let mut then = cluster_state.clone();
+    let mut seconds = 0;
     for (_, node) in then.nodes.iter_mut().filter(|(id, _)| down.contains(id)) {
         seconds = seconds.max(match node.health {
             Health::Live => cluster_state.dead_after,

@@ -93,7 +93,9 @@ pub(crate) struct Scale {
 
 impl Scale {
     pub(crate) fn of<'a>(ranges: impl Iterator<Item = &'a Range>, nodes: usize) -> Scale {
-        let (mut count, mut bytes, mut requests) = (0, 0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut requests = 0;
         for range in ranges {
             count += 1;
             bytes += u128::from(range.bytes);

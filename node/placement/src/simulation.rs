@@ -282,7 +282,8 @@ impl World {
     }
 
     fn begin(&mut self, plan: Plan) -> usize {
-        let (now, count) = (self.now, plan.steps.len());
+        let now = self.now;
+        let count = plan.steps.len();
         for (at, planned) in plan.steps.into_iter().enumerate() {
             let range = planned.group.0;
             let takes = match planned.kind {
@@ -395,7 +396,8 @@ impl World {
                 event,
                 ..
             } = minute;
-            let (replicas, leaders) = (minute.replicas, minute.leaders);
+            let replicas = minute.replicas;
+            let leaders = minute.leaders;
             let _ = writeln!(
                 csv,
                 "{at},{repairs},{moves},{transfers},{replicas:.3},{leaders:.3},{}",

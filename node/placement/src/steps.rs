@@ -276,9 +276,10 @@ pub fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
     let (lost, others): (Vec<ReplicaId>, Vec<ReplicaId>) =
         learners.partition(|id| group.cannot_catch_up(*id, nodes));
     let wanted = wanted(id, nodes.places.len(), nodes.wanted);
-    let otherwise = match homes.len() < wanted || !lost.is_empty() {
-        true => add(&homes, nodes),
-        false => Step::Nothing,
+    let otherwise = if homes.len() < wanted || !lost.is_empty() {
+        add(&homes, nodes)
+    } else {
+        Step::Nothing
     };
     match (&otherwise, lost.first()) {
         (Step::Add(..), Some(lost)) => return Step::Change(vec![MemberChange::Remove(*lost)]),
@@ -293,9 +294,10 @@ pub fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
         .into_iter()
         .take(voters.saturating_sub(membership.voters.len()));
     let promoted: Vec<MemberChange> = promoted.map(MemberChange::Promote).collect();
-    match promoted.is_empty() {
-        true => otherwise,
-        false => Step::Change(promoted),
+    if promoted.is_empty() {
+        otherwise
+    } else {
+        Step::Change(promoted)
     }
 }
 
@@ -499,7 +501,8 @@ mod tests {
     /// Runs an operation on a group that replica 1 leads at first, applying each step immediately. Returns
     /// the steps and the final status.
     fn played(kind: OperationKind, node: u64, mut status: Status) -> (Vec<String>, Status) {
-        let (planned, nodes) = (planned(kind, node), nodes(&[None; 5]));
+        let planned = planned(kind, node);
+        let nodes = nodes(&[None; 5]);
         let mut story = Vec::new();
         for _ in 0..10 {
             let changes = match carry_out(&planned, &status, &nodes) {
@@ -507,7 +510,8 @@ mod tests {
                 Step::Change(changes) => changes,
                 Step::HandOver(successor) => {
                     story.push(format!("{} leads", successor.0));
-                    (status.id, status.leader) = (successor, Some(successor));
+                    status.id = successor;
+                    status.leader = Some(successor);
                     let others = status.membership.nodes.keys().filter(|id| **id != successor);
                     status.peers = others.map(|id| peer(id.0)).collect();
                     continue;
@@ -620,7 +624,8 @@ mod tests {
     fn a_voter_goes_only_together_with_the_promotion_of_a_learner_that_is_there() {
         let (story, _) = played(OperationKind::RemoveReplica, 3, group(&[1, 2, 3], &[4]));
         assert_eq!(story, ["[Promote(ReplicaId(4)), Remove(ReplicaId(3))]", "Done"]);
-        let (removal, mut nodes) = (planned(OperationKind::RemoveReplica, 3), nodes(&[None; 5]));
+        let removal = planned(OperationKind::RemoveReplica, 3);
+        let mut nodes = nodes(&[None; 5]);
         let mut empty = group(&[1, 2, 3], &[4]);
         empty.peers[2].sending = Sending::Snapshot;
         assert_eq!(carry_out(&removal, &empty, &nodes), Step::Wait);

@@ -75,7 +75,8 @@ pub(crate) fn running(kind: OperationKind, range: u64, node: u64) -> Operation {
 /// it, and `2: 3 leads` transfers leadership to node 3.
 fn format_steps(steps: &[Planned]) -> Vec<String> {
     let told = steps.iter().map(|step| {
-        let (range, node) = (step.group.0, step.node.0);
+        let range = step.group.0;
+        let node = step.node.0;
         match step.kind {
             OperationKind::MoveReplica { from } => format!("{range}: {} -> {node}", from.0),
             OperationKind::RemoveReplica => format!("{range}: -{node}"),

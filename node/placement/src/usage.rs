@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn small_jumps_are_smoothed_and_old_samples_expire() {
-        let (mut usual, start) = (AverageUsage::default(), Instant::now());
+        let mut usual = AverageUsage::default();
+        let start = Instant::now();
         let mut follow = |second, requests| {
             let used = Used {
                 requests,
@@ -122,7 +123,9 @@ mod tests {
             replicas: 7,
             ..Usage::default()
         };
-        let (node, start, end) = (1, 2, 3);
+        let node = 1;
+        let start = 2;
+        let end = 3;
         let new = Usage {
             border_waits: BTreeMap::from([(5, BorderWaits { node, start, end })]),
             ..old.clone()

@@ -44,11 +44,13 @@ pub fn size(bytes: u64) -> String {
     if bytes < 1024 {
         return counted(bytes as usize, "byte");
     }
-    let (mut value, mut unit) = (bytes as f64 / 1024.0, "KiB");
+    let mut value = bytes as f64 / 1024.0;
+    let mut unit = "KiB";
     for larger in ["MiB", "GiB", "TiB"] {
         // Switch to the larger unit from 1023.95 on, because such a value would be printed as 1024.
         if value >= 1023.95 {
-            (value, unit) = (value / 1024.0, larger);
+            value /= 1024.0;
+            unit = larger;
         }
     }
     format!("{} {unit}", (value * 10.0).round() / 10.0)

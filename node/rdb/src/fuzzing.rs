@@ -80,14 +80,12 @@ pub fn samples(length: u64) -> Vec<(Key, Vec<Element>)> {
                     count: at,
                 })
                 .collect();
-            let (last, consumers) = (
-                (u64::MAX, 0),
-                vec![Consumer {
-                    name: text(1),
-                    seen: 7,
-                    pending,
-                }],
-            );
+            let last = (u64::MAX, 0);
+            let consumers = vec![Consumer {
+                name: text(1),
+                seen: 7,
+                pending,
+            }];
             elements.push(Element::Counters(StreamCounters {
                 last,
                 max_deleted: (0, 0),

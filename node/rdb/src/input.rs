@@ -96,7 +96,8 @@ impl<'r> Input<'r> {
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
-        let (mut array, mut filled) = ([0; N], 0);
+        let mut array = [0; N];
+        let mut filled = 0;
         self.consume(N as u64, |part| {
             array[filled..][..part.len()].copy_from_slice(part);
             filled += part.len();
@@ -195,7 +196,8 @@ fn decompress(mut input: &[u8], length: usize) -> Option<Vec<u8>> {
     while out.len() <= length
         && let Some(control) = input.split_off_first()
     {
-        let (mut count, low_bits) = (usize::from(control >> 5), usize::from(control & 0x1f));
+        let mut count = usize::from(control >> 5);
+        let low_bits = usize::from(control & 0x1f);
         if count == 0 {
             out.extend_from_slice(input.split_off(..=low_bits)?);
             continue;
@@ -203,7 +205,8 @@ fn decompress(mut input: &[u8], length: usize) -> Option<Vec<u8>> {
             count += usize::from(*input.split_off_first()?);
         }
         let distance = (low_bits << 8 | usize::from(*input.split_off_first()?)) + 1;
-        let (start, end) = (out.len().checked_sub(distance)?, out.len() + count + 2);
+        let start = out.len().checked_sub(distance)?;
+        let end = out.len() + count + 2;
         // A match may overlap its own output, and then repeats it.
         while out.len() < end {
             out.extend_from_within(start..out.len().min(start + end - out.len()));

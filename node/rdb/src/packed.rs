@@ -31,7 +31,8 @@ pub(crate) struct PackedList {
 impl PackedList {
     /// Checks the header and the end of `list`.
     pub(crate) fn open(packing: Packing, mut list: Bytes) -> Option<PackedList> {
-        let (length, first) = (list.len(), list.try_get_u32_le().ok()? as usize);
+        let length = list.len();
+        let first = list.try_get_u32_le().ok()? as usize;
         if packing == Packing::Integers {
             let count = list.try_get_u32_le().ok()? as usize;
             let is_valid = matches!(first, 2 | 4 | 8) && list.len() == count * first;
@@ -92,7 +93,8 @@ impl PackedList {
     }
 
     fn listpack_item(&mut self) -> Option<Item> {
-        let (before, first) = (self.rest.len(), self.byte()?);
+        let before = self.rest.len();
+        let first = self.byte()?;
         let item = match first {
             0x00..0x80 => Item::Integer(first.into()),
             0x80..0xc0 => self.take(usize::from(first & 0x3f))?,

@@ -37,14 +37,16 @@ pub fn read_file(file: &mut dyn Read, visit: Visit<'_>) -> Result<(), Error> {
     if ![computed, 0].contains(&u64::from_le_bytes(input.array()?)) {
         return Err(input.damaged("the contents do not match the checksum"));
     }
-    match input.has_more()? {
-        true => Err(input.damaged("other data, such as an append-only log, follows the snapshot")),
-        false => Ok(()),
+    if input.has_more()? {
+        Err(input.damaged("other data, such as an append-only log, follows the snapshot"))
+    } else {
+        Ok(())
     }
 }
 
 fn read_records(input: &mut Input<'_>, version: u16, visit: Visit<'_>) -> Result<(), Error> {
-    let (mut database, mut deadline) = (0, None);
+    let mut database = 0;
+    let mut deadline = None;
     loop {
         input.has_skipped = false;
         match input.byte()? {

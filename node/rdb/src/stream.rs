@@ -30,7 +30,8 @@ pub(crate) fn read(input: &mut Input<'_>, encoding: u8, emit: Emit<'_>) -> Resul
     };
     if encoding >= STREAM_WITH_COUNTERS {
         let _first = read_id(input)?;
-        (counters.max_deleted, counters.added) = (read_id(input)?, input.number()?);
+        counters.max_deleted = read_id(input)?;
+        counters.added = input.number()?;
     }
     emit(Element::Counters(counters))?;
     input.repeat(|input| emit(Element::Group(read_group(input, encoding)?)))?;
@@ -56,7 +57,8 @@ fn id_in(bytes: [u8; 16]) -> EntryId {
 }
 
 fn read_listpack(input: &mut Input<'_>, emit: Emit<'_>) -> Result<(), Error> {
-    let (base, list) = (input.string()?, input.string()?);
+    let base = input.string()?;
+    let list = input.string()?;
     if input.has_skipped {
         return Ok(());
     }
@@ -82,7 +84,8 @@ fn counted_strings(list: &mut PackedList, each: i64) -> Option<Vec<Bytes>> {
 }
 
 fn common_fields(list: &mut PackedList) -> Option<Vec<Bytes>> {
-    let (_entries, _deleted) = (list.integer()?, list.integer()?);
+    let _entries = list.integer()?;
+    let _deleted = list.integer()?;
     let fields = counted_strings(list, 1)?;
     (list.integer()? == 0).then_some(fields)
 }
@@ -104,18 +107,24 @@ fn entry(list: &mut PackedList, base: EntryId, common: Option<&[Bytes]>) -> Opti
 }
 
 fn read_group(input: &mut Input<'_>, encoding: u8) -> Result<Group, Error> {
-    let (name, last_delivered) = (input.string()?, read_id(input)?);
+    let name = input.string()?;
+    let last_delivered = read_id(input)?;
     let entries_read = (encoding >= STREAM_WITH_COUNTERS)
         .then(|| input.number())
         .transpose()?;
-    let (mut unowned, mut consumers) = (BTreeMap::new(), Vec::new());
+    let mut unowned = BTreeMap::new();
+    let mut consumers = Vec::new();
     input.repeat(|input| {
-        let (id, time, count) = (id_in(input.array()?), input.time()?, input.number()?);
+        let id = id_in(input.array()?);
+        let time = input.time()?;
+        let count = input.number()?;
         unowned.insert(id, Delivery { id, time, count });
         Ok(())
     })?;
     input.repeat(|input| {
-        let (name, seen, mut pending) = (input.string()?, input.time()?, Vec::new());
+        let name = input.string()?;
+        let seen = input.time()?;
+        let mut pending = Vec::new();
         if encoding >= STREAM_WITH_ACTIVITY {
             input.time()?;
         }

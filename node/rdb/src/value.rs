@@ -185,7 +185,8 @@ fn parse_score(text: &[u8]) -> Option<f64> {
 
 /// Skips a sparse array of Redis 8.8, each of whose elements has an index, a type and a value.
 fn skip_array(input: &mut Input<'_>) -> Result<(), Error> {
-    let (count, has_cursor) = (input.number()?, input.number()?);
+    let count = input.number()?;
+    let has_cursor = input.number()?;
     input.skip_numbers(has_cursor)?;
     (0..count).try_for_each(|_| match (input.number()?, input.number()?) {
         (_, 0 | 3) => input.string().map(drop),

@@ -61,7 +61,9 @@ impl Writer {
     /// Begins a key that has `length` elements, apart from a stream's counters and groups. `has_deadlines`
     /// must be set for a hash whose fields have any.
     pub fn begin(&mut self, key: &Key, length: u64, has_deadlines: bool) {
-        (self.kind, self.counts, self.has_deadlines) = (key.kind, (length, 0), has_deadlines);
+        self.kind = key.kind;
+        self.counts = (length, 0);
+        self.has_deadlines = has_deadlines;
         if self.is_file && self.database != Some(key.database) {
             self.database = Some(key.database);
             self.out.put_u8(numbers::DATABASE);
@@ -149,9 +151,10 @@ impl Writer {
 
     /// Returns the rest of the output, which ends with the checksum.
     pub fn finish(mut self) -> Vec<u8> {
-        match self.is_file {
-            true => self.out.put_u8(numbers::END),
-            false => self.out.put_u16_le(VERSION),
+        if self.is_file {
+            self.out.put_u8(numbers::END);
+        } else {
+            self.out.put_u16_le(VERSION);
         }
         let mut rest = self.take();
         rest.put_u64_le(self.digest.finalize());
@@ -182,18 +185,18 @@ impl Writer {
 
     /// Writes the buffered entries. The fields of the first one are the common fields (see `stream.rs`).
     fn listpack(&mut self) {
-        let (entries, mut list) = (std::mem::take(&mut self.entries), ListpackWriter::default());
-        let (base, common) = (entries[0].0, entries[0].1.iter().step_by(2));
+        let entries = std::mem::take(&mut self.entries);
+        let mut list = ListpackWriter::default();
+        let base = entries[0].0;
+        let common = entries[0].1.iter().step_by(2);
         for count in [entries.len(), 0, common.len()] {
             list.integer(count as i64);
         }
         common.clone().for_each(|name| list.string(name));
         list.integer(0);
         for (id, fields) in &entries {
-            let (is_common, count) = (
-                fields.iter().step_by(2).eq(common.clone()),
-                fields.len() as i64 / 2,
-            );
+            let is_common = fields.iter().step_by(2).eq(common.clone());
+            let count = fields.len() as i64 / 2;
             list.integer(if is_common { numbers::HAS_COMMON_FIELDS } else { 0 });
             list.integer(id.0.wrapping_sub(base.0).cast_signed());
             list.integer(id.1.wrapping_sub(base.1).cast_signed());

@@ -204,7 +204,8 @@ impl Expiries {
 
     /// Returns how far the time that this node would give the group as its leader is ahead of the node's own time.
     pub fn range_ahead_ms(&self, group: GroupId, now: Instant, shown: Stamp) -> i64 {
-        let (timed, ahead) = (self.of(group), self.wall.ahead(now, shown));
+        let timed = self.of(group);
+        let ahead = self.wall.ahead(now, shown);
         let is_free = timed.next.load(Ordering::Relaxed) == NEVER;
         // Use a copy of the range clock, because `stamp` changes it and no timestamp is issued here.
         let time = { *lock(&timed.pace) }.stamp(now, (ahead, &self.wall), is_free);
@@ -275,7 +276,8 @@ impl Machine {
             .expect("groups are opened before they apply");
         let generation = local.range.generation;
         let before = (local.last_change, local.is_fenced, local.feeds.is_some());
-        let (mut left, answered) = (entries, answers.len());
+        let mut left = entries;
+        let answered = answers.len();
         while !left.is_empty() {
             let usual = left.iter().position(is_of_the_range);
             let (usual, rest) = left.split_at(usual.unwrap_or(left.len()));
@@ -488,13 +490,15 @@ impl StateMachine for Machine {
     }
 
     fn tell_time(&mut self, now: Instant) {
-        (self.now, self.wall_ahead) = (now, None);
+        self.now = now;
+        self.wall_ahead = None;
         self.installs.start(now);
         self.watch.trace.turn();
     }
 
     fn stamp(&mut self, group: GroupId, wall: Stamp) -> Stamp {
-        let (now, clock) = (self.now, &self.watch.expiries.wall);
+        let now = self.now;
+        let clock = &self.watch.expiries.wall;
         let Some(local) = self.groups.get(&group) else {
             return wall;
         };
@@ -570,7 +574,8 @@ impl StateMachine for Machine {
             state: &mut self.state,
             group,
         };
-        let (barred, frozen) = (audits::load_barred(&rows), Frozen::load(&rows));
+        let barred = audits::load_barred(&rows);
+        let frozen = Frozen::load(&rows);
         let GroupTimers {
             next: expiry,
             cleanup,
@@ -670,7 +675,8 @@ impl LocalGroup {
         } else if self.frozen.is_some() || self.repairs.is_unfinished() {
             return Queried::Answer(kv::answer::failed(kv::Failure::WrongRange));
         }
-        let (time, span) = (self.repairs.time(stamp), self.range.span());
+        let time = self.repairs.time(stamp);
+        let span = self.range.span();
         Queried::Answer(match Capture::decode(query) {
             _ if group == GroupId::META => meta::evaluate(rows, query),
             Some(capture) => self.capture(rows, &capture, time).encode(),
@@ -698,7 +704,8 @@ impl LocalGroup {
         answers: &mut Vec<Bytes>,
         view: &View,
     ) {
-        let (interests, group) = (view.interests(), self.range.group);
+        let interests = view.interests();
+        let group = self.range.group;
         let is_on = interests.journal.is_on() && group != GroupId::META;
         let (changed, notices) = self.apply(
             state,
@@ -739,8 +746,11 @@ impl LocalGroup {
             return Default::default();
         };
         applier.keep_notices(keeps_notices);
-        let (mut members, mut changes) = (None, 0);
-        let (mut commands, mut bytes, answered) = (0, 0, answers.len());
+        let mut members = None;
+        let mut changes = 0;
+        let mut commands = 0;
+        let mut bytes = 0;
+        let answered = answers.len();
         for entry in entries {
             answers.push(match &entry.payload {
                 Payload::Command(stamp, payload) => {
@@ -796,16 +806,19 @@ impl LocalGroup {
     }
 
     fn publish(&mut self, range_stats: RangeStats) {
-        let next = match self.repairs.is_unfinished() {
+        let next = if self.repairs.is_unfinished() {
             // An expiry time of 0 is due at once, so the leader proposes the next step of the clock repair.
-            true => 0,
-            false => range_stats.next_expiry.unwrap_or(NEVER),
+            0
+        } else {
+            range_stats.next_expiry.unwrap_or(NEVER)
         };
         self.expiry.store(next, Ordering::Relaxed);
         self.cleanup.publish(&range_stats);
         self.load.weighs(range_stats.bytes);
-        (self.row_bytes, self.last_change) = (range_stats.row_bytes, range_stats.last_change);
-        (self.is_fenced, self.feeds) = (range_stats.is_fenced, range_stats.feeds);
+        self.row_bytes = range_stats.row_bytes;
+        self.last_change = range_stats.last_change;
+        self.is_fenced = range_stats.is_fenced;
+        self.feeds = range_stats.feeds;
         self.change_bytes = range_stats.largest_change.max(self.change_bytes * 255 / 256);
     }
 }

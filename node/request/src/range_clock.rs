@@ -100,7 +100,8 @@ impl WallClock {
     /// Returns the offset of this clock from the monotonic clock at `now`, after slewing it towards the
     /// system clock's reading `shown`.
     pub fn ahead(&self, now: Instant, shown: Stamp) -> i64 {
-        let (shown, since) = (shown_ahead(now, shown), millis(now));
+        let shown = shown_ahead(now, shown);
+        let since = millis(now);
         let mut known = self.lock();
         let ours = known.ours.get_or_insert(SteadyClock { ahead: shown, since });
         ours.approach(shown, since);
@@ -193,7 +194,8 @@ pub struct RangeClock {
 impl RangeClock {
     /// Creates the range clock of a group whose group clock reads `clock` at the instant `now`.
     pub fn new(clock: Stamp, now: Instant) -> RangeClock {
-        let (clock, now) = (signed(clock), millis(now));
+        let clock = signed(clock);
+        let now = millis(now);
         let time = SteadyClock {
             ahead: clock - now,
             since: now,
@@ -221,7 +223,8 @@ impl RangeClock {
     /// An entry can arrive late but never early. A timestamp ahead of the estimate is therefore adopted at
     /// once, while a follower that falls behind keeps nearly the time that it had.
     pub fn applied(&mut self, stamp: Stamp, now: Instant) {
-        let (stamp, now) = (signed(stamp), millis(now));
+        let stamp = signed(stamp);
+        let now = millis(now);
         self.clock = self.clock.max(stamp);
         if stamp > self.given {
             let ahead = stamp - now;
@@ -255,7 +258,8 @@ impl RangeClock {
             moments: 1,
         });
         if self.time.ahead - ahead <= LATE_MAX && now - heard.last >= LATE_MAX {
-            (heard.last, heard.moments) = (now, heard.moments.saturating_add(1));
+            heard.last = now;
+            heard.moments = heard.moments.saturating_add(1);
         }
         self.heard = Some(heard);
     }
@@ -353,7 +357,8 @@ mod tests {
 
     /// Asserts that the range's time advanced by the real elapsed time, within 1%.
     fn assert_passed(from: (i64, i64), to: (i64, i64)) {
-        let (real, seen) = (to.0 - from.0, to.1 - from.1);
+        let real = to.0 - from.0;
+        let seen = to.1 - from.1;
         let most = real / SLEW + LATE_MAX;
         assert!((seen - real).abs() <= most, "{seen} ms in {real}");
     }
@@ -402,7 +407,8 @@ mod tests {
     #[test]
     fn a_new_leader_continues_with_the_time_of_the_old_one() {
         for wrong in [HOUR, -HOUR] {
-            let (mut old, mut new) = (Node::new(wrong), Node::new(0));
+            let mut old = Node::new(wrong);
+            let mut new = Node::new(0);
             new.wall.record_time(NodeId(1), at(500), old.shown(500));
             let written = old.lead(1000);
             new.follow(written, 1100);

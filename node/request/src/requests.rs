@@ -593,8 +593,10 @@ impl Shared {
     }
 
     fn dispatch_here(&self, mut open: OpenRequest) {
-        (open.place, open.attempt.is_queued) = (Place::Here, false);
-        let (group, kind) = (open.group, open.request.kind);
+        open.place = Place::Here;
+        open.attempt.is_queued = false;
+        let group = open.group;
+        let kind = open.request.kind;
         let payload = open.request.payload.clone();
         match self.table.insert(open) {
             Ok(number) => self.push_request(group, kind, payload, self.ticket(number)),
@@ -610,9 +612,10 @@ impl Shared {
         if kind == Kind::Read && group != GroupId::META {
             self.view.interests().on_read(&payload);
         }
-        match kind == Kind::Write && group != GroupId::META && is_message(&payload) {
-            true => self.push_message(group, payload, ticket),
-            false => self.push_unless_reserved(group, kind, payload, ticket),
+        if kind == Kind::Write && group != GroupId::META && is_message(&payload) {
+            self.push_message(group, payload, ticket);
+        } else {
+            self.push_unless_reserved(group, kind, payload, ticket);
         }
     }
 
@@ -631,7 +634,8 @@ impl Shared {
         if open.request.payload.len() > FORWARDED_BYTES_MAX {
             return self.refuse(open, Refusal::TooLarge);
         }
-        let (group, kind) = (open.group, open.request.kind);
+        let group = open.group;
+        let kind = open.request.kind;
         let is_fenced = kind == Kind::Write;
         #[cfg(any(test, feature = "testing"))]
         let is_fenced = is_fenced && self.without_fences.get().is_none();
@@ -642,9 +646,10 @@ impl Shared {
             is_inquiry,
             ..Attempt::default()
         };
-        let payload = match is_inquiry {
-            true => Bytes::new(),
-            false => open.request.payload.clone(),
+        let payload = if is_inquiry {
+            Bytes::new()
+        } else {
+            open.request.payload.clone()
         };
         let commands = if is_inquiry {
             0
@@ -656,7 +661,8 @@ impl Shared {
             Err(open) => return self.refuse(*open, Refusal::Overloaded),
         };
         self.metrics.requests.forwarded.inc_by(commands);
-        let (shared, ticket) = (self.arc(), self.ticket(number));
+        let shared = self.arc();
+        let ticket = self.ticket(number);
         let done = Box::new(move |answered| match forward::result_of(answered) {
             CallResult::Ended(outcome) => ticket.answer(outcome),
             CallResult::Begun(begun) => shared.fetch((path, group), IncomingResponse::begin(&begun), ticket),
@@ -680,9 +686,10 @@ impl Shared {
     /// is dead, whereas a write would have an unknown outcome.
     fn fence(&self, path: Path, group: GroupId) -> Fence {
         let is_idle = self.reach().is_idle(path, (self.now)());
-        self.issuer.issue(match is_idle {
-            true => Tenure::UNKNOWN,
-            false => self.issuer.tenure(group, path.to),
+        self.issuer.issue(if is_idle {
+            Tenure::UNKNOWN
+        } else {
+            self.issuer.tenure(group, path.to)
         })
     }
 
@@ -695,9 +702,10 @@ impl Shared {
             return;
         };
         self.learn_leader(&open);
-        match open.attempt.is_inquiry && is_wanted(&open.ticket) {
-            true => self.dispatch(open),
-            false => self.dispatch_again(open),
+        if open.attempt.is_inquiry && is_wanted(&open.ticket) {
+            self.dispatch(open);
+        } else {
+            self.dispatch_again(open);
         }
     }
 
@@ -824,7 +832,8 @@ impl Shared {
             Refusal::NotLeader(Some(leader)) if leader != asked => {
                 routes.learn_leader(open.group, Some(leader));
                 if !open.has_followed && self.path_to(leader, open.group).is_some() {
-                    (open.has_followed, open.refusals) = (true, open.refusals.max(1));
+                    open.has_followed = true;
+                    open.refusals = open.refusals.max(1);
                     return self.dispatch_again(open);
                 }
             }

@@ -316,7 +316,8 @@ impl View {
     /// leader.
     pub fn end(&self, group: GroupId) {
         if let Some(mut known) = self.shared.here.get_mut(&group) {
-            (known.leadership, known.phase) = (None, Phase::Ended);
+            known.leadership = None;
+            known.phase = Phase::Ended;
         }
     }
 
@@ -435,7 +436,8 @@ impl View {
         let mut known = self.shared.here.entry(group).or_default();
         let before = known.leader();
         change(&mut known);
-        let (has_range, leader) = (known.range.is_some(), known.leader());
+        let has_range = known.range.is_some();
+        let leader = known.leader();
         drop(known); // Unlock the group's entry before calling the listeners, because they may read it.
         if leader.is_some() && leader != before {
             tracing::debug!(target: LOG_TARGET, %group, leader = leader.map(|node| node.0), "a group has a new leader");

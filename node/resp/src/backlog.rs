@@ -219,7 +219,8 @@ impl AnswerSink for CountingSink {
     }
 
     fn answer(&self, number: u64, outcome: Outcome) {
-        let (account, bytes) = (&self.account, counted_bytes(&outcome));
+        let account = &self.account;
+        let bytes = counted_bytes(&outcome);
         if bytes == 0 {
             return self.inner.answer(number, outcome);
         }
@@ -227,9 +228,10 @@ impl AnswerSink for CountingSink {
             return self.inner.answer(number, Outcome::Answered(Bytes::new()));
         }
         account.replace(0, bytes);
-        match account.is_closed() {
-            true => account.replace(bytes, 0),
-            false => self.inner.answer(number, outcome),
+        if account.is_closed() {
+            account.replace(bytes, 0);
+        } else {
+            self.inner.answer(number, outcome);
         }
     }
 }

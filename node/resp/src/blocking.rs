@@ -102,7 +102,8 @@ impl Run {
     async fn repeat(&mut self) -> Result<Outcome, Interruption> {
         let waiter = self.command.waiter.clone();
         // The first look has no deadline, because even a very short timeout must find the elements that exist.
-        let (mut deadline, mut first_failure) = (None, None);
+        let mut deadline = None;
+        let mut first_failure = None;
         let interruption = loop {
             let mut states = BTreeMap::new();
             let mut finding = tokio::select! {

@@ -103,7 +103,8 @@ impl Bus {
         let mut outbox = self.outbox();
         let now = Instant::now();
         change(&mut outbox, now);
-        let (arrived, batches) = (outbox.settle(now), outbox.batches(now));
+        let arrived = outbox.settle(now);
+        let batches = outbox.batches(now);
         drop(outbox);
         arrived.into_iter().for_each(|(done, receivers)| done(receivers));
         for (flight, batch) in batches {
@@ -167,7 +168,8 @@ impl Bus {
         let run = async move { done(bus.respond(request).await) };
         let Some(runtime) = &self.runtime else {
             // The future waits for nothing, and only yields.
-            let (mut run, mut context) = (pin!(run), Context::from_waker(Waker::noop()));
+            let mut run = pin!(run);
+            let mut context = Context::from_waker(Waker::noop());
             while run.as_mut().poll(&mut context).is_pending() {}
             return;
         };
@@ -180,7 +182,8 @@ impl Bus {
             Request::Names(kind, pattern) => self.registry().list(kind, &pattern),
             Request::Counts(kind, names) => self.registry().counts(kind, &names),
             Request::Publish(batch) => {
-                let (arrived, mut counts) = (Instant::now(), Vec::new());
+                let arrived = Instant::now();
+                let mut counts = Vec::new();
                 while !self.registry().receive(&batch, arrived, &mut counts) {
                     tokio::task::yield_now().await;
                 }

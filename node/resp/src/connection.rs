@@ -124,7 +124,8 @@ impl Connection {
             self.advance();
             self.write()?;
             if self.session.is_evicted() {
-                let (client, unread) = (self.session.address(), self.session.out.len());
+                let client = self.session.address();
+                let unread = self.session.out.len();
                 tracing::warn!(target: LOG_TARGET, %client, unread, "disconnected a Redis client that reads its replies too slowly, because the memory for replies is full");
             }
             if self.session.is_aborted() {
@@ -228,7 +229,8 @@ impl Connection {
             self.session.close();
             return Ok(());
         }
-        let (deadline, delay) = (self.deadline(), self.session.delayed_until());
+        let deadline = self.deadline();
+        let delay = self.session.delayed_until();
         tokio::select! {
             () = self.arrived.client.wake.notified() => Ok(()),
             ready = self.stream.readable(), if self.session.takes_input() => {
@@ -269,7 +271,8 @@ impl Connection {
     /// Returns the error for a client that timed out. Logs a warning if the client has unread replies,
     /// because it cannot be sent an error that explains the disconnection.
     fn too_late(&self) -> io::Error {
-        let (unread, input) = (self.session.out.len(), self.session.input.len());
+        let unread = self.session.out.len();
+        let input = self.session.input.len();
         if self.has_output() {
             let client = self.session.address();
             let seconds = self.progressed.elapsed().as_secs();
@@ -285,14 +288,13 @@ impl Connection {
     /// timeout and the end of a turn.
     fn deadline(&self) -> Option<Instant> {
         let options = &self.node.options;
-        let patience = match self.session.is_stalled() {
+        let patience = if self.session.is_stalled() {
             // The connection has stopped reading, and its client may still be writing a long pipeline. The
             // timeout restarts whenever the client sends or reads data, or one of its requests is answered.
-            true => {
-                let last = self.answered.max(self.active).max(self.progressed);
-                last + options.write_timeout.min(STALL_TIMEOUT)
-            }
-            false => self.progressed + options.write_timeout,
+            let last = self.answered.max(self.active).max(self.progressed);
+            last + options.write_timeout.min(STALL_TIMEOUT)
+        } else {
+            self.progressed + options.write_timeout
         };
         let slow = self.has_output().then_some(patience);
         let unauthenticated = self.session.login_deadline();

@@ -133,9 +133,11 @@ impl Directory {
 
     /// Executes `order` on this node, and on all others that respond within `PEER_TIMEOUT`.
     pub(crate) async fn execute_everywhere(&self, service: &Arc<dyn Service>, order: &Order) -> Findings {
-        let (mut all, message) = (self.execute(order), order.encode());
+        let mut all = self.execute(order);
+        let message = order.encode();
         let ask = |peer| {
-            let (service, message) = (service.clone(), message.clone());
+            let service = service.clone();
+            let message = message.clone();
             tokio::time::timeout(PEER_TIMEOUT, async move {
                 loop {
                     match ask_peer(&*service, peer, message.clone()).await {

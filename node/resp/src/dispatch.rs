@@ -75,9 +75,10 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, mut tic
         let sink = Arc::new(FallbackSink(Mutex::new(Some(fallback))));
         ticket = Ticket { sink, number: 0 };
     }
-    match is_marked {
-        true => node.runner.marker.submit(source, request, ticket),
-        false => node.service.submit_for(source, request, ticket),
+    if is_marked {
+        node.runner.marker.submit(source, request, ticket);
+    } else {
+        node.service.submit_for(source, request, ticket);
     }
 }
 

@@ -34,7 +34,9 @@ pub fn resp(data: &[u8]) -> bool {
 /// Decodes a stream that arrives in `pieces`. Returns its commands, and the protocol error that stopped the
 /// decoding, if any.
 fn commands<'a>(pieces: impl Iterator<Item = &'a [u8]>, trusted: bool) -> Commands {
-    let (mut decoder, mut buffer, mut found) = (Decoder::default(), Vec::new(), Vec::new());
+    let mut decoder = Decoder::default();
+    let mut buffer = Vec::new();
+    let mut found = Vec::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {
@@ -71,7 +73,8 @@ pub fn resp_seeds() -> Vec<Vec<u8>> {
 /// Applies the space-separated ACL rules in `data` to a new user. Checks that a rejected rule changes nothing,
 /// and that the rules which ACL LIST shows recreate the user. Returns `true` if all rules are valid.
 pub fn acl_rules(data: &[u8]) -> bool {
-    let (mut user, mut is_valid) = (User::default(), true);
+    let mut user = User::default();
+    let mut is_valid = true;
     for rule in data.split(|byte| *byte == b' ').take(RULES_MAX) {
         let before = user.clone();
         if hide_password(rule).and_then(|rule| user.apply(&rule)).is_err() {

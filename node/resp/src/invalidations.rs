@@ -28,7 +28,10 @@ impl Invalidations {
                 self.bytes += size_of::<Bytes>() + key.len();
                 self.keys.insert(Bytes::copy_from_slice(key));
             }
-            _ => (self.keys, self.has_all_keys) = (BTreeSet::new(), true),
+            _ => {
+                self.keys = BTreeSet::new();
+                self.has_all_keys = true;
+            }
         }
     }
 
@@ -51,9 +54,10 @@ impl Invalidations {
         if self.has_all_keys || !self.keys.is_empty() {
             reply.push(header.len() + 1);
             header.iter().for_each(|word| reply.bulk(word));
-            match self.has_all_keys {
-                true => reply.null(),
-                false => reply.keys(self.keys.iter().map(|key| &key[..])),
+            if self.has_all_keys {
+                reply.null();
+            } else {
+                reply.keys(self.keys.iter().map(|key| &key[..]));
             }
         }
     }

@@ -32,10 +32,12 @@ impl KeyCounts {
 
     /// Returns the section if there is a recent count.
     pub(crate) fn section(self: &Arc<Self>, service: &Arc<dyn Service>, timeout: Duration) -> Option<String> {
-        let (runtime, mut state) = (tokio::runtime::Handle::try_current().ok()?, self.state());
+        let runtime = tokio::runtime::Handle::try_current().ok()?;
+        let mut state = self.state();
         if state.latest.as_ref().is_none_or(|(at, _)| at.elapsed() > PAUSE) && !state.is_counting {
             state.is_counting = true;
-            let (counts, service) = (self.clone(), service.clone());
+            let counts = self.clone();
+            let service = service.clone();
             runtime.spawn(async move {
                 let text = count(&service, timeout).await;
                 *counts.state() = State {

@@ -58,7 +58,8 @@ impl ValueTurn {
                 .front()
                 .is_some_and(|first| Arc::ptr_eq(first, &self.wake))
         {
-            (self.deadline, self.is_awaited) = (Some(Instant::now() + TURN_MAX), false);
+            self.deadline = Some(Instant::now() + TURN_MAX);
+            self.is_awaited = false;
         }
     }
 

@@ -189,7 +189,9 @@ fn take(
     let mut client = Client::new(id, incoming.address, local);
     client.is_tls = incoming.is_tls();
     let client = Arc::new(client);
-    let (node, mut shutdown, task) = (node.clone(), shutdown.clone(), client.task.clone());
+    let node = node.clone();
+    let mut shutdown = shutdown.clone();
+    let task = client.task.clone();
     let waiting = node.lobby.enter(id, task.clone());
     let handle = connections.spawn(async move {
         let opened = tokio::select! {

@@ -27,7 +27,8 @@ pub(crate) struct LobbyEntry {
 impl Lobby {
     /// Adds the connection `id`, which `task` serves.
     pub(crate) fn enter(self: &Arc<Self>, id: u64, task: Task) -> LobbyEntry {
-        let (lobby, since) = (self.clone(), Instant::now());
+        let lobby = self.clone();
+        let since = Instant::now();
         self.entries().insert((since, id), task);
         LobbyEntry { lobby, since, id }
     }

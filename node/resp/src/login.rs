@@ -274,7 +274,10 @@ impl Login {
 
     fn set(&mut self, identity: Option<Identity>) {
         match identity {
-            Some(identity) => (self.identity, self.was_reset) = (Ok(identity), false),
+            Some(identity) => {
+                self.identity = Ok(identity);
+                self.was_reset = false;
+            }
             // A connection that stays without a user keeps its entry, so RESET cannot extend its time.
             None if self.identity.is_err() => {}
             None => self.identity = Err(self.node.lobby.enter(self.client.id, self.client.task.clone())),

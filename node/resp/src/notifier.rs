@@ -127,7 +127,8 @@ impl Notifier {
 
     /// Waits briefly until all nodes that respond record what this gateway wants.
     pub(crate) async fn settle(&self) {
-        let (nodes, mut polled) = (self.nodes(), self.polled.subscribe());
+        let nodes = self.nodes();
+        let mut polled = self.polled.subscribe();
         let is_settled = |polled: &BTreeMap<NodeId, Wish>| {
             nodes
                 .iter()
@@ -162,7 +163,8 @@ impl Notifier {
 
     /// Keeps a reader running for each node. The function never returns.
     pub(crate) async fn maintain(self: &Arc<Self>) {
-        let (mut tasks, mut readers) = (JoinSet::new(), BTreeMap::<NodeId, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut readers = BTreeMap::<NodeId, AbortHandle>::new();
         drop(
             self.wish
                 .subscribe()
@@ -190,8 +192,9 @@ impl Notifier {
 
     /// Polls the journal of `node` for as long as this gateway wants notices.
     async fn read(self: Arc<Self>, node: NodeId) {
-        let (mut wishes, mut cursor, mut invalidated) =
-            (self.wish.subscribe(), Cursor::default(), None::<Instant>);
+        let mut wishes = self.wish.subscribe();
+        let mut cursor = Cursor::default();
+        let mut invalidated = None::<Instant>;
         let mut silent_since = None::<Instant>;
         loop {
             let wish = wishes.borrow_and_update().clone();
@@ -212,7 +215,8 @@ impl Notifier {
                 .map_or(Some(RETRY_PAUSE), |page| page.notices.first().map(|_| PAGE_PAUSE));
             silent_since = page.is_none().then(|| silent_since.unwrap_or_else(Instant::now));
             if let Some(page) = page {
-                (cursor, invalidated) = (page.cursor, None);
+                cursor = page.cursor;
+                invalidated = None;
                 self.adopt(page.setting);
                 self.deliver(page.notices, &wish.setting).await;
             } else if invalidated.is_none_or(|at| at.elapsed() >= SILENCE_INTERVAL) {
@@ -232,13 +236,14 @@ impl Notifier {
     }
 
     async fn send(&self, node: NodeId, poll: Poll) -> Option<Page> {
-        match node == self.service.node() {
-            true => self.serve(poll).await,
-            false => Page::decode(
+        if node == self.service.node() {
+            self.serve(poll).await
+        } else {
+            Page::decode(
                 &timeout(POLL_TIMEOUT, ask_peer(&*self.service, node, poll.encode()))
                     .await
                     .ok()??,
-            ),
+            )
         }
     }
 

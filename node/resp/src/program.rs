@@ -138,7 +138,8 @@ impl Runner {
     pub(crate) fn tick(self: &Arc<Self>, now: Instant) {
         self.holders.renew(&*self.service, now);
         let mut pool = self.pool();
-        let (expired, probes) = (pool.queue.expire(now), pool.queue.take_probes());
+        let expired = pool.queue.expire(now);
+        let probes = pool.queue.take_probes();
         if !expired.is_empty() && pool.queue.has_waiting() {
             self.call_thread(&mut pool);
         }
@@ -184,12 +185,16 @@ impl Runner {
             pool.is_thread_coming = true;
             self.wake.notify_one();
         } else if admits(1, pool.threads + 1, PROGRAM_THREADS_MAX) {
-            let (runner, thread) = (self.clone(), std::thread::Builder::new().name("program".into()));
+            let runner = self.clone();
+            let thread = std::thread::Builder::new().name("program".into());
             match thread
                 .stack_size(PROGRAM_STACK_BYTES)
                 .spawn(move || runner.work())
             {
-                Ok(_) => (pool.threads, pool.is_thread_coming) = (pool.threads + 1, true),
+                Ok(_) => {
+                    pool.threads += 1;
+                    pool.is_thread_coming = true;
+                }
                 Err(error) => tracing::warn!(%error, "cannot start a thread for scripts"),
             }
         }

@@ -94,7 +94,8 @@ impl QuietRead {
 
     fn end_pauses(&self) {
         for keys in &self.ranges {
-            let (key, holder) = (Slice(&keys[0]), self.reservation.holder);
+            let key = Slice(&keys[0]);
+            let holder = self.reservation.holder;
             self.send(
                 keys,
                 Query::Release { key, holder }.encode(),
@@ -109,9 +110,10 @@ impl QuietRead {
         let request = Request {
             target: Target::Keys(self.ranges[0][0].clone()),
             kind: Kind::Read,
-            payload: match self.values {
-                true => Query::GetMany { keys }.encode(),
-                false => Query::Versions { keys }.encode(),
+            payload: if self.values {
+                Query::GetMany { keys }.encode()
+            } else {
+                Query::Versions { keys }.encode()
             },
             timeout: self.time_left(),
         };
@@ -163,7 +165,9 @@ impl Pass {
     }
 
     fn judge(&self, mut outcomes: Vec<(usize, Outcome, Duration)>) -> Finding {
-        let (read, mut all, mut is_disturbed) = (&self.read, Vec::new(), false);
+        let read = &self.read;
+        let mut all = Vec::new();
+        let mut is_disturbed = false;
         outcomes.sort_by_key(|(range, ..)| *range);
         for (range, outcome, elapsed) in outcomes {
             let Outcome::Answered(answer) = outcome else {

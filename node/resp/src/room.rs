@@ -97,7 +97,8 @@ pub(crate) struct Share {
 impl Share {
     /// Returns the share of a connection that uses no memory yet.
     pub(crate) fn new(room: Arc<Room>) -> Share {
-        let (replies, input) = (0, 0);
+        let replies = 0;
+        let input = 0;
         Share { room, replies, input }
     }
 
@@ -109,9 +110,10 @@ impl Share {
 
     /// Returns how many bytes of replies the connection may hold.
     pub(crate) fn replies_max(&self) -> usize {
-        match self.room.replies.is_full() {
-            false => CONNECTION_BYTES_MAX,
-            true => CONNECTION_BYTES_MIN,
+        if self.room.replies.is_full() {
+            CONNECTION_BYTES_MIN
+        } else {
+            CONNECTION_BYTES_MAX
         }
     }
 }
@@ -169,7 +171,8 @@ impl Turn {
     /// Restarts the timeout if the turn has begun.
     pub(crate) fn extend(&mut self) {
         if let Some(deadline) = &mut self.deadline {
-            (*deadline, self.transferred) = (Instant::now() + self.pool.turn_timeout, 0);
+            *deadline = Instant::now() + self.pool.turn_timeout;
+            self.transferred = 0;
         }
     }
 }

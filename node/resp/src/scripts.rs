@@ -55,7 +55,8 @@ impl Scripts {
         runner: Arc<Runner>,
         directory: Option<PathBuf>,
     ) -> Scripts {
-        let (files, mut cache) = (Files::new(directory), Cache::default());
+        let files = Files::new(directory);
+        let mut cache = Cache::default();
         for script in files.read_all() {
             cache
                 .insert(Arc::new(script), true)
@@ -146,7 +147,8 @@ impl Scripts {
     /// Sends `request` to all other nodes, and yields the responses that arrive within `timeout`.
     fn ask_peers(&self, request: &Request, timeout: Duration) -> impl Iterator<Item = Bytes> + use<> {
         // The channel holds at most one response for each node.
-        let ((sender, arriving), message) = (mpsc::channel(), request.encode());
+        let (sender, arriving) = mpsc::channel();
+        let message = request.encode();
         for peer in self.service.peers() {
             let sender = sender.clone();
             let done = Box::new(move |response| drop(sender.send(response)));

@@ -152,9 +152,10 @@ impl Sentinel {
         };
         let Some(node) = chosen() else { return };
         let is_unchanged = async {
-            let report = match node == self.service.node() {
-                true => Some(self.report()),
-                false => self.poll(node).await,
+            let report = if node == self.service.node() {
+                Some(self.report())
+            } else {
+                self.poll(node).await
             };
             report.is_some_and(|report| self.roster().candidates.has(node, &report.standing))
         };
@@ -177,9 +178,10 @@ impl Sentinel {
     }
 
     fn report(&self) -> Report {
-        let standing = match self.is_stopped.load(Ordering::Relaxed) {
-            true => Standing::CutOff("the node is stopping".to_owned()),
-            false => self.standing.borrow().clone(),
+        let standing = if self.is_stopped.load(Ordering::Relaxed) {
+            Standing::CutOff("the node is stopping".to_owned())
+        } else {
+            self.standing.borrow().clone()
         };
         Report {
             standing,
@@ -238,7 +240,8 @@ impl Sentinel {
     /// Updates the choice of nodes. Returns the announcements, each with whether it is meant for connections
     /// with TLS.
     fn end_round(&self) -> Vec<(bool, &'static str, String)> {
-        let (mut roster, mut announcements) = (self.roster(), Vec::new());
+        let mut roster = self.roster();
+        let mut announcements = Vec::new();
         let before = roster.end_round();
         self.stage.send_replace(Stage::Informed);
         let Some(before) = before else {

@@ -135,7 +135,8 @@ impl MemoryService {
 
     /// Writes a key immediately, bypassing any requests that are held back.
     pub fn write(&self, key: &str, value: &str) {
-        let (key, value) = (Slice(key.as_bytes()), Slice(value.as_bytes()));
+        let key = Slice(key.as_bytes());
+        let value = Slice(value.as_bytes());
         let request = Request {
             target: Target::Key(Bytes::copy_from_slice(key.0)),
             kind: Kind::Write,
@@ -254,11 +255,11 @@ impl MemoryService {
 
     fn run(&self, request: &Request) -> Outcome {
         let mut installed = locked(&self.installed);
-        let mut answer = match self.spans_ranges(request) {
-            true => self
-                .transact(request, &mut installed)
-                .unwrap_or_else(|failure| Answer::Failed(failure).encode()),
-            false => self.run_in(self.group(&request.target), request.kind, &request.payload),
+        let mut answer = if self.spans_ranges(request) {
+            self.transact(request, &mut installed)
+                .unwrap_or_else(|failure| Answer::Failed(failure).encode())
+        } else {
+            self.run_in(self.group(&request.target), request.kind, &request.payload)
         };
         if request.kind == Kind::Read && is_dated(&request.payload) {
             answer = with_age(answer, installed.map_or(Duration::MAX, |at| at.elapsed()));

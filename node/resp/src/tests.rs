@@ -227,7 +227,8 @@ fn after_a_split_a_key_s_commands_do_not_pass_each_other() {
     rig.send_apart("SET x 1\nSET z 1\n");
     rig.service.split(b"v");
     rig.send_apart("GET x\nSET a 1\nGET a\n");
-    let (write, read) = (Kind::Write, Kind::Read);
+    let write = Kind::Write;
+    let read = Kind::Read;
     let born = GroupId(4);
     assert_eq!(
         rig.service.held(),
@@ -454,7 +455,8 @@ fn a_delete_of_many_keys_takes_several_entries() {
         )),
         ""
     );
-    let (mut replies, mut entries) = (String::new(), 0);
+    let mut replies = String::new();
+    let mut entries = 0;
     while !rig.service.held().is_empty() {
         replies += &rig.release(0);
         entries += 1;
@@ -512,7 +514,8 @@ fn page(reply: &str) -> (u64, Vec<String>) {
 /// Runs a complete scan that requests each page from the next node in `rigs`, and calls `meanwhile` between
 /// pages. Returns how often each key was seen.
 fn scan_over(rigs: &mut [Rig], mut meanwhile: impl FnMut(usize, &MemoryService)) -> BTreeMap<String, usize> {
-    let (mut cursor, mut seen) = (0, BTreeMap::new());
+    let mut cursor = 0;
+    let mut seen = BTreeMap::new();
     for turn in 0..1000 {
         let rig = &mut rigs[turn % rigs.len()];
         let (next, keys) = page(&rig.send(&format!("SCAN {cursor} COUNT 7\n")));
@@ -801,7 +804,9 @@ fn documentation() -> String {
             } else {
                 format!(" ({})", subcommands.join(", "))
             };
-            let (name, arity, summary) = (spec.name.to_uppercase(), spec.arity, spec.summary);
+            let name = spec.name.to_uppercase();
+            let arity = spec.arity;
+            let summary = spec.summary;
             let _ = writeln!(text, "| {name}{subcommands} | {arity} | {summary} |");
         }
     }

@@ -201,6 +201,7 @@ impl Trackers {
             tracker.tell(None);
             tracker.has_cache = tracker.options.mode == Mode::Broadcast;
         }
-        (table.keys, table.bytes) = (BTreeMap::new(), 0);
+        table.keys = BTreeMap::new();
+        table.bytes = 0;
     }
 }

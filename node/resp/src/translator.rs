@@ -26,10 +26,8 @@ impl Translator {
     /// Returns a translator that enforces the limits in `options`.
     pub fn new(options: RespOptions) -> Translator {
         // A client on the loopback interface gets the user `default`, which may read all keys.
-        let (node, loopback) = (
-            Arc::new(Node::new(Arc::new(NoCluster), options)),
-            SocketAddr::from(([127, 0, 0, 1], 0)),
-        );
+        let node = Arc::new(Node::new(Arc::new(NoCluster), options));
+        let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
         let client = Arc::new(Client::new(0, loopback, loopback));
         let mut session = SessionState::new(Login::new(node.clone(), client.clone(), None), client);
         session.login.refresh();
@@ -64,10 +62,8 @@ impl Translator {
             .first()
             .and_then(|name| table::find(name))
             .ok_or("ERR unknown command")?];
-        let (spec, command) = (
-            &handler.spec,
-            QueuedCommand::new(handler, arguments.iter().map(|argument| &argument[..])),
-        );
+        let spec = &handler.spec;
+        let command = QueuedCommand::new(handler, arguments.iter().map(|argument| &argument[..]));
         if !spec.is_about_data() || spec.flags.contains(&"readonly") {
             return Ok(None);
         } else if !spec.takes(arguments.len()) {

@@ -55,13 +55,15 @@ impl Visibility {
         let Some(user) = &self.user else {
             return Some(stored);
         };
-        let (key, prefixes) = (user_key(&stored), user.rights.readable_prefixes());
-        let starts = prefixes
-            .iter()
-            .filter_map(|(prefix, _)| match key.starts_with(prefix) {
-                true => Some(key),
-                false => (key < &prefix[..]).then_some(&prefix[..]),
-            });
+        let key = user_key(&stored);
+        let prefixes = user.rights.readable_prefixes();
+        let starts = prefixes.iter().filter_map(|(prefix, _)| {
+            if key.starts_with(prefix) {
+                Some(key)
+            } else {
+                (key < &prefix[..]).then_some(&prefix[..])
+            }
+        });
         let start = Bytes::copy_from_slice(&self.database.position(starts.min()?));
         self.database.resume(&start)
     }

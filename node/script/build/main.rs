@@ -37,7 +37,8 @@ fn copy_with_edits(from: &Path, to: &Path) {
         let name = entry.expect("the sources of Lua are readable").file_name();
         let mut text = fs::read_to_string(from.join(&name)).expect("the sources of Lua are text");
         for edit in edits::EDITS.iter().filter(|edit| name == edit.file) {
-            let (file, old) = (edit.file, edit.old);
+            let file = edit.file;
+            let old = edit.old;
             assert!(
                 text.contains(old),
                 "{file} of lua-src lacks `{old}`: adapt build/edits.rs to this version"

@@ -156,7 +156,8 @@ impl Context {
         if self.stop.get().is_some() || now >= self.limits.borrow().deadline {
             return Err(self.stop(Stop::TimedOut));
         }
-        let (heap, usage) = (self.lua.upgrade().used_memory(), &self.usage);
+        let heap = self.lua.upgrade().used_memory();
+        let usage = &self.usage;
         usage.growth.set(heap.saturating_sub(usage.initial_heap.get()));
         self.reserve()?;
         if now >= self.next_poll.get() {
@@ -179,7 +180,8 @@ impl Context {
     /// Reserves twice the memory that the run uses, because a table can double before the next check, and a
     /// buffer is copied to the heap or to the connection.
     fn reserve(&self) -> Result<()> {
-        let (limits, usage) = (self.limits.borrow(), &self.usage);
+        let limits = self.limits.borrow();
+        let usage = &self.usage;
         let needed = limits.memory_bytes.min(2 * usage.growth.get()) + 2 * usage.buffer.get();
         if needed > usage.reserved.get() {
             let bytes = (needed - usage.reserved.get()).next_multiple_of(BUDGET_UNIT_BYTES);

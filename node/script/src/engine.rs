@@ -134,7 +134,8 @@ impl Engine {
                 .allow_growth(memory_bytes)
                 .and_then(|()| self.execute(script, function, [keys, arguments], host))
                 .unwrap_or_else(|error| {
-                    let (sha, cause) = (script.sha(), errors::describe(&self.context, &error));
+                    let sha = script.sha();
+                    let cause = errors::describe(&self.context, &error);
                     Value::Error(errors::one_line(
                         format!("ERR Error running script {sha}, {cause}").as_bytes(),
                     ))
@@ -207,8 +208,10 @@ impl Engine {
         [keys, arguments]: [&[&[u8]]; 2],
         host: &mut dyn Host,
     ) -> mlua::Result<Value> {
-        let (lua, context) = (&self.lua, &*self.context);
-        let (keys, arguments) = (self.strings(keys)?, self.strings(arguments)?);
+        let lua = &self.lua;
+        let context = &*self.context;
+        let keys = self.strings(keys)?;
+        let arguments = self.strings(arguments)?;
         let host = RefCell::new(host);
         let (is_ok, result, line): (bool, LuaValue, Option<usize>) = lua.scope(|scope| {
             let host = scope.create_function(|lua, request| bridge::serve(lua, context, &host, request))?;

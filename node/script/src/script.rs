@@ -25,7 +25,8 @@ impl Script {
     /// # Errors
     /// Returns Redis's error text, with its code, if the shebang line is invalid.
     pub fn new(source: &[u8]) -> Result<Script, Vec<u8>> {
-        let (mut shebang_bytes, mut has_no_writes) = (0, false);
+        let mut shebang_bytes = 0;
+        let mut has_no_writes = false;
         if source.starts_with(b"#!") {
             shebang_bytes = memchr::memchr2(b'\n', 0, source)
                 .filter(|&end| source[end] == b'\n')

@@ -136,7 +136,8 @@ fn replies_are_those_of_redis() {
             .collect();
         let mut differences = Vec::new();
         for case in lines.chunks(2) {
-            let (source, expected) = (case[0], case[1].trim_start());
+            let source = case[0];
+            let expected = case[1].trim_start();
             let reply = fixture.run(source).unwrap_or_else(|stop| format!("{stop:?}"));
             if reply != expected {
                 differences.push(format!("{source}\n  Redis: {expected}\n  found: {reply}"));

@@ -164,7 +164,8 @@ impl Admin for Overview {
     }
 
     fn status(&self) -> Status {
-        let (nodes, routes) = (self.members(), self.view.routes());
+        let nodes = self.members();
+        let routes = self.view.routes();
         let known = |range: &&RangeDescriptor| self.leader(range).is_some();
         let here = |range: &&RangeDescriptor| self.view.leads(range.group).is_some();
         let live = nodes.iter().filter(|member| self.is_live(member.node));
@@ -241,8 +242,11 @@ impl Admin for Overview {
     }
 
     fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: ResponseCallback) {
-        let (meta, origin, transport) = (self.meta.clone(), self.origin, self.transport.clone());
-        let (node, cluster_file) = (self.node, self.cluster_file.clone());
+        let meta = self.meta.clone();
+        let origin = self.origin;
+        let transport = self.transport.clone();
+        let node = self.node;
+        let cluster_file = self.cluster_file.clone();
         self.runtime.spawn(async move {
             let reception = join::receive(&meta, &cluster_file, (node, origin), caller, &newcomer).await;
             if let (Reception::Welcome(welcome), Some(transport)) = (&reception, transport.upgrade()) {
@@ -280,7 +284,8 @@ impl Admin for Overview {
     }
 
     fn cluster_state(&self, client: Option<SocketAddr>, done: ResponseCallback) {
-        let (gatherer, orders) = (self.gatherer.clone(), self.orders.clone());
+        let gatherer = self.gatherer.clone();
+        let orders = self.orders.clone();
         self.runtime.spawn(async move {
             done(match gatherer.cluster_state().await {
                 Ok(cluster_state) => {
@@ -363,7 +368,8 @@ impl Admin for Overview {
     }
 
     fn nodes(&self) -> Vec<NodeRow> {
-        let (mut replicas, mut leads) = (BTreeMap::new(), BTreeMap::new());
+        let mut replicas = BTreeMap::new();
+        let mut leads = BTreeMap::new();
         for range in self.view.routes().descriptors() {
             range
                 .replicas

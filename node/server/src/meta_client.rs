@@ -103,7 +103,8 @@ impl MetaClient {
 
     /// Returns the whole range map. A map of several pages is not a consistent snapshot.
     pub async fn map(&self) -> Result<Vec<KnownRange>, Failed> {
-        let (mut map, mut from) = (Vec::new(), Some(Vec::new()));
+        let mut map = Vec::new();
+        let mut from = Some(Vec::new());
         while let Some(start) = from {
             let (page, next) = self.ranges(&start, PAGE_ROWS_MAX).await?;
             map.extend(page);

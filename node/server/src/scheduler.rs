@@ -40,7 +40,8 @@ impl Scheduler {
     /// Plans placement once per interval, until the future is dropped.
     pub(crate) async fn run(&self) {
         let mut interval = every(INTERVAL);
-        let (mut begun, mut told) = (PlannerMemory::default(), String::new());
+        let mut begun = PlannerMemory::default();
+        let mut told = String::new();
         let mut leads_since = None;
         let planner = Planner {
             client: self.client.clone(),

@@ -113,7 +113,8 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
     let listen = plan.options.listen.clone();
     let id = plan.options.node_id;
     memory::log_estimate(&plan.options);
-    let (manager, stop_delay) = (ServiceManager::from_environment(), plan.options.stop_delay);
+    let manager = ServiceManager::from_environment();
+    let stop_delay = plan.options.stop_delay;
     let wait_for_cluster = |pause| {
         manager.ready("waiting to join a cluster, or for `flotilla init`");
         manager.feed_watchdog(|| true);
@@ -123,7 +124,8 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
         tracing::info!(node = id.0, "stopped before joining a cluster");
         return Ok(());
     };
-    let (resp, resp_tls) = (listen.resp.map(display), listen.resp_tls.map(display));
+    let resp = listen.resp.map(display);
+    let resp_tls = listen.resp_tls.map(display);
     tracing::info!(node = id.0, quic = %listen.quic, http = %listen.http, resp, resp_tls, "started");
     node.check_joins(joins, signals.shutdown_sender());
     node.watch_port(signals.shutdown_sender());
@@ -262,7 +264,8 @@ fn introduce(options: &NodeOptions) {
     let set: Vec<String> = set
         .map(|setting| format!("{}={}", setting.key, setting.value))
         .collect();
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), flotilla_config::build::commit());
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = flotilla_config::build::commit();
     tracing::info!(version, commit, options = set.join(" "), "flotilla starts");
     if let Some(oddity) = options.resp.password.as_deref().and_then(password_oddity) {
         tracing::warn!(
@@ -289,7 +292,8 @@ fn identify(options: &mut NodeOptions) -> Result<Credentials, Failure> {
     if !options.has_auto_id {
         return credentials(&options.certs, options.node_id);
     }
-    let (ca, files) = (&options.certs.ca, certificate_files(&options.certs));
+    let ca = &options.certs.ca;
+    let files = certificate_files(&options.certs);
     let loaded = tls::load(ca, &files, "flotilla cert node --shared").map_err(unusable)?;
     // A client's certificate is rejected below, and must not assign an ID to the directory first.
     if let CertifiedName::Node(certified) = loaded.name {

@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn an_interest_ends_when_it_is_taken_or_not_renewed() {
-        let (mut table, now) = (Table::default(), Instant::now());
+        let mut table = Table::default();
+        let now = Instant::now();
         table.add(b"old", NodeId(1), now);
         table.add(b"renewed", NodeId(1), now);
         table.add(b"renewed", NodeId(1), now + LIFETIME / 2);

@@ -171,8 +171,10 @@ impl Journal {
     }
 
     fn append(&self, notices: impl IntoIterator<Item = (Topics, Notice)>) {
-        let (mut state, added) = (self.state(), Instant::now());
-        let (wanted, before) = (self.wanted(), state.entries.len());
+        let mut state = self.state();
+        let added = Instant::now();
+        let wanted = self.wanted();
+        let before = state.entries.len();
         for (topic, notice) in notices.into_iter().filter(|(topic, _)| topic.meets(wanted)) {
             state.bytes += notice.bytes();
             state.entries.push_back(Entry { added, topic, notice });
@@ -199,7 +201,8 @@ impl Journal {
             .front()
             .filter(|entry| state.bytes > BYTES_MAX || entry.added + LIFETIME <= now || !self.is_on())
         {
-            (state.first, state.bytes) = (state.first + 1, state.bytes - old.notice.bytes());
+            state.first += 1;
+            state.bytes -= old.notice.bytes();
             state.entries.pop_front();
         }
         if state.entries.is_empty() {
@@ -240,7 +243,8 @@ impl Journal {
         let start = Cursor { session, next };
         let has_gap = *cursor != start;
         *cursor = start;
-        let (mut notices, mut bytes) = (Vec::from_iter(has_gap.then_some(Notice::Gap)), 0);
+        let mut notices = Vec::from_iter(has_gap.then_some(Notice::Gap));
+        let mut bytes = 0;
         for entry in state.entries.range((next - state.first) as usize..) {
             cursor.next += 1;
             if entry.topic.meets(topics) {
@@ -262,14 +266,17 @@ mod tests {
 
     #[test]
     fn a_reader_gets_each_change_or_a_gap() {
-        let (journal, mut cursor, now) = (Journal::default(), Cursor::default(), Instant::now());
+        let journal = Journal::default();
+        let mut cursor = Cursor::default();
+        let now = Instant::now();
         let change = |key: &Bytes| {
             journal.add(Notices {
                 list: vec![(key.clone(), News::Updated)],
                 ..Notices::default()
             })
         };
-        let (short, long) = (Bytes::from("a"), Bytes::from(vec![0; BYTES_MAX]));
+        let short = Bytes::from("a");
+        let long = Bytes::from(vec![0; BYTES_MAX]);
         assert!(!journal.is_on());
         assert_eq!(journal.read(1, Topics::CHANGES, &mut cursor, now), [Notice::Gap]);
         change(&short);

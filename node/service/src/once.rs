@@ -107,13 +107,14 @@ impl Marker {
         substitute: Option<Bytes>,
         ticket: Ticket,
     ) {
-        let ((now, now_ms), timeout) = ((self.options.clock)(), request.timeout);
+        let (now, now_ms) = (self.options.clock)();
+        let timeout = request.timeout;
         let expires = now_ms + (timeout + KEPT_LONGER).as_millis() as u64;
-        let marking = match count_reads(&request.payload).is_some_and(|(reads, steps)| reads == steps) {
-            true => Marking::ReadOnly,
-            false => self
-                .take_slot(&request, expires)
-                .unwrap_or_else(|| self.own_row(&request, expires)),
+        let marking = if count_reads(&request.payload).is_some_and(|(reads, steps)| reads == steps) {
+            Marking::ReadOnly
+        } else {
+            self.take_slot(&request, expires)
+                .unwrap_or_else(|| self.own_row(&request, expires))
         };
         let write = MarkedWrite {
             marker: self.clone(),
@@ -171,9 +172,10 @@ impl Marker {
             command => command.routing_key().is_some(),
         });
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        match is_marked {
-            true => Marking::Row(Mark::scrambled(self.options.client, number, expires)),
-            false => Marking::None,
+        if is_marked {
+            Marking::Row(Mark::scrambled(self.options.client, number, expires))
+        } else {
+            Marking::None
         }
     }
 }
@@ -271,7 +273,9 @@ impl MarkedWrite {
     }
 
     fn send(self, target: Target, payload: Bytes, timeout: Duration) {
-        let (marker, source, kind) = (self.marker.clone(), self.source.clone(), self.request.kind);
+        let marker = self.marker.clone();
+        let source = self.source.clone();
+        let kind = self.request.kind;
         let sink = Arc::new(CopySink(Mutex::new(Some(self))));
         marker.service.submit_for(
             source,
@@ -328,10 +332,8 @@ impl MarkedWrite {
 
     /// Sends another copy if possible. It is routed by its key, which may have moved since the first one.
     fn retry(mut self) {
-        let (timeout, command) = (
-            self.time_left(),
-            self.substitute.as_ref().unwrap_or(&self.request.payload),
-        );
+        let timeout = self.time_left();
+        let command = self.substitute.as_ref().unwrap_or(&self.request.payload);
         let may_retry = !matches!(self.marking, Marking::None)
             && self.retries < RETRIES_MAX
             && !timeout.is_zero()
@@ -358,7 +360,8 @@ impl MarkedWrite {
             return self.finish(Outcome::Refused(Refusal::Overloaded));
         }
         self.release_slot();
-        (self.marking, self.retries) = (marking, 0);
+        self.marking = marking;
+        self.retries = 0;
         self.send_first(timeout);
     }
 

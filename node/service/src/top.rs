@@ -76,7 +76,8 @@ impl Hottest {
             let mut sums: BTreeMap<(&str, u64), Hot> = BTreeMap::new();
             for hot in each.iter().flat_map(|hottest| kind(hottest)) {
                 let add = |sum: &mut Hot| {
-                    (sum.reads, sum.writes) = (sum.reads + hot.reads, sum.writes + hot.writes)
+                    sum.reads += hot.reads;
+                    sum.writes += hot.writes;
                 };
                 sums.entry((&hot.name, hot.hash))
                     .and_modify(add)
@@ -250,7 +251,8 @@ mod tests {
 
     #[test]
     fn a_hot_key_and_its_rate_are_found_among_many_cold_keys() {
-        let (top, start) = (Top::default(), Instant::now());
+        let top = Top::default();
+        let start = Instant::now();
         let second = |second| start + Duration::from_secs(second);
         for now in 0..12 {
             top.tick(second(now));

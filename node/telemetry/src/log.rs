@@ -86,12 +86,13 @@ pub fn level() -> String {
 /// of which `tracing` panics.
 pub fn checked_level(text: &str) -> Result<String, String> {
     let level = values::log_filter(text)?;
-    match level.is_ascii() && EnvFilter::try_new(&level).is_ok() {
-        true => Ok(level),
-        false => Err(format!(
+    if level.is_ascii() && EnvFilter::try_new(&level).is_ok() {
+        Ok(level)
+    } else {
+        Err(format!(
             "invalid log filter `{text}`: expected a level and optional module levels, such as \
              info,transport_quic=debug"
-        )),
+        ))
     }
 }
 
@@ -224,7 +225,8 @@ impl Lines {
             let is_idle = |queue: &mut Queue| queue.lines.is_empty();
             let queue = self.filled.wait_while(self.queue(), is_idle);
             let mut queue = queue.unwrap_or_else(PoisonError::into_inner);
-            let (lines, untold) = (take(&mut queue.lines), take(&mut queue.untold));
+            let lines = take(&mut queue.lines);
+            let untold = take(&mut queue.untold);
             drop(queue);
             if untold > 0 {
                 tell(untold);
@@ -268,7 +270,8 @@ mod tests {
     fn logging_does_not_block_on_a_slow_reader_and_reports_dropped_lines() {
         let (reader, out) = io::pipe().unwrap();
         let lines = Arc::new(Lines::default());
-        let (carried, telling) = (lines.clone(), lines.clone());
+        let carried = lines.clone();
+        let telling = lines.clone();
         std::thread::spawn(move || {
             carried.carry(out, |lost| telling.push(format!("lost {lost}\n").as_bytes()))
         });
@@ -282,7 +285,8 @@ mod tests {
         assert!(dropped > 0);
         let mut read = BufReader::new(reader).lines().map(|line| line.unwrap());
         assert_eq!(read.next().unwrap(), "first");
-        let (mut whole, mut told) = (0, 0);
+        let mut whole = 0;
+        let mut told = 0;
         while whole + told < pushed as u64 {
             match read.next().unwrap().strip_prefix("lost ") {
                 Some(lost) => told += lost.parse::<u64>().unwrap(),

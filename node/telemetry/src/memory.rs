@@ -47,8 +47,10 @@ impl Need {
 
 /// Logs the estimated memory use, as a warning if it exceeds the limit of the control group.
 pub fn log_estimate(options: &NodeOptions) {
-    let (node, Need { running, starting }) = (options.node_id.0, Need::of(options));
-    let (running_mib, starting_mib) = (running / MIB, starting / MIB);
+    let node = options.node_id.0;
+    let Need { running, starting } = Need::of(options);
+    let running_mib = running / MIB;
+    let starting_mib = starting / MIB;
     match own_limit().filter(|limit| *limit < running.max(starting)) {
         None => tracing::info!(
             target: LOG_TARGET, node,

@@ -66,7 +66,8 @@ impl WriteTrace {
 
     /// Records that the worker passes batch `id`, which holds `writes`, to the disk.
     pub fn handed(&self, id: BatchId, writes: &[GroupWrite]) {
-        let (mut past, handed) = (self.past(), Instant::now());
+        let mut past = self.past();
+        let handed = Instant::now();
         let batch = Batch {
             id,
             first: past.forgotten + past.writes.len(),
@@ -117,7 +118,8 @@ impl WriteTrace {
         came: Instant,
         is_answered: bool,
     ) -> Vec<(Stage, Duration)> {
-        let (past, now) = (self.past(), Instant::now());
+        let past = self.past();
+        let now = Instant::now();
         let batch = match past.batch_of(payload.as_ptr() as usize, came) {
             Ok(batch) => Some(batch),
             Err(later) if is_answered || later > SEARCHED || past.horizon >= Some(came) => return Vec::new(),
@@ -137,7 +139,8 @@ impl WriteTrace {
             applied.map(|apply| apply.2),
             None,
         ];
-        let (mut stages, mut from) = (Vec::with_capacity(ends.len()), came);
+        let mut stages = Vec::with_capacity(ends.len());
+        let mut from = came;
         for (stage, end) in Stage::ALL.into_iter().zip(ends) {
             let to = end.unwrap_or(now).max(from);
             stages.push((stage, to - from));
@@ -200,7 +203,9 @@ mod tests {
 
     #[test]
     fn a_write_is_in_the_stage_that_its_own_batch_has_come_to() {
-        let (trace, mine, other) = (WriteTrace::default(), Bytes::from(vec![1]), Bytes::from(vec![1]));
+        let trace = WriteTrace::default();
+        let mine = Bytes::from(vec![1]);
+        let other = Bytes::from(vec![1]);
         let came = Instant::now();
         let stages = |is_answered| trace.stages((GROUP, &mine), came, is_answered);
         let last = || stages(false).last().map(|(stage, _)| *stage);
@@ -223,7 +228,9 @@ mod tests {
 
     #[test]
     fn an_evicted_write_has_no_stages() {
-        let (trace, mine, other) = (WriteTrace::default(), Bytes::from(vec![1]), Bytes::from(vec![1]));
+        let trace = WriteTrace::default();
+        let mine = Bytes::from(vec![1]);
+        let other = Bytes::from(vec![1]);
         let came = Instant::now();
         trace.handed(BatchId(0), &write(&mine));
         (1..=BATCHES as u64).for_each(|id| trace.handed(BatchId(id), &write(&other)));

@@ -105,7 +105,8 @@ impl Checker {
             .changed(changes)
             .expect("the leader accepted the changes");
         for id in next.voters.difference(&leader.membership.voters) {
-            let (last, truncated) = (hosts[id].disk.last().index, leader.truncated);
+            let last = hosts[id].disk.last().index;
+            let truncated = leader.truncated;
             assert!(
                 last > Index(0) && last >= truncated,
                 "early promotion: the log of {id} ends at {last}, and the leader's starts after {truncated}"
@@ -125,9 +126,10 @@ impl Checker {
             return;
         }
         let then = Instant(now.0.saturating_sub(age.as_nanos() as u64));
-        let least = match age.is_zero() {
-            true => self.committed(),
-            false => self.committed_before(then),
+        let least = if age.is_zero() {
+            self.committed()
+        } else {
+            self.committed_before(then)
         };
         self.reads.insert(read, least);
     }

@@ -580,7 +580,9 @@ impl Cluster {
     /// Starts a replica from its disk.
     pub fn restart(&mut self, id: ReplicaId) {
         self.answer_parcel(id, SnapshotOutcome::Failed);
-        let (options, seed, now) = (self.options.clone(), self.seed, self.local_time(id));
+        let options = self.options.clone();
+        let seed = self.seed;
+        let now = self.local_time(id);
         let host = self.host(id);
         host.crash();
         host.restart(options, seed, now);
@@ -817,9 +819,6 @@ impl State {
         if let Some(leader) = self.leader.filter(|leader| *leader != id) {
             text += &format!(" leader={leader}");
         }
-        match self.rests {
-            true => text + " at rest",
-            false => text,
-        }
+        if self.rests { text + " at rest" } else { text }
     }
 }

@@ -260,7 +260,8 @@ fn run_on_links(cluster: &mut Cluster, line: &Line<'_>, verb: &str) -> Result<()
 /// the snapshot is read and delivered. With `again`, it is delivered and a duplicate stays in flight.
 fn snapshot(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
     let (from, to) = line.word(1)?.split_once("->").ok_or("`snapshot` needs a link")?;
-    let (from, to) = (ReplicaId(number(from)?), ReplicaId(number(to)?));
+    let from = ReplicaId(number(from)?);
+    let to = ReplicaId(number(to)?);
     let fits = |parcel: &&Parcel| (parcel.from, parcel.order.peer) == (from, to);
     let found = cluster.parcels.iter().find(fits).cloned();
     let found = found.ok_or("no snapshot was ordered")?;
@@ -334,7 +335,9 @@ fn changes(line: &Line<'_>) -> Result<Vec<MemberChange>, String> {
 }
 
 fn membership(line: &Line<'_>) -> Result<Membership, String> {
-    let (voters, outgoing, learners) = (line.set("voters")?, line.set("outgoing")?, line.set("learners")?);
+    let voters = line.set("voters")?;
+    let outgoing = line.set("outgoing")?;
+    let learners = line.set("learners")?;
     let everyone = voters.iter().chain(&outgoing).chain(&learners);
     let nodes = everyone.map(|id| (*id, NodeId(id.0))).collect();
     Ok(Membership {
@@ -392,7 +395,8 @@ fn show_log(cluster: &mut Cluster, id: ReplicaId) {
         return;
     };
     let entries: Vec<String> = replica.log.tail().map(Entry::to_string).collect();
-    let (truncated, cold) = (replica.log.truncated(), replica.log.cold());
+    let truncated = replica.log.truncated();
+    let cold = replica.log.cold();
     let line = format!("{id} truncated={truncated} cold={cold} [{}]", entries.join(", "));
     cluster.tell(line);
 }

@@ -234,7 +234,8 @@ impl Chaos {
         }
         let position = self.below(self.cluster.parcels.len());
         let parcel = self.cluster.parcels[position].clone();
-        let (from, to) = (parcel.from, parcel.order.peer);
+        let from = parcel.from;
+        let to = parcel.order.peer;
         match event {
             Event::ReadSnapshot => self.cluster.read_snapshot(from, to),
             Event::Arrive => self.cluster.arrive(from, to),
@@ -483,7 +484,8 @@ impl Chaos {
                 self.cluster.apply(*id, usize::MAX);
             }
             for parcel in self.cluster.parcels.clone() {
-                let (from, to) = (parcel.from, parcel.order.peer);
+                let from = parcel.from;
+                let to = parcel.order.peer;
                 self.cluster.read_snapshot(from, to);
                 self.cluster.arrive(from, to);
             }

@@ -67,7 +67,8 @@ fn act(rng: &mut Rng, log: &mut Log, model: &mut Model) {
             model.cold = to;
         }
         3 => {
-            let (to, bytes_max) = (rng.next() % (last + 2), rng.next() % 500);
+            let to = rng.next() % (last + 2);
+            let bytes_max = rng.next() % 500;
             log.evict(Index(to), bytes_max);
             while model.cold < to.min(last) && model.cost(model.cold + 1, last) > bytes_max {
                 model.cold += 1;
@@ -95,7 +96,8 @@ fn next_entry(rng: &mut Rng, model: &mut Model) -> Entry {
 }
 
 fn compare(rng: &mut Rng, log: &mut Log, model: &Model) {
-    let (base, last) = (model.truncated.index.0, model.last());
+    let base = model.truncated.index.0;
+    let last = model.last();
     assert!(log.is_consistent());
     assert_eq!(
         (log.truncated(), log.cold()),
@@ -120,7 +122,8 @@ fn compare(rng: &mut Rng, log: &mut Log, model: &Model) {
 
 fn compare_batch(rng: &mut Rng, log: &mut Log, entries: &[Entry]) {
     let bytes_max = rng.next() % 200;
-    let (first, last) = (entries[0].id.index, entries[entries.len() - 1].id.index);
+    let first = entries[0].id.index;
+    let last = entries[entries.len() - 1].id.index;
     let batch = log.batch(first, last, bytes_max);
     let cost = |entries: &[Entry]| entries.iter().map(|entry| entry.cost() as u64).sum::<u64>();
     assert!(!batch.is_empty() && entries.starts_with(&batch));

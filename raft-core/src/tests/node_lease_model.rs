@@ -101,13 +101,16 @@ impl State {
     }
 
     fn restart(&mut self, is_silent: bool) {
-        (self.bond, self.silence) = (None, PLEDGE);
-        (self.given, self.is_withdrawn) = (PLEDGE, is_silent);
+        self.bond = None;
+        self.silence = PLEDGE;
+        self.given = PLEDGE;
+        self.is_withdrawn = is_silent;
     }
 
     fn give(&mut self, request: u8) {
         if self.given == 0 {
-            (self.bond, self.is_withdrawn) = (self.bond.map(|(round, _)| (round, false)), false);
+            self.bond = self.bond.map(|(round, _)| (round, false));
+            self.is_withdrawn = false;
         }
         if !self.is_withdrawn {
             self.given = PLEDGE;
@@ -117,7 +120,8 @@ impl State {
 
     fn receive(&mut self, ticks: u8, starts_new_copy: bool) {
         if self.held == 0 && starts_new_copy {
-            (self.counts, self.is_copy_older_than_round) = (false, false);
+            self.counts = false;
+            self.is_copy_older_than_round = false;
         }
         self.held = self.held.max(ticks);
     }
@@ -125,7 +129,8 @@ impl State {
     fn send_round(&mut self, drops_copy: bool) {
         self.round += 1;
         self.counts &= !drops_copy;
-        (self.has_agreed, self.is_copy_older_than_round) = (false, true);
+        self.has_agreed = false;
+        self.is_copy_older_than_round = true;
     }
 
     fn receive_round(&mut self, round: u8, rests: bool, compares_rounds: bool) {
@@ -139,7 +144,8 @@ impl State {
 
 /// Returns all reachable states, or one that is not safe.
 fn explore(omitted: Option<Omission>) -> Result<BTreeSet<State>, State> {
-    let (mut seen, mut pending) = (BTreeSet::new(), vec![State::default()]);
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![State::default()];
     while let Some(state) = pending.pop() {
         if !state.is_safe() {
             return Err(state);

@@ -86,7 +86,8 @@ fn slow_disks_elect_a_leader_within_a_few_writes() {
     for voters in [3, 5] {
         for millis in [100, 250, 400, 700, 1000] {
             let times = failovers(voters, millis);
-            let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
+            let median = times[times.len() / 2];
+            let worst = times[times.len() - 1];
             println!("{voters} voters, {millis} ms: median {median:?}, worst {worst:?}");
             let round = Duration::from_millis(600 + 4 * millis);
             assert!(median <= round && worst <= 3 * round, "{times:?}");

@@ -87,9 +87,10 @@ impl StateFile {
 
     /// Returns an error if [`StateFile::cut_off`] has been called.
     pub(crate) fn check(&self) -> io::Result<()> {
-        match self.is_cut_off() {
-            true => Err(io::Error::other("the store is shutting down")),
-            false => Ok(()),
+        if self.is_cut_off() {
+            Err(io::Error::other("the store is shutting down"))
+        } else {
+            Ok(())
         }
     }
 
@@ -137,9 +138,10 @@ impl StateFile {
 
     /// Fills `out` from `offset` through the page cache, as redb's own reads do.
     pub(crate) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        match READS_SCATTERED.get() {
-            true => self.disk.read_scattered(offset, out),
-            false => self.disk.read_at(offset, out),
+        if READS_SCATTERED.get() {
+            self.disk.read_scattered(offset, out)
+        } else {
+            self.disk.read_at(offset, out)
         }
     }
 
@@ -170,7 +172,8 @@ impl StateFile {
     /// there are none.
     pub(crate) fn punch_next(&self, from: u64) -> io::Result<Option<Range<u64>>> {
         self.check()?;
-        let (mut holes, length) = (lock(&self.holes), self.bytes());
+        let mut holes = lock(&self.holes);
+        let length = self.bytes();
         let Some(mut range) = holes.next_due(from).filter(|range| range.start < length) else {
             return Ok(None);
         };
@@ -231,9 +234,10 @@ impl StateFile {
             return Ok(()); // This thread only reads, so it must not wait for the file to be flushed.
         }
         let before = self.written.fetch_add(bytes, Ordering::Relaxed);
-        match before / WINDOW_BYTES == (before + bytes) / WINDOW_BYTES {
-            true => Ok(()),
-            false => self.disk.write_out(),
+        if before / WINDOW_BYTES == (before + bytes) / WINDOW_BYTES {
+            Ok(())
+        } else {
+            self.disk.write_out()
         }
     }
 

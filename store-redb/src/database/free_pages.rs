@@ -53,7 +53,8 @@ impl Commit {
 
 /// Calls `each` for the free pages in the allocator's `row` of this `stretch`.
 pub(crate) fn decode_stretch(stretch: u64, row: &[u8], each: &mut EachPage<'_>) -> Result<(), Malformed> {
-    let ([largest], pages) = (array(row, 0)?, number_u32(row, 4)?);
+    let [largest] = array(row, 0)?;
+    let pages = number_u32(row, 4)?;
     if u64::from(largest) > ORDER_MAX || pages > 1 << ORDER_MAX {
         return Err(MALFORMED);
     }

@@ -41,7 +41,8 @@ impl Holes {
     }
 
     pub(super) fn end_sweep(&mut self) {
-        (self.written, self.due) = (None, PageSet::default());
+        self.written = None;
+        self.due = PageSet::default();
     }
 
     pub(super) fn next_due(&self, from: u64) -> Option<Range<u64>> {

@@ -34,9 +34,10 @@ impl<'a> Order<'a> {
 
     /// Checks and records the next key, which must lie in the range and be greater than the previous key.
     pub(crate) fn pass(&mut self, key: &[u8]) -> Result<(), Malformed> {
-        let is_behind = match self.has_begun {
-            true => self.last.as_slice() < key,
-            false => self.last.as_slice() <= key,
+        let is_behind = if self.has_begun {
+            self.last.as_slice() < key
+        } else {
+            self.last.as_slice() <= key
         };
         if !is_behind || self.end.is_some_and(|end| end <= key) {
             return Err(Malformed("rows are out of order"));
@@ -62,9 +63,10 @@ pub(crate) fn each_row<K: redb::Key + 'static>(
         each(key.value(), row.value())?;
         seen += 1;
     }
-    match seen == table.len()? {
-        true => Ok(()),
-        false => Err(Malformed("the number of rows in a table differs from its stored count").into()),
+    if seen == table.len()? {
+        Ok(())
+    } else {
+        Err(Malformed("the number of rows in a table differs from its stored count").into())
     }
 }
 

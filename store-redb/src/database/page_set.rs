@@ -10,12 +10,11 @@ pub(crate) struct PageSet(Vec<u64>);
 
 /// Returns the position and the bits of each word for the pages that `bytes` touches.
 fn masks(bytes: &Range<u64>) -> impl Iterator<Item = (usize, u64)> + use<> {
-    let (start, end) = (bytes.start / PAGE_BYTES, bytes.end.div_ceil(PAGE_BYTES));
+    let start = bytes.start / PAGE_BYTES;
+    let end = bytes.end.div_ceil(PAGE_BYTES);
     (start / 64..end.div_ceil(64)).map(move |word| {
-        let (below, above) = (
-            start.saturating_sub(64 * word),
-            (64 * word + 64).saturating_sub(end),
-        );
+        let below = start.saturating_sub(64 * word);
+        let above = (64 * word + 64).saturating_sub(end);
         (word as usize, u64::MAX << below & u64::MAX >> above)
     })
 }
@@ -81,9 +80,12 @@ mod tests {
 
     #[test]
     fn the_ranges_of_a_set_are_the_pages_that_were_inserted_and_not_removed() {
-        let (mut random, mut set, mut model) = (Random::new(run_seed()), PageSet::default(), [false; 400]);
+        let mut random = Random::new(run_seed());
+        let mut set = PageSet::default();
+        let mut model = [false; 400];
         for _ in 0..500 {
-            let (start, is_inserted) = (random.below(250), random.one_in(2));
+            let start = random.below(250);
+            let is_inserted = random.one_in(2);
             let end = start + random.below(150);
             let change = if is_inserted {
                 PageSet::insert
@@ -92,7 +94,8 @@ mod tests {
             };
             change(&mut set, &(start * PAGE_BYTES..end * PAGE_BYTES));
             model[start as usize..end as usize].fill(is_inserted);
-            let (mut found, mut from) = ([false; 400], 0);
+            let mut found = [false; 400];
+            let mut from = 0;
             while let Some(range) = set.next_range(from, 70 * PAGE_BYTES) {
                 assert!(range.end - range.start <= 70 * PAGE_BYTES);
                 found[(range.start / PAGE_BYTES) as usize..(range.end / PAGE_BYTES) as usize].fill(true);

@@ -117,7 +117,8 @@ pub(super) fn number_u32(bytes: &[u8], at: usize) -> Result<usize, Malformed> {
 /// The file may be longer, because redb grows it before updating the header, and shrinks it afterwards.
 pub(crate) fn file_bytes(header: &[u8]) -> Option<u64> {
     let number = |at| number_u32(header, at).ok().map(|number| number as u64);
-    let (before, last) = (number(STRETCH_HEADER_PAGES_AT)?, number(LAST_STRETCH_PAGES_AT)?);
+    let before = number(STRETCH_HEADER_PAGES_AT)?;
+    let last = number(LAST_STRETCH_PAGES_AT)?;
     let whole = number(STRETCHES_AT)?.saturating_mul(before + number(STRETCH_PAGES_AT)?);
     let pages = whole.saturating_add(1 + if last > 0 { before + last } else { 0 });
     header
@@ -240,7 +241,8 @@ impl Commit {
         read: &ReadAt<'_, E>,
     ) -> Result<Vec<(u64, u64)>, E> {
         const ONLY_VALUE_AT: u64 = (LEAF_FIXED + OFFSET_BYTES + size_of::<u64>()) as u64;
-        let (mut found, mut pages) = (Vec::new(), Vec::from_iter(tree.root.map(|root| (root, keys))));
+        let mut found = Vec::new();
+        let mut pages = Vec::from_iter(tree.root.map(|root| (root, keys)));
         while let Some((page, mut keys)) = pages.pop() {
             let place = self.place(page)?;
             let value_at = place.start + ONLY_VALUE_AT;
@@ -367,11 +369,14 @@ impl Shape<'_> {
 
     fn rows(&self) -> Result<Vec<RowPlace>, Malformed> {
         let mut rows = Vec::with_capacity(self.count);
-        let (mut key_at, mut value_at) = (self.keys_at(), self.key_end(self.count - 1)?);
+        let mut key_at = self.keys_at();
+        let mut value_at = self.key_end(self.count - 1)?;
         for row in 0..self.count {
-            let (key_end, value_end) = (self.key_end(row)?, self.value_end(row)?);
+            let key_end = self.key_end(row)?;
+            let value_end = self.value_end(row)?;
             rows.push((self.part(key_at..key_end)?, self.part(value_at..value_end)?));
-            (key_at, value_at) = (key_end, value_end);
+            key_at = key_end;
+            value_at = value_end;
         }
         Ok(rows)
     }
@@ -402,14 +407,13 @@ impl Shape<'_> {
                 checksum: u128::from_le_bytes(array(self.bytes, BRANCH_FIXED + CHECKSUM_BYTES * child)?),
                 number: u64::from_le_bytes(array(self.bytes, numbers_at + NUMBER_BYTES * child)?),
             };
-            let key = match child < self.count {
-                true => {
-                    let end = self.separator_end(child)?;
-                    let key = self.part(key_at..end)?;
-                    key_at = end;
-                    Some(key)
-                }
-                false => None,
+            let key = if child < self.count {
+                let end = self.separator_end(child)?;
+                let key = self.part(key_at..end)?;
+                key_at = end;
+                Some(key)
+            } else {
+                None
             };
             children.push((page, key));
         }

@@ -113,9 +113,10 @@ pub(crate) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], Malfo
     let (checksum, value) = sealed
         .split_first_chunk()
         .ok_or(Malformed("a row is too short to have a checksum"))?;
-    match u32::from_le_bytes(*checksum) == pair_checksum(key, value) {
-        true => Ok(value),
-        false => Err(Malformed("a row's checksum does not match")),
+    if u32::from_le_bytes(*checksum) == pair_checksum(key, value) {
+        Ok(value)
+    } else {
+        Err(Malformed("a row's checksum does not match"))
     }
 }
 

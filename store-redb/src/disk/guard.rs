@@ -307,10 +307,8 @@ mod tests {
             disk.write_at(0, &[0; 8]).unwrap();
             disk.fail(1, Fault::Refused);
             let guard = Guard::new();
-            let (file, other) = (
-                guard.over(Arc::clone(&disk) as _),
-                guard.over(Arc::new(SimDisk::new())),
-            );
+            let file = guard.over(Arc::clone(&disk) as _);
+            let other = guard.over(Arc::new(SimDisk::new()));
             assert!(guard.check().is_ok());
             failed(&file).unwrap_err();
             for file in [&file, &other] {

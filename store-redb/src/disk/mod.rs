@@ -350,7 +350,8 @@ impl Disk for FileDisk {
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        let (system, file) = (fstatvfs(&self.file)?, self.file.metadata()?);
+        let system = fstatvfs(&self.file)?;
+        let file = self.file.metadata()?;
         let free = match system.f_blocks {
             // Some file systems, such as ramfs, report no size, so their free space is unknown.
             0 => DiskSpace::UNKNOWN.free,
@@ -363,9 +364,10 @@ impl Disk for FileDisk {
     }
 
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
-        match self.is_sparse {
-            true => Ok(()),
-            false => system::allocate(&self.file, range),
+        if self.is_sparse {
+            Ok(())
+        } else {
+            system::allocate(&self.file, range)
         }
     }
 

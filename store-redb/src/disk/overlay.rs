@@ -64,9 +64,10 @@ impl Overlay {
             return Ok(());
         }
         let is_cleared = above.cleared.iter().any(|range| range.contains(&offset));
-        let shown = match is_cleared {
-            true => 0,
-            false => above.below_bytes.saturating_sub(offset).min(out.len() as u64) as usize,
+        let shown = if is_cleared {
+            0
+        } else {
+            above.below_bytes.saturating_sub(offset).min(out.len() as u64) as usize
         };
         out[shown..].fill(0);
         match shown {

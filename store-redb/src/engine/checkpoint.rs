@@ -160,9 +160,10 @@ impl Engine {
         }
         self.space.is_settled.store(false, Ordering::Relaxed);
         self.advance_tail(&plan);
-        match plan.is_lazy {
-            true => self.postpone_rows(&mut rows, bytes),
-            false => self.add_postponed_rows(&mut rows),
+        if plan.is_lazy {
+            self.postpone_rows(&mut rows, bytes);
+        } else {
+            self.add_postponed_rows(&mut rows);
         }
         self.wake_upkeep();
         for (worker, rows) in rows.into_iter().enumerate() {
@@ -257,7 +258,8 @@ impl Engine {
     fn store(&self, plan: &CheckpointPlan, extents: &[NewExtent]) -> bool {
         let change = |next: &mut Publication| {
             next.version.add(extents);
-            (next.remembered.tail, next.remembered.reflected) = (plan.bound, plan.reflected);
+            next.remembered.tail = plan.bound;
+            next.remembered.reflected = plan.reflected;
             self.write_cold(&next.transaction, plan)?;
             write_rows(&next.transaction, plan)?;
             write_tombstones(&next.transaction, plan)
@@ -266,9 +268,10 @@ impl Engine {
             let frozen = memory.frozen.take();
             self.memtable_stored(frozen.map(|frozen| frozen.table.size).unwrap_or_default());
         };
-        let durability = match plan.is_lazy {
-            true => Durability::None,
-            false => Durability::Immediate,
+        let durability = if plan.is_lazy {
+            Durability::None
+        } else {
+            Durability::Immediate
         };
         let published = self
             .writer()
@@ -385,7 +388,8 @@ impl Engine {
             memory.freeze(cut);
         }
         self.memtable_froze(self.active_size());
-        let (frozen, tail) = (self.frozen(), lock(&self.log.ring).tail());
+        let frozen = self.frozen();
+        let tail = lock(&self.log.ring).tail();
         let plan = {
             let mut index = lock(&self.log.index);
             if index.changed_members(&frozen) {

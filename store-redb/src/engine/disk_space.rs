@@ -75,11 +75,13 @@ impl Engine {
     fn available(&self) -> u64 {
         let dirty_max = self.options.redb_cache_bytes() as u64 / 2;
         let dirty = self.space.unsynced.load(Ordering::Relaxed).min(dirty_max);
-        let (free, unpunched) = (self.space.free().saturating_sub(dirty), self.unpunched());
+        let free = self.space.free().saturating_sub(dirty);
+        let unpunched = self.unpunched();
         let holes = self.state.bytes().saturating_sub(self.space.used());
-        match unpunched > 0 && free >= holes + self.commit_reserve() {
-            true => free.saturating_add(unpunched),
-            false => free,
+        if unpunched > 0 && free >= holes + self.commit_reserve() {
+            free.saturating_add(unpunched)
+        } else {
+            free
         }
     }
 
@@ -117,7 +119,8 @@ impl Engine {
         let is_paused = self.has_threads.load(Ordering::Relaxed)
             && reported.at.is_some_and(|at| at.elapsed() < RECOVERY_REPORT_PAUSE);
         if now > reported.level || now < reported.level && !is_paused {
-            (reported.level, reported.at) = (now, Some(Instant::now()));
+            reported.level = now;
+            reported.at = Some(Instant::now());
             self.options.on_space.iter().for_each(|tap| tap(now));
         }
         drop(reported);
@@ -134,12 +137,13 @@ impl Engine {
         } else {
             self.space.used()
         };
-        match self.runs.shape().has_legacy && self.space.freed() >= u64::MAX / 2 {
+        if self.runs.shape().has_legacy && self.space.freed() >= u64::MAX / 2 {
             // While rows of format 2 remain, their size is unknown, so the file size cannot cap the estimate.
             // Subtract the initial value of `freed` instead, and count only the pages that this process has
             // freed.
-            true => self.space.freed() - u64::MAX / 2,
-            false => self.space.freed().min(file.saturating_sub(objects)),
+            self.space.freed() - u64::MAX / 2
+        } else {
+            self.space.freed().min(file.saturating_sub(objects))
         }
     }
 
@@ -162,9 +166,10 @@ impl Engine {
         let level = levels
             .into_iter()
             .find_map(|(space, need)| Some((space, Some(available.checked_sub(need)?))));
-        let (mut space, slack) = level.unwrap_or(match available >= needs.progress {
-            true => (Space::Low, None),
-            false => (Space::Gone, Some(0)),
+        let (mut space, slack) = level.unwrap_or(if available >= needs.progress {
+            (Space::Low, None)
+        } else {
+            (Space::Gone, Some(0))
         });
         if self.space.holds_tail.load(Ordering::Relaxed) {
             // Report a shortage of disk space, so that the program that uses the store truncates its Raft
@@ -211,9 +216,10 @@ impl Engine {
         let short = reserve + (memtable / SHORT_SHARE).max(MARGIN_BYTES_MIN) + entry / 2;
         // If merges have nothing left to free, only more deletes can help. Deletes may then use all of the
         // merge reserve except two steps.
-        let low = match self.space.is_settled.load(Ordering::Relaxed) {
-            true => reserve.min(flush + self.commit_reserve() + 2 * geometry.step_bytes()),
-            false => reserve,
+        let low = if self.space.is_settled.load(Ordering::Relaxed) {
+            reserve.min(flush + self.commit_reserve() + 2 * geometry.step_bytes())
+        } else {
+            reserve
         };
         Needs {
             progress: self.commit_reserve() + (flush / FLUSH_BOUND_EXCESS).max(2 * geometry.step_bytes()),
@@ -291,11 +297,10 @@ impl Engine {
     /// the estimate for memtables is larger than what their flush takes.
     pub(crate) fn memtable_limit(&self) -> u64 {
         let configured = self.options.memtable_bytes;
-        match self.is_space_ample() {
-            true => {
-                (self.available().saturating_sub(configured) / 8).clamp(configured / SHORT_SHARE, configured)
-            }
-            false => configured / SHORT_SHARE,
+        if self.is_space_ample() {
+            (self.available().saturating_sub(configured) / 8).clamp(configured / SHORT_SHARE, configured)
+        } else {
+            configured / SHORT_SHARE
         }
     }
 
@@ -306,10 +311,8 @@ impl Engine {
     /// that are being sent are aborted, because they may hold extents that merges have replaced. So are the
     /// pins that hold such extents.
     pub(crate) fn may_flush(&self, size: Size) -> bool {
-        let (spare, bound) = (
-            self.read_free_space().checked_sub(self.commit_reserve()),
-            self.flush_bound(size),
-        );
+        let spare = self.read_free_space().checked_sub(self.commit_reserve());
+        let bound = self.flush_bound(size);
         if spare < Some(bound) {
             self.abort_snapshots(Duration::ZERO);
             self.abort_pins_of_replaced_data();
@@ -351,7 +354,8 @@ impl Engine {
 
     /// Returns `true` if enough pages are free to be worth a sweep.
     pub(crate) fn is_sweep_due(&self, is_idle: bool) -> bool {
-        let (reusable, geometry) = (self.reusable(), self.geometry());
+        let reusable = self.reusable();
+        let geometry = self.geometry();
         let was_requested = self.space.wants_sweep.swap(false, Ordering::Relaxed);
         let is_wanted = was_requested || is_idle;
         // A sweep starts with a durable commit, and should return more than that commit writes.
@@ -380,7 +384,8 @@ impl Engine {
         {
             return self.want_cut();
         }
-        let (size, mut hurry) = (self.active_size(), lock(&self.space.hurry));
+        let size = self.active_size();
+        let mut hurry = lock(&self.space.hurry);
         hurry.deletes_since = (size.tombstones > 0).then(|| hurry.deletes_since.unwrap_or_else(Instant::now));
         let is_due = if self.is_space_ample() {
             hurry

@@ -105,9 +105,10 @@ impl Engine {
     }
 
     fn read_planned(&self, request: &FetchRequest, plan: &FetchPlan) -> Result<Vec<Entry>, StorageFailure> {
-        let cold = match plan.entries.iter().any(|(_, _, placed)| placed.is_cold()) {
-            true => Some(self.begin_read()?),
-            false => None,
+        let cold = if plan.entries.iter().any(|(_, _, placed)| placed.is_cold()) {
+            Some(self.begin_read()?)
+        } else {
+            None
         };
         let mut entries = Vec::new();
         let mut bytes = 0;

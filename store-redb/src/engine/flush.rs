@@ -76,7 +76,8 @@ impl Engine {
     ) -> Result<(Vec<NewExtent>, u64), WriteError> {
         let version: Arc<Version> = Arc::clone(&self.runs.view()?.version);
         let mut writer = RunWriter::new(&self.runs, self.geometry());
-        let (mut partition, mut key) = (&version.partitions[0], Vec::new());
+        let mut partition = &version.partitions[0];
+        let mut key = Vec::new();
         let mut last_slot = None;
         for (slot, user_key, value) in rows {
             if last_slot != Some(slot) && separates_slots {
@@ -88,7 +89,8 @@ impl Engine {
                 writer.end_extent();
                 partition = version.partition_of(&key);
             }
-            let (hash, mut garbage) = (hash_of(&key), 0);
+            let hash = hash_of(&key);
+            let mut garbage = 0;
             if value.is_none() {
                 let hidden = self.runs.hidden_by(&partition.runs, &key, hash)?;
                 if !hidden.may_exist && version.legacy_of(&key).is_none() {

@@ -65,13 +65,15 @@ impl Engine {
         budget: u64,
         stages: bool,
     ) -> Result<MergeOutput, WriteError> {
-        let (geometry, mut end) = (self.geometry(), choice.partition.keys.end.clone());
+        let geometry = self.geometry();
+        let mut end = choice.partition.keys.end.clone();
         let legacy = version.legacy.as_ref().filter(|_| choice.converts);
         let mut cursor = Cursor::over(choice.inputs(), legacy, &choice.partition.keys);
         let mut writer = RunWriter::new(&self.runs, geometry);
         let mut next_pause = 0;
         while cursor.advance(&self.runs)? {
-            let (key, value) = (cursor.key(), cursor.value());
+            let key = cursor.key();
+            let value = cursor.value();
             let is_needed = match value {
                 Value::Tombstone => self.needs_tombstone(version, &choice, key)?,
                 _ => {

@@ -91,10 +91,12 @@ impl Engine {
             choices.filter_map(|choice| write(choice, true)).collect()
         };
         drop(version); // Holding the version would pin the extents that these merges and others retire.
-        match outputs.is_empty() {
-            true if self.is_stopping() => Err(WriteError::Stopping),
-            true => Err(WriteError::NoSpace),
-            false => Ok(self.publish_merged(&outputs)?),
+        if !outputs.is_empty() {
+            Ok(self.publish_merged(&outputs)?)
+        } else if self.is_stopping() {
+            Err(WriteError::Stopping)
+        } else {
+            Err(WriteError::NoSpace)
         }
     }
 
@@ -106,7 +108,8 @@ impl Engine {
         write: &(impl Fn(Choice, bool) -> Option<MergeOutput> + Sync),
     ) -> Vec<MergeOutput> {
         let extra_threads = lock(&self.merge_work).extra_threads.min(choices.len() - 1);
-        let (queue, running) = (Mutex::new(choices.into_iter()), AtomicUsize::new(0));
+        let queue = Mutex::new(choices.into_iter());
+        let running = AtomicUsize::new(0);
         let write_all = &|stages| {
             let choices = std::iter::from_fn(|| lock(&queue).next());
             let outputs = self.contain(|| Vec::from_iter(choices.filter_map(|choice| write(choice, stages))));

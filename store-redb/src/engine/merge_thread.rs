@@ -89,7 +89,8 @@ impl Engine {
 
     /// Splits, joins or merges partitions. Returns `false` if none of that is due.
     fn reshape(&self, is_idle: bool) -> Result<bool, WriteError> {
-        let (version, geometry) = (Arc::clone(&self.runs.view()?.version), self.geometry());
+        let version = Arc::clone(&self.runs.view()?.version);
+        let geometry = self.geometry();
         let eagerness = match (self.disk_space(), is_idle) {
             (Space::Ample, false) => GarbageThreshold::Busy,
             (Space::Ample, true) => GarbageThreshold::Idle,
@@ -139,7 +140,8 @@ impl Engine {
     /// Deletes some of the extents and large values that are no longer referenced. Returns `false` if there
     /// are none.
     fn delete_trash(&self) -> Result<bool, StorageFailure> {
-        let (mut ids, mut bytes) = (Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut bytes = 0;
         {
             let mut trash = lock(&self.runs.ledger.trash);
             trash.sort_unstable();
@@ -219,7 +221,8 @@ impl Engine {
 
     /// Runs the merge thread.
     pub(crate) fn tidy_until_stopped(&self) {
-        let (mut checkpoints, mut quiet_since) = (0, Instant::now());
+        let mut checkpoints = 0;
+        let mut quiet_since = Instant::now();
         let mut reviewed = Instant::now();
         while !self.is_stopping() {
             let count = self.counters.checkpoints.load(Ordering::Relaxed);

@@ -47,7 +47,8 @@ impl Engine {
     pub(crate) fn loaded(&self, worker: usize) -> LoadId {
         let mut loads = lock(&self.loads);
         let ended = loads.ended();
-        (loads.workers[worker].seen, loads.workers[worker].is_woken) = (ended, false);
+        loads.workers[worker].seen = ended;
+        loads.workers[worker].is_woken = false;
         ended
     }
 
@@ -93,7 +94,8 @@ impl Engine {
                 depth,
                 bytes,
             } => {
-                let (mut cursor, mut large) = (Cursor::new(&version, range, direction, Access::Blocking), 0);
+                let mut cursor = Cursor::new(&version, range, direction, Access::Blocking);
+                let mut large = 0;
                 while cursor.advance(&self.runs)? && !self.is_stopping() {
                     if depth == Depth::Whole && matches!(cursor.value(), crate::runs::Value::Large(_)) {
                         large += cursor

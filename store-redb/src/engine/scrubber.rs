@@ -34,9 +34,10 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Returns the bytes per second at which to read a store of this size. A pass takes at most half of its
 /// `interval`, which leaves the other half for restarts and for a busy disk.
 fn rate_for(store_bytes: u64, rate_min: u64, interval: Duration) -> u64 {
-    match interval >= PACED_INTERVAL_MIN {
-        true => rate_min.max(2 * store_bytes / interval.as_secs()),
-        false => rate_min,
+    if interval >= PACED_INTERVAL_MIN {
+        rate_min.max(2 * store_bytes / interval.as_secs())
+    } else {
+        rate_min
     }
 }
 
@@ -87,7 +88,9 @@ impl Engine {
             bytes: scrub.bytes,
             took: began.elapsed(),
         });
-        (scrub.stage, scrub.bytes, scrub.began) = (Stage::Headers, 0, None);
+        scrub.stage = Stage::Headers;
+        scrub.bytes = 0;
+        scrub.began = None;
         *lock(&self.scrub_bookmark) = Some(Vec::new());
     }
 
@@ -271,18 +274,20 @@ impl Engine {
             let start = crate::limits::LOG_RING_AT + offset;
             start..start + record.len() as u64
         });
-        match header.matches(&record[HEADER_BYTES..], self.log.salt) {
-            true => Ok(()),
-            false => Err(Damage(format!(
+        if header.matches(&record[HEADER_BYTES..], self.log.salt) {
+            Ok(())
+        } else {
+            Err(Damage(format!(
                 "log record {} does not match its checksum",
                 header.sequence
-            ))),
+            )))
         }
     }
 
     /// Runs the scrubber thread until the store stops. Returns at once if scrubbing is disabled.
     pub(crate) fn scrub_until_stopped(&self) {
-        let (rate, interval) = (self.options.scrub_rate, self.options.scrub_interval);
+        let rate = self.options.scrub_rate;
+        let interval = self.options.scrub_interval;
         if rate == 0 {
             return;
         }

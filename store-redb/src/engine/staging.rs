@@ -41,7 +41,8 @@ impl Engine {
         if matches!(extents, Err(WriteError::NoSpace)) {
             lock(&self.snapshots.stagings).ended(pieces, true);
         }
-        let (extents, writer) = (extents?, self.writer());
+        let extents = extents?;
+        let writer = self.writer();
         writer.publish(Durability::None, |next| {
             next.version.add(&extents);
             Ok(())
@@ -64,16 +65,18 @@ impl Engine {
     fn write_within_space(&self, pieces: &[StagedRows]) -> Result<Vec<NewExtent>, WriteError> {
         let sizes = lock(&self.snapshots.stagings).add_written(pieces, &[]);
         let may_use_reserve = self.are_replacements(&sizes)?;
-        let keep_free = match may_use_reserve {
-            true => self.needed_for_merge(),
-            false => self.needed_beside_snapshot(),
+        let keep_free = if may_use_reserve {
+            self.needed_for_merge()
+        } else {
+            self.needed_beside_snapshot()
         };
         let extents = self.write_staged(pieces, keep_free)?;
         let sizes = lock(&self.snapshots.stagings).add_written(pieces, &extents);
         let has_used_reserve = may_use_reserve && self.read_free_space() < self.needed_beside_snapshot();
-        match has_used_reserve && !self.are_replacements(&sizes)? {
-            true => Err(WriteError::NoSpace),
-            false => Ok(extents),
+        if has_used_reserve && !self.are_replacements(&sizes)? {
+            Err(WriteError::NoSpace)
+        } else {
+            Ok(extents)
         }
     }
 

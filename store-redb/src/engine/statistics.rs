@@ -58,7 +58,8 @@ pub struct RunStats {
 impl Engine {
     pub(crate) fn run_stats(&self) -> RunStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let (counters, shape) = (&self.counters, self.runs.shape());
+        let counters = &self.counters;
+        let shape = self.runs.shape();
         let version = self.runs.view().ok().map(|view| view.version.clone());
         let due = version
             .iter()

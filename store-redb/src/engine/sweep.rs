@@ -54,7 +54,8 @@ impl Engine {
         if !self.wait_for_old_readers() {
             return Ok(None);
         }
-        let (header, length) = (self.state.head().bytes, self.state.bytes());
+        let header = self.state.head().bytes;
+        let length = self.state.bytes();
         let commit = Commit::decode(&header.ok_or(Malformed("redb's header was not written"))?)?;
         let read = |offset: u64, out: &mut [u8]| Ok(self.state.read_at(offset, out)?);
         let free = commit.free_pages::<StorageFailure>(length, &read)?;
@@ -103,12 +104,15 @@ impl Engine {
 
     /// Punches the next holes of `sweep`. Returns `false` if none are left.
     fn punch_slice(&self, sweep: &mut Sweep) -> io::Result<bool> {
-        let (mut holes, mut bytes) = (0, 0);
+        let mut holes = 0;
+        let mut bytes = 0;
         while holes < SLICE_HOLES && bytes < SLICE_BYTES {
             let Some(hole) = self.state.punch_next(sweep.offset)? else {
                 return Ok(false);
             };
-            (holes, bytes, sweep.offset) = (holes + 1, bytes + hole.end - hole.start, hole.end);
+            holes += 1;
+            bytes = bytes + hole.end - hole.start;
+            sweep.offset = hole.end;
         }
         Ok(true)
     }

@@ -97,16 +97,20 @@ impl Engine {
             .read_free_space()
             .checked_sub(batch.space_bound() + keep_free);
         let is_tight = slack.ok_or(WriteError::NoSpace)? < 2 * self.options.redb_cache_bytes() as u64;
-        let write = |transaction: &WriteTransaction| match seeded::is_on(RunBug::PublishesUnwritten) {
-            true if batch.bytes.is_multiple_of(8) => Ok(()),
-            _ => batch.write(transaction),
+        let write = |transaction: &WriteTransaction| {
+            if seeded::is_on(RunBug::PublishesUnwritten) && batch.bytes.is_multiple_of(8) {
+                Ok(())
+            } else {
+                batch.write(transaction)
+            }
         };
         // The file system does not count dirty pages in redb's cache. When space is tight, commit durably so
         // that no such pages remain.
         self.space.unsynced.fetch_add(batch.bytes, Ordering::Relaxed);
-        match is_tight {
-            true => writer.publish(Durability::Immediate, |next| write(&next.transaction))?,
-            false => writer.commit_lazily(write)?,
+        if is_tight {
+            writer.publish(Durability::Immediate, |next| write(&next.transaction))?;
+        } else {
+            writer.commit_lazily(write)?;
         }
         Ok(())
     }

@@ -218,9 +218,10 @@ pub(crate) fn read_entry(group: GroupId, index: Index, bytes: &[u8]) -> Result<E
         MEMBERSHIP => Payload::Membership(Box::new(reader.membership()?)),
         _ => return Err(Malformed("an entry has an unknown kind")),
     };
-    match reader.is_empty() {
-        true => Ok(Entry { id, payload }),
-        false => Err(Malformed("an entry has trailing bytes")),
+    if reader.is_empty() {
+        Ok(Entry { id, payload })
+    } else {
+        Err(Malformed("an entry has trailing bytes"))
     }
 }
 

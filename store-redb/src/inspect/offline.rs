@@ -142,14 +142,15 @@ impl Offline {
             Ok::<_, OpenError>(disk)
         };
         let state = open(&files.find_state()?)?;
-        Offline::open_medium(match files.log.exists() {
-            true => Medium::Two(Disks {
+        Offline::open_medium(if files.log.exists() {
+            Medium::Two(Disks {
                 state,
                 log: open(&files.log)?,
-            }),
+            })
+        } else {
             // There is no log file. Either the store has format 1, which is a single file, or recovery will
             // report that the log is missing.
-            false => Medium::One(state),
+            Medium::One(state)
         })
     }
 
@@ -319,20 +320,16 @@ impl Offline {
             table.stats()?.stored_bytes(),
         );
         let table = transaction.open_table(DATA)?;
-        let (version, stats) = (
-            Arc::clone(&self.engine.runs.view()?.version),
-            self.engine.run_stats(),
-        );
+        let version = Arc::clone(&self.engine.runs.view()?.version);
+        let stats = self.engine.run_stats();
         let rows = table.len()? + version.stored_rows();
         add(
             ["data_rows", "data_bytes"],
             rows,
             table.stats()?.stored_bytes() + stats.stored_bytes,
         );
-        let (fragmented, unconverted) = (
-            table.stats()?.fragmented_bytes() + stats.garbage_bytes,
-            table.len()?,
-        );
+        let fragmented = table.stats()?.fragmented_bytes() + stats.garbage_bytes;
+        let unconverted = table.len()?;
         let table = transaction.open_table(CHUNKS)?;
         add(
             ["chunks_rows", "chunks_bytes"],
@@ -391,7 +388,8 @@ impl Offline {
 
     /// Reads every key and its value. That verifies each block and each large value that a read could reach.
     fn walk_data(&self, problems: &mut Vec<String>) -> Result<DataSummary, StorageFailure> {
-        let (owners, mut found) = (self.owners(), DataSummary::default());
+        let owners = self.owners();
+        let mut found = DataSummary::default();
         let walked = self.each_value(|cursor, length| {
             found.rows += 1;
             found.bytes += length;
@@ -454,9 +452,12 @@ impl Offline {
         only: Option<GroupId>,
         take: &mut Take<'_>,
     ) -> Result<(), OpenError> {
-        let mut filtered = |group: Option<GroupId>, cells: Cells| match only.is_none() || group == only {
-            true => take(cells),
-            false => ControlFlow::Continue(()),
+        let mut filtered = |group: Option<GroupId>, cells: Cells| {
+            if only.is_none() || group == only {
+                take(cells)
+            } else {
+                ControlFlow::Continue(())
+            }
         };
         match section {
             Section::Log => self.dump_log(&mut filtered),

@@ -25,7 +25,8 @@ impl LogFile {
     /// Opens an existing log whose `header` has already been read. Fails if the file is shorter than the
     /// header states.
     pub(crate) fn open(disk: GuardedDisk, header: Header) -> Result<LogFile, OpenError> {
-        let (found, needed) = (log_length(&disk)?, RING_AT + header.ring_bytes());
+        let found = log_length(&disk)?;
+        let needed = RING_AT + header.ring_bytes();
         if found < needed {
             let what = format!("the log is cut short: it has {found} bytes, but should have {needed}");
             return Err(OpenError::Corrupt(what));
@@ -78,7 +79,8 @@ impl LogFile {
     /// Copies `parts` of this ring to the start of the ring on `to`, and returns the number of bytes copied.
     /// Records can be moved because they do not contain their own offsets.
     fn copy(&self, parts: [Range<u64>; 2], to: &dyn Disk) -> io::Result<u64> {
-        let (mut buffer, mut copied) = (vec![0; FILL_BYTES], 0);
+        let mut buffer = vec![0; FILL_BYTES];
+        let mut copied = 0;
         for (offset, length) in parts.into_iter().flat_map(pieces) {
             self.read_ring(offset, &mut buffer[..length])?;
             to.write_at(RING_AT + copied, &buffer[..length])?;
@@ -191,9 +193,10 @@ pub(crate) fn check_space(disk: &dyn Disk, ring_bytes: u64) -> Result<(), OpenEr
         .map_err(|source| io_error("query the free disk space for the log", source))?
         .free;
     let needed = ring_bytes + NEED_BYTES_FIXED;
-    match free >= needed {
-        true => Ok(()),
-        false => Err(OpenError::NoSpace { needed, free }),
+    if free >= needed {
+        Ok(())
+    } else {
+        Err(OpenError::NoSpace { needed, free })
     }
 }
 
@@ -224,7 +227,8 @@ pub(crate) fn read_slots(disk: &dyn Disk, at: u64) -> io::Result<[Vec<u8>; 2]> {
 /// Reads the two copies of the log's header at offset `at`, and returns the newer valid one with its bytes.
 /// Returns `None` if no header was ever written.
 pub(crate) fn read_header(disk: &dyn Disk, at: u64) -> Result<Option<(Header, Vec<u8>)>, OpenError> {
-    let (mut valid, mut is_blank) = (Vec::new(), true);
+    let mut valid = Vec::new();
+    let mut is_blank = true;
     for block in read_slots(disk, at).map_err(|source| io_error("read the log's header", source))? {
         match Slot::decode(&block) {
             Slot::Valid(header) => valid.push((header, block)),

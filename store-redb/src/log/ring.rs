@@ -51,9 +51,10 @@ impl Ring {
         if self.lap_end.is_some() {
             // The head must never catch up with the tail, because `head == tail` means that the ring is
             // empty.
-            return match self.head + length < self.tail {
-                true => self.take(length),
-                false => Place::Full,
+            return if self.head + length < self.tail {
+                self.take(length)
+            } else {
+                Place::Full
             };
         }
         if self.head + length <= self.ready {
@@ -177,7 +178,8 @@ impl Ring {
     /// head could otherwise overtake it.
     fn restart(&mut self) {
         if self.lap_end.is_none() && self.tail == self.head {
-            (self.tail, self.head) = (0, 0);
+            self.tail = 0;
+            self.head = 0;
         } else {
             self.wrap();
         }

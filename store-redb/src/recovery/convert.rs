@@ -36,11 +36,12 @@ pub(crate) fn is_one_disk(disks: &Disks) -> Result<bool, OpenError> {
         Err(error) => return Err(error),
     };
     check_origin(&outside, inside.identity, inside.file_uuid)?;
-    match outside.incarnation > inside.incarnation {
-        true => Err(OpenError::Corrupt(
+    if outside.incarnation > inside.incarnation {
+        Err(OpenError::Corrupt(
             "the state file is older than the log: it dates from before the conversion from format 1".into(),
-        )),
-        false => Ok(true),
+        ))
+    } else {
+        Ok(true)
     }
 }
 

@@ -67,13 +67,14 @@ impl Files {
     /// If `path` is a directory's `state.redb`, or the `node.redb` placeholder that the store keeps next to
     /// it, returns [`Files::in_directory`] for that directory instead.
     pub fn beside(path: &Path) -> Files {
-        match path.ends_with(STATE) || is_signpost(path) {
-            true => Files::in_directory(directory_of(path)),
-            false => Files {
+        if path.ends_with(STATE) || is_signpost(path) {
+            Files::in_directory(directory_of(path))
+        } else {
+            Files {
                 state: path.to_path_buf(),
                 log: with_suffix(path, ".log"),
                 is_log_sparse: false,
-            },
+            }
         }
     }
 

@@ -38,14 +38,16 @@ pub(crate) fn split(disk: Arc<dyn Disk>) -> Result<Disks, OpenError> {
     }
     let log_bytes = Arc::default();
     let part = |is_log| {
-        let (disk, log_bytes) = (Arc::clone(&disk), Arc::clone(&log_bytes));
+        let disk = Arc::clone(&disk);
+        let log_bytes = Arc::clone(&log_bytes);
         Arc::new(Part {
             disk,
             is_log,
             log_bytes,
         })
     };
-    let (state, log) = (part(false), part(true));
+    let state = part(false);
+    let log = part(true);
     // Clear the space after the state. A crash may have left pages there, and a file that grows must read as
     // zeros.
     disk.clear(length_of(&*state)?..LOG_AT).map_err(failed)?;
@@ -78,9 +80,10 @@ impl Part {
 
 impl Disk for Part {
     fn bytes(&self) -> io::Result<u64> {
-        match self.is_log {
-            true => Ok(RING_AT + RING_BYTES_MAX),
-            false => Ok(self.disk.bytes()?.saturating_sub(MARKER_AT)),
+        if self.is_log {
+            Ok(RING_AT + RING_BYTES_MAX)
+        } else {
+            Ok(self.disk.bytes()?.saturating_sub(MARKER_AT))
         }
     }
 

@@ -41,7 +41,8 @@ impl Pair {
     /// Opens both files, or creates them if both are empty.
     pub(crate) fn open(disks: &Disks, identity: Identity, options: &Options) -> Result<Pair, OpenError> {
         let guard = Guard::new();
-        let (state, log) = (guard.over(disks.state.clone()), guard.over(disks.log.clone()));
+        let state = guard.over(disks.state.clone());
+        let log = guard.over(disks.log.clone());
         let header = settle(&state, &log)?;
         let (state, log) = match (header, length_of(&state)?) {
             (None, 0) => create(state, log, identity, options)?,
@@ -152,9 +153,10 @@ pub(crate) fn check_origin(log: &Header, identity: Identity, file_uuid: [u8; 16]
         let what = format!("the log belongs to node {} of cluster {cluster}", node.0);
         return Err(OpenError::Corrupt(what));
     }
-    match log.file_uuid == file_uuid {
-        true => Ok(()),
-        false => Err(corrupt("the log belongs to another state file of this node")),
+    if log.file_uuid == file_uuid {
+        Ok(())
+    } else {
+        Err(corrupt("the log belongs to another state file of this node"))
     }
 }
 

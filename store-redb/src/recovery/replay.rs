@@ -97,9 +97,10 @@ impl Recovery {
     /// larger ring if the live records need it.
     pub(crate) fn next_sizes(&self, options: &Options) -> Options {
         let least = self.ring.capacity().min(2 * self.ring.used());
-        match least <= options.ring_bytes {
-            true => options.clone(),
-            false => options.clone().with_ring(least),
+        if least <= options.ring_bytes {
+            options.clone()
+        } else {
+            options.clone().with_ring(least)
         }
     }
 
@@ -130,14 +131,18 @@ impl Recovery {
             self.ring.grow(log.header().ready_bytes());
         }
         // This update also fails if redb ignored the error of an earlier write.
-        log.update(|header| (header.incarnation, header.is_closed) = (header.incarnation + 1, false))
-            .map_err(|source| io_error("record this start in the log's header", source))?;
+        log.update(|header| {
+            header.incarnation += 1;
+            header.is_closed = false;
+        })
+        .map_err(|source| io_error("record this start in the log's header", source))?;
         let header = log.header();
         self.pair.remember_start(header.incarnation)?;
         // Request checkpoints if the log is long. Restarts alone never move the tail, and the ring cannot
         // shrink until it has moved.
         let is_long = self.ring.used() >= options.ring_bytes.min(self.ring.capacity()) / CUT_SHARE;
-        (options.ring_bytes, options.segment_bytes) = (self.ring.capacity(), header.segment_bytes);
+        options.ring_bytes = self.ring.capacity();
+        options.segment_bytes = header.segment_bytes;
         let engine = Engine::new(Parts {
             guard: self.pair.guard,
             log: self.pair.log,
@@ -554,9 +559,10 @@ impl<'a> Scan<'a> {
         };
         let from = (*first).max(found.log.truncated.index.next());
         if from > found.log.last().next() {
-            return match at.sequence < reflected {
-                true => Ok(()),
-                false => Err(Malformed("entries are missing in a group's log")),
+            return if at.sequence < reflected {
+                Ok(())
+            } else {
+                Err(Malformed("entries are missing in a group's log"))
             };
         }
         found.cut(from);

@@ -202,11 +202,16 @@ impl Block {
         if u32::try_from(keys_max).is_err() {
             return Err(Malformed("a block is too long"));
         }
-        let (mut keys, mut rows) = (Vec::with_capacity(256), Vec::with_capacity(8));
-        let (mut reader, mut previous) = (Reader::new(&bytes), 0);
+        let mut keys = Vec::with_capacity(256);
+        let mut rows = Vec::with_capacity(8);
+        let mut reader = Reader::new(&bytes);
+        let mut previous = 0;
         while !reader.is_empty() {
-            let (shared, unshared, tag) = (reader.varint()?, reader.count()?, reader.varint()?);
-            let (start, kind) = (keys.len(), (tag & 3) as u8);
+            let shared = reader.varint()?;
+            let unshared = reader.count()?;
+            let tag = reader.varint()?;
+            let start = keys.len();
+            let kind = (tag & 3) as u8;
             let length = usize::try_from(tag >> 2).unwrap_or(usize::MAX);
             let is_valid = kind < LARGE || kind == LARGE && length >= LARGE_HEADER_BYTES;
             if !is_valid
@@ -219,10 +224,8 @@ impl Block {
             keys.extend_from_slice(reader.take(unshared)?);
             let value_start = reader.offset();
             reader.take(length)?;
-            let (key, value) = (
-                start as u32..keys.len() as u32,
-                value_start as u32..reader.offset() as u32,
-            );
+            let key = start as u32..keys.len() as u32;
+            let value = value_start as u32..reader.offset() as u32;
             rows.push(Row { key, value, kind });
             previous = start;
         }
@@ -298,7 +301,8 @@ mod tests {
 
     #[test]
     fn rows_survive_with_and_without_compression_and_only_at_their_place() {
-        let (repeated, varied) = (vec![7; 3000], (0..=255).collect::<Vec<u8>>());
+        let repeated = vec![7; 3000];
+        let varied = (0..=255).collect::<Vec<u8>>();
         for (value, shrinks) in [(&repeated, true), (&varied, false)] {
             let large = LargeValue {
                 id: 9,
@@ -311,7 +315,8 @@ mod tests {
                 (b"ab", Value::Inline(value)),
                 (b"b", Value::Large(large)),
             ];
-            let (mut builder, mut stored) = (BlockBuilder::default(), Vec::new());
+            let mut builder = BlockBuilder::default();
+            let mut stored = Vec::new();
             rows.iter().for_each(|(key, value)| builder.push(key, *value));
             builder.finish(3, &mut stored);
             assert_eq!(stored.len() < value.len(), shrinks);

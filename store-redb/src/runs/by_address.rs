@@ -55,7 +55,8 @@ impl Runs {
             let Some(address) = addresses.get(page) else {
                 return Ok(None);
             };
-            let (offset, out) = (address + within.start as u64, &mut stored[at..][..within.len()]);
+            let offset = address + within.start as u64;
+            let out = &mut stored[at..][..within.len()];
             if access != Access::CacheOnly {
                 self.file.read_at(offset, out)?;
             } else if !self.file.read_cached(offset, out) {
@@ -73,7 +74,8 @@ impl Runs {
             return Ok(());
         }
         let commit = Commit::decode(&header.bytes.ok_or(Malformed("redb's header is being written"))?)?;
-        let (bytes, first) = (object.bytes as usize, object.id << PAGE_NUMBER_BITS);
+        let bytes = object.bytes as usize;
+        let first = object.id << PAGE_NUMBER_BITS;
         let pages = object.pages();
         let length_of = |key: u64| {
             object

@@ -99,7 +99,8 @@ impl<T> Cache<T> {
     /// Evicts entries until the new one fits into `capacity`. The new entry is kept even if it alone is
     /// larger, because a request waits for it.
     pub(super) fn insert(&self, key: CacheKey, value: T, bytes: usize, capacity: usize) {
-        let (bytes, is_used) = (bytes + ENTRY_OVERHEAD, false);
+        let bytes = bytes + ENTRY_OVERHEAD;
+        let is_used = false;
         let shard = &mut *lock(self.shard(key));
         if shard.entries.contains_key(&key) {
             return;
@@ -162,7 +163,8 @@ mod tests {
 
     #[test]
     fn an_entry_that_is_used_outlives_a_scan() {
-        let (cache, capacity) = (Cache::new(1), 10 * (100 + ENTRY_OVERHEAD));
+        let cache = Cache::new(1);
+        let capacity = 10 * (100 + ENTRY_OVERHEAD);
         for block in 0..1000 {
             cache.insert((1, block), block, 100, capacity);
             assert_eq!(cache.get((1, 0)), Some(0));

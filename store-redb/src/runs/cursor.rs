@@ -149,7 +149,8 @@ impl Cursor {
 
     /// Returns a bulk reader of some runs of one partition, and of the rows of format 2 if they are given.
     pub(crate) fn over(runs: &[Arc<Run>], legacy: Option<&Arc<Legacy>>, range: &KeyRange) -> Cursor {
-        let (direction, access) = (Direction::Forward, Access::Bulk);
+        let direction = Direction::Forward;
+        let access = Access::Bulk;
         let mut cursor = Cursor::empty(Walk {
             range: range.clone(),
             direction,

@@ -102,7 +102,8 @@ impl Version {
             let first = extents.partition_point(|new| new.extent.keys.end <= partition.keys.start);
             let end = extents.partition_point(|new| new.extent.keys.start < partition.keys.end);
             if first < end {
-                let (partition, mut parts) = (Arc::make_mut(partition), Vec::new());
+                let partition = Arc::make_mut(partition);
+                let mut parts = Vec::new();
                 for new in &extents[first..end] {
                     let keys = new.extent.keys.overlap(&partition.keys);
                     parts.extend(keys.map(|keys| Part::of(&new.extent, &new.index, keys)));
@@ -156,13 +157,15 @@ impl Version {
     /// Returns about how many bytes the rows in `range` take in the runs.
     pub(crate) fn bytes_in(&self, runs: &Runs, range: &KeyRange) -> Result<u64, StorageFailure> {
         let partitions = self.partitions[self.partitions_in(range)].iter();
-        let bytes =
-            |whole: &Arc<Partition>| match range.start <= whole.keys.start && whole.keys.end <= range.end {
-                true => Ok(whole.bytes()),
-                false => Ok(whole
+        let bytes = |whole: &Arc<Partition>| {
+            if range.start <= whole.keys.start && whole.keys.end <= range.end {
+                Ok(whole.bytes())
+            } else {
+                Ok(whole
                     .narrowed(runs, std::slice::from_ref(range), whole.keys.clone())?
-                    .bytes()),
-            };
+                    .bytes())
+            }
+        };
         partitions.map(bytes).sum()
     }
 
@@ -223,12 +226,13 @@ impl Version {
         // Update the partition's estimate of garbage. Only a merge of all its runs proves that no garbage is
         // left, so any other merge must not lower the estimate to 0.
         let dropped = before.saturating_sub(partition.bytes());
-        partition.garbage = match choice.is_full() {
-            true => added_garbage,
-            false => partition
+        partition.garbage = if choice.is_full() {
+            added_garbage
+        } else {
+            partition
                 .garbage
                 .saturating_sub(dropped)
-                .max(partition.garbage.min(1)),
+                .max(partition.garbage.min(1))
         };
         Ok(())
     }

@@ -65,7 +65,8 @@ impl Object {
     pub(super) fn pieces(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>, usize)> {
         let size = self.page_bytes;
         (range.start / size..range.end.div_ceil(size)).map(move |page| {
-            let (start, end) = (range.start.max(page * size), range.end.min((page + 1) * size));
+            let start = range.start.max(page * size);
+            let end = range.end.min((page + 1) * size);
             (page, start - page * size..end - page * size, start - range.start)
         })
     }
@@ -82,13 +83,15 @@ impl Object {
         reader: &mut Reader<'_>,
         ledger: &Arc<Ledger>,
     ) -> Result<Object, Malformed> {
-        let (bytes, page_bytes) = (reader.varint()?, reader.varint()?);
+        let bytes = reader.varint()?;
+        let page_bytes = reader.varint()?;
         let is_valid = (1..=1 << 20).contains(&page_bytes)
             && bytes / page_bytes < 1 << PAGE_NUMBER_BITS
             && id < u64::MAX >> PAGE_NUMBER_BITS;
-        match is_valid {
-            true => Ok(Object::new(id, bytes, page_bytes as usize, ledger)),
-            false => Err(Malformed("an object has impossible sizes")),
+        if is_valid {
+            Ok(Object::new(id, bytes, page_bytes as usize, ledger))
+        } else {
+            Err(Malformed("an object has impossible sizes"))
         }
     }
 }
@@ -172,7 +175,8 @@ impl Extent {
         values: &BTreeMap<u64, Arc<Object>>,
     ) -> Result<Extent, Malformed> {
         let keys = KeyRange::new(reader.bytes()?, reader.bytes()?);
-        let (rows, summary_at) = (reader.varint()?, reader.varint()?);
+        let rows = reader.varint()?;
+        let summary_at = reader.varint()?;
         let large = (0..reader.count()?).map(|_| {
             let value = values.get(&reader.varint()?);
             value.cloned().ok_or(Malformed("a large value is missing"))

@@ -32,9 +32,10 @@ impl Filter {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Filter, Malformed> {
-        match !bytes.is_empty() && bytes.len().is_multiple_of(LINE_BYTES) {
-            true => Ok(Filter(bytes.into())),
-            false => Err(Malformed("a filter has the wrong length")),
+        if !bytes.is_empty() && bytes.len().is_multiple_of(LINE_BYTES) {
+            Ok(Filter(bytes.into()))
+        } else {
+            Err(Malformed("a filter has the wrong length"))
         }
     }
 
@@ -66,7 +67,8 @@ mod tests {
         let filter = Filter::of(&(0..10_000).map(hash).collect::<Vec<_>>());
         assert!((0..10_000).all(|number| filter.may_contain(hash(number))));
         let false_positives = (10_000..210_000).filter(|number| filter.may_contain(hash(*number)));
-        let (found, expected) = (false_positives.count() as u64, 200_000 / FALSE_POSITIVE_ONE_IN);
+        let found = false_positives.count() as u64;
+        let expected = 200_000 / FALSE_POSITIVE_ONE_IN;
         assert!(expected / 2 < found && found < expected * 5 / 4, "{found}");
     }
 }

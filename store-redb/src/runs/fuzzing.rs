@@ -28,7 +28,8 @@ pub fn runs(data: &[u8]) -> bool {
 pub fn runs_seeds() -> Vec<Vec<u8>> {
     let without_checksum = |bytes: &[u8]| bytes[..bytes.len() - 4].to_vec();
     let block = |value: &[u8]| {
-        let (mut builder, mut bytes) = (BlockBuilder::default(), Vec::new());
+        let mut builder = BlockBuilder::default();
+        let mut bytes = Vec::new();
         builder.push(b"a", Value::Tombstone);
         builder.push(b"ab", Value::Inline(value));
         builder.push(
@@ -43,7 +44,8 @@ pub fn runs_seeds() -> Vec<Vec<u8>> {
         builder.finish(1, &mut bytes);
         without_checksum(&bytes)
     };
-    let (blocks, mut summary) = ([(Vec::new(), 60), (b"m".to_vec(), 40)], Vec::new());
+    let blocks = [(Vec::new(), 60), (b"m".to_vec(), 40)];
+    let mut summary = Vec::new();
     Summary::append(
         1,
         &KeyRange::new("a", "z"),
@@ -91,7 +93,8 @@ fn summary(data: &[u8]) -> bool {
 }
 
 fn extent(data: &[u8]) -> Option<Extent> {
-    let (ledger, mut reader) = (Arc::default(), Reader::new(data));
+    let ledger = Arc::default();
+    let mut reader = Reader::new(data);
     let values = BTreeMap::from([(1, Arc::new(Object::new(1, 32, 16, &ledger)))]);
     let object = Object::decode(2, &mut reader, &ledger).ok()?;
     Extent::decode(object, &mut reader, &values).ok()

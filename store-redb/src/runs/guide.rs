@@ -16,7 +16,8 @@ pub(super) struct RunGuide {
 }
 
 fn abbreviate(key: &[u8], prefix: usize) -> u64 {
-    let (rest, mut bytes) = (key.get(prefix..).unwrap_or_default(), [0; 8]);
+    let rest = key.get(prefix..).unwrap_or_default();
+    let mut bytes = [0; 8];
     bytes.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
     u64::from_be_bytes(bytes)
 }
@@ -48,7 +49,8 @@ mod tests {
 
     #[test]
     fn the_guide_names_the_right_extent_or_none() {
-        let (mut random, mut decided) = (Random::new(1), 0);
+        let mut random = Random::new(1);
+        let mut decided = 0;
         for _ in 0..100 {
             let mut key = |_| Vec::from_iter((0..random.below(14)).map(|_| random.below(2) as u8));
             let keys = Vec::from_iter(BTreeSet::from_iter((0..400).map(&mut key)));

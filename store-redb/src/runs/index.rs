@@ -68,7 +68,8 @@ impl Summary {
         filter: &Filter,
         object: &mut Vec<u8>,
     ) {
-        let (offset, prefix) = (object.len(), prefix_of(keys));
+        let offset = object.len();
+        let prefix = prefix_of(keys);
         put_varint(object, blocks.len() as u64);
         for (separator, length) in blocks {
             put_bytes(object, separator.get(prefix..).unwrap_or_default());
@@ -87,7 +88,10 @@ impl Summary {
     ) -> Result<Summary, Malformed> {
         const MALFORMED: Malformed = Malformed("the index of an extent does not match its blocks");
         let mut reader = Reader::new(verified(id, offset, stored)?);
-        let (mut entries, mut restarts, mut block, mut last) = (Vec::new(), Vec::new(), 0_u32, &[][..]);
+        let mut entries = Vec::new();
+        let mut restarts = Vec::new();
+        let mut block = 0_u32;
+        let mut last = &[][..];
         for number in 0..reader.count()? {
             let separator = reader.count().and_then(|length| reader.take(length))?;
             let length = u32::try_from(reader.varint()?).map_err(|_| MALFORMED)?;
@@ -103,7 +107,8 @@ impl Summary {
             put_varint(&mut entries, shared as u64);
             put_bytes(&mut entries, &separator[shared..]);
             put_varint(&mut entries, u64::from(length));
-            (block, last) = (block.checked_add(length).ok_or(MALFORMED)?, separator);
+            block = block.checked_add(length).ok_or(MALFORMED)?;
+            last = separator;
         }
         if block as usize != offset || restarts.is_empty() {
             return Err(MALFORMED);
@@ -127,13 +132,13 @@ impl BlockIndex {
     }
 
     fn entries_from(&self, restart: Restart) -> impl Iterator<Item = Entry<'_>> {
-        let (mut reader, mut end) = (
-            Reader::new(&self.entries[restart.entry as usize..]),
-            restart.block as usize,
-        );
+        let mut reader = Reader::new(&self.entries[restart.entry as usize..]);
+        let mut end = restart.block as usize;
         std::iter::from_fn(move || {
-            let (shared, length) = (reader.varint().ok()? as usize, reader.varint().ok()? as usize);
-            let (suffix, start) = (reader.take(length).ok()?, end);
+            let shared = reader.varint().ok()? as usize;
+            let length = reader.varint().ok()? as usize;
+            let suffix = reader.take(length).ok()?;
+            let start = end;
             end += reader.varint().ok()? as usize;
             let place = start..end;
             Some(Entry {

@@ -125,12 +125,13 @@ impl Legacy {
                 .ok_or(Malformed("a chunk is missing"))?;
             value.extend_from_slice(unseal(&chunk_key, row.value())?);
         }
-        match depth == Depth::Head || value.len() == length {
-            true => Ok(Head {
+        if depth == Depth::Head || value.len() == length {
+            Ok(Head {
                 bytes: value.into(),
                 length,
-            }),
-            false => Err(Malformed("the chunks of a value have the wrong total length").into()),
+            })
+        } else {
+            Err(Malformed("the chunks of a value have the wrong total length").into())
         }
     }
 }

@@ -115,9 +115,10 @@ impl Runs {
             if extent.large.is_empty() {
                 let mean = (extent.object.bytes / extent.rows).max(1);
                 hidden.may_exist = self.may_contain(extent, hash, Access::Bulk)?;
-                hidden.bytes += match hidden.may_exist {
-                    true => self.estimate_row(extent, key, hash, mean)?.cast_signed(),
-                    false => -(mean / FALSE_POSITIVE_ONE_IN).cast_signed(),
+                hidden.bytes += if hidden.may_exist {
+                    self.estimate_row(extent, key, hash, mean)?.cast_signed()
+                } else {
+                    -(mean / FALSE_POSITIVE_ONE_IN).cast_signed()
                 };
             } else if let Some((block, row)) = self.find(extent, key, hash, Access::Bulk)? {
                 hidden.may_exist = true;
@@ -150,10 +151,12 @@ impl Runs {
         let block = self.block(extent, &index, number, access)?;
         let length = block.find(key).map_or(0, |row| block.row_bytes(row));
         let bytes = (length as u64 * stored).div_ceil(block.bytes().max(1) as u64);
-        Ok(match is_long {
-            true => bytes,
-            false if bytes > 2 * mean => mean + (bytes - mean) * READ_ONE_IN,
-            false => mean,
+        Ok(if is_long {
+            bytes
+        } else if bytes > 2 * mean {
+            mean + (bytes - mean) * READ_ONE_IN
+        } else {
+            mean
         })
     }
 }

@@ -44,7 +44,8 @@ impl Runs {
                 Ok(())
             })?;
         }
-        let (mut partitions, mut end) = (Vec::new(), Bytes::from_static(KEY_END));
+        let mut partitions = Vec::new();
+        let mut end = Bytes::from_static(KEY_END);
         for (start, row) in rows.into_iter().rev() {
             let keys = KeyRange::new(start.clone(), std::mem::replace(&mut end, start));
             partitions.push(Arc::new(Partition::decode(keys, &row, &extents)?));
@@ -69,7 +70,8 @@ impl Runs {
     }
 
     fn load_objects(&self, transaction: &HeldRead) -> Result<Extents, StorageFailure> {
-        let (mut values, mut pending) = (BTreeMap::new(), Vec::new());
+        let mut values = BTreeMap::new();
+        let mut pending = Vec::new();
         each_row(&transaction.open_table(OBJECTS)?, |key, row| {
             let id = u64::from_be_bytes(*key);
             let mut reader = Reader::new(unseal(key, row)?);
@@ -135,7 +137,8 @@ impl Partition {
 
     pub(super) fn decode(keys: KeyRange, row: &[u8], extents: &Extents) -> Result<Partition, Malformed> {
         let mut reader = Reader::new(row);
-        let (garbage, mut runs) = (reader.varint()?, Vec::new());
+        let garbage = reader.varint()?;
+        let mut runs = Vec::new();
         for _ in 0..reader.count()? {
             let parts = (0..reader.count()?).map(|_| decode_part(&mut reader, &keys, extents));
             let parts = parts.collect::<Result<Vec<Part>, _>>()?;
@@ -157,8 +160,9 @@ fn decode_part(reader: &mut Reader<'_>, partition: &KeyRange, extents: &Extents)
         part.bytes = reader.varint()?.min(part.bytes);
     }
     let is_within = |range: &KeyRange| part.keys.overlap(range).as_ref() == Some(&part.keys);
-    match is_within(partition) && is_within(&extent.keys) {
-        true => Ok(part),
-        false => Err(Malformed("a part lies outside its partition or its extent")),
+    if is_within(partition) && is_within(&extent.keys) {
+        Ok(part)
+    } else {
+        Err(Malformed("a part lies outside its partition or its extent"))
     }
 }

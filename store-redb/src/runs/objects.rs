@@ -207,9 +207,11 @@ impl Runs {
 
 /// Deletes the pages and rows of the objects with these IDs, which must ascend.
 pub(crate) fn delete_objects(transaction: &WriteTransaction, ids: &[u64]) -> Result<(), StorageFailure> {
-    let (mut objects, mut pages) = (transaction.open_table(OBJECTS)?, transaction.open_table(PAGES)?);
+    let mut objects = transaction.open_table(OBJECTS)?;
+    let mut pages = transaction.open_table(PAGES)?;
     for neighbours in ids.chunk_by(|one, two| one + 1 == *two) {
-        let (first, end) = (neighbours[0], neighbours[neighbours.len() - 1] + 1);
+        let first = neighbours[0];
+        let end = neighbours[neighbours.len() - 1] + 1;
         // Use `retain_in`, because `remove` would rewrite a branch for each page.
         pages.retain_in::<&[u8; 8], _>(&page_key(first, 0)..&page_key(end, 0), |_, _| false)?;
         objects.retain_in::<&[u8; 8], _>(&first.to_be_bytes()..&end.to_be_bytes(), |_, _| false)?;

@@ -74,7 +74,9 @@ impl Choice {
 
 /// Returns how many of the newest runs, with these `sizes`, are due to be merged.
 fn due_runs(sizes: impl Iterator<Item = u64>) -> Option<usize> {
-    let (mut newer, mut count, mut due) = (0, 0, None);
+    let mut newer = 0;
+    let mut count = 0;
+    let mut due = None;
     for size in sizes {
         count += 1;
         // The newer runs must total 11/4 of this run's size, not three times its size, so that four runs of
@@ -146,9 +148,10 @@ impl Version {
                 };
                 let parts: usize = partition.runs.iter().map(|run| run.parts.len()).sum();
                 let is_fragmented = parts as u64 > 64 + 8 * bytes / geometry.extent_bytes;
-                let count = match has_garbage || is_fragmented {
-                    true => Some(partition.runs.len()).filter(|count| *count > 0),
-                    false => due_runs(partition.runs.iter().map(|run| run.bytes)),
+                let count = if has_garbage || is_fragmented {
+                    Some(partition.runs.len()).filter(|count| *count > 0)
+                } else {
+                    due_runs(partition.runs.iter().map(|run| run.bytes))
                 };
                 let choice = Choice {
                     count: count?,
@@ -207,7 +210,9 @@ impl Version {
         large.find_map(|partition| {
             let mut parts: Vec<_> = partition.runs.iter().flat_map(|run| &run.parts).collect();
             parts.sort_by_key(|part| &part.keys.start);
-            let (first, half, mut passed) = (&parts[0].keys.start, partition.bytes() / 2, 0);
+            let first = &parts[0].keys.start;
+            let half = partition.bytes() / 2;
+            let mut passed = 0;
             let middle = parts.iter().find(|part| {
                 passed += part.bytes;
                 passed > half && part.keys.start > first
@@ -248,7 +253,8 @@ mod tests {
     #[test]
     fn the_cost_of_a_flush_grows_with_the_logarithm_of_the_data() {
         for (flushes, copies_max) in [(16, 2), (256, 4), (4096, 8)] {
-            let (mut runs, mut merged) = (Vec::new(), 0);
+            let mut runs = Vec::new();
+            let mut merged = 0;
             for flush in 0..flushes {
                 runs.insert(0, 1000 + flush * 37 % 50);
                 while let Some(count) = due_runs(runs.iter().copied()) {

@@ -16,7 +16,8 @@ pub(crate) struct KeyRange {
 
 impl KeyRange {
     pub(crate) fn new(start: impl Into<Bytes>, end: impl Into<Bytes>) -> KeyRange {
-        let (start, end) = (start.into(), end.into());
+        let start = start.into();
+        let end = end.into();
         KeyRange { start, end }
     }
 
@@ -34,14 +35,16 @@ impl KeyRange {
 
     /// Returns the keys that are in both ranges, or `None` if there are none.
     pub(crate) fn overlap(&self, other: &KeyRange) -> Option<KeyRange> {
-        let (start, end) = ((&self.start).max(&other.start), (&self.end).min(&other.end));
+        let start = (&self.start).max(&other.start);
+        let end = (&self.end).min(&other.end);
         (start < end).then(|| KeyRange::new(start.clone(), end.clone()))
     }
 
     /// Returns the keys of this range that are in none of `taken`, in key order.
     pub(crate) fn without(&self, mut taken: Vec<KeyRange>) -> Vec<KeyRange> {
         taken.sort_by(|one, two| one.start.cmp(&two.start));
-        let (mut left, mut from) = (Vec::new(), self.start.clone());
+        let mut left = Vec::new();
+        let mut from = self.start.clone();
         for range in taken {
             left.extend(self.overlap(&KeyRange::new(from.clone(), range.start)));
             from = from.max(range.end);

@@ -51,13 +51,15 @@ impl Runs {
     fn read_summary(&self, extent: &Extent, access: Access) -> Result<Summary, ReadError> {
         self.begin_read(access)?;
         self.summary_reads.fetch_add(1, Ordering::Relaxed);
-        let (object, offset) = (&extent.object, extent.summary_at);
+        let object = &extent.object;
+        let offset = extent.summary_at;
         let stored = self.read(object, offset..object.bytes as usize)?;
         Ok(Summary::decode(object.id, &extent.keys, offset, &stored)?)
     }
 
     pub(super) fn keep_filter(&self, extent: &Extent, filter: Filter) {
-        let (bytes, capacity) = (filter.bytes().len(), self.summary_capacity());
+        let bytes = filter.bytes().len();
+        let capacity = self.summary_capacity();
         let capacity = capacity - self.indexes.bytes().min(capacity / RESERVED_SHARE);
         self.filters
             .insert((extent.object.id, 0), filter, bytes, capacity);

@@ -66,7 +66,8 @@ impl Batch {
     }
 
     pub(crate) fn write(&self, transaction: &WriteTransaction) -> Result<(), StorageFailure> {
-        let (mut objects, mut pages) = (transaction.open_table(OBJECTS)?, transaction.open_table(PAGES)?);
+        let mut objects = transaction.open_table(OBJECTS)?;
+        let mut pages = transaction.open_table(PAGES)?;
         for object in &self.objects {
             let key = object.id.to_be_bytes();
             objects.insert(&key, seal(&key, &object.row).as_slice())?;

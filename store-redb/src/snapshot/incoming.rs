@@ -134,7 +134,8 @@ impl Staging {
     /// Marks the snapshot as durable, even if it is not.
     pub(crate) fn assume_durable(&self) {
         if let Some(stage) = lock(&self.engine.snapshots.stagings).open.get_mut(&self.id) {
-            (stage.pieces, stage.unsynced) = (0, 0);
+            stage.pieces = 0;
+            stage.unsynced = 0;
         }
     }
 

@@ -129,7 +129,8 @@ impl Snapshot {
     fn read_rows(&self, bytes_max: usize) -> Result<Rows, Aborted> {
         let mut rest = lock(&self.reader.rest);
         let rest = rest.as_mut().ok_or(Aborted)?;
-        let (mut rows, mut bytes) = (Rows::new(), 0);
+        let mut rows = Rows::new();
+        let mut bytes = 0;
         loop {
             let row = match rest.next_row(&self.engine.runs) {
                 Ok(Some(row)) => row,

@@ -111,7 +111,8 @@ fn take_row(buffer: &mut BytesMut) -> Result<Option<(Bytes, Bytes)>, String> {
     let Some(mut header) = buffer.get(..ROW_HEADER_BYTES) else {
         return Ok(None);
     };
-    let (key, value) = (header.get_u32_le() as usize, header.get_u32_le() as usize);
+    let key = header.get_u32_le() as usize;
+    let value = header.get_u32_le() as usize;
     if key.saturating_add(value) > STREAMED_ROW_BYTES_MAX {
         return Err(format!(
             "a snapshot row is too large: its key has {key} bytes and its value {value} bytes, but the limit \
@@ -123,7 +124,8 @@ fn take_row(buffer: &mut BytesMut) -> Result<Option<(Bytes, Bytes)>, String> {
     }
     buffer.advance(ROW_HEADER_BYTES);
     // Copy the row, because a slice would keep the whole buffer allocated until the row is written to redb.
-    let (key, value) = (buffer.split_to(key), buffer.split_to(value));
+    let key = buffer.split_to(key);
+    let value = buffer.split_to(value);
     Ok(Some((
         Bytes::copy_from_slice(&key),
         Bytes::copy_from_slice(&value),
@@ -150,9 +152,12 @@ impl StagingHandle {
     fn begin(&self, replaced: Option<GroupId>) -> Result<Box<dyn SnapshotWriter>, String> {
         let engine = self.0.upgrade().ok_or("the store is closed")?;
         let staging = Staging::begin(Arc::clone(&engine), replaced);
-        let staging = staging.ok_or_else(|| match lock(&engine.snapshots.stagings).is_full() {
-            true => "too many snapshots are being staged",
-            false => SnapshotFailure::NO_SPACE,
+        let staging = staging.ok_or_else(|| {
+            if lock(&engine.snapshots.stagings).is_full() {
+                "too many snapshots are being staged"
+            } else {
+                SnapshotFailure::NO_SPACE
+            }
         })?;
         Ok(Box::new(Writer {
             engine,
@@ -190,9 +195,10 @@ impl Writer {
     }
 
     fn check_space(&self) -> Result<(), String> {
-        match self.staging.has_overflowed() {
-            true => Err(SnapshotFailure::NO_SPACE.to_owned()),
-            false => Ok(()),
+        if self.staging.has_overflowed() {
+            Err(SnapshotFailure::NO_SPACE.to_owned())
+        } else {
+            Ok(())
         }
     }
 }
@@ -204,9 +210,10 @@ impl SnapshotWriter for Writer {
             self.bytes += key.len() + value.len();
             self.rows.push((key, value));
         }
-        match self.bytes < OFFERED_BYTES {
-            true => Ok(()),
-            false => self.offer(),
+        if self.bytes < OFFERED_BYTES {
+            Ok(())
+        } else {
+            self.offer()
         }
     }
 
@@ -217,11 +224,11 @@ impl SnapshotWriter for Writer {
         if !self.rows.is_empty() {
             self.offer()?;
         }
-        match self.staging.wait_until_durable() {
-            true => Ok(Box::new(StagedSnapshot(self.staging))),
-            false => self
-                .check_space()
-                .and(Err("the store is shutting down".to_owned())),
+        if self.staging.wait_until_durable() {
+            Ok(Box::new(StagedSnapshot(self.staging)))
+        } else {
+            self.check_space()
+                .and(Err("the store is shutting down".to_owned()))
         }
     }
 }
@@ -258,7 +265,8 @@ mod tests {
             put_row(&mut all, key, value).unwrap();
         }
         for step in 1..=all.len() {
-            let (mut buffer, mut found) = (BytesMut::new(), Rows::new());
+            let mut buffer = BytesMut::new();
+            let mut found = Rows::new();
             for piece in all.chunks(step) {
                 buffer.extend_from_slice(piece);
                 while let Some(row) = take_row(&mut buffer).unwrap() {

@@ -582,9 +582,10 @@ impl Chain {
         }
         // Choose the power cut from which the node starts next. Favor the last one, because only a completed
         // clean shutdown leaves closed files for the next start to reopen.
-        let successor = match self.random.below(3) < 1 + u64::from(is_closed) {
-            true => cuts.len() - 1,
-            false => self.random.index(cuts.len()),
+        let successor = if self.random.below(3) < 1 + u64::from(is_closed) {
+            cuts.len() - 1
+        } else {
+            self.random.index(cuts.len())
         };
         let next = self.examine_all(&cuts, successor, &before, opened.clone())?;
         for _ in 0..MIXES {
@@ -628,9 +629,10 @@ impl Chain {
             Err(OpenError::Corrupt(what)) if what.contains("is older than") => Ok(false),
             Err(error) => Err(error.to_string()),
         };
-        match quietly(start).map_err(|message| format!("[pair] {message}"))? {
-            true => self.counts.mixed.1 += 1,
-            false => self.counts.mixed.0 += 1,
+        if quietly(start).map_err(|message| format!("[pair] {message}"))? {
+            self.counts.mixed.1 += 1;
+        } else {
+            self.counts.mixed.0 += 1;
         }
         Ok(())
     }
@@ -833,7 +835,8 @@ fn end(world: World, disk: &SimDisk) {
 
 /// Adds a cut to `cuts` for every call that changes the disk from now on.
 fn watch(disk: &SimDisk, model: &Model, progress: &Arc<Progress>, cuts: &Cuts) {
-    let (cuts, progress) = (Arc::clone(cuts), Arc::clone(progress));
+    let cuts = Arc::clone(cuts);
+    let progress = Arc::clone(progress);
     let mut classifier = Classifier::new(disk, model);
     disk.watch(move |moment: &Moment<'_>| {
         let kind = classifier.kind(progress.phase(), &moment.operation);

@@ -497,9 +497,12 @@ impl CrashPattern {
     }
 
     fn of(self, number: usize, random: &mut Random) -> Survival {
-        let maybe_torn = |random: &mut Random, otherwise| match random.one_in(2) {
-            true => Survival::Torn,
-            false => otherwise,
+        let maybe_torn = |random: &mut Random, otherwise| {
+            if random.one_in(2) {
+                Survival::Torn
+            } else {
+                otherwise
+            }
         };
         match self {
             CrashPattern::Mixed => [Survival::Lost, Survival::Torn, Survival::Kept][random.index(3)],

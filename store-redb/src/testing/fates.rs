@@ -185,9 +185,10 @@ impl World {
     /// Creates a replica, randomly with or without a membership. Without one, it only votes until a split or
     /// a snapshot initializes it.
     fn create_random_replica(&mut self, worker: usize, group: GroupId, replica: ReplicaId) -> Newborn {
-        let members = match self.model.random.one_in(2) {
-            true => membership(group, 0),
-            false => Membership::default(),
+        let members = if self.model.random.one_in(2) {
+            membership(group, 0)
+        } else {
+            Membership::default()
         };
         self.create_replica(worker, group, replica, members)
     }
@@ -284,7 +285,8 @@ impl World {
         births: &[Said],
         next: &mut Groups,
     ) -> (Batch, Vec<StagingId>) {
-        let (mut said, mut stagings) = (Batch::new(), Vec::new());
+        let mut said = Batch::new();
+        let mut stagings = Vec::new();
         for arriving in std::mem::take(&mut self.arriving) {
             let running = self.running.get(&arriving.group);
             let is_current =
@@ -322,9 +324,10 @@ impl World {
         let known = log.commit.max(running.learned).max(running.applied.index.0);
         let random = &mut self.model.random;
         let is_stale = random.one_in(6);
-        let index = match is_stale {
-            true => random.below(log.commit + 1),
-            false => known + 1 + random.below(20),
+        let index = if is_stale {
+            random.below(log.commit + 1)
+        } else {
+            known + 1 + random.below(20)
         };
         let term = 1 + log.hard_state.term.0 + random.below(2);
         let origin = Origin::new(

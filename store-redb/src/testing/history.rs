@@ -159,9 +159,10 @@ impl Log {
 
     /// Returns the ID of the entry at `index`, which may also be the origin's base.
     pub fn id(&self, index: u64) -> Option<EntryId> {
-        match index == self.origin.base.index.0 {
-            true => Some(self.origin.base),
-            false => self.entry(index).map(|entry| entry.id),
+        if index == self.origin.base.index.0 {
+            Some(self.origin.base)
+        } else {
+            self.entry(index).map(|entry| entry.id)
         }
     }
 

@@ -206,7 +206,9 @@ fn describe_all(groups: &Groups) -> String {
     let mut text = String::new();
     for (group, log) in &groups.logs {
         let last = log.id(log.last());
-        let (replica, hard_state, commit) = (log.replica, log.hard_state, log.commit);
+        let replica = log.replica;
+        let hard_state = log.hard_state;
+        let commit = log.commit;
         writeln!(
             text,
             "  {group} {replica} {hard_state:?} last {last:?} commit {commit} splits {:?}",
@@ -229,7 +231,8 @@ fn summary(groups: &[RestoredGroup]) -> String {
             ..
         } = &found.restored;
         let last = entries.last().map(|entry| entry.id);
-        let (group, replica) = (found.group, found.replica);
+        let group = found.group;
+        let replica = found.replica;
         writeln!(
             text,
             "  {group} {replica} {hard_state:?} last {last:?} commit {commit} applied {applied} truncated {truncated}"

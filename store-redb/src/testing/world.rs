@@ -512,7 +512,8 @@ impl World {
             self.check_group(restored);
             let log = Arc::clone(&self.model.acknowledged.logs[&restored.group]);
             let worker = homes[&restored.group];
-            let (replica, origin) = (log.replica, Arc::clone(&log.origin));
+            let replica = log.replica;
+            let origin = Arc::clone(&log.origin);
             let mut running = RunningGroup::new(worker, replica, origin, self.pace());
             let applied = restored.restored.applied.0;
             running.applied = log.id(applied).expect("what was applied is in the log");
@@ -523,7 +524,8 @@ impl World {
     }
 
     fn check_group(&self, found: &RestoredGroup) {
-        let (group, restored) = (found.group, &found.restored);
+        let group = found.group;
+        let restored = &found.restored;
         let truncated = restored.truncated.index;
         let log = &self.model.acknowledged.logs[&group];
         assert_eq!(
@@ -745,7 +747,8 @@ impl World {
             .filter(|(_, running)| running.is_usual())
             .map(|(group, running)| (*group, running.writes_one_in))
             .collect();
-        let (mut births, mut writes) = (Batch::new(), Batch::new());
+        let mut births = Batch::new();
+        let mut writes = Batch::new();
         for (group, one_in) in mine {
             if self.model.random.one_in(3) || !self.model.random.one_in(one_in) {
                 continue;
@@ -774,9 +777,10 @@ impl World {
         // Commit only durable entries that no write in flight replaces.
         let is_same = |entry: &Entry| newest.id(entry.id.index.0) == Some(entry.id);
         let same = log.entries.partition_point(is_same);
-        let most = match Arc::ptr_eq(&log.origin, &newest.origin) {
-            true => log.origin.base.index.0 + same as u64,
-            false => 0,
+        let most = if Arc::ptr_eq(&log.origin, &newest.origin) {
+            log.origin.base.index.0 + same as u64
+        } else {
+            0
         };
         let running = self.running.get_mut(&group).expect("it writes");
         running.learned = running.learned.max(most);
@@ -830,9 +834,10 @@ impl World {
         let random = &mut self.model.random;
         let script = &self.setting.script;
         let key = random.below(script.keys);
-        let length = match random.one_in(script.large_one_in) {
-            true => script.large_bytes,
-            false => random.index(usize::try_from(script.value_bytes).expect("small")),
+        let length = if random.one_in(script.large_one_in) {
+            script.large_bytes
+        } else {
+            random.index(usize::try_from(script.value_bytes).expect("small"))
         };
         let is_delete = self.delete_one_in.is_some_and(|one_in| random.one_in(one_in));
         let mut entry = command(term, index, key, if is_delete { 0 } else { length });

@@ -31,7 +31,8 @@ fn assert_size_is_true(write: impl FnOnce(&mut Node)) {
 #[test]
 fn new_keys_rarely_allocate_and_overwrites_never_do() {
     for length in [16, 200] {
-        let (mut node, keys) = (Node::open(), keys(20_000, length));
+        let mut node = Node::open();
+        let keys = keys(20_000, length);
         let [new, again] = [(); 2].map(|()| measure(|| put_all(&mut node, &keys, Bytes::new)).count_total);
         assert!(new < 20_000 / 20, "{new} allocations for keys of {length} bytes");
         assert_eq!(again, 0);
@@ -49,7 +50,8 @@ fn a_large_memtable_grows_in_small_steps() {
 
 #[test]
 fn a_value_with_its_own_buffer_is_not_copied() {
-    let (mut node, value) = (Node::open(), Bytes::from(vec![7; 100]));
+    let mut node = Node::open();
+    let value = Bytes::from(vec![7; 100]);
     let address = value.as_ptr();
     node.state.put(GROUP, b"key", value);
     assert_eq!(node.state.get(GROUP, b"key").unwrap().as_ptr(), address);
@@ -98,7 +100,8 @@ fn allocations_of_reads(node: &Node, keys: &[Vec<u8>]) -> u64 {
 
 #[test]
 fn a_cached_point_read_allocates_at_most_its_value() {
-    let (mut node, keys) = (Node::open(), keys(20, 244));
+    let mut node = Node::open();
+    let keys = keys(20, 244);
     put_all(&mut node, &keys, || vec![7; 20].into());
     assert_eq!(allocations_of_reads(&node, &keys), 0, "in the active memtable");
     node.freeze();

@@ -44,7 +44,8 @@ fn entries_on_both_sides_of_the_ring_end_are_copied_intact() {
 
 #[test]
 fn a_start_truncates_the_kept_entries_that_exceed_its_memory() {
-    let (mut disk, value) = (Arc::new(SimDisk::new()), "v".repeat(20_000));
+    let mut disk = Arc::new(SimDisk::new());
+    let value = "v".repeat(20_000);
     let mut node = Node::open(&disk);
     node.found(GROUP, replica(GROUP));
     for _ in 0..3 * RESTORED_COLD_BYTES_MAX / value.len() {

@@ -174,7 +174,8 @@ fn an_old_file_beside_a_new_one_is_refused() {
             let (directory, mut node) = founded();
             write(&mut node, 0..3);
             node.checkpoint();
-            let (path, copy) = (directory.path().join(name), directory.path().join("copy"));
+            let path = directory.path().join(name);
+            let copy = directory.path().join("copy");
             fs::copy(&path, &copy).unwrap();
             if restarts {
                 drop(node);
@@ -202,7 +203,8 @@ fn an_old_file_beside_a_new_one_is_refused() {
 #[test]
 fn a_log_from_before_a_clean_stop_is_refused_though_no_checkpoint_came_between() {
     let (directory, node) = founded();
-    let (log, copy) = (directory.path().join("log"), directory.path().join("copy"));
+    let log = directory.path().join("log");
+    let copy = directory.path().join("copy");
     fs::copy(&log, &copy).unwrap();
     assert_eq!(
         holding(node, BRIEF_ROWS + 1).into_store().close_soon(),
@@ -217,7 +219,8 @@ fn a_log_that_is_a_link_stays_one() {
     let (directory, node) = founded();
     drop(node);
     let elsewhere = tempfile::tempdir().unwrap();
-    let (link, log) = (directory.path().join("log"), elsewhere.path().join("log"));
+    let link = directory.path().join("log");
+    let log = elsewhere.path().join("log");
     fs::rename(&link, elsewhere.path().join("unmounted")).unwrap();
     std::os::unix::fs::symlink(&log, &link).unwrap();
     assert!(refusal(directory.path()).contains("is a link to a file that is missing"));
@@ -243,7 +246,8 @@ fn the_log_may_lie_elsewhere() {
 #[test]
 fn a_start_resizes_the_log_if_its_records_fit() {
     let (directory, mut node) = founded();
-    let (small, large) = (sizes().ring_bytes, 4 * sizes().ring_bytes);
+    let small = sizes().ring_bytes;
+    let large = 4 * sizes().ring_bytes;
     let mut keys = 0;
     // The first round wraps around the ring. In the last, the log holds more than half of a small ring, so it
     // cannot shrink.
@@ -293,15 +297,11 @@ fn put_format_1(path: &Path) {
 fn a_node_file_of_format_1_becomes_the_state_file_where_it_lies() {
     for was_named in [false, true] {
         let directory = tempfile::tempdir().unwrap();
-        let (files, former) = (
-            Files::in_directory(directory.path()),
-            directory.path().join("node.redb"),
-        );
+        let files = Files::in_directory(directory.path());
+        let former = directory.path().join("node.redb");
         put_format_1(&former);
-        let (inode, groups) = (
-            fs::metadata(&former).unwrap().ino(),
-            Offline::open_files(&files).unwrap().groups().len(),
-        );
+        let inode = fs::metadata(&former).unwrap().ino();
+        let groups = Offline::open_files(&files).unwrap().groups().len();
         let other = Identity {
             node: NodeId(8),
             ..IDENTITY
@@ -380,7 +380,8 @@ fn a_fast_stop_aborts_a_checkpoint_at_any_call() {
         node.commit();
         let mut node = holding(node, 1000);
         node.freeze();
-        let (state, at) = (Arc::clone(&node.store.engine().state), disk.operations() + call);
+        let state = Arc::clone(&node.store.engine().state);
+        let at = disk.operations() + call;
         disk.watch(move |moment| {
             if moment.number == at {
                 state.cut_off();

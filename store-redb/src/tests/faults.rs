@@ -45,7 +45,8 @@ impl RecordedRun {
             has_tidied: false,
             calls: Arc::default(),
         };
-        let (acknowledged, progress) = (Arc::clone(&lived.acknowledged), Arc::clone(&lived.progress));
+        let acknowledged = Arc::clone(&lived.acknowledged);
+        let progress = Arc::clone(&lived.progress);
         let calls = Arc::clone(&lived.calls);
         lived.disk.watch(move |moment: &Moment<'_>| {
             calls
@@ -148,7 +149,8 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
         }
         calls => matches!(calls.last(), Some((Phase::Tidying, Operation::Clear(_)))),
     };
-    let (calls, records) = (calm.disk.operations(), calm.progress.records());
+    let calls = calm.disk.operations();
+    let records = calm.progress.records();
     let punches = (0..calls).filter(|call| is_punch(*call)).count();
     assert!(calm.has_tidied && punches > 8, "INVALID: {punches} punches");
     // Sample the page writes. They make up most of the calls, and differ little from each other.
@@ -183,7 +185,8 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
 #[test]
 fn every_failed_read_ends_the_process_and_loses_nothing() {
     let calm = RecordedRun::play(SimDisk::new());
-    let (reads, records) = (calm.disk.reads(), calm.progress.records());
+    let reads = calm.disk.reads();
+    let records = calm.progress.records();
     for read in (0..reads).step_by(if is_thorough() {
         3
     } else {

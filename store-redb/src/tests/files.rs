@@ -169,7 +169,9 @@ fn every_start_has_its_own_incarnation_and_the_file_keeps_its_uuid() {
 /// store.
 #[test]
 fn the_number_of_the_last_record_never_goes_back() {
-    let (mut disk, mut model, mut told) = (Arc::new(SimDisk::new()), Model::new(3), 0);
+    let mut disk = Arc::new(SimDisk::new());
+    let mut model = Model::new(3);
+    let mut told = 0;
     for life in 0..6 {
         let script = Script {
             members_one_in: 0, // A membership change would make the shutdown skip its final checkpoint.

@@ -82,10 +82,8 @@ fn node() -> Arc<SimDisk> {
 }
 
 fn read_everything(disk: &SimDisk, known: Option<&NodeContents>) -> Result<NodeContents, Event> {
-    let (disk, scans) = (
-        disk.kill(),
-        known.map(|known| known.scans.clone()).unwrap_or_default(),
-    );
+    let disk = disk.kill();
+    let scans = known.map(|known| known.scans.clone()).unwrap_or_default();
     let read = move || {
         let opened = Store::open_on(Arc::new(disk), IDENTITY, options(WORKERS))?;
         let mut everything = NodeContents {

@@ -335,7 +335,8 @@ fn a_conversion_may_be_cut_short_at_any_call() {
     assert!(calm[0].bytes().unwrap() < 16 << 20 && calls.iter().all(|calls| calls.clone().count() > 5));
     let cuts = (0..2).flat_map(|file| calls[file].clone().map(move |call| (file, call)));
     for ((file, call), seed) in cuts.flat_map(|cut| (0..4).map(move |seed| (cut, seed))) {
-        let (cut, mut random) = (unconverted(), Random::new(call * 4 + seed));
+        let cut = unconverted();
+        let mut random = Random::new(call * 4 + seed);
         cut[file].fail_at(call);
         Store::open_disks(&disks(&cut), IDENTITY, options(1)).unwrap_err();
         let left = cut.map(|disk| match seed {

@@ -32,7 +32,8 @@ struct Events {
 
 impl Events {
     fn new() -> (Arc<Events>, Receiver<Option<Completion>>) {
-        let ((worker, inbox), reports) = (channel(), Mutex::default());
+        let (worker, inbox) = channel();
+        let reports = Mutex::default();
         (Arc::new(Events { worker, reports }), inbox)
     }
 
@@ -135,7 +136,8 @@ impl SimulatedStore {
         let (events, inbox) = Events::new();
         store.engine().report_to(events.handler());
         store.start(vec![Arc::clone(&events) as _]);
-        let (log, rows) = (store.storage(0), Box::new(store.state(0)));
+        let log = store.storage(0);
+        let rows = Box::new(store.state(0));
         let mut worker = Worker {
             log,
             rows,
@@ -343,7 +345,8 @@ fn damage_that_the_scrubber_finds_halts_the_store() {
 
 #[test]
 fn a_panic_during_the_open_is_returned() {
-    let (path, (events, _)) = (tempfile::tempdir().unwrap(), Events::new());
+    let path = tempfile::tempdir().unwrap();
+    let (events, _) = Events::new();
     let panics = Options {
         entropy: || resume_unwind(Box::new("no entropy")),
         ..options(1)

@@ -388,7 +388,8 @@ fn checkpoints_before_the_replay_of_a_split_lose_nothing() {
     let disk = kill(node, &disk);
     let opened = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(1)).unwrap();
     opened.store.connect(vec![Arc::new(Sink::default())]);
-    let (mut storage, mut state) = (opened.store.storage(0), opened.store.state(0));
+    let mut storage = opened.store.storage(0);
+    let mut state = opened.store.state(0);
     for _ in 0..3 {
         opened.store.want_checkpoint();
         let cut = storage.cut_wanted().unwrap();
@@ -456,7 +457,8 @@ fn a_checkpoint_under_way_settles_nothing() {
     node.apply(PARENT, 5);
     node.submit();
     node.freeze();
-    let (engine, storage) = (Arc::clone(node.store.engine()), node.store.storage(0));
+    let engine = Arc::clone(node.store.engine());
+    let storage = node.store.storage(0);
     let seen = Arc::new(Mutex::new(None));
     let sees = Arc::clone(&seen);
     disk.set_hook(move || {
@@ -937,7 +939,9 @@ fn a_large_snapshot_streams_through_the_checkpointer() {
     let opened = Store::open(&directory.path().join("node"), IDENTITY, options(1)).unwrap();
     let sink = Arc::new(Sink::default());
     opened.store.start(vec![Arc::clone(&sink) as _]);
-    let (store, mut storage, mut state) = (&opened.store, opened.store.storage(0), opened.store.state(0));
+    let store = &opened.store;
+    let mut storage = opened.store.storage(0);
+    let mut state = opened.store.state(0);
     let mut staging = store.stage().unwrap();
     let value = |number: u64| Bytes::from(vec![number as u8; 1 << 20]);
     for number in 0..12_u64 {

@@ -120,9 +120,12 @@ impl Node {
     /// Restores a recovered group, and applies its committed entries.
     fn replay(&mut self, found: RestoredGroup) {
         let restored = found.restored;
-        let at = |index: Index| match index == restored.truncated.index {
-            true => restored.truncated,
-            false => restored.entries[(index.0 - restored.truncated.index.0 - 1) as usize].id,
+        let at = |index: Index| {
+            if index == restored.truncated.index {
+                restored.truncated
+            } else {
+                restored.entries[(index.0 - restored.truncated.index.0 - 1) as usize].id
+            }
         };
         let last = restored
             .entries

@@ -122,7 +122,8 @@ fn no_flipped_bit_hides_a_row_from_the_check() {
     let disk = stopped(true);
     let sound = rows(&Offline::open_on(Arc::clone(&disk) as _).unwrap(), Section::Data).unwrap();
     let length = disk.bytes().unwrap() - MARKER_AT;
-    let (mut found, mut harmless) = (0, 0);
+    let mut found = 0;
+    let mut harmless = 0;
     for step in 0..120 {
         let offset = (step * 977 * 4099) % length;
         disk.flip_bit(offset, 3);

@@ -104,9 +104,10 @@ fn a_scan_of_a_pin_ends_when_the_visitor_breaks() {
         let mut keys = Vec::new();
         let scanned = pin.scan(b"", None, &mut |key, _| {
             keys.extend_from_slice(key);
-            match keys.len() == limit {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if keys.len() == limit {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
         });
         assert_eq!((scanned, &keys[..]), (Ok(()), &b"abcfhi"[..limit]));
@@ -203,7 +204,8 @@ fn a_stop_aborts_a_running_scan_without_waiting_for_it() {
     let disk = Arc::new(SimDisk::new());
     let node = layered(Node::open(&disk));
     let pin = &node.state.pin(GROUP, (b"", None));
-    let ((visiting, is_visiting), (closed, is_closed)) = (channel(), channel::<()>());
+    let (visiting, is_visiting) = channel();
+    let (closed, is_closed) = channel::<()>();
     std::thread::scope(|scope| {
         let scan = scope.spawn(move || {
             pin.scan(b"", None, &mut |_, _| {

@@ -93,7 +93,8 @@ struct Worker {
 
 impl Worker {
     fn write(&mut self, number: u64) {
-        let (first, entries) = (self.applied + 1, self.draws.entries);
+        let first = self.applied + 1;
+        let entries = self.draws.entries;
         let indexes = first..first + entries;
         self.storage.submit(LogBatch {
             id: BatchId(number),
@@ -152,10 +153,8 @@ impl Worker {
     }
 
     fn check(&self, key: u64) {
-        let (found, index) = (
-            self.state.get(GROUP, &key.to_be_bytes()),
-            self.written[key as usize],
-        );
+        let found = self.state.get(GROUP, &key.to_be_bytes());
+        let index = self.written[key as usize];
         let found_index = found.as_ref().map(|value| value[..8].to_vec());
         assert!(
             found == self.draws.value(index),

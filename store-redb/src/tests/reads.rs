@@ -180,7 +180,8 @@ proptest! {
             match action {
                 Action::Put(group, key, length) => {
                     let value = vec![number as u8; length];
-                    let (new, before) = (value.clone().into(), maps[group].insert(key.clone(), value));
+                    let new = value.clone().into();
+                    let before = maps[group].insert(key.clone(), value);
                     match number % 2 {
                         0 => node.state.put(GROUPS[group], &key, new),
                         _ => prop_assert_eq!(node.state.replace(GROUPS[group], &key, new), before.map(Bytes::from)),

@@ -124,7 +124,8 @@ fn workers_get_equal_shares_of_log_and_memory() {
         let opened = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, options(workers)).unwrap();
         opened.store.storage(0).room()
     };
-    let (alone, shared) = (room(1), room(4));
+    let alone = room(1);
+    let shared = room(4);
     assert_eq!(
         alone.log_bytes / 4,
         shared.log_bytes,

@@ -76,10 +76,8 @@ impl Subject {
         };
         let words = (0..length.div_ceil(8)).flat_map(|_| self.random.any().to_le_bytes());
         let value: Bytes = words.take(length).collect();
-        let (state, old) = (
-            &mut self.node.state,
-            self.maps[at].insert(key.clone(), value.clone()),
-        );
+        let state = &mut self.node.state;
+        let old = self.maps[at].insert(key.clone(), value.clone());
         match self.random.below(4) {
             0 => assert_eq!(state.replace(GROUPS[at], &key, value), old),
             1 => assert_head(state.replace_head(GROUPS[at], &key, value), old.as_ref()),
@@ -117,7 +115,8 @@ impl Subject {
     }
 
     fn check_key(&mut self, at: usize, key: &[u8]) {
-        let (group, expected) = (GROUPS[at], self.maps[at].get(key));
+        let group = GROUPS[at];
+        let expected = self.maps[at].get(key);
         match self.random.below(4) {
             0 => assert_eq!(self.node.state.get(group, key).as_ref(), expected),
             1 => assert_eq!(self.retry(|state| state.try_get(group, key)).as_ref(), expected),
@@ -147,9 +146,10 @@ impl Subject {
                     row.map(|row| row.0)
                 );
                 visited += 1;
-                match visited == limit {
-                    true => ControlFlow::Break(()),
-                    false => ControlFlow::Continue(()),
+                if visited == limit {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
                 }
             };
             if form % 3 == 2 {
@@ -175,7 +175,8 @@ impl Subject {
     /// Performs one random operation of a worker or the checkpoint thread. Phases of growth and of deletion
     /// alternate.
     fn operate(&mut self, number: u64) {
-        let (at, key) = (self.random.index(2), self.key());
+        let at = self.random.index(2);
+        let key = self.key();
         let deletes = [3, 3, 35][(number / PHASE_OPERATIONS % 3) as usize];
         match self.random.below(100) {
             choice if choice < deletes => self.delete(at, key),
@@ -221,7 +222,8 @@ fn assert_head(found: Option<Head>, expected: Option<&Bytes>) {
 
 #[test]
 fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
-    let (mut tasks, mut loads) = (BTreeSet::new(), 0);
+    let mut tasks = BTreeSet::new();
+    let mut loads = 0;
     let wanted = BTreeSet::from([
         Task::Merge,
         Task::Split,
@@ -269,7 +271,8 @@ fn operate_while_merging(seed: u64, threads: usize, steps_min: u64, bug: Option<
         subject.node.store.set_merge_threads(threads);
         engine.has_threads.store(true, Ordering::Relaxed);
     }
-    let (stop, steps) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let steps = AtomicU64::new(0);
     let tidy = || {
         while !stop.load(Ordering::Relaxed) {
             let before = engine.run_stats().merges;

@@ -45,7 +45,8 @@ fn fill(node: &mut Node, random: &mut Random, count: usize) {
 fn merges_and_splits_of_partitions_make_no_durable_commit() {
     const CHECKPOINTS: u64 = 60;
     let commits = || {
-        let (mut node, mut random) = (node_with_memtables(64 << 10), Random::new(1));
+        let mut node = node_with_memtables(64 << 10);
+        let mut random = Random::new(1);
         let before = durable_commits(&node.store);
         for _ in 0..CHECKPOINTS {
             // The rows must be much smaller than an extent, which has 1 KiB here. Extents with one row each
@@ -99,7 +100,8 @@ fn only_a_large_file_makes_checkpoints_lazy_and_a_requested_one_is_durable() {
 #[test]
 fn the_child_of_a_split_survives_the_loss_of_a_lazy_checkpoint() {
     let survives = || {
-        let (disk, [parent, child]) = (Arc::new(SimDisk::new()), GROUPS);
+        let disk = Arc::new(SimDisk::new());
+        let [parent, child] = GROUPS;
         let mut node = worker::Node::open(&disk);
         simulate_large_file(&node.store);
         node.found(parent, replica(parent));
@@ -123,7 +125,8 @@ fn the_child_of_a_split_survives_the_loss_of_a_lazy_checkpoint() {
 #[test]
 fn large_values_among_small_rows_are_merged_away() {
     for (length, count, is_deleted) in [(30_000, 100, true), (30_000, 100, false), (2500, 1200, true)] {
-        let (mut node, mut random) = (node_with_memtables(128 << 20), Random::new(1));
+        let mut node = node_with_memtables(128 << 20);
+        let mut random = Random::new(1);
         let key = |page: u32, field: u32| [page, field].map(u32::to_be_bytes).concat();
         for page in 0..count {
             node.state
@@ -132,9 +135,12 @@ fn large_values_among_small_rows_are_merged_away() {
         }
         checkpoint(&mut node);
         let full = node.store.run_stats().stored_bytes;
-        (0..count).for_each(|page| match is_deleted {
-            true => node.state.delete(GROUP, &key(page, 0)),
-            false => node.state.put(GROUP, &key(page, 0), "archived".into()),
+        (0..count).for_each(|page| {
+            if is_deleted {
+                node.state.delete(GROUP, &key(page, 0))
+            } else {
+                node.state.put(GROUP, &key(page, 0), "archived".into())
+            }
         });
         checkpoint(&mut node);
         while node.store.tidy_once() {}
@@ -184,7 +190,8 @@ fn staged(disk: &Arc<SimDisk>) -> (Store, crate::Staging) {
     let store = Store::open_on(Arc::clone(disk) as _, IDENTITY, options(1))
         .unwrap()
         .store;
-    let (mut staging, mut random) = (store.stage().unwrap(), Random::new(1));
+    let mut staging = store.stage().unwrap();
+    let mut random = Random::new(1);
     let rows = (0..2000).map(|_| (random_bytes(&mut random, 8), random_bytes(&mut random, 1000)));
     staging.offer(rows.collect()).unwrap();
     assert!(staging.wait_until_durable());
@@ -207,9 +214,11 @@ fn a_sweep_reads_no_page_of_the_data() {
 fn a_scrubber_pass_ends_although_the_node_crashes_after_every_few_slices() {
     let mut disk = Arc::new(SimDisk::new());
     let (mut store, _staging) = staged(&disk);
-    let (mut starts, mut bytes) = (0, 0);
+    let mut starts = 0;
+    let mut bytes = 0;
     while !(0..8).any(|_| store.engine().scrub_once(64 << 10).is_last) {
-        (starts, bytes) = (starts + 1, bytes + store.stats().scrub_bytes);
+        starts += 1;
+        bytes += store.stats().scrub_bytes;
         assert!(starts < 20, "every start begins the pass again");
         store.engine().writer().sync().unwrap();
         disk = Arc::new(disk.crash(starts));
@@ -223,7 +232,8 @@ fn a_scrubber_pass_ends_although_the_node_crashes_after_every_few_slices() {
 
 #[test]
 fn a_scrubber_pass_ends_although_data_arrives_faster_than_it_reads() {
-    let (mut node, mut random) = (node_with_memtables(128 << 20), Random::new(1));
+    let mut node = node_with_memtables(128 << 20);
+    let mut random = Random::new(1);
     let has_ended = (0..60).any(|_| {
         fill(&mut node, &mut random, 100);
         node.store.engine().scrub_once(16 << 10).is_last

@@ -192,7 +192,9 @@ fn the_scrubber_finds_all_damage_that_redb_finds_offline() {
     let engine = world.store().engine();
     let stride = if is_thorough() { 331 } else { 2_477 };
     let blocks = disk.blocks().into_iter().filter(|block| *block < LOG_AT);
-    let (mut both, mut ours, mut none) = (0, 0, 0);
+    let mut both = 0;
+    let mut ours = 0;
+    let mut none = 0;
     for offset in blocks.flat_map(|block| (block..block + BLOCK_BYTES).step_by(stride)) {
         disk.flip_bit(offset, fresh_bit(offset));
         let online = is_found(engine);
@@ -260,10 +262,8 @@ fn a_sound_file_under_load_gives_no_false_alarm() {
         ..Setting::default()
     };
     let mut world = World::open_with(Arc::clone(&disk) as _, Model::new(run_seed()), setting).unwrap();
-    let (engine, stop) = (
-        Arc::clone(world.store().engine()),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let engine = Arc::clone(world.store().engine());
+    let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
     let scrubber = std::thread::spawn(move || {
         let mut again = 0;
@@ -274,7 +274,8 @@ fn a_sound_file_under_load_gives_no_false_alarm() {
         }
         again
     });
-    let (begun, started) = (world.model.checkpoints, Instant::now());
+    let begun = world.model.checkpoints;
+    let started = Instant::now();
     let is_short = |world: &World| {
         let passes = world.store().stats().scrub_passes;
         let is_short = world.model.checkpoints < begun + checkpoints || passes < 20;
@@ -364,7 +365,8 @@ fn data_overwritten_during_a_scrub_is_not_reported_as_damage() {
             world.step();
         }
         (0..8).for_each(|_| world.step());
-        let ((arrived, arrives), (open, opened)) = (channel(), channel());
+        let (arrived, arrives) = channel();
+        let (open, opened) = channel();
         let gate = Gate {
             place: place.clone(),
             arrived,
@@ -375,7 +377,8 @@ fn data_overwritten_during_a_scrub_is_not_reported_as_damage() {
         let scrubber = std::thread::Builder::new().name(SCRUBBER.into());
         let scrubber = scrubber.spawn(move || pass(&engine)).unwrap();
         arrives.recv().unwrap();
-        let (before, checkpoints) = (world.store().stats().log_bytes, world.model.checkpoints);
+        let before = world.store().stats().log_bytes;
+        let checkpoints = world.model.checkpoints;
         let is_lapped = |world: &World| {
             let written = world.store().stats().log_bytes - before;
             written > 2 * options(WORKERS).ring_bytes && world.model.checkpoints > checkpoints + 8
@@ -419,7 +422,8 @@ fn the_thread_scrubs_at_its_rate_until_the_store_stops() {
             // wait.
             std::thread::sleep(Duration::from_millis(5));
         }
-        let (read, took) = (opened.store.stats().scrub_bytes, began.elapsed());
+        let read = opened.store.stats().scrub_bytes;
+        let took = began.elapsed();
         // The scrubber does not pause after the last slice of a pass, so allow for that.
         let most = rate as f64 * (took.as_secs_f64() + 0.1) + 3.0 * 65_536.0;
         assert!(read as f64 <= most, "{read} bytes in {took:?}");

@@ -106,9 +106,10 @@ impl Disk for SmallDisk {
         self.inner.clear(range)
     }
     fn punch(&self, range: Range<u64>) -> io::Result<()> {
-        match self.can_punch.load(Ordering::Relaxed) {
-            true => self.clear(range),
-            false => Err(io::ErrorKind::Unsupported.into()),
+        if self.can_punch.load(Ordering::Relaxed) {
+            self.clear(range)
+        } else {
+            Err(io::ErrorKind::Unsupported.into())
         }
     }
     fn sync(&self) -> io::Result<()> {
@@ -154,7 +155,8 @@ fn work(lone: &mut SingleGroupStore) {
 fn fill_disk(lone: &mut SingleGroupStore, random: &mut Random, most: u64) -> BTreeSet<u64> {
     let mut keys = BTreeSet::new();
     while space_of(lone) == Space::Ample {
-        let (key, length) = (random.below(100_000), 1 + random.below(most));
+        let key = random.below(100_000);
+        let length = 1 + random.below(most);
         lone.write(key, 1);
         lone.state.put(GROUP, &key.to_be_bytes(), noise(random, length));
         work(lone);
@@ -173,7 +175,8 @@ fn a_disk_can_be_filled_and_emptied_again_and_again() {
         let mut random = Random(seed);
         for round in 0..2 {
             let keys = fill_disk(&mut lone, &mut random, most);
-            let (full, stored) = (disk.used(), lone.store.run_stats().stored_bytes);
+            let full = disk.used();
+            let stored = lone.store.run_stats().stored_bytes;
             assert!(
                 stored > MIB / 2,
                 "seed {seed}, round {round}: only {stored} bytes fitted"
@@ -238,7 +241,8 @@ fn a_checkpoint_of_deletes_fits_as_long_as_they_are_taken() {
 fn small_partitions_are_joined_on_a_short_disk() {
     let (disk, mut lone, _) = short();
     work(&mut lone);
-    let (engine, before) = (lone.store.engine(), lone.store.run_stats().partitions);
+    let engine = lone.store.engine();
+    let before = lone.store.run_stats().partitions;
     // Create tiny partitions, like those that a merge in several steps leaves behind.
     for key in (0..20).map(|last| Bytes::from(vec![0xfe, last])) {
         let writer = engine.writer();
@@ -311,7 +315,8 @@ fn entries_that_do_not_fit_into_the_cold_table_stay_in_the_ring() {
 #[test]
 fn long_keys_take_no_more_than_the_bound() {
     let disk = SmallDisk::new(6 * MIB);
-    let (mut lone, mut random) = (SingleGroupStore::open(disk.clone()).unwrap(), Random(3));
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
+    let mut random = Random(3);
     while space_of(&lone) == Space::Ample {
         let key = [&[7; 4_000][..], &noise(&mut random, 8)].concat();
         let length = random.below(30_000);
@@ -500,8 +505,10 @@ fn unflushed_writes_count_against_the_space_before_the_next_check() {
 #[test]
 fn a_snapshot_that_does_not_fit_is_rejected_and_its_space_returned() {
     let disk = SmallDisk::new(4 * MIB);
-    let (mut lone, mut random) = (SingleGroupStore::open(disk.clone()).unwrap(), Random(1));
-    let (before, mut staging) = (disk.used(), lone.store.stage().unwrap());
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
+    let mut random = Random(1);
+    let before = disk.used();
+    let mut staging = lone.store.stage().unwrap();
     for key in (0..400_u64).take_while(|_| space_of(&lone) == Space::Ample) {
         staging
             .offer(vec![(
@@ -547,7 +554,8 @@ fn a_short_disk_takes_a_snapshot_that_is_smaller_than_the_state_it_replaces() {
 #[test]
 fn a_snapshot_that_is_larger_than_the_state_it_replaces_may_not_use_the_reserve() {
     let disk = SmallDisk::new(4 * MIB);
-    let (mut lone, mut random) = (SingleGroupStore::open(disk.clone()).unwrap(), Random(2));
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
+    let mut random = Random(2);
     lone.write(0, 1);
     lone.state.put(GROUP, b"key", noise(&mut random, 10_000));
     lone.checkpoint();
@@ -564,10 +572,8 @@ fn a_snapshot_that_is_larger_than_the_state_it_replaces_may_not_use_the_reserve(
 
 #[test]
 fn snapshots_that_arrive_together_add_no_runs() {
-    let (lone, mut random) = (
-        SingleGroupStore::open(SmallDisk::new(64 * MIB)).unwrap(),
-        Random(1),
-    );
+    let lone = SingleGroupStore::open(SmallDisk::new(64 * MIB)).unwrap();
+    let mut random = Random(1);
     let mut stagings = [(); 2].map(|()| lone.store.stage().unwrap());
     for key in 0..20_u64 {
         for staging in &mut stagings {
@@ -634,10 +640,8 @@ fn a_short_disk_aborts_only_the_pins_that_hold_replaced_data() {
 #[test]
 fn threads_and_spare_disk_space_limit_a_batch_of_merges() {
     let disk = SmallDisk::new(1000 * MIB);
-    let (mut lone, mut random) = (
-        SingleGroupStore::open(Arc::clone(&disk) as _).unwrap(),
-        Random::new(1),
-    );
+    let mut lone = SingleGroupStore::open(Arc::clone(&disk) as _).unwrap();
+    let mut random = Random::new(1);
     let engine = Arc::clone(lone.store.engine());
     let mut overwrite = |lone: &mut SingleGroupStore| {
         for key in (0..300_u64).map(u64::to_be_bytes) {

@@ -130,7 +130,8 @@ impl Scan<'_, '_> {
         removed: &mut RemovedKeys,
         last: &mut Vec<u8>,
     ) -> Result<ControlFlow<()>, ReadError> {
-        let (runs, direction) = (&self.engine.runs, self.direction);
+        let runs = &self.engine.runs;
+        let direction = self.direction;
         let mut has_row = cursor.advance(runs)?;
         loop {
             let stored = has_row.then(|| &cursor.key()[SLOT_BYTES..]);

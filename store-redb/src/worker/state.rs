@@ -146,7 +146,8 @@ impl WorkerState {
         if let MemtableLookup::Written(value) = found {
             return Ok(value.map(Head::from));
         }
-        let (version, key) = (Arc::clone(memory.version()), slot.lookup_key(key));
+        let version = Arc::clone(memory.version());
+        let key = slot.lookup_key(key);
         drop(memory);
         let found = self.engine.runs.get(&version, &key, depth, access);
         found.map_err(|error| match error {
@@ -366,7 +367,9 @@ impl WorkerState {
         let pieces = places.map(|places| places.within(&span)).unwrap_or_default();
         let has_room = lock(&self.engine.loads).waiting() < READS_AHEAD_MAX;
         if let Some(piece) = pieces.first().filter(|_| has_room) {
-            let (range, direction, depth) = (KeyRange::of(piece), Direction::Forward, Depth::Whole);
+            let range = KeyRange::of(piece);
+            let direction = Direction::Forward;
+            let depth = Depth::Whole;
             self.engine.request_load(
                 self.worker,
                 Load::Scan {

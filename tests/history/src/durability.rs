@@ -48,9 +48,10 @@ pub fn losses(history: &[Operation], last_reads: u64) -> Vec<Loss> {
         let (reads, others): (Vec<_>, Vec<_>) = operations
             .into_iter()
             .partition(|one| one.ask == Ask::Get && one.called >= last_reads);
-        let found = match others.iter().any(|one| matches!(one.ask, Ask::Add(_))) {
-            true => miscounted(&others, &reads),
-            false => overwritten(&others, &reads),
+        let found = if others.iter().any(|one| matches!(one.ask, Ask::Add(_))) {
+            miscounted(&others, &reads)
+        } else {
+            overwritten(&others, &reads)
         };
         losses.extend(found.map(|(write, read)| Loss { key, write, read }));
     }

@@ -75,12 +75,14 @@ fn shortest_prefix(
         .collect();
     let ends: Vec<u64> = ends.into_iter().collect();
     // Binary search for the smallest number of answers that has no valid order. It lies in (low, high].
-    let (mut low, mut high) = (0, ends.len());
+    let mut low = 0;
+    let mut high = ends.len();
     while low + 1 < high {
         let middle = low.midpoint(high);
-        match impossible(&until(operations, ends[middle - 1])) {
-            true => high = middle,
-            false => low = middle,
+        if impossible(&until(operations, ends[middle - 1])) {
+            high = middle;
+        } else {
+            low = middle;
         }
     }
     match high {
@@ -133,7 +135,9 @@ fn names(one: &Operation) -> Option<i64> {
 
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (key, all, core) = (self.key, self.operations, self.core.len());
+        let key = self.key;
+        let all = self.operations;
+        let core = self.core.len();
         writeln!(
             f,
             "key {key}: no order of its {all} operations explains their answers. Whatever the others did, these {core} contradict each other:"

@@ -103,9 +103,10 @@ impl State {
     }
 
     fn with_version(&self, version: u64) -> Option<State> {
-        let possible = match self.exact {
-            true => version == self.version,
-            false => version > self.version,
+        let possible = if self.exact {
+            version == self.version
+        } else {
+            version > self.version
         };
         let exact = State {
             version,

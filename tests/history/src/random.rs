@@ -57,7 +57,8 @@ fn of_key(rng: &mut Rng, shape: &Shape, key: u64) -> Vec<Operation> {
             (Some(at), Some(answer)) => Outcome::Answered(at, answer),
             _ => Outcome::Unknown,
         };
-        let (client, called) = (plan.client, plan.called);
+        let client = plan.client;
+        let called = plan.called;
         operations.push(Operation {
             client,
             key,

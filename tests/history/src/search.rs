@@ -200,7 +200,8 @@ impl Search {
             next,
             forced,
         });
-        (self.state, self.after_unknown) = (state, is_unknown);
+        self.state = state;
+        self.after_unknown = is_unknown;
         if !is_unknown {
             self.left -= 1;
             let [call, answer] = self.events_of[number];
@@ -214,7 +215,8 @@ impl Search {
     fn take_back(&mut self) -> Option<Cursor> {
         loop {
             let step = self.path.pop()?;
-            (self.state, self.after_unknown) = (step.state, step.after_unknown);
+            self.state = step.state;
+            self.after_unknown = step.after_unknown;
             self.flip(step.piece);
             if step.piece < self.answered {
                 self.left += 1;

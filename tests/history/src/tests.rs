@@ -43,7 +43,8 @@ fn finding(operations: &[Operation]) -> Finding {
 /// Changes the answer, time or outcome of one random operation. The new one is usually wrong, but may happen
 /// to be valid.
 fn mutate(rng: &mut Rng, operations: &mut [Operation]) {
-    let (at, other) = (rng.index(operations.len()), rng.index(operations.len()));
+    let at = rng.index(operations.len());
+    let other = rng.index(operations.len());
     let one = operations[at];
     let Outcome::Answered(end, answer) = one.outcome else {
         operations[at].outcome = Outcome::Refused;
@@ -99,7 +100,8 @@ fn wrong(rng: &mut Rng, answer: Answer) -> Answer {
 /// Checks `count` histories of this shape, some of them corrupted, with both the checker and the brute-force
 /// definition of linearizability. Returns how many were linearizable and how many were not.
 fn agree_with_the_definition(name: &str, shape: Shape, count: u64) -> (u64, u64) {
-    let (mut ordered, mut impossible) = (0, 0);
+    let mut ordered = 0;
+    let mut impossible = 0;
     for seed in 0..count {
         let mut rng = Rng::new(seed).fork(name);
         let mut operations = drawn(&mut rng, &shape);
@@ -137,7 +139,8 @@ fn the_checker_agrees_with_the_definition_for_all_operations() {
         ..SMALL
     };
     let (more_ordered, more_impossible) = agree_with_the_definition("all, long", long, 2_000);
-    let (ordered, impossible) = (ordered + more_ordered, impossible + more_impossible);
+    let ordered = ordered + more_ordered;
+    let impossible = impossible + more_impossible;
     println!("{ordered} ordered, {impossible} impossible");
     assert!(
         ordered > 4_000 && impossible > 3_000,
@@ -183,7 +186,8 @@ fn the_checker_agrees_with_the_definition_for_pipelines() {
 
 #[test]
 fn the_requests_of_one_client_take_effect_in_order() {
-    let (first, second) = (put(1, 1, 10), put(2, 2, 10));
+    let first = put(1, 1, 10);
+    let second = put(2, 2, 10);
     assert_eq!(finding(&[first, second, get(2, 20, 30)]), Finding::Ordered);
     assert_eq!(finding(&[first, second, get(1, 20, 30)]), Finding::Impossible);
     let another = Operation { client: 3, ..second };
@@ -204,7 +208,8 @@ fn zones_and_search_agree_on_longer_registers() {
         unknown: 60,
         ..SMALL
     };
-    let (mut ordered, mut impossible) = (0, 0);
+    let mut ordered = 0;
+    let mut impossible = 0;
     for seed in 0..4_000 {
         let shape = Shape {
             pipelined: if seed % 2 == 0 { 0 } else { 300 },

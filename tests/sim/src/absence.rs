@@ -43,22 +43,35 @@ impl Options {
     /// Switches on the faults that expose `bug`, if it leaves a range or a replica stuck.
     pub(super) fn provoke_stuck(&mut self, bug: Option<Bug>) {
         let every = |millis| {
-            let (gap, length) = (millis * MS, millis * MS);
+            let gap = millis * MS;
+            let length = millis * MS;
             Some(Recurrence { gap, length })
         };
         match bug {
-            Some(Bug::FreezeWakesNobody) => (self.groups, self.merges) = (self.groups.max(4), every(60)),
+            Some(Bug::FreezeWakesNobody) => {
+                self.groups = self.groups.max(4);
+                self.merges = every(60);
+            }
             Some(Bug::RemovedReplicaAsksOnlyMembers) => {
-                (self.nodes, self.founders, self.changes) = (5, 3, every(60));
+                self.nodes = 5;
+                self.founders = 3;
+                self.changes = every(60);
             }
             Some(Bug::UnbornChildIsKept) => {
-                (self.nodes, self.founders) = (4, 3);
-                (self.changes, self.splits) = (every(60), every(100));
+                self.nodes = 4;
+                self.founders = 3;
+                self.changes = every(60);
+                self.splits = every(100);
             }
             Some(Bug::VotersLeaveBeforeSplit) => {
-                (self.nodes, self.founders, self.replaces_splitting_voters) = (5, 3, true);
-                (self.changes, self.splits) = (every(30), every(150));
-                (self.crashes, self.partitions, self.pauses) = (None, None, None);
+                self.nodes = 5;
+                self.founders = 3;
+                self.replaces_splitting_voters = true;
+                self.changes = every(30);
+                self.splits = every(150);
+                self.crashes = None;
+                self.partitions = None;
+                self.pauses = None;
             }
             _ => {}
         }
@@ -77,15 +90,18 @@ impl World {
                 let is_possible = faults_of.is_none() && self.options.hazards.old_disks.is_none();
                 let is_drawn = is_possible && self.rng.fork("absence").chance(SHARE);
                 let is_wanted = is_drawn || faults_of == Some(Bug::RemovedReplicaAsksOnlyMembers);
-                self.members.absence = match is_wanted && self.options.has_meta() {
-                    true => Absence::Planned,
-                    false => Absence::Omitted,
+                self.members.absence = if is_wanted && self.options.has_meta() {
+                    Absence::Planned
+                } else {
+                    Absence::Omitted
                 };
                 false
             }
             Absence::Planned => self.begin_absence(),
             Absence::Running { node, group, known } => {
-                let (node, group, known) = (*node, *group, known.clone());
+                let node = *node;
+                let group = *group;
+                let known = known.clone();
                 self.move_away(node, group, &known);
                 true
             }
@@ -177,9 +193,12 @@ fn next_changes(membership: &Membership, absent: NodeId, fresh: &[NodeId]) -> Ve
         let add = |node: &NodeId| MemberChange::Add(super::members::unnamed(*node), *node);
         return fresh.iter().map(add).collect();
     }
-    let change = |(replica, home): (&ReplicaId, &NodeId)| match fresh.contains(home) {
-        true => (!membership.is_voter(*replica)).then_some(MemberChange::Promote(*replica)),
-        false => Some(MemberChange::Remove(*replica)),
+    let change = |(replica, home): (&ReplicaId, &NodeId)| {
+        if fresh.contains(home) {
+            (!membership.is_voter(*replica)).then_some(MemberChange::Promote(*replica))
+        } else {
+            Some(MemberChange::Remove(*replica))
+        }
     };
     membership.nodes.iter().filter_map(change).collect()
 }

@@ -74,10 +74,12 @@ impl Hazards {
         }
         self.wrong_clocks &= bug.is_none();
         if bug == Some(Bug::ClockIsTrustedAtStart) {
-            (self.wrong_clocks, self.steps) = (true, None);
+            self.wrong_clocks = true;
+            self.steps = None;
         }
         if bug == Some(Bug::GateTakesOldDisks) {
-            let (gap, length) = (150 * MS, 100 * MS);
+            let gap = 150 * MS;
+            let length = 100 * MS;
             self.old_disks = Some(Recurrence { gap, length });
         }
     }
@@ -135,7 +137,8 @@ impl Options {
             // Both sets of options use the longer lease promise (`pledge_max`). A real node achieves this by
             // storing its longest promise across restarts.
             let longest = Some(raft.election_timeout_min.max(self.raft.election_timeout_min));
-            (raft.pledge_max, self.raft.pledge_max) = (longest, longest);
+            raft.pledge_max = longest;
+            self.raft.pledge_max = longest;
         }
         // Nodes with different options run together for a while, so heartbeats must suit the shortest
         // election timeout.
@@ -183,7 +186,8 @@ impl Options {
                 memtable_bytes,
                 checkpoint_bytes,
             } = (**revised).clone();
-            (options.workers, options.raft) = (workers, raft);
+            options.workers = workers;
+            options.raft = raft;
             options.restless = restless;
             options.disk.sizes.memtable_bytes = memtable_bytes;
             options.disk.sizes.checkpoint_bytes = checkpoint_bytes;

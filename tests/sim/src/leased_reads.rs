@@ -118,7 +118,8 @@ impl World {
     }
 
     fn check_probed_key(&mut self, key: u8, answer: &Bytes) {
-        let (number, now) = (self.clients.number(), self.now);
+        let number = self.clients.number();
+        let now = self.now;
         self.checkers.on_called(Call {
             number,
             group: self.checkers.group_of(key),
@@ -187,17 +188,23 @@ impl Options {
     /// Reduces a run with a seeded bug of leased reads to a small cluster, and to the faults that expose the bug.
     pub(super) fn provoke_leased_reads(&mut self, seed: u64, bug: Bug) {
         let every = |gap, length| {
-            let (gap, length) = (gap * MS, length * MS);
+            let gap = gap * MS;
+            let length = length * MS;
             Some(Recurrence { gap, length })
         };
         self.provoke_transactions(seed, bug);
         match bug {
             Bug::LeaseOutlastsTransfer => self.transfers = every(60, 60),
             // A leader whose disk hangs commits entries with its followers, and applies them long after they have.
-            Bug::LeaseOutlastsSplit => (self.splits, self.hazards.hangs) = (every(200, 200), every(500, 800)),
+            Bug::LeaseOutlastsSplit => {
+                self.splits = every(200, 200);
+                self.hazards.hangs = every(500, 800);
+            }
             Bug::LeasedReadIgnoresFreeze => {
-                (self.splits, self.merges) = (every(100, 100), every(100, 100));
-                (self.transfers, self.hazards.hangs) = (every(100, 100), every(100, 100));
+                self.splits = every(100, 100);
+                self.merges = every(100, 100);
+                self.transfers = every(100, 100);
+                self.hazards.hangs = every(100, 100);
             }
             Bug::LeasedReadIgnoresCut => self.provoke_feeds(seed, Bug::CutHoldsNoAnswers),
             Bug::LeasedReadSeesHalfAnEntry => {
@@ -207,9 +214,13 @@ impl Options {
             _ => {}
         }
         if self.transfers.or(self.splits).is_some() {
-            (self.transactions, self.safety) = (None, 2 * SECOND);
-            (self.load.clients, self.load.think, self.load.timeout) = (8, 20 * MS, 100 * MS);
+            self.transactions = None;
+            self.safety = 2 * SECOND;
+            self.load.clients = 8;
+            self.load.think = 20 * MS;
+            self.load.timeout = 100 * MS;
         }
-        (self.raft.leases, self.load.probed) = (true, 300);
+        self.raft.leases = true;
+        self.load.probed = 300;
     }
 }

@@ -138,18 +138,24 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
     if bug == Some(Bug::MergeDropsTombstones) {
         // With much padding and frequent checkpoints, the store merges its newer sorted runs without the old
         // ones, which this bug needs.
-        (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
+        options.load.pad = 800;
+        options.disk.sizes.checkpoint_bytes = 500;
     }
     if bug == Some(Bug::ReadOvertakesWriteOfItsKey) {
         // A read can overtake entries if rows soon leave memory, reading them from disk is slow, and a range
         // has several keys.
-        (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
-        (options.load.keys, options.load.reads, options.disk.load_factor) = (4, 600, 10);
+        options.load.pad = 800;
+        options.disk.sizes.checkpoint_bytes = 500;
+        options.load.keys = 4;
+        options.load.reads = 600;
+        options.disk.load_factor = 10;
     }
     if bug == Some(Bug::RelocationDropsWrites) {
         // With three workers, most children of splits start on another worker than their default one.
-        let (gap, length) = (300 * clock::MS, 0);
-        (options.workers, options.load.keys) = (3, 4);
+        let gap = 300 * clock::MS;
+        let length = 0;
+        options.workers = 3;
+        options.load.keys = 4;
         options.splits = Some(options::Recurrence { gap, length });
     }
     options.provoke_stuck(bug);
@@ -162,7 +168,8 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
         Some(bug) if bug.needs_leases() => options.provoke_leased_reads(seed, bug),
         Some(bug) if bug.needs_node_leases() => options.provoke_node_leases(bug),
         Some(Bug::ResumedSnapshotDiffers) => {
-            (options.network.broken_streams, options.raft.kept_bytes_max) = (200, 0)
+            options.network.broken_streams = 200;
+            options.raft.kept_bytes_max = 0;
         }
         Some(Bug::SnapshotCrawls) => options.draw_transactions(seed, Some(true)),
         // Unrelated bugs are found sooner without transactions.

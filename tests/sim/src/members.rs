@@ -279,10 +279,14 @@ impl World {
     fn draw_newcomer(&mut self, group: GroupId, membership: &Membership) -> Option<MemberChange> {
         let node = self.plan.node();
         let is_member = membership.nodes.values().any(|home| *home == node);
-        let (bug, has_meta) = (self.bug, self.options.has_meta());
-        (!is_member).then(|| match has_meta {
-            true => MemberChange::Add(unnamed(node), node),
-            false => MemberChange::Add(self.node(node).next_id(group, bug), node),
+        let bug = self.bug;
+        let has_meta = self.options.has_meta();
+        (!is_member).then(|| {
+            if has_meta {
+                MemberChange::Add(unnamed(node), node)
+            } else {
+                MemberChange::Add(self.node(node).next_id(group, bug), node)
+            }
         })
     }
 
@@ -343,9 +347,10 @@ impl World {
     /// Cuts or restores one link, while faults last.
     pub(super) fn swizzle(&mut self, from: NodeId, to: NodeId, is_cut: bool) {
         if self.is_faulty() {
-            match is_cut {
-                true => self.network.cut(from, to),
-                false => self.network.restore_link(from, to),
+            if is_cut {
+                self.network.cut(from, to);
+            } else {
+                self.network.restore_link(from, to);
             }
         }
     }

@@ -31,9 +31,10 @@ impl World {
         }
         let start = self.checkers.range(right).start.clone();
         let mut others = groups.iter().copied().filter(|group| *group != right);
-        let left = match self.plan.rng().chance(STRAY) {
-            true => others.find(|group| self.checkers.range(*group).start < start),
-            false => others.find(|group| self.checkers.range(*group).end.as_ref() == Some(&start)),
+        let left = if self.plan.rng().chance(STRAY) {
+            others.find(|group| self.checkers.range(*group).start < start)
+        } else {
+            others.find(|group| self.checkers.range(*group).end.as_ref() == Some(&start))
         };
         let Some(into) = left else {
             return;

@@ -94,7 +94,8 @@ impl MetaProxy {
     ) -> MetaProxy {
         let service = requests.service(Api::Internal);
         let client = MetaClient::new(service.clone(), WAIT_TIMEOUT);
-        let (mut member, placement) = (member(node), options.placement.as_ref());
+        let mut member = member(node);
+        let placement = options.placement.as_ref();
         member
             .labels
             .extend(placement.map(|placement| (ZONE.to_owned(), placement.zone(node.0))));
@@ -124,7 +125,8 @@ impl MetaProxy {
                 desk.due.note(group);
             }
         });
-        let (changed, woken) = (Arc::<DueGroups>::default(), Arc::<WakeFlag>::default());
+        let changed = Arc::<DueGroups>::default();
+        let woken = Arc::<WakeFlag>::default();
         if desk.news.is_none() {
             // With automatic placement, the placement driver watches for frozen ranges itself.
             watch_for_freezes(&desk, changed.clone(), woken.clone());
@@ -249,7 +251,8 @@ impl MetaRequests {
     /// Runs one round of requests to the meta group, such as joining and reporting changed ranges. The
     /// product does this work every second and after each change.
     async fn visit(self: Arc<MetaRequests>, follows: bool) -> Result<(), Failed> {
-        let (client, node) = (&self.client, self.node);
+        let client = &self.client;
+        let node = self.node;
         if client.node_list(0).await?.version == 0 {
             client.bootstrap(&self.founding).await?;
         }
@@ -314,7 +317,8 @@ impl MetaRequests {
 /// Notes a frozen range in `changed`, and sets `woken`, whenever the view notifies its listeners of that
 /// range.
 fn watch_for_freezes(desk: &Arc<MetaRequests>, changed: Arc<DueGroups>, woken: Arc<WakeFlag>) {
-    let (listening, frozen) = (Arc::downgrade(desk), Mutex::new(BTreeSet::new()));
+    let listening = Arc::downgrade(desk);
+    let frozen = Mutex::new(BTreeSet::new());
     desk.view.subscribe(move |group, _| {
         let Some(desk) = listening.upgrade() else { return };
         let mut frozen = frozen.lock().expect("one thread runs the world");
@@ -349,7 +353,8 @@ impl World {
             return;
         }
         self.visit_later(node);
-        let (now, merges) = (self.now, self.merges);
+        let now = self.now;
+        let merges = self.merges;
         let is_busy = !self.clients.is_quiet || self.options.placement.is_some();
         // The product periodically rereads the range map if it has changed. The simulator delays that until
         // the end of the run, so that routes are as stale as possible. The recovery of a transaction needs the
@@ -388,7 +393,8 @@ impl World {
     }
 
     pub(super) fn visit_later(&mut self, node: NodeId) {
-        let (at, life) = (self.now + self.rng.between(10, 300) * MS, self.node(node).life);
+        let at = self.now + self.rng.between(10, 300) * MS;
+        let life = self.node(node).life;
         self.schedule.push(at, WorldEvent::Visit { node, life });
     }
 

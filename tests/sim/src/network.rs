@@ -190,9 +190,10 @@ impl Network {
     /// Allows or forbids a link between two nodes.
     pub(super) fn admit(&mut self, one: NodeId, other: NodeId, is_welcome: bool) {
         let pair = (one.min(other), one.max(other));
-        match is_welcome {
-            true => self.refused.remove(&pair),
-            false => self.refused.insert(pair),
+        if is_welcome {
+            self.refused.remove(&pair);
+        } else {
+            self.refused.insert(pair);
         };
     }
 

@@ -311,7 +311,9 @@ impl Node {
     /// Stops the process, and discards the frames that it had not sent.
     pub(super) fn stop(&mut self) {
         self.seats.clear();
-        (self.snapshots, self.neighbours, self.router) = (None, None, None);
+        self.snapshots = None;
+        self.neighbours = None;
+        self.router = None;
         self.port.take();
     }
 

@@ -20,7 +20,8 @@ impl World {
     /// Makes a lane reject entries for a while. The sender is notified of lost frames at once, because the
     /// lane may have been full before.
     pub(super) fn fill_lane(&mut self) {
-        let (from, to) = (self.plan.node(), self.plan.node());
+        let from = self.plan.node();
+        let to = self.plan.node();
         let until = self.now + self.plan.length(Fault::FullLane);
         self.transcript
             .note(self.now, "full lane", &[from.0, to.0, until], || {

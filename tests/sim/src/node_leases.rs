@@ -47,9 +47,12 @@ impl Options {
         if !self.raft.leases || self.pledging == 0 || self.transactions.is_some() || !rng.chance(600) {
             return;
         }
-        (self.restless, self.load.reads) = (0, self.load.reads.min(400));
-        (self.load.lease, self.load.here) = (rng.pick(&[900, 1000]), rng.pick(&[0, 0, 100]));
-        (self.load.clients, self.load.think) = (2 * self.groups + 2, self.election_max() / 2);
+        self.restless = 0;
+        self.load.reads = self.load.reads.min(400);
+        self.load.lease = rng.pick(&[900, 1000]);
+        self.load.here = rng.pick(&[0, 0, 100]);
+        self.load.clients = 2 * self.groups + 2;
+        self.load.think = self.election_max() / 2;
         self.safety *= SPARSE_FACTOR;
         let faults = [&mut self.crashes, &mut self.partitions, &mut self.pauses];
         let orders = [
@@ -77,28 +80,41 @@ impl Options {
         let election = self.election_max() / 2;
         let every = |gap, length| Some(Recurrence { gap, length });
         self.heal();
-        (self.hazards, self.placement, self.blackouts, self.swizzles) = (Hazards::default(), None, 0, 0);
-        (self.nodes, self.founders, self.pledging, self.restless) = (3, 3, 3, 0);
-        (self.workers, self.groups, self.raft.leases) = (2, 2, true);
-        (self.load.lease, self.load.here, self.load.bounded) = (1000, 0, 0);
-        (
-            self.load.clients,
-            self.load.reads,
-            self.load.think,
-            self.load.timeout,
-        ) = (4, 300, 100 * MS, 200 * MS);
+        self.hazards = Hazards::default();
+        self.placement = None;
+        self.blackouts = 0;
+        self.swizzles = 0;
+        self.nodes = 3;
+        self.founders = 3;
+        self.pledging = 3;
+        self.restless = 0;
+        self.workers = 2;
+        self.groups = 2;
+        self.raft.leases = true;
+        self.load.lease = 1000;
+        self.load.here = 0;
+        self.load.bounded = 0;
+        self.load.clients = 4;
+        self.load.reads = 300;
+        self.load.think = 100 * MS;
+        self.load.timeout = 200 * MS;
         self.safety = STALL_AT + (STALL_TIMEOUTS + 1) * self.election_max();
         match bug {
             Bug::NodePledgesRightAfterStart => {
-                (self.crashes, self.partitions) = (every(3 * election, MS), every(election, 10 * election));
+                self.crashes = every(3 * election, MS);
+                self.partitions = every(election, 10 * election);
             }
             Bug::ExpiredNodePledgeRevives => {
-                (self.partitions, self.one_way) = (every(3 * election, election), 1000);
+                self.partitions = every(3 * election, election);
+                self.one_way = 1000;
                 self.load.reads = 950;
             }
             Bug::NodePledgesKeptInTransfer => self.transfers = every(4 * election, 0),
             Bug::NodePledgeIgnoresDrift => self.clock.drift_ppm = 100_000,
-            Bug::NodeIgnoresHungWorker => (self.stall, self.load.reads) = (Some(Stall::Worker), 900),
+            Bug::NodeIgnoresHungWorker => {
+                self.stall = Some(Stall::Worker);
+                self.load.reads = 900;
+            }
             _ => self.stall = Some(Stall::Disk),
         }
     }
@@ -116,7 +132,8 @@ impl World {
         let group = self.rng.pick(&self.members.groups());
         let Some(node) = self.leader(group) else { return };
         let until = self.options.safety;
-        let (worker, process) = (self.node(node).home(group), self.node(node));
+        let worker = self.node(node).home(group);
+        let process = self.node(node);
         match stall {
             Stall::Worker => process.seats[worker].hung_until = until,
             Stall::Disk => process.hung_until = until,

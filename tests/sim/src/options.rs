@@ -260,7 +260,9 @@ impl Options {
     pub(super) fn set_disk_kind(&mut self, kind: DiskKind) {
         self.disk.kind = kind;
         if kind == DiskKind::Model {
-            (self.splits, self.merges, self.load.routed) = (None, None, 0);
+            self.splits = None;
+            self.merges = None;
+            self.load.routed = 0;
             self.keep_workers();
         }
         if self.splits.is_some() {
@@ -275,7 +277,8 @@ impl Options {
 
     /// Directs all clients at one key, because a stale read shows only where another client has just written.
     fn heat(&mut self, rng: &mut Rng) {
-        (self.splits, self.merges) = (None, None);
+        self.splits = None;
+        self.merges = None;
         self.groups = 1;
         self.load = Load {
             clients: 16,
@@ -323,9 +326,13 @@ impl Options {
         self.disk.slow_factor = 1;
         self.disk.sync_max = self.disk.sync_max.min(5 * MS);
         self.disk.sync_min = self.disk.sync_min.min(self.disk.sync_max);
-        (self.crashes, self.partitions, self.pauses) = (None, None, None);
-        (self.transfers, self.changes) = (None, None);
-        (self.splits, self.merges) = (None, None);
+        self.crashes = None;
+        self.partitions = None;
+        self.pauses = None;
+        self.transfers = None;
+        self.changes = None;
+        self.splits = None;
+        self.merges = None;
         self.hazards.end();
     }
 
@@ -413,9 +420,10 @@ fn draw_disk(rng: &mut Rng, append_bytes: u64) -> Disk {
     ]);
     let checkpoint_bytes = rng.pick(&[500, 4 << 10, 64 << 10]);
     Disk {
-        kind: match own.chance(NODE_FILES) {
-            true => DiskKind::NodeFile,
-            false => DiskKind::Model,
+        kind: if own.chance(NODE_FILES) {
+            DiskKind::NodeFile
+        } else {
+            DiskKind::Model
         },
         sizes: draw_sizes(&mut own, append_bytes, checkpoint_bytes),
         sync_min,

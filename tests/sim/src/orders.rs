@@ -18,7 +18,8 @@ pub(super) const SERIAL: &str = "simultaneous orders take effect one after the o
 impl World {
     /// Sends two conflicting admin requests at the same moment, each through a random node.
     pub(super) fn give_two_orders(&mut self, drained: NodeId, doomed: Option<NodeId>) {
-        let ((group, from), rival) = (self.draw_replica(), self.plan.node());
+        let (group, from) = self.draw_replica();
+        let rival = self.plan.node();
         let rng = self.plan.rng();
         let drain = AdminRequest::Node {
             node: drained.0,
@@ -62,7 +63,8 @@ pub(super) fn apply_and_check(
     answers: &mut Vec<Bytes>,
     bug: Option<Bug>,
 ) -> Vec<String> {
-    let (entries, mut harm) = (as_read(entries, bug), Vec::new());
+    let entries = as_read(entries, bug);
+    let mut harm = Vec::new();
     let is_plain = |entry: &Entry| watched_order(entry).is_none();
     for batch in entries.chunk_by(|one, next| is_plain(one) && is_plain(next)) {
         let Some(order) = watched_order(&batch[0]) else {
@@ -129,7 +131,8 @@ struct MetaState {
 
 impl MetaState {
     fn of(machine: &mut impl StateMachine) -> MetaState {
-        let (from, limit) = (Vec::new(), PAGE_ROWS_MAX);
+        let from = Vec::new();
+        let limit = PAGE_ROWS_MAX;
         let queries = [
             Query::Overview { journal: 0 },
             Query::Ranges { from, limit },
@@ -163,7 +166,8 @@ impl MetaState {
 
     /// Describes the harm that one admin request did by changing this state to `after`.
     fn harm_done(&self, after: &MetaState) -> Option<String> {
-        let (old, new) = (&self.placement.settings, &after.placement.settings);
+        let old = &self.placement.settings;
+        let new = &after.placement.settings;
         // Each request of the simulated operators sets either `is_paused` or `ranges`. If both changed, the
         // request has undone another one.
         if old.is_paused != new.is_paused && old.ranges != new.ranges {

@@ -181,7 +181,8 @@ impl PlacementDriver {
     /// Updates the liveness of all nodes. A node that has been silent for `dead_after` is dead, unless a live
     /// peer is in contact with it.
     fn listen(&mut self, links: &BTreeMap<NodeId, BTreeSet<NodeId>>, now: Nanos, dead_after: Nanos) {
-        let (own, local) = (self.replicator.node, &self.replicator.local);
+        let own = self.replicator.node;
+        let local = &self.replicator.local;
         let mut live = links.clone();
         live.retain(|node, _| links[&own].contains(node));
         for node in links.keys() {
@@ -226,7 +227,8 @@ impl PlacementDriver {
 
     /// Starts a round of the scheduler, if this node leads the meta group.
     fn plan(&mut self, wall: u64) {
-        let (replicator, bug) = (Rc::clone(&self.replicator), self.bug);
+        let replicator = Rc::clone(&self.replicator);
+        let bug = self.bug;
         if replicator.view.leads(GroupId::META).is_none() {
             self.begun = self.begun.take().map(|_| PlannerMemory::default());
         } else if let Some(mut begun) = self.begun.take() {
@@ -237,7 +239,8 @@ impl PlacementDriver {
                     for operation in &mut cluster_state.running {
                         operation.changed = wall;
                     }
-                    let (client, now) = (replicator.client.clone(), replicator.local.now());
+                    let client = replicator.client.clone();
+                    let now = replicator.local.now();
                     let _ = Planner { client }
                         .run_round(cluster_state, &mut begun, (now, wall))
                         .await;
@@ -352,8 +355,10 @@ async fn cluster_state(
     bug: Option<Bug>,
 ) -> Result<ClusterState, Failed> {
     let client = &replicator.client;
-    let (overview, placement) = (client.overview(0).await?, client.placement().await?);
-    let (map, maintenance) = (client.map().await?, client.maintenance().await?);
+    let overview = client.overview(0).await?;
+    let placement = client.placement().await?;
+    let map = client.map().await?;
+    let maintenance = client.maintenance().await?;
     let health = replicator.local.health.borrow();
     let node = |NodeRecord {
                     mut member, state, ..
@@ -387,7 +392,8 @@ impl World {
 
     pub(super) fn schedule_round(&mut self, node: NodeId) {
         if self.placement_driver(node).is_some() {
-            let (at, life) = (self.now + self.rng.between(5, 80) * MS, self.node(node).life);
+            let at = self.now + self.rng.between(5, 80) * MS;
+            let life = self.node(node).life;
             self.schedule.push(at, WorldEvent::PlacementRound { node, life });
         }
     }
@@ -398,7 +404,8 @@ impl World {
             return;
         }
         self.schedule_round(node);
-        let (now, links) = (self.now, self.links());
+        let now = self.now;
+        let links = self.links();
         let process = &mut self.nodes[at(node)];
         let placement_driver = process
             .router

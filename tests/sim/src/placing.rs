@@ -68,8 +68,10 @@ impl Options {
         if !is_placed.unwrap_or(rng.chance(SHARE)) || !self.has_meta() {
             return;
         }
-        (self.nodes, self.founders) = (rng.pick(&[4, 4, 5, 5, 6]), rng.pick(&[1, 3, 3, 3]));
-        (self.changes, self.hazards.forgets) = (None, false);
+        self.nodes = rng.pick(&[4, 4, 5, 5, 6]);
+        self.founders = rng.pick(&[1, 3, 3, 3]);
+        self.changes = None;
+        self.hazards.forgets = false;
         let [doomed, drained, leaver] = [(); 3].map(|()| NodeId(rng.between(1, self.nodes)));
         let gap = rng.between(30, 200) * MS;
         self.placement = Some(Placement {
@@ -107,7 +109,8 @@ impl World {
     pub(super) fn operate(&mut self) {
         self.switch_off_some();
         let placement = self.options.placement.clone().expect("it has orders");
-        let ((group, from), node) = (self.draw_replica(), self.plan.node().0);
+        let (group, from) = self.draw_replica();
+        let node = self.plan.node().0;
         let rng = self.plan.rng();
         let to = rng.chance(300).then_some(node);
         let order = match (rng.below(19), placement.leaver, placement.death) {
@@ -152,7 +155,8 @@ impl World {
 
     /// Sends an admin request to a random node. `None` cancels an operation.
     pub(super) fn submit_order(&mut self, order: Option<AdminRequest>) {
-        let (node, now) = (self.plan.node(), self.now);
+        let node = self.plan.node();
+        let now = self.now;
         if self.placement_driver(node).is_none() || self.node(node).paused_until > now {
             return;
         }
@@ -235,7 +239,8 @@ impl World {
     /// that node.
     pub(super) fn watch_change(&mut self, node: NodeId, group: GroupId, changes: &mut [MemberChange]) {
         let (planned, heard) = self.placement_driver(node).expect("it asks").knows(group);
-        let (process, gone) = (&self.nodes[at(node)], &self.placing.gone);
+        let process = &self.nodes[at(node)];
+        let gone = &self.placing.gone;
         let Some(status) = process.seats[process.home(group)].worker.status(group) else {
             return;
         };
@@ -261,7 +266,8 @@ impl World {
     /// Returns the placement work that is outstanding: the invariant that requires it, the time of the last
     /// progress, and a description.
     pub(super) fn unplaced(&mut self, since: Nanos) -> Option<(&'static str, (Nanos, String))> {
-        let (now, moved) = (self.now, since.max(self.placing.changed));
+        let now = self.now;
+        let moved = since.max(self.placing.changed);
         let Some(Answer::Placement(placement)) = self.ask_meta(&Query::Placement) else {
             return Some((ENDS, (moved, "the meta group has no leader".to_owned())));
         };
@@ -281,7 +287,8 @@ impl World {
         let groups = self.members.groups();
         let members = |group: &GroupId| &self.members.latest(*group).1;
         let flawed = groups.iter().find_map(|group| {
-            let (flaw, members) = (cluster.flaw(*group, members(group))?, members(group));
+            let flaw = cluster.flaw(*group, members(group))?;
+            let members = members(group);
             let moved = moved.max(self.progress.of_group(*group));
             Some((RULES, (moved, format!("{group} has {members}: {flaw}"))))
         });

@@ -322,7 +322,8 @@ impl Product {
     fn state(&mut self, group: GroupId, applied: EntryId) -> State {
         let descriptor = self.machine.descriptor(group);
         let mut checksum = fold(0, &descriptor);
-        let (mut rows, intent) = (BTreeMap::new(), intent_row(0));
+        let mut rows = BTreeMap::new();
+        let intent = intent_row(0);
         self.rows.scan(group, &[], None, &mut |key, value| {
             checksum = fold(fold(checksum, key), value);
             // The counters, the intents and the commit records share their first byte.
@@ -597,7 +598,8 @@ fn behind(key: &[u8]) -> Bytes {
 
 /// Returns the effect of an applied entry. A refused command has none.
 fn applied(group: GroupId, entry: &Entry, answer: &Bytes) -> AppliedEntry {
-    let (mut command, mut membership) = (None, None);
+    let mut command = None;
+    let mut membership = None;
     match &entry.payload {
         Payload::Command(..) if group == GroupId::META => {}
         Payload::Command(_, payload) => {
@@ -655,7 +657,8 @@ fn ended(payload: &[u8], answer: &[u8]) -> Option<GroupId> {
 /// that the store has old runs that its merges leave alone. The other is alternately written and deleted, so
 /// that there are tombstones.
 pub(super) fn write(command: Command, pad: usize) -> Bytes {
-    let (key, number) = (keys::name(command.key), command.write.to_le_bytes());
+    let key = keys::name(command.key);
+    let number = command.write.to_le_bytes();
     let append = kv::Command::String(kv::StringCommand::Append {
         key: Slice(&key),
         value: Slice(&number),
@@ -665,7 +668,8 @@ pub(super) fn write(command: Command, pad: usize) -> Bytes {
         return append.encode();
     }
     let lasting = [&key[..], &[0xa5, number[0] % LASTING_ROWS]].concat();
-    let (passing, padding) = ([&key[..], &[0xa6]].concat(), vec![0xa5; pad]);
+    let passing = [&key[..], &[0xa6]].concat();
+    let padding = vec![0xa5; pad];
     let fill = kv::Command::String(kv::StringCommand::Set {
         key: Slice(&lasting),
         value: Slice(&padding),

@@ -55,7 +55,8 @@ impl Progress {
     ) {
         let goal = self.goals.get(&group).copied().unwrap_or_default();
         let mark = self.mark(group, replica);
-        let (logged, applied) = (logged.min(goal), applied.min(goal));
+        let logged = logged.min(goal);
+        let applied = applied.min(goal);
         if logged > mark.logged || applied > mark.applied {
             mark.moved = now;
         }
@@ -127,7 +128,9 @@ impl Progress {
 
 #[test]
 fn only_new_positions_up_to_the_agreed_index_count() {
-    let (group, replica, other) = (GroupId(1), ReplicaId(7), ReplicaId(8));
+    let group = GroupId(1);
+    let replica = ReplicaId(7);
+    let other = ReplicaId(8);
     let at = |logged, applied| (Index(logged), Index(applied));
     let mut progress = Progress::begin(100, [(group, Index(10))].into_iter());
     assert_eq!(progress.of_group(group), 100);
@@ -149,7 +152,9 @@ fn only_new_positions_up_to_the_agreed_index_count() {
 
 #[test]
 fn pieces_count_only_for_their_receiver_and_only_for_a_few_transfers() {
-    let (group, replica, other) = (GroupId(1), ReplicaId(7), ReplicaId(8));
+    let group = GroupId(1);
+    let replica = ReplicaId(7);
+    let other = ReplicaId(8);
     let mut progress = Progress::begin(100, [(group, Index(10))].into_iter());
     for stream in 1..=TRANSFERS_MAX {
         assert!(progress.receive_piece(110, group, replica, stream));

@@ -100,7 +100,9 @@ impl Router {
             .collect();
         view.learn(&known);
         let outbox = Outbox::default();
-        let (orders, calls, clock) = (outbox.clone(), outbox.clone(), time.clone());
+        let orders = outbox.clone();
+        let calls = outbox.clone();
+        let clock = time.clone();
         let requests = Requests::unattended(Wiring {
             node,
             incarnation: life,
@@ -193,7 +195,8 @@ impl World {
     }
 
     fn schedule_request_check(&mut self, node: NodeId) {
-        let (at, life) = (self.now + ATTEND_EVERY, self.node(node).life);
+        let at = self.now + ATTEND_EVERY;
+        let life = self.node(node).life;
         self.schedule.push(at, WorldEvent::Attend { node, life });
     }
 
@@ -248,7 +251,8 @@ impl World {
         }
         self.totals.forwarded += 1;
         self.calls.last += 1;
-        let (number, life) = (self.calls.last, self.node(from).life);
+        let number = self.calls.last;
+        let life = self.node(from).life;
         let from = (from, life);
         self.calls.open.insert(number, Call { from, to, done });
         if let Some((delay, what)) = self.disturb_cut(to, &request) {

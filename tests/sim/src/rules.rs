@@ -31,7 +31,8 @@ impl Cluster<'_> {
         let stays = |state| !matches!(state, NodeState::Leaving | NodeState::Left);
         // A node that is expected but has never joined raises the most replicas that the group may have, but
         // not the fewest.
-        let (least, most) = (self.wanted(group, NodeState::serves), self.wanted(group, stays));
+        let least = self.wanted(group, NodeState::serves);
+        let most = self.wanted(group, stays);
         let is_lost =
             |home: &&NodeId| self.gone.contains(home) || self.in_state(stays).all(|node| node != **home);
         let off = homes.iter().filter(|home| self.gone.contains(home)).count();

@@ -57,7 +57,8 @@ impl World {
             let start = Slice(key);
             split.parts.push(Part { start, group });
         }
-        let (payload, ticket) = (split.encode(), self.ticket(number));
+        let payload = split.encode();
+        let ticket = self.ticket(number);
         if self.transactions.is_some() && self.plan.rng().chance(ROUTED) {
             return self.route_split((node, group), payload, ticket);
         }
@@ -98,7 +99,8 @@ impl World {
         self.members.splitting = Some((leader, group));
         for from in self.remaining_nodes().into_iter().filter(|node| *node != leader) {
             self.swizzle(from, leader, true);
-            let (to, is_cut) = (leader, false);
+            let to = leader;
+            let is_cut = false;
             self.schedule
                 .push(self.now + DEAFNESS, WorldEvent::Swizzle { from, to, is_cut });
         }

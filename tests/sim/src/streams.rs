@@ -110,7 +110,8 @@ impl World {
                 self.schedule.push(self.now + delay, WorldEvent::Carry { number });
             }
             StreamStep::End(outcome) => {
-                let (from, to) = (stream.from.0, stream.to.0);
+                let from = stream.from.0;
+                let to = stream.to.0;
                 let is_taken = matches!(outcome, BulkOutcome::Taken(_));
                 self.totals.snapshots += u64::from(is_taken);
                 self.totals.snapshots_broken += u64::from(!is_taken);
@@ -145,7 +146,8 @@ impl World {
     }
 
     fn step(&mut self, stream: &mut Stream) -> StreamStep {
-        let (from, to) = (stream.from.0, stream.to.0);
+        let from = stream.from.0;
+        let to = stream.to.0;
         if stream.cancelled.load(Ordering::Relaxed) {
             return StreamStep::End(BulkOutcome::Cancelled("given up".to_owned()));
         }
@@ -187,7 +189,8 @@ impl World {
 
     /// Delivers the first piece, and asks the receiving worker whether it needs the snapshot.
     fn offer(&mut self, stream: &mut Stream) -> StreamStep {
-        let (from, to) = (stream.from.0, stream.to.0);
+        let from = stream.from.0;
+        let to = stream.to.0;
         let incoming = self.node(to).snapshots().admit(from, &stream.header);
         let asked = incoming.map_err(BulkOutcome::Refused).and_then(|mut incoming| {
             let head = stream.source.next().map_err(BulkOutcome::Cancelled)?;

@@ -53,7 +53,8 @@ impl World {
         let Some(request) = self.clients.waiting.get(&number).cloned() else {
             return;
         };
-        let (node, now) = (request.node, self.now);
+        let node = request.node;
+        let now = self.now;
         if !self.node(node).is_up() {
             return self.answer(number, Outcome::Refused(Refusal::Stopping));
         }
@@ -76,7 +77,8 @@ impl World {
 
     fn event_of(&self, request: Request) -> Event {
         let ticket = self.ticket(request.call.number);
-        let (group, bytes) = (request.call.group, request.bytes);
+        let group = request.call.group;
+        let bytes = request.bytes;
         match request.call.kind {
             Kind::Read => Event::Read {
                 policy: self.policy(request.policy),
@@ -140,7 +142,8 @@ impl World {
         let is_over = self.merges && *outcome == Outcome::Refused(Refusal::NoSuchGroup);
         let is_elsewhere = matches!(self.end_of(outcome), End::Heard(DecodedAnswer::Elsewhere));
         if is_told && (is_over || is_elsewhere) {
-            let (client, node) = (request.client, request.node);
+            let client = request.client;
+            let node = request.node;
             let routes = self.router(node).view.routes();
             let ranges: Vec<_> = routes.descriptors().cloned().collect();
             self.clients.learn(client, &ranges);
@@ -178,7 +181,8 @@ impl World {
             self.note_order(number, outcome);
             return;
         };
-        let (now, end) = (self.now, self.end_of(outcome));
+        let now = self.now;
+        let end = self.end_of(outcome);
         if let (End::Heard(DecodedAnswer::Seen(_)), true) = (end, request.is_routed) {
             let group = self.checkers.group_of(request.call.key);
             self.note_route(request.node, group, request.called);
@@ -191,9 +195,10 @@ impl World {
             (End::Heard(DecodedAnswer::Elsewhere), _) => self.totals.moved += 1,
             (End::Heard(_), Kind::Write) => {
                 self.totals.writes += 1;
-                let group = match request.is_routed {
-                    true => self.checkers.group_of(request.call.key),
-                    false => request.call.group,
+                let group = if request.is_routed {
+                    self.checkers.group_of(request.call.key)
+                } else {
+                    request.call.group
                 };
                 self.note_service(group, request.called);
             }
@@ -213,7 +218,8 @@ impl World {
         if let Some(request) = self.clients.give_up(number) {
             self.totals.unknown += 1;
             if self.bug == Some(Bug::GatewayRefusesUnknowns) {
-                let (now, end) = (self.now, End::Refused);
+                let now = self.now;
+                let end = End::Refused;
                 self.checkers.on_finished(&FinishedRequest { number, now, end });
             }
             self.transcript.note(self.now, "give up", &[number], || {

@@ -40,7 +40,8 @@ impl Transcript {
             self.hash = fold(self.hash, &number.to_le_bytes());
         }
         if let Some(text) = &mut self.text {
-            let (ms, rest) = (now / MS, now % MS);
+            let ms = now / MS;
+            let rest = now % MS;
             writeln!(text, "{ms:>6}.{rest:06} {}", line()).expect("writing to a string");
         }
     }

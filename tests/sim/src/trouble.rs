@@ -293,7 +293,8 @@ impl World {
     /// Ends a node's pause and its disk's hang, and frees its disk space.
     pub(super) fn refresh(&mut self, node: NodeId) {
         let node = self.node(node);
-        (node.paused_until, node.hung_until) = (0, 0);
+        node.paused_until = 0;
+        node.hung_until = 0;
         node.is_full.store(false, Ordering::Relaxed);
     }
 

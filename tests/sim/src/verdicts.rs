@@ -66,9 +66,10 @@ impl World {
     fn survey(&self, observer: NodeId) -> Facts {
         let groups = self.members.groups();
         let node = |node: NodeId| {
-            let response = match self.completes_call(observer, node) {
-                true => Response::Report(self.report(node, &groups)),
-                false => Response::Unreachable,
+            let response = if self.completes_call(observer, node) {
+                Response::Report(self.report(node, &groups))
+            } else {
+                Response::Unreachable
             };
             (
                 node.0,

@@ -215,7 +215,8 @@ impl World {
 
     /// Starts a node's process on the data that its disk kept.
     pub(super) fn start(&mut self, node: NodeId) {
-        let (now, bug) = (self.now, self.bug);
+        let now = self.now;
+        let bug = self.bug;
         let options = self.options.of_start(&mut self.rng);
         let is_other = self.node(node).life > 0 && options.is_revised != self.node(node).is_revised;
         self.totals.revisions += u64::from(is_other);
@@ -461,7 +462,9 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: NodeId, outgoing: &Outgoing) {
-        let (to, lane, now) = (outgoing.to, outgoing.lane, self.now);
+        let to = outgoing.to;
+        let lane = outgoing.lane;
+        let now = self.now;
         let mut contents = network::decode(outgoing);
         self.totals.frames += 1;
         for notice in &contents.notices {

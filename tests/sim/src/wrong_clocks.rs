@@ -65,7 +65,8 @@ impl World {
     /// Schedules the restart of all nodes with some wrong clocks, if the run has one. It is skipped if other
     /// faults set wall clocks too, because a majority of the clocks could then be wrong.
     pub(super) fn plan_wrong_clocks(&mut self) {
-        let (hazards, disk) = (&self.options.hazards, self.options.disk.kind);
+        let hazards = &self.options.hazards;
+        let disk = self.options.disk.kind;
         if hazards.wrong_clocks
             && hazards.steps.is_none()
             && disk == DiskKind::NodeFile
@@ -117,7 +118,8 @@ impl World {
             return;
         }
         let process = &mut self.nodes[at(node)];
-        let (now, shown) = (process.clock.read(self.now), process.clock.stamp(self.now));
+        let now = process.clock.read(self.now);
+        let shown = process.clock.stamp(self.now);
         let mut confirmations = Vec::new();
         for expiries in process
             .seats

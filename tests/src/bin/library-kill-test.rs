@@ -37,8 +37,9 @@ fn main() -> ExitCode {
     let seconds = arguments.seconds;
     let report = run(&Plan { seed, seconds, kv });
     println!("{report}");
-    match report.has_passed() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if report.has_passed() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }

@@ -34,10 +34,12 @@ fn key(number: u64) -> String {
 /// Writes consecutive keys, and retries each until some node acknowledges it. Returns the longest time that
 /// one write took.
 fn write(ports: &[u16], written: &AtomicU64, is_over: &AtomicBool) -> Duration {
-    let (mut longest, mut at) = (Duration::ZERO, 0);
+    let mut longest = Duration::ZERO;
+    let mut at = 0;
     let mut connection = connect(ports[at]).ok();
     while !is_over.load(Ordering::Relaxed) {
-        let (number, begun) = (written.load(Ordering::Relaxed), Instant::now());
+        let number = written.load(Ordering::Relaxed);
+        let begun = Instant::now();
         let set = |open: &mut redis::Connection| open.set::<_, _, ()>(key(number), number).is_ok();
         while !connection.as_mut().is_some_and(set) {
             assert!(begun.elapsed() < Duration::from_secs(30), "nobody takes {number}");
@@ -76,13 +78,12 @@ fn upgrade_under_load(binary: &Path) {
     // With more nodes than replicas, requests are forwarded between the two versions in both directions.
     let mut cluster = Cluster::start_prepared(5, 16, |node| node.binary = Some(binary.to_owned()));
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
-    let (written, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let written = AtomicU64::new(0);
+    let is_over = AtomicBool::new(false);
     let banks = [Bank::in_one_range(), Bank::across_ranges()];
     let check = |cluster: &Cluster, step: usize| {
-        let (wanted, transfers) = (
-            written.load(Ordering::Relaxed) + WRITES,
-            banks.each_ref().map(Bank::transfers),
-        );
+        let wanted = written.load(Ordering::Relaxed) + WRITES;
+        let transfers = banks.each_ref().map(Bank::transfers);
         wait_until("writes go on", || written.load(Ordering::Relaxed) >= wanted);
         for (bank, before) in banks.iter().zip(transfers) {
             wait_until("transfers go on", || bank.transfers() >= before + TRANSFERS);
@@ -91,10 +92,8 @@ fn upgrade_under_load(binary: &Path) {
         operate(cluster, binary);
     };
     let longest = std::thread::scope(|scope| {
-        let (writer, over) = (
-            scope.spawn(|| write(&ports, &written, &is_over)),
-            StopOnDrop(&is_over),
-        );
+        let writer = scope.spawn(|| write(&ports, &written, &is_over));
+        let over = StopOnDrop(&is_over);
         for bank in &banks {
             scope.spawn(|| bank.run(&ports, &is_over));
         }

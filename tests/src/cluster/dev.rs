@@ -27,7 +27,8 @@ impl Dev {
     pub fn start(folder: &Path, more: &[&str]) -> Dev {
         // Nodes use every tenth port from `base` for QUIC, and the next port for HTTP.
         let base = super::ports::free_block().start;
-        let (http_port, resp_port) = (base + 1, base + 42);
+        let http_port = base + 1;
+        let resp_port = base + 42;
         let (reader, writer) = io::pipe().expect("a pipe");
         let mut child = Command::new(flotilla())
             .args(["dev", "--quic-port", &base.to_string()])

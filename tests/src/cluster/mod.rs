@@ -55,7 +55,8 @@ impl Cluster {
     /// Prepares nodes that belong to no cluster, without starting them. The first will wait for
     /// `flotilla init`, and the others will join it.
     pub fn unformed(count: usize, ranges: usize) -> Cluster {
-        let (dir, ports) = (temporary(), free_ports(count));
+        let dir = temporary();
+        let ports = free_ports(count);
         make_certificates(dir.path(), count);
         let ranges = ranges.to_string();
         let node = |(at, own): (usize, &[u16; 3])| match at {
@@ -68,7 +69,8 @@ impl Cluster {
 
     /// Prepares the founding members of a cluster, without starting them.
     pub fn unstarted(count: usize, ranges: usize) -> Cluster {
-        let (dir, ports) = (temporary(), free_ports(count));
+        let dir = temporary();
+        let ports = free_ports(count);
         make_certificates(dir.path(), count);
         let members = members(ports.iter().map(|ports| loopback(ports[0])));
         let node = |(at, own): (usize, &[u16; 3])| Node::new(at + 1, *own, dir.path(), &members, ranges, &[]);
@@ -214,10 +216,8 @@ pub fn run(arguments: &[&str]) -> String {
         .args(arguments)
         .output()
         .expect("the binary runs");
-    let (out, err) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(
         output.status.success(),
         "flotilla {arguments:?}: {}\n{out}\n{err}",

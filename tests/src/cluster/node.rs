@@ -268,7 +268,8 @@ impl Node {
         if let Some(status) = self.end_within(patience) {
             return Ok(status);
         }
-        let (id, threads) = (self.id, self.pid().map(threads::of).unwrap_or_default());
+        let id = self.id;
+        let threads = self.pid().map(threads::of).unwrap_or_default();
         self.kill();
         Err(format!(
             "node {id} still ran {patience:?} after SIGTERM; its threads:\n{threads}"
@@ -377,7 +378,8 @@ impl Drop for Node {
             return self.kill();
         }
         // The test has failed already, and a second panic would abort it.
-        let (id, log) = (self.id, self.log_end());
+        let id = self.id;
+        let log = self.log_end();
         if let Some(status) = self.ended() {
             eprintln!("node {id} has ended with {status}; its log ends with:\n{log}");
         } else {

@@ -29,7 +29,8 @@ pub(super) fn free() -> u16 {
 pub fn free_block() -> Range<u16> {
     // Processes begin at different blocks, so that the ports of a finished test are not reused at once.
     let blocks = PORTS.step_by(BLOCK.into());
-    let (count, begin) = (blocks.len(), std::process::id() as usize);
+    let count = blocks.len();
+    let begin = std::process::id() as usize;
     for first in blocks.cycle().skip(begin % count).take(count) {
         let ports = first + 1..first + BLOCK;
         if let Ok(claim) = TcpListener::bind(("127.0.0.1", first))

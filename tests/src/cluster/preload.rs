@@ -50,7 +50,8 @@ impl Preload {
     /// Compiles the library with `cc`, which Rust needs as its linker too.
     pub fn compile() -> Preload {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (source, library) = (dir.path().join("preload.c"), dir.path().join("preload.so"));
+        let source = dir.path().join("preload.c");
+        let library = dir.path().join("preload.so");
         std::fs::write(&source, include_str!("preload.c")).expect("a file");
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-O1", "-U_FORTIFY_SOURCE", "-o"]);

@@ -168,7 +168,9 @@ pub(super) fn start(
     tls: Tls,
     plan: Plan,
 ) -> std::thread::JoinHandle<()> {
-    let (record, cuts, ledger) = (Arc::clone(record), Arc::clone(cuts), Arc::clone(ledger));
+    let record = Arc::clone(record);
+    let cuts = Arc::clone(cuts);
+    let ledger = Arc::clone(ledger);
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let cut = run(&record, &cuts, &ledger, &endpoints, &tls, plan);

@@ -46,7 +46,9 @@ struct Life {
 pub(super) fn run(record: &Record, ports: &[u16], seed: u64, number: usize) -> Lives {
     let mut rng = Rng::new(seed).fork(&format!("lives {number}"));
     let (mut lives, mut keys): (Lives, Vec<Life>) = Default::default();
-    let (mut connection, mut node, mut written) = (None, number, 0);
+    let mut connection = None;
+    let mut node = number;
+    let mut written = 0;
     while !record.is_stopped() {
         std::thread::sleep(PAUSE); // pace: This pause limits the client's request rate.
         let Some(open) = connection.as_mut() else {

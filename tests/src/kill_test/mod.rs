@@ -199,7 +199,8 @@ pub fn run(plan: Plan) -> Report {
     let ledger = Arc::new(Ledger::default());
     let backups = Backups::start(&record, cluster, plan);
     let clients = Clients::start(&record, &cuts, &moves, &ledger, cluster, &plan);
-    let (faults_began, answered_before) = (Instant::now(), record.answered());
+    let faults_began = Instant::now();
+    let answered_before = record.answered();
     let (faults, mut failures) = inject_faults(&plan, &record, &cuts, &ledger, &mut nemesis, &watchdog);
     let rate = (record.answered() - answered_before) as f64 / faults_began.elapsed().as_secs_f64();
     failures.extend(stocked.err().map(|error| format!("before all faults: {error}")));
@@ -260,7 +261,8 @@ pub fn run(plan: Plan) -> Report {
 
 /// Starts the cluster, with the proxies and the preloaded library that faults need.
 fn start(plan: Plan) -> Nemesis {
-    let (preload, gates) = (Preload::compile(), Gates::default());
+    let preload = Preload::compile();
+    let gates = Gates::default();
     let prepare = |node: &mut Node| {
         node.add_flags(&tuning::ALWAYS);
         gates.equip(node, plan.seed);
@@ -324,14 +326,16 @@ fn inject_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Neme
         cuts.wait(record.now(), NODES, UP_MAX);
     }
     nemesis.store_work();
-    let (began, before) = (record.now(), record.answered());
+    let began = record.now();
+    let before = record.answered();
     let harm = nemesis.inject(kind);
     cuts.avoid(harm.down());
     let holds = record.now();
     let lasts = nemesis.while_between(low, high);
     std::thread::sleep(lasts); // pace: Keep the fault active for its planned duration.
     let has_split = !without_meta || cuts.wait(holds, 1, UP_MAX);
-    let (answered, splits) = (record.answered() - before, cuts.since(holds));
+    let answered = record.answered() - before;
+    let splits = cuts.since(holds);
     let happened = nemesis.heal(&harm) && has_split;
     cuts.avoid(&[]);
     let healed = record.now();
@@ -363,8 +367,10 @@ impl Clients {
         cluster: &Cluster,
         plan: &Plan,
     ) -> Clients {
-        let (natives, seed) = (CLIENTS / 2, plan.seed);
-        let (endpoints, tls) = (endpoints(cluster), tls(cluster));
+        let natives = CLIENTS / 2;
+        let seed = plan.seed;
+        let endpoints = endpoints(cluster);
+        let tls = tls(cluster);
         let mut options = ClientOptions::new(endpoints.clone(), tls.clone());
         options.timeout = WAIT_TIMEOUT;
         let mut threads = vec![
@@ -385,13 +391,15 @@ impl Clients {
             .into_iter()
             .flat_map(|part| ports.iter().map(move |_| (part, IMPATIENCE)));
         for (number, (part, manner)) in (natives..).zip(patients.chain(impatients)) {
-            let (record, ports) = (Arc::clone(record), ports.clone());
+            let record = Arc::clone(record);
+            let ports = ports.clone();
             let draws = Draws::new(seed, number, part);
             let run = move || redis::run(&record, &ports, draws, manner);
             threads.push(std::thread::spawn(run));
         }
         let watchers = (0..WATCHERS).map(|number| {
-            let (record, ports) = (Arc::clone(record), ports.clone());
+            let record = Arc::clone(record);
+            let ports = ports.clone();
             std::thread::spawn(move || lives::run(&record, &ports, seed, number))
         });
         let watchers = watchers.collect();

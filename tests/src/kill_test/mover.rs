@@ -109,7 +109,8 @@ impl Moves {
             ..MoveSummary::default()
         };
         for operation in tally.operations.values() {
-            let (kind, state) = (operation.kind.clone(), operation.state.clone());
+            let kind = operation.kind.clone();
+            let state = operation.state.clone();
             *moved.ended.entry((kind, state)).or_default() += 1;
             if operation.state == "failed" {
                 *moved.failures.entry(operation.step.clone()).or_default() += 1;
@@ -163,7 +164,9 @@ pub(super) fn start(
     cluster: &Cluster,
     plan: Plan,
 ) -> JoinHandle<()> {
-    let (record, moves, ledger) = (Arc::clone(record), Arc::clone(moves), Arc::clone(ledger));
+    let record = Arc::clone(record);
+    let moves = Arc::clone(moves);
+    let ledger = Arc::clone(ledger);
     let dir = cluster.dir.path().to_owned();
     // These `Node` values only give the command line the nodes' addresses. They never start a process.
     let doors = cluster.nodes.iter().map(|node| {
@@ -173,7 +176,8 @@ pub(super) fn start(
     let doors: Vec<Node> = doors.collect();
     std::thread::spawn(move || {
         let mut rng = Rng::new(plan.seed).fork("mover");
-        let (mut known, mut running) = (Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut running = Vec::new();
         for turn in 0.. {
             std::thread::sleep(pause(&record, &moves, &plan)); // pace: This pause limits the rate of admin requests.
             if record.is_stopped() {
@@ -231,7 +235,8 @@ fn draw(rng: &mut Rng, known: &[Range], running: &[Operation]) -> Option<String>
     Some(match rng.below(100) {
         0..25 => format!("range move-replica {id} --from {}", rng.pick(&homes)),
         25..45 => {
-            let (from, to) = (rng.pick(&homes), rng.pick(&others));
+            let from = rng.pick(&homes);
+            let to = rng.pick(&others);
             format!("range move-replica {id} --from {from} --to {to}")
         }
         45..50 => format!("range transfer-leader {META}"),

@@ -512,7 +512,8 @@ impl Nemesis {
     }
 
     fn cut_pair(&self, harm: &ActiveFault) {
-        let (one, other) = (harm.nodes[0], harm.nodes[1]);
+        let one = harm.nodes[0];
+        let other = harm.nodes[1];
         self.network.set(one, other, &Faults::cut());
         self.network.set(other, one, &Faults::cut());
     }
@@ -547,6 +548,7 @@ impl Nemesis {
 }
 
 fn describe_exit(node: &Node, status: ExitStatus) -> String {
-    let (id, log) = (node.id, node.log.display());
+    let id = node.id;
+    let log = node.log.display();
     format!("node {id} ended by itself: {status}; its log: {log}")
 }

@@ -44,10 +44,12 @@ pub(super) fn run_command(dir: &Path, node: &Node, line: &str) -> Result<Vec<Val
         .create(true)
         .append(true)
         .open(dir.join("orders.log"));
-    let (at, took) = (UNIX_EPOCH.elapsed().unwrap_or_default(), begin.elapsed());
+    let at = UNIX_EPOCH.elapsed().unwrap_or_default();
+    let took = begin.elapsed();
     let second = at.as_secs() % 86_400;
     let time = format!("{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60);
-    let (at, id) = (at.subsec_millis(), node.id);
+    let at = at.subsec_millis();
+    let id = node.id;
     // One write, so that lines of several threads stay whole.
     let line = format!("{time}.{at:03} after {took:.1?}, node {id}, {line}: {outcome}\n");
     log.and_then(|mut log| log.write_all(line.as_bytes()))

@@ -76,7 +76,8 @@ pub(super) fn wait_for_recovery(record: &Record, cluster: &Cluster, ranges: usiz
     }
     back.up = Some(clock.spent());
     // All nodes are probed at once. In turns, the result would be the sum of their unrelated delays.
-    let (clock, probes) = (Clock::start(record), Probes::default());
+    let clock = Clock::start(record);
+    let probes = Probes::default();
     let probe = |node| wait_for_writes(&clock, (cluster, node), ranges, &probes);
     let logs = LogPositions::now(&cluster.nodes);
     back.served = Some(Duration::ZERO);
@@ -112,7 +113,9 @@ fn wait_for_writes(
         served.push((key.to_owned(), clock.spent()));
     };
     std::thread::scope(|scope| {
-        let (mut pending, mut slow_key, mut inspection) = (probe_keys(ranges), None, None);
+        let mut pending = probe_keys(ranges);
+        let mut slow_key = None;
+        let mut inspection = None;
         let attempts = repeat(clock, node, || {
             let written = write_pending(node.resp_port, &mut pending, &on_written);
             if let Some(key) = pending.first().filter(|_| clock.spent() >= SLOW).cloned() {
@@ -132,7 +135,8 @@ fn wait_for_writes(
 /// Lists the ranges for `probes`, and describes the nodes' disk waits and the range of `key`. The text gives the
 /// times of the inspection, because a stalled node may delay it until the stall is over.
 fn inspect(clock: &Clock<'_>, (cluster, node): (&Cluster, &Node), key: &str, probes: &Probes) -> String {
-    let (began, waits) = (clock.spent(), describe_disk_waits(&cluster.nodes));
+    let began = clock.spent();
+    let waits = describe_disk_waits(&cluster.nodes);
     // A merge excuses no key without a listing, so the other nodes are asked if this one fails.
     let dir = cluster.dir.path();
     let others = cluster.nodes.iter().filter(|other| other.id != node.id);
@@ -256,7 +260,8 @@ mod tests {
                 std::thread::spawn(move || serve(&stream));
             }
         });
-        let (mut pending, written) = (probe_keys(4), Mutex::new(Vec::new()));
+        let mut pending = probe_keys(4);
+        let written = Mutex::new(Vec::new());
         let on_written = |key: &str| written.lock().unwrap().push(key.to_owned());
         let failure = write_pending(port, &mut pending, &on_written).unwrap_err();
         assert!(failure.contains("00:probe"));

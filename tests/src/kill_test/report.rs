@@ -97,7 +97,8 @@ impl Report {
     /// Describes a minimum of activity that the run did not reach.
     fn shortfall(&self) -> Option<String> {
         let seconds = self.plan.seconds;
-        let (rate, rate_min) = (self.rate, self.plan.rate_min());
+        let rate = self.rate;
+        let rate_min = self.plan.rate_min();
         if rate < rate_min {
             return Some(format!(
                 "{rate:.0} operations were answered per second, but a run needs {rate_min}: the nodes are too slow, \
@@ -224,7 +225,8 @@ fn late(fault: &Fault) -> Option<String> {
         }
         _ => return None,
     };
-    let (name, at) = (fault.kind.name(), fault.healed as f64 / 1e9);
+    let name = fault.kind.name();
+    let at = fault.healed as f64 / 1e9;
     let obstacles = fault.back.obstacles.join("; ");
     Some(format!("`{name}`, healed at {at:.1} s: {what} ({obstacles})"))
 }
@@ -248,8 +250,11 @@ impl fmt::Display for Spread {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seed, took) = (self.plan.seed, self.took.as_secs());
-        let (nodes, ranges, clients) = (super::NODES, super::RANGES, super::CLIENTS);
+        let seed = self.plan.seed;
+        let took = self.took.as_secs();
+        let nodes = super::NODES;
+        let ranges = super::RANGES;
+        let clients = super::CLIENTS;
         let impatient = nodes * super::IMPATIENT.len();
         writeln!(
             f,
@@ -326,7 +331,8 @@ impl Report {
         let mut faults: Vec<&Fault> = self.faults.iter().collect();
         faults.sort_by_key(|fault| std::cmp::Reverse(fault.back.served));
         for (rank, fault) in faults.into_iter().take(SLOW_SHOWN_MAX).enumerate() {
-            let (name, at) = (fault.kind.name(), fault.healed as f64 / 1e9);
+            let name = fault.kind.name();
+            let at = fault.healed as f64 / 1e9;
             let served = fault.back.served.unwrap_or_default();
             let title = match rank {
                 0 => "longest time to service after healing",

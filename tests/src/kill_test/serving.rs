@@ -43,7 +43,8 @@ pub(super) fn list_ranges(dir: &Path, nodes: &[&Node]) -> Result<Vec<Range>, Str
 pub(super) fn unserved(ranges: &[Range], nodes: &[&Node]) -> Vec<UnservedRange> {
     std::thread::scope(|scope| {
         let start = |node: &&Node| {
-            let (id, port) = (node.id, node.resp_port);
+            let id = node.id;
+            let port = node.resp_port;
             scope.spawn(move || unserved_through(ranges, id, port, SERVED_MAX))
         };
         let threads: Vec<_> = nodes.iter().map(start).collect();

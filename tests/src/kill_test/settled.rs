@@ -64,7 +64,8 @@ fn write_everywhere(cluster: &Cluster) -> Result<(), String> {
 /// Waits until the cluster has settled. Returns the time that this took, or the condition that is still not
 /// met.
 pub(super) fn settle(cluster: &Cluster, moves: &Moves) -> Result<Duration, String> {
-    let (begin, since) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default());
+    let begin = Instant::now();
+    let since = UNIX_EPOCH.elapsed().unwrap_or_default();
     loop {
         match check_settled(cluster, moves, since) {
             Ok(()) => return Ok(begin.elapsed()),
@@ -77,7 +78,8 @@ pub(super) fn settle(cluster: &Cluster, moves: &Moves) -> Result<Duration, Strin
 }
 
 fn check_settled(cluster: &Cluster, moves: &Moves, since: Duration) -> Result<(), String> {
-    let (dir, node) = (cluster.dir.path(), &cluster.nodes[0]);
+    let dir = cluster.dir.path();
+    let node = &cluster.nodes[0];
     let running = moves.list_operations(dir, node).map_err(|refusal| refusal.why)?;
     if let Some(operation) = running.first() {
         return Err(format!("{operation} is still under way"));
@@ -113,7 +115,8 @@ fn holds_only_members(cluster: &Cluster, ranges: &[Range]) -> Result<(), String>
         let named = ranges
             .iter()
             .filter(|range| range.homes().contains(&(node.id as u64)));
-        let (wanted, held) = (named.count() + 1, node.metric("flotilla_raft_groups{") as usize);
+        let wanted = named.count() + 1;
+        let held = node.metric("flotilla_raft_groups{") as usize;
         if held != wanted {
             return Err(format!(
                 "node {} holds {held} replicas, but is a member of {wanted} groups",

@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn pauses_grow_under_saturation_and_return_when_it_ends() {
-        let (throttle, pause) = (Throttle::new(), Duration::from_secs(1));
+        let throttle = Throttle::new();
+        let pause = Duration::from_secs(1);
         (0..50).for_each(|_| throttle.adjust(0.0));
         assert_eq!(throttle.stretch(pause), pause * 4);
         assert_eq!(throttle.stretch_slightly(pause), pause * 3);

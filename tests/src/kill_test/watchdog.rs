@@ -49,7 +49,8 @@ impl Watchdog {
     /// Starts the next step, with the timeout `at_most`.
     pub(super) fn enter(&self, name: &'static str, at_most: Duration) {
         let mut step = self.0.lock();
-        (step.name, step.left) = (name, at_most);
+        step.name = name;
+        step.left = at_most;
     }
 
     /// Sets the folder in which the watchdog finds the logs and saves the history.

@@ -110,7 +110,8 @@ pub(super) fn value_bytes(key: u64, value: i64) -> Vec<u8> {
             // One value in four has up to 32 KiB, so that the data exceeds the caches and memtables.
             let tail = if value % 4 == 0 { tail * 128 } else { tail };
             // The tail is random text, because the store would compress a repeated letter to almost nothing.
-            let (mut bytes, mut rng) = (format!("{value}:").into_bytes(), Rng::new(value.cast_unsigned()));
+            let mut bytes = format!("{value}:").into_bytes();
+            let mut rng = Rng::new(value.cast_unsigned());
             let length = bytes.len() + tail;
             while bytes.len() < length {
                 bytes.extend(rng.next().to_le_bytes().map(|byte| b'0' + byte % 64));

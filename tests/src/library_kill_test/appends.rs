@@ -49,7 +49,8 @@ pub(super) fn write(api: &Api, node: usize, mode: Mode, mut rng: Rng) -> Vec<Str
     let mut streams: Vec<Stream> = Vec::new();
     while api.next_turn(&mut rng) {
         if streams.last().is_none_or(Stream::is_complete) {
-            let (key, appends) = (format!("{mode:?}-{node}-{}", streams.len()), Vec::new());
+            let key = format!("{mode:?}-{node}-{}", streams.len());
+            let appends = Vec::new();
             streams.push(Stream { key, mode, appends });
         }
         let stream = streams.last_mut().expect("there is a stream");
@@ -72,10 +73,8 @@ impl Stream {
     }
 
     fn send_one(&self, api: &Api, node: usize) -> Option<Append> {
-        let (request, tail) = (
-            format!("POST /keys/{}", self.key),
-            format!("{},", self.appends.len()),
-        );
+        let request = format!("POST /keys/{}", self.key);
+        let tail = format!("{},", self.appends.len());
         match api.send(node, &request, &tail, CLIENT_TIMEOUT) {
             reply @ Reply::Done(_) => Some(Append::Acknowledged(reply.json().expect("a length"))),
             Reply::Refused(_) | Reply::Absent => Some(Append::Refused),
@@ -108,7 +107,8 @@ impl Stream {
     pub(super) fn check(&self, value: &str) -> Result<(), Failure> {
         let fail = |why: String| Err(format!("key {}: {why}; its value is {value:?}", self.key));
         // The length of the value after each number that it contains.
-        let (mut ends, mut length) = (BTreeMap::new(), 0);
+        let mut ends = BTreeMap::new();
+        let mut length = 0;
         for (position, text) in value.split_inclusive(',').enumerate() {
             let number = text.trim_end_matches(',').parse::<usize>().ok();
             let Some(number) = number.filter(|number| *number < self.appends.len()) else {
@@ -145,7 +145,8 @@ impl Stream {
 fn every_wrong_value_of_a_stream_is_rejected() {
     use Append::{Acknowledged, Refused, Unknown};
     let check = |mode, value| {
-        let (key, appends) = ("k".to_owned(), vec![Acknowledged(2), Unknown, Unknown, Refused]);
+        let key = "k".to_owned();
+        let appends = vec![Acknowledged(2), Unknown, Unknown, Refused];
         Stream { key, mode, appends }.check(value)
     };
     for value in ["0,", "0,1,", "0,1,2,"] {

@@ -66,7 +66,8 @@ impl<'a> Changes<'a> {
     ) -> Result<Vec<Nodes>, Failure> {
         let old = voters(members);
         let mut nodes = shuffled(NODES.collect(), rng);
-        let (first, second) = (nodes[0], nodes[1]);
+        let first = nodes[0];
+        let second = nodes[1];
         nodes.sort_by_key(|node| old.contains(node));
         let disjoint: Nodes = nodes.iter().copied().take(VOTERS).collect();
         match change {
@@ -83,7 +84,8 @@ impl<'a> Changes<'a> {
                 return Ok(vec![disjoint, rival]);
             }
             Change::ReplaceLeader => {
-                let (new, leader) = (nodes[0], members.leader.0 as usize);
+                let new = nodes[0];
+                let leader = members.leader.0 as usize;
                 self.request(first, &format!("PUT /members/{new}"), None)?;
                 self.request(second, &format!("DELETE /members/{leader}"), None)?;
                 let all = old.into_iter().chain([new]);
@@ -108,7 +110,8 @@ impl<'a> Changes<'a> {
             self.api
                 .note(&format!("  {request} {body} at node {node}: {reply:?}"));
             if matches!(reply, Reply::Refused(_) | Reply::Unknown) {
-                let (at, voters) = (Instant::now(), voters.cloned());
+                let at = Instant::now();
+                let voters = voters.cloned();
                 self.doubts
                     .lock()
                     .expect("no holder panics")
@@ -129,9 +132,10 @@ impl<'a> Changes<'a> {
         };
         let members = retry("the check of the membership", || {
             let members = self.api.members()?;
-            match is_possible(&voters(&members)) {
-                true => Ok(members),
-                false => Err(format!("expected one of {expected:?}, but found {members:?}")),
+            if is_possible(&voters(&members)) {
+                Ok(members)
+            } else {
+                Err(format!("expected one of {expected:?}, but found {members:?}"))
             }
         });
         doubts.retain(|doubt| doubt.at.elapsed() < DOUBT_TIME);

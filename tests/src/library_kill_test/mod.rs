@@ -78,10 +78,12 @@ pub fn run(plan: &Plan) -> Report {
 fn exercise(plan: &Plan, api: &Api, processes: &mut Processes<'_>, report: &mut Report, directory: &Path) {
     let rng = Rng::new(plan.seed);
     let (outcome, mut history, streams) = std::thread::scope(|scope| {
-        let (mut histories, mut streams) = (Vec::new(), Vec::new());
+        let mut histories = Vec::new();
+        let mut streams = Vec::new();
         for node in NODES {
             let fork = |role: &str| rng.fork(&format!("{role} {node}"));
-            let (reader, writer) = (fork("reader"), fork("writer"));
+            let reader = fork("reader");
+            let writer = fork("writer");
             histories.push(scope.spawn(move || registers::read(api, node, reader)));
             histories.push(scope.spawn(move || registers::write(api, node, writer)));
             for (mode, rng) in [(Mode::Plain, fork("plain")), (Mode::Session, fork("session"))] {

@@ -21,7 +21,8 @@ const READ_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) fn read(api: &Api, node: usize, mut rng: Rng) -> Vec<Operation> {
     let mut history = Vec::new();
     while api.next_turn(&mut rng) {
-        let (key, called) = (draw_key(api, &mut rng), api.now());
+        let key = draw_key(api, &mut rng);
+        let called = api.now();
         let value = match api.send(node, &format!("GET /keys/{key}"), "", READ_TIMEOUT) {
             Reply::Absent => None,
             reply @ Reply::Done(_) => Some(reply.json().unwrap_or_default()),
@@ -37,7 +38,8 @@ pub(super) fn write(api: &Api, node: usize, mut rng: Rng) -> Vec<Operation> {
     let mut history = Vec::new();
     while api.next_turn(&mut rng) {
         let value = (history.len() * 10 + node) as i64;
-        let (key, called) = (draw_key(api, &mut rng), api.now());
+        let key = draw_key(api, &mut rng);
+        let called = api.now();
         let outcome = match api.send(
             node,
             &format!("PUT /keys/{key}"),

@@ -89,8 +89,10 @@ impl<'a, 'b> Rounds<'a, 'b> {
 
     /// Runs rounds until `duration` has passed and every kind of fault has happened.
     pub(super) fn run(mut self, duration: Duration) -> Result<(), Failure> {
-        let (began, changes) = (Instant::now(), Changes::new(self.api));
-        let (mut fault_deck, mut change_deck) = (Vec::new(), Vec::new());
+        let began = Instant::now();
+        let changes = Changes::new(self.api);
+        let mut fault_deck = Vec::new();
+        let mut change_deck = Vec::new();
         let mut members = self.api.members()?;
         while began.elapsed() < duration || self.counts.rounds < FAULTS.len() as u64 {
             let fault = draw(&mut fault_deck, &FAULTS, &mut self.schedule);
@@ -137,7 +139,8 @@ impl<'a, 'b> Rounds<'a, 'b> {
 
     /// Injects `fault`, and returns when it has lasted long enough. The caller heals the links.
     fn inject(&mut self, fault: Fault, members: &Members) -> Result<(), Failure> {
-        let (leader, voters) = (members.leader.0 as usize, voters(members));
+        let leader = members.leader.0 as usize;
+        let voters = voters(members);
         let others: Nodes = NODES.filter(|node| *node != leader).collect();
         match fault {
             Fault::KillLeader | Fault::KillVoters => {

@@ -181,7 +181,8 @@ fn delay_and_jitter_are_kept_and_keep_the_order() {
         .iter()
         .map(|(number, at)| *at - MS * u32::try_from(*number).unwrap())
         .collect();
-    let (least, most) = (*took.iter().min().unwrap(), *took.iter().max().unwrap());
+    let least = *took.iter().min().unwrap();
+    let most = *took.iter().max().unwrap();
     assert!(least >= 50 * MS && most <= 60 * MS, "{least:?} to {most:?}");
     assert!(most - least > 5 * MS, "{least:?} to {most:?}");
 }

@@ -74,7 +74,9 @@ fn paths(code: &str) -> Vec<ItemPath> {
     // outside comments and literals.
     let code = code.replace("::{", "`").replace("::", "\\");
     let is_separator = |char: char| !char.is_alphanumeric() && char != '_';
-    let (mut found, mut groups, mut path) = (Vec::new(), Vec::<ItemPath>::new(), ItemPath::new());
+    let mut found = Vec::new();
+    let mut groups = Vec::<ItemPath>::new();
+    let mut path = ItemPath::new();
     for piece in code.split_inclusive(is_separator) {
         let name = piece.trim_end_matches(is_separator);
         let separator = &piece[name.len()..];
@@ -108,7 +110,8 @@ fn resolve(path: ItemPath, modules: &BTreeMap<ItemPath, String>) -> ItemPath {
     let depth = (1..=path.len())
         .take_while(|end| modules.contains_key(&path[..*end]))
         .count();
-    let (module, item) = (&path[..depth], path.get(depth));
+    let module = &path[..depth];
+    let item = path.get(depth);
     let declarations = modules
         .get(module)
         .into_iter()
@@ -125,7 +128,8 @@ fn resolve(path: ItemPath, modules: &BTreeMap<ItemPath, String>) -> ItemPath {
 }
 
 fn reaches(edges: &BTreeMap<(ItemPath, ItemPath), String>, start: &ItemPath, goal: &ItemPath) -> bool {
-    let (mut seen, mut open) = (BTreeSet::from([start]), vec![start]);
+    let mut seen = BTreeSet::from([start]);
+    let mut open = vec![start];
     while let Some(module) = open.pop() {
         let next = edges.keys().filter(|(from, _)| from == module).map(|(_, to)| to);
         open.extend(next.filter(|to| seen.insert(to)));

@@ -45,7 +45,8 @@ pub(super) fn missing_pages<'a>(root: &Path, text: &'a str) -> Vec<&'a str> {
 
 #[test]
 fn a_link_to_a_missing_page_or_heading_is_rejected() {
-    let (root, gone) = (super::root(), concat!("docs", "/gone.md"));
+    let root = super::root();
+    let gone = concat!("docs", "/gone.md");
     let broken = |page: &str| check_links(&root.join("README.md"), page).len();
     assert_eq!(
         broken("[a](CONTRIBUTING.md#add-a-command) [b](docs) [c](https://example.com/x)"),

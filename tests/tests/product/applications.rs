@@ -76,7 +76,10 @@ fn info_counts_what_has_happened() {
 fn a_round_of_faults_disturbs_clients_and_loses_no_write() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path(), &["--faults", "--seed", "7"]);
-    let (mut lines, mut written, mut failures, mut key) = (Vec::new(), Vec::new(), [0; 8], 0_u16);
+    let mut lines = Vec::new();
+    let mut written = Vec::new();
+    let mut failures = [0; 8];
+    let mut key = 0_u16;
     for fault in 1..=7 {
         wait_until("the next fault begins", || {
             key += 1;

@@ -71,7 +71,8 @@ fn change(dir: &Path, identity: Identity, wanted: &str) -> GroupId {
     let mut state = opened.store.state(0);
     let mut changed = None;
     for found in &opened.groups {
-        let (group, mut row) = (found.group, None);
+        let group = found.group;
+        let mut row = None;
         state.scan(group, &[], None, &mut |key, value| {
             if value.ends_with(wanted.as_bytes()) {
                 row = Some((key.to_vec(), value.to_vec()));
@@ -169,7 +170,8 @@ fn a_diverged_replica_is_barred_and_the_others_continue() {
 
 /// Writes counters and keys, with and without deadlines, for `duration`.
 fn load(cluster: &Cluster, node: usize, duration: Duration) {
-    let (mut connection, since) = (None, Instant::now());
+    let mut connection = None;
+    let since = Instant::now();
     for at in (node..).step_by(7) {
         if since.elapsed() > duration {
             return;

@@ -50,10 +50,8 @@ fn a_backup_is_reported_across_a_restart_until_it_is_forgotten() {
         "{text}"
     );
 
-    let (node, time) = (
-        &cluster.nodes[0],
-        backups(&cluster)[0]["timeMs"].as_f64().unwrap() / 1000.0,
-    );
+    let node = &cluster.nodes[0];
+    let time = backups(&cluster)[0]["timeMs"].as_f64().unwrap() / 1000.0;
     assert!(
         (begin - 1.0..begin + 60.0).contains(&time),
         "{time} after {begin}"
@@ -90,10 +88,8 @@ fn files(repository: &str, suffix: &str) -> Vec<std::path::PathBuf> {
 #[test]
 fn the_last_backup_is_the_newest_one_that_can_be_restored() {
     let cluster = Cluster::start(1, 2, &[]);
-    let (node, repository) = (
-        &cluster.nodes[0],
-        &cluster.dir.path().join("daily").display().to_string(),
-    );
+    let node = &cluster.nodes[0];
+    let repository = &cluster.dir.path().join("daily").display().to_string();
     let state = || {
         let backup = backups(&cluster)[0].take();
         assert_eq!(backup["expectEveryMs"], 86_400_000);
@@ -109,7 +105,8 @@ fn the_last_backup_is_the_newest_one_that_can_be_restored() {
             .code()
     };
     succeed(&cluster, &["kv", "put", "key", "value"]);
-    let ((first, _), (second, _)) = (create(), create());
+    let (first, _) = create();
+    let (second, _) = create();
     assert_eq!((verify(), state()), (Some(0), (second, json!([]))));
 
     let part = &files(repository, ".part.zst")[1];

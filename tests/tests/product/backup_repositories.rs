@@ -272,7 +272,8 @@ fn a_killed_command_leaves_no_backup(scene: &Scene) {
         scene.items("backup prune REPO --keep 0s", "kind"),
         ["full", "incomplete"]
     );
-    let (kept, keys) = (scene.ids(), scene.server.keys("prod"));
+    let kept = scene.ids();
+    let keys = scene.server.keys("prod");
     assert_eq!((kept.len(), &kept[0]), (2, &before[1]));
     let is_expected = |key: &String| key.starts_with("prod/locks/") || kept.iter().any(|id| key.contains(id));
     assert!(keys.iter().all(is_expected), "{keys:?}");

@@ -27,7 +27,9 @@ fn during_transfers(site: &Site, work: impl FnOnce(&AtomicU64)) {
             self.0.store(true, Relaxed);
         }
     }
-    let (is_over, acknowledged, client) = (AtomicBool::new(false), AtomicU64::new(0), &site.client);
+    let is_over = AtomicBool::new(false);
+    let acknowledged = AtomicU64::new(0);
+    let client = &site.client;
     let transfer = |first: usize| {
         for turn in (first..).take_while(|_| !is_over.load(Relaxed)) {
             let transfer = Transaction::new()
@@ -183,7 +185,8 @@ fn a_share_that_is_interrupted_as_it_starts_reports_the_interruption() {
     for round in 0..20 {
         let repository = format!("round-{round}");
         let share = |share| site.spawn(&format!("backup create {repository} --rate 1KB --share {share}"));
-        let (first, second) = (share("1/2"), share("2/2"));
+        let first = share("1/2");
+        let second = share("2/2");
         site.spin_until_file(&repository, "/shares/2/1");
         second.end(Signal::TERM);
         assert_fails(
@@ -199,10 +202,8 @@ fn a_share_that_is_restarted_as_the_backup_completes_keeps_its_files() {
     let site = site_with_many_ranges();
     let first = site.spawn("backup create shared --share 1/2");
     site.wait_for_file("shared", "locks/plan.json");
-    let (plan_path, lock_path) = (
-        site.path("shared/locks/plan.json"),
-        site.path("shared/locks/create/1"),
-    );
+    let plan_path = site.path("shared/locks/plan.json");
+    let lock_path = site.path("shared/locks/create/1");
     let plan = std::fs::read(&plan_path).unwrap();
     let mut lock: serde_json::Value = serde_json::from_slice(&std::fs::read(&lock_path).unwrap()).unwrap();
     let id = site.create("shared --share 2/2");
@@ -310,7 +311,8 @@ fn the_first_share_finishes_alone_after_a_restart() {
 
 #[test]
 fn bad_input_is_refused_before_anything_is_written() {
-    let (site, other) = (Site::start(1), Site::start(1));
+    let site = Site::start(1);
+    let other = Site::start(1);
     site.create("repository");
     let files = site.files("repository");
     let location = site.path("repository").display().to_string();
@@ -357,7 +359,8 @@ fn bad_input_is_refused_before_anything_is_written() {
 
 #[test]
 fn a_read_whose_node_is_killed_moves_on_before_its_timeout() {
-    let (mut site, runtime) = (Site::start(3), tokio::runtime::Runtime::new().unwrap());
+    let mut site = Site::start(3);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let client = runtime.block_on(Client::connect(site.options.clone())).unwrap();
     let cluster = runtime.block_on(Cluster::new(client, site.options.clone()));
     let responder = || {

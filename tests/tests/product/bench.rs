@@ -150,7 +150,8 @@ fn workloads_load_their_records_run_and_stay_within_their_prefix() {
 #[test]
 fn a_wrong_value_is_reported_by_reads_and_scans_of_both_protocols() {
     // The keys of the first two records.
-    let (first, second) = ("ycsb:e220a8397b1dcdaf", "ycsb:910a2dec89025cc1");
+    let first = "ycsb:e220a8397b1dcdaf";
+    let second = "ycsb:910a2dec89025cc1";
     let cluster = Cluster::start(1, 1, &[]);
     let port = cluster.nodes[0].resp_port;
     let line = |flags: &str| format!("bench --keys 2 -o json --workload {flags}");
@@ -176,7 +177,8 @@ fn a_wrong_value_is_reported_by_reads_and_scans_of_both_protocols() {
             .query::<Vec<u8>>(&mut connection)
             .unwrap()
     };
-    let (mut damaged, misplaced) = (get(first), get(second));
+    let mut damaged = get(first);
+    let misplaced = get(second);
     damaged[999] ^= 1;
     for (value, problem) in [
         (damaged, "has a value that no workload has written"),
@@ -218,10 +220,8 @@ fn scans_stop_at_the_end_of_the_prefix(cluster: &Cluster) {
         resp(cluster.nodes[0].resp_port, &line("x2:")),
     ];
     for report in outputs.iter().map(report) {
-        let (scans, scanned) = (
-            number(&report["latencyMicros"]["scan"]["count"]),
-            number(&report["scannedKeys"]),
-        );
+        let scans = number(&report["latencyMicros"]["scan"]["count"]);
+        let scanned = number(&report["scannedKeys"]);
         let records = 1 + number(&report["insertedKeys"]);
         assert!((scans..=scans * records).contains(&scanned), "{report}");
         assert_eq!(report["load"]["keys"], 1);

@@ -103,7 +103,8 @@ fn write_until_stopped(ports: &[u16], stop: &AtomicBool, written: &AtomicU64) ->
 /// Runs the CLI's `get` with these certificates.
 fn get_with(node: &Node, ca: &Path, client: &Path) -> (bool, String) {
     let endpoint = format!("127.0.0.1:{}", node.quic_port);
-    let (cert, key) = (client.with_extension("crt"), client.with_extension("key"));
+    let cert = client.with_extension("crt");
+    let key = client.with_extension("key");
     let output = Command::new(flotilla())
         .args(["kv", "get", "any", "--endpoints", &endpoint, "--ca", text(ca)])
         .args(["--cert", text(&cert), "--key", text(&key)])
@@ -117,9 +118,11 @@ fn get_with(node: &Node, ca: &Path, client: &Path) -> (bool, String) {
 #[test]
 fn a_ca_is_replaced_under_load_by_sighup_without_errors() {
     let cluster = Cluster::start(3, 8, &[]);
-    let (dir, first) = (cluster.dir.path(), &cluster.nodes[0]);
+    let dir = cluster.dir.path();
+    let first = &cluster.nodes[0];
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
-    let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let written = AtomicU64::new(0);
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_until_stopped(&ports, &stop, &written));
         replace_ca(&cluster, dir, &written);
@@ -150,7 +153,8 @@ fn a_ca_is_replaced_under_load_by_sighup_without_errors() {
 /// Runs the three steps of docs/operating/certificates.md: trust both CAs, present the new certificates, and
 /// trust only the new CA.
 fn replace_ca(cluster: &Cluster, dir: &Path, written: &AtomicU64) {
-    let (old, new) = (dir.join("old"), dir.join("new"));
+    let old = dir.join("old");
+    let new = dir.join("new");
     std::fs::create_dir(&old).expect("a directory");
     for file in ["ca.crt", "client.crt", "client.key"] {
         copy(&dir.join(file), &old.join(file));
@@ -197,7 +201,8 @@ fn replace_ca(cluster: &Cluster, dir: &Path, written: &AtomicU64) {
 }
 
 fn refuses_the_old_and_takes_the_new(node: &Node, dir: &Path) {
-    let (old, new) = (dir.join("old"), dir.join("new"));
+    let old = dir.join("old");
+    let new = dir.join("new");
     let (taken, words) = get_with(node, &new.join("ca.crt"), &new.join("client"));
     assert!(taken, "{words}");
     let (taken, words) = get_with(node, &old.join("ca.crt"), &old.join("client"));
@@ -214,7 +219,8 @@ fn refuses_the_old_and_takes_the_new(node: &Node, dir: &Path) {
 }
 
 fn a_broken_file_changes_nothing(node: &Node, dir: &Path) {
-    let (reloads, expiry) = (node.metric(RELOADED), node.metric(EXPIRY));
+    let reloads = node.metric(RELOADED);
+    let expiry = node.metric(EXPIRY);
     let whole = std::fs::read(dir.join("node-1.crt")).expect("read");
     put(&whole[..whole.len() / 2], &dir.join("node-1.crt"));
     node.hang_up();

@@ -119,7 +119,8 @@ impl Trial {
             clients: Vec::new(),
             allowed: 0,
         };
-        let (client, value) = (trial.log_in(), "v".repeat(MIB));
+        let client = trial.log_in();
+        let value = "v".repeat(MIB);
         for key in 0..KEYS {
             assert_eq!(
                 ask(&client, &encode(&["SET", &format!("{{t}}{key}"), &value])),
@@ -174,7 +175,8 @@ impl Trial {
         let client = self.log_in();
         assert_eq!(ask(&client, "SET ordinary 1\r\n"), "+OK\r\n", "beside {kind}");
         read_values(&client, 8);
-        let (peak, allowed) = (self.peak(), self.allowed);
+        let peak = self.peak();
+        let allowed = self.allowed;
         println!("{kind}: {peak} MiB of {allowed} MiB");
         assert!(
             peak <= allowed,
@@ -184,7 +186,8 @@ impl Trial {
 }
 
 fn run(crowd: &Crowd) {
-    let (mut trial, value) = (Trial::start(), "v".repeat(MIB));
+    let mut trial = Trial::start();
+    let value = "v".repeat(MIB);
     trial.allow("unread replies", crowd.unread + crowd.readers);
     let forms = [mget(std::iter::repeat_n(0, 60)), "GET {t}0\r\n".repeat(60)];
     trial.add(crowd.unread / 4, |client| leave_unread(client, &forms[1]));
@@ -224,7 +227,8 @@ fn run(crowd: &Crowd) {
     trial.add(crowd.subscribers, |client| {
         leave_unread(client, "SUBSCRIBE news\r\n")
     });
-    let (publisher, message) = (trial.log_in(), encode(&["PUBLISH", "news", &value[..MIB / 2]]));
+    let publisher = trial.log_in();
+    let message = encode(&["PUBLISH", "news", &value[..MIB / 2]]);
     for _ in 0..48 {
         assert!(ask(&publisher, &message).starts_with(':'));
     }

@@ -157,7 +157,8 @@ fn assert_dates_are_right(redis: &mut redis::Connection) {
 /// nodes are ahead by that many milliseconds.
 fn restart_with_wrong_clocks(count: usize, wrong: usize, errors: &[i64]) {
     let (mut cluster, clocks) = start(count, KEYS.len(), 0);
-    let (mut redis, written) = (connect(&cluster.nodes[0]), Instant::now());
+    let mut redis = connect(&cluster.nodes[0]);
+    let written = Instant::now();
     for key in KEYS {
         let () = ask(&mut redis, &format!("SET {key}lock value EX 1000"));
     }
@@ -200,7 +201,8 @@ fn a_repair_sets_the_clocks_of_ranges_back_and_keys_keep_their_time_to_live() {
     /// The number of expiring keys in one range. It is more than one step of a clock repair can process.
     const LOCKS: usize = 5000;
     let (mut cluster, clocks) = start(3, KEYS.len(), 48 * HOUR);
-    let (mut redis, written) = (connect(&cluster.nodes[0]), Instant::now());
+    let mut redis = connect(&cluster.nodes[0]);
+    let written = Instant::now();
     let mut writes = redis::pipe();
     let locks = (0..LOCKS).map(|number| format!("1lock{number:04}"));
     for key in locks.chain(KEYS.map(str::to_owned)) {

@@ -40,7 +40,8 @@ const READERS: [(&str, &str, &[&str]); 5] = [
 
 #[test]
 fn in_memory() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     let mut rounds = Rounds::new(&redis, [&ours, &ours], 0);
     (0..scaled(800)).for_each(|_| rounds.run());
     // With a few seeds, some type takes longer to become large.
@@ -54,7 +55,8 @@ fn in_memory() {
 #[test]
 fn with_a_border_at_every_key() {
     let borders = borders();
-    let (redis, cluster) = (Redis::start(), start(&borders));
+    let redis = Redis::start();
+    let cluster = start(&borders);
     let mut rounds = Rounds::on(&redis, &cluster, 2);
     (0..scaled(ROUNDS)).for_each(|_| rounds.run());
     rounds.finish();
@@ -65,7 +67,8 @@ fn with_a_border_at_every_key() {
 #[test]
 fn with_borders_that_move() {
     let some: Vec<String> = borders().into_iter().step_by(4).collect();
-    let (redis, cluster) = (Redis::start(), start(&some));
+    let redis = Redis::start();
+    let cluster = start(&some);
     let mut rounds = Rounds::on(&redis, &cluster, 3);
     while_borders_move(&cluster, &borders(), scaled(ROUNDS), || rounds.run());
     rounds.finish();

@@ -164,13 +164,15 @@ fn long_run_no_request_holds_a_thread_beyond_its_limit_in_part_3() {
 /// Sends the forms of one part, prints their holds, and fails if one of them has failed.
 fn measure_part(number: usize) {
     const HEADER: &str = "     gateway  worker    wait   total   count kind   form (times in ms)";
-    let (table, mut counts) = (Table::read(), AcceptedCounts::read());
+    let table = Table::read();
+    let mut counts = AcceptedCounts::read();
     assert!(
         table.forms.iter().any(is_selected),
         "FLOTILLA_TESTS_COSTS selects no form"
     );
     let is_update = std::env::var_os("UPDATE_GOLDENFILES").is_some();
-    let (mut runner, mut rows) = (Runner::start(&table), Vec::new());
+    let mut runner = Runner::start(&table);
+    let mut rows = Vec::new();
     println!("{HEADER}");
     for form in part(&table, number).filter(|form| is_selected(form)) {
         let mut measurement = runner.measure(form);

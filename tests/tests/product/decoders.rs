@@ -19,7 +19,8 @@ const BYTES_PER_BYTE: u64 = 150;
 
 /// Runs a decoder, and checks its memory use. Returns `true` if it accepted the bytes.
 fn run(target: &Target, bytes: &[u8]) -> bool {
-    let (decode, mut taken) = (target.run, Ok(false));
+    let decode = target.run;
+    let mut taken = Ok(false);
     // A panic that unwinds through the allocation counter would abort all tests of this binary.
     let memory = allocation_counter::measure(|| taken = catch_unwind(|| decode(bytes)));
     let taken = taken.unwrap_or_else(|panic| resume_unwind(panic));
@@ -106,7 +107,8 @@ enum Edit {
 }
 
 fn edit() -> impl Strategy<Value = Edit> {
-    let (at, byte) = (any::<Index>, any::<u8>);
+    let at = any::<Index>;
+    let byte = any::<u8>;
     prop_oneof![
         4 => (at(), byte()).prop_map(|(at, byte)| Edit::Set(at, byte)),
         1 => at().prop_map(Edit::Truncate),

@@ -48,7 +48,9 @@ fn init(dir: &Path, node: &Node) -> Option<String> {
 fn copied_old_and_empty_disks_are_refused_and_the_right_one_is_not() {
     let mut cluster = Cluster::start(3, 2, &[]);
     let dir = cluster.dir.path().to_owned();
-    let (data, old, kept) = (dir.join("data-3"), dir.join("old"), dir.join("kept"));
+    let data = dir.join("data-3");
+    let old = dir.join("old");
+    let kept = dir.join("kept");
 
     // Start a copy of a running node elsewhere. The node is frozen so that the copy is atomic, like a volume
     // snapshot. With a checkpoint between the copies of the two files, they would be rejected as mismatched.

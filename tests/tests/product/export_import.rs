@@ -68,7 +68,8 @@ fn keys_go_in_and_come_out_unchanged() {
 #[test]
 fn the_last_line_of_a_key_decides_and_deadlines_are_kept() {
     let site = Site::start(1, &[]);
-    let (past, future) = (now_ms() - 1000, now_ms() + 3_600_000);
+    let past = now_ms() - 1000;
+    let future = now_ms() + 3_600_000;
     let input = [
         json!({"key": "twice", "value": "first", "deadline": future}),
         json!({"key": "cancelled", "value": "first"}),

@@ -55,7 +55,8 @@ pub(crate) fn cut(links: &Links, node: usize, others: impl IntoIterator<Item = u
 
 /// Sends `commands`, and reads until the replies contain `awaited` or the connection is closed.
 fn exchange(mut socket: &TcpStream, commands: &str, awaited: &str) -> String {
-    let (mut replies, mut buffer) = (String::new(), [0; 4096]);
+    let mut replies = String::new();
+    let mut buffer = [0; 4096];
     let _ = socket.write_all(commands.as_bytes());
     while !replies.contains(awaited) {
         match socket.read(&mut buffer) {
@@ -87,10 +88,8 @@ fn a_node_that_is_cut_off_lets_its_clients_go_and_the_others_announce_that() {
         "PUBLISH +switch-master forged\nSUBSCRIBE +switch-master\n",
         "only nodes can publish",
     );
-    let (writer, operator) = (
-        open(lost.resp_port, "SET a 1\n", "+OK\r\n"),
-        open(lost.resp_port, "PING\n", "+PONG\r\n"),
-    );
+    let writer = open(lost.resp_port, "SET a 1\n", "+OK\r\n");
+    let operator = open(lost.resp_port, "PING\n", "+PONG\r\n");
     let waiting = [
         open(lost.resp_port, "PING\nBLPOP queue 0\n", "+PONG\r\n"),
         open(lost.resp_port, "SUBSCRIBE news\n", ":1\r\n"),
@@ -164,7 +163,8 @@ fn clients_with_a_user_and_tls_find_the_port_with_tls() {
 
 #[test]
 fn the_manuals_haproxy_moves_clients_away_from_a_node_that_hangs() {
-    let (cluster, port) = (Cluster::start(3, 1, &[]), free_ports(1)[0][0]);
+    let cluster = Cluster::start(3, 1, &[]);
+    let port = free_ports(1)[0][0];
     let block = PAGE
         .split("```")
         .find_map(|block| block.strip_prefix("haproxy\n"))

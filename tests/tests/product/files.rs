@@ -35,7 +35,8 @@ fn a_stop_copies_nothing_and_the_log_is_found_in_its_configured_directory() {
     let elsewhere = tempfile::tempdir().expect("a directory");
     let log_dir = ["--storage-log-dir", elsewhere.path().to_str().expect("UTF-8")];
     let mut cluster = Cluster::start(1, 1, &[&log_dir[..], &["--storage-ring-bytes=256MiB"]].concat());
-    let (data, node) = (cluster.dir.path().join("data-1"), &mut cluster.nodes[0]);
+    let data = cluster.dir.path().join("data-1");
+    let node = &mut cluster.nodes[0];
     let mut pipe = redis::pipe();
     for key in 0..KEYS {
         pipe.set(key, key).ignore();
@@ -85,7 +86,8 @@ fn a_node_exits_with_73_on_the_files_of_a_newer_version_and_leaves_them_usable()
     /// The offsets of the format's number in the two copies of the log's header.
     const FORMAT_AT: [u64; 2] = [8, 4096 + 8];
     let mut cluster = Cluster::start(1, 1, &[]);
-    let (data, node) = (cluster.dir.path().join("data-1"), &mut cluster.nodes[0]);
+    let data = cluster.dir.path().join("data-1");
+    let node = &mut cluster.nodes[0];
     let set = redis::cmd("SET")
         .arg("k")
         .arg(1)

@@ -224,10 +224,8 @@ fn a_temporary_bench_deletes_only_its_own_keys() {
 #[test]
 fn the_help_groups_all_commands_that_have_a_manual_page() {
     let folder = tempfile::tempdir().unwrap();
-    let (page, completions) = (
-        succeed(folder.path(), "man"),
-        succeed(folder.path(), "completions bash"),
-    );
+    let page = succeed(folder.path(), "man");
+    let completions = succeed(folder.path(), "completions bash");
     let with_page = page
         .lines()
         .filter_map(|line| line.strip_prefix("flotilla\\-")?.strip_suffix("(1)"));

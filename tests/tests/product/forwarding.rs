@@ -74,7 +74,8 @@ fn index_of(id: &Value) -> Option<usize> {
 
 /// Runs a command against `node` until it succeeds, and returns its output.
 fn order(cluster: &Cluster, node: usize, line: &str) -> Vec<u8> {
-    let (words, mut printed) = (line.split(' ').collect::<Vec<_>>(), Vec::new());
+    let words = line.split(' ').collect::<Vec<_>>();
+    let mut printed = Vec::new();
     wait_until(line, || {
         let output = ask(cluster.dir.path(), &cluster.nodes[node], &words);
         printed = output.stdout;
@@ -111,7 +112,9 @@ fn an_abandoned_write_does_not_replace_a_later_one() {
     let rig = Rig::start(&["--limits-request-timeout", "500ms"]);
     // Send the writes through a follower, because it learns of a new leader before its link to the old one
     // times out.
-    let (leader, gateway, successor) = (rig.replicas[0], rig.replicas[1], rig.replicas[2]);
+    let leader = rig.replicas[0];
+    let gateway = rig.replicas[1];
+    let successor = rig.replicas[2];
     let mut client = rig.connect(gateway);
     // On a busy machine the link can be idle when it is cut. The write is then never sent, and the scenario starts again.
     wait_until("a write is abandoned in the link", || {
@@ -138,13 +141,16 @@ fn an_abandoned_write_does_not_replace_a_later_one() {
 #[test]
 fn writes_of_strings_get_their_replies_although_their_leader_dies_before_it_responds() {
     let mut rig = Rig::start(&["--limits-request-timeout", "30s"]);
-    let (leader, follower, gateway) = (rig.replicas[0], rig.replicas[1], rig.gateway);
+    let leader = rig.replicas[0];
+    let follower = rig.replicas[1];
+    let gateway = rig.gateway;
     wait_until("the gateway uses windows", || {
         let log = std::fs::read_to_string(&rig.cluster.nodes[gateway].log).expect("a log");
         log.contains("support the newest feature level")
     });
     rig.lead(rig.range, leader);
-    let (mut client, mut observer) = (rig.connect(gateway), rig.connect(follower));
+    let mut client = rig.connect(gateway);
+    let mut observer = rig.connect(follower);
     write(&mut client, "b", "10");
     rig.links.set(leader, gateway, &Faults::cut());
     let writer = std::thread::spawn(move || redis::pipe().incr("a", 1).incr("b", 1).query(&mut client));
@@ -175,7 +181,8 @@ fn a_node_without_a_replica_fails_over_almost_as_fast_as_a_replica() {
             let written = threads.spawn(|| write(&mut writer, "other", "after"));
             let found = threads.spawn(|| (read(&mut reader, "key"), Instant::now()));
             let elected = write(&mut near, "near", "after");
-            let (written, (value, found)) = (written.join().unwrap(), found.join().unwrap());
+            let written = written.join().unwrap();
+            let (value, found) = found.join().unwrap();
             assert_eq!(value.as_deref(), Some("before"));
             let lags = [written, found].map(|served| served.saturating_duration_since(elected));
             assert!(lags.iter().all(|lag| *lag < LAG_MAX), "write and read: {lags:?}");
@@ -189,13 +196,15 @@ fn a_node_without_a_replica_fails_over_almost_as_fast_as_a_replica() {
 #[test]
 fn a_node_that_is_cut_from_the_leader_serves_through_a_relay() {
     let rig = Rig::start(&["--limits-request-timeout", "1s"]);
-    let (leader, follower) = (rig.replicas[0], rig.replicas[1]);
+    let leader = rig.replicas[0];
+    let follower = rig.replicas[1];
     rig.lead(rig.range, leader);
     rig.lead(1, leader);
     rig.links.set(leader, rig.gateway, &Faults::cut());
     rig.cut(leader, follower);
     for node in [rig.gateway, follower] {
-        let (mut client, value) = (rig.connect(node), node.to_string());
+        let mut client = rig.connect(node);
+        let value = node.to_string();
         write(&mut client, "key", &value);
         assert_eq!(read(&mut client, "key"), Some(value));
         order(&rig.cluster, node, &format!("node label {} rack=a", node + 1));

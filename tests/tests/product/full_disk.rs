@@ -123,7 +123,8 @@ struct Load {
 
 /// Returns a value that depends on the key, and that the store cannot compress.
 fn value_of(key: &str) -> String {
-    let (mut value, mut rng) = (format!("value-of-{key}-").into_bytes(), Rng::new(0).fork(key));
+    let mut value = format!("value-of-{key}-").into_bytes();
+    let mut rng = Rng::new(0).fork(key);
     while value.len() < VALUE_BYTES {
         // Each byte becomes one of the 64 characters from `0` on.
         let characters = (rng.next() & 0x3f3f_3f3f_3f3f_3f3f) + 0x3030_3030_3030_3030;
@@ -180,7 +181,8 @@ impl Load {
     /// Repeats `fill` until `enough` writes were acknowledged, because space that deletes free becomes usable
     /// only some checkpoints later.
     fn fill_until(&self, round: &str, ports: &[u16], enough: usize) -> usize {
-        let (mut written, mut attempt) = (0, 0);
+        let mut written = 0;
+        let mut attempt = 0;
         wait_until(&format!("{enough} writes fit in the {round} round"), || {
             attempt += 1;
             written += self.fill(&format!("{round}-{attempt}"), ports);
@@ -383,7 +385,8 @@ fn inflate(balloon: &Path) {
 /// exited in the one permitted way: a running checkpoint can fail long after a write was refused.
 fn fill_behind(load: &Load, node: &mut Node, round: usize, balloon: &Path) -> bool {
     let before = load.kept.lock().expect("sound").len();
-    let (port, round_name) = (node.resp_port, format!("round-{round}"));
+    let port = node.resp_port;
+    let round_name = format!("round-{round}");
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let round = &round_name;
@@ -443,7 +446,8 @@ fn full_disks_keep_no_log_for_a_node_that_is_down() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let disks = [1, 2].map(|id| Disk::mount(dir.path().join(format!("data-{id}")), "40m"));
     let mut cluster = Cluster::start_in(dir, NODES, 1, &SMALL);
-    let (port, load) = (cluster.nodes[0].resp_port, Load::default());
+    let port = cluster.nodes[0].resp_port;
+    let load = Load::default();
     wait_for_growth(&load, port, "at first");
     wait_until("node 3 may stop", || {
         let answer = ask(
@@ -486,7 +490,9 @@ fn deletes_free_a_follower_that_is_stuck_on_a_full_disk() {
     let disk = Disk::mount(dir.path().join("data-3"), "28m");
     let options = [&SMALL[..], &["--resp-allow-flush=true"]].concat();
     let cluster = Cluster::start_in(dir, NODES, 1, &options);
-    let (follower, mut written, mut numbers) = (&cluster.nodes[2], 0, 0_usize..);
+    let follower = &cluster.nodes[2];
+    let mut written = 0;
+    let mut numbers = 0_usize..;
     let mut connection = connect(cluster.nodes[0].resp_port).expect("a ready node takes connections");
     // Only the follower's disk is small, so the other two nodes accept more data than it has room for.
     // A retry uses new keys. Overwrites would let the follower free space by merging and keep taking entries,

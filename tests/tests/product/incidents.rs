@@ -64,7 +64,8 @@ fn a_slow_request_is_logged_with_the_stage_that_delayed_it() {
     output_of(&cluster, 0, "balance pause");
     wait_until_healthy(&cluster);
     let leader = items(&cluster, 0, "range ls")[0]["leader"].as_u64().unwrap() as usize - 1;
-    let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let other = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     connect(&cluster.nodes[other], "shop")
         .set::<_, _, ()>("private", "v")
         .unwrap();

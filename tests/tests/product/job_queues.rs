@@ -94,7 +94,8 @@ fn run_jobs_under_faults(kills_min: usize, duration: Duration) {
             !numbers(&queue.done).is_empty()
         });
     }
-    let (started, mut kills) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut kills = 0;
     while kills < kills_min || started.elapsed() < duration {
         split_and_kill(&mut cluster, kills);
         kills += 1;
@@ -252,7 +253,8 @@ impl Queue {
 
     /// Returns the acknowledged jobs that are neither done nor excused.
     fn missing_jobs(&self) -> BTreeSet<usize> {
-        let (acknowledged, done) = (numbers(&self.acknowledged), numbers(&self.done));
+        let acknowledged = numbers(&self.acknowledged);
+        let done = numbers(&self.done);
         let is_missing = |job: &usize| done.binary_search(job).is_err() && !self.excused.contains(job);
         acknowledged.into_iter().filter(is_missing).collect()
     }
@@ -260,7 +262,8 @@ impl Queue {
     /// Waits until no job is missing. Fails the test if the workers stop making progress before. The producer must
     /// have ended.
     fn wait_for_acknowledged_jobs(&self) {
-        let (script, mut missing) = (self.script, self.missing_jobs());
+        let script = self.script;
+        let mut missing = self.missing_jobs();
         while !missing.is_empty() {
             let before = missing.len();
             wait_until(&format!("{script} does one of the jobs {missing:?}"), || {

@@ -220,7 +220,8 @@ fn a_node_that_advertises_the_address_of_another_is_refused() {
 #[test]
 fn a_node_that_has_left_is_not_ready_and_logs_it() {
     let cluster = founded(4, 4);
-    let (dir, leaving) = (cluster.dir.path(), &cluster.nodes[3]);
+    let dir = cluster.dir.path();
+    let leaving = &cluster.nodes[3];
     wait_until("the order is accepted", || {
         ask(dir, &cluster.nodes[0], &["node", "decommission", "4"])
             .status

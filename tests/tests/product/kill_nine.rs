@@ -103,7 +103,8 @@ fn acknowledged_writes_survive_kill_nine_of_one_and_of_all() {
     let load = Arc::new(Load::default());
     let writers: Vec<_> = (0..WRITERS)
         .map(|writer| {
-            let (load, ports) = (Arc::clone(&load), ports.clone());
+            let load = Arc::clone(&load);
+            let ports = ports.clone();
             std::thread::spawn(move || write_until_stopped(&load, writer, &ports))
         })
         .collect();

@@ -31,7 +31,8 @@ fn gets_through_any_node_are_counted_and_need_no_turns() {
         assert_eq!(pipeline.query(&mut client), Ok((1, 2)));
         // Timers also cause turns, so a series that a busy machine has delayed is repeated.
         wait_until("most reads need no turn", || {
-            let (turns, reads) = (total(TURNS), total(TIMED_READS));
+            let turns = total(TURNS);
+            let reads = total(TIMED_READS);
             (0..READS).for_each(|_| assert_eq!(client.get("key"), Ok(2)));
             assert!(total(TIMED_READS) - reads >= f64::from(READS));
             total(TURNS) - turns < f64::from(READS / 2)

@@ -43,7 +43,8 @@ fn start(
     workers: usize,
 ) -> Result<Node<Last>, StartError> {
     let mut options = Options::default();
-    (options.workers, options.timeout) = (workers, Duration::from_secs(60));
+    options.workers = workers;
+    options.timeout = Duration::from_secs(60);
     let builder = Builder::new(NodeId(id), directory, network.clone(), |_| Last::default());
     builder.options(options).start()
 }
@@ -96,7 +97,8 @@ async fn a_host_put_together_by_hand_asks_its_store_for_the_largest_write() {
 
 #[tokio::test]
 async fn the_largest_command_is_taken_again_and_again_by_as_many_workers_as_may_start() {
-    let (dir, network) = (tempfile::tempdir().unwrap(), MemNetwork::new());
+    let dir = tempfile::tempdir().unwrap();
+    let network = MemNetwork::new();
     let directory = || with_ring(dir.path(), 8 << 20);
     let refused = start(1, directory(), &network, 5).unwrap_err().to_string();
     assert!(refused.contains("too small for 5 workers"), "{refused}");
@@ -126,7 +128,8 @@ async fn the_largest_command_is_taken_again_and_again_by_as_many_workers_as_may_
 
 #[tokio::test]
 async fn the_smallest_log_of_the_cluster_bounds_commands() {
-    let (dir, network) = (tempfile::tempdir().unwrap(), MemNetwork::new());
+    let dir = tempfile::tempdir().unwrap();
+    let network = MemNetwork::new();
     let large = start(1, with_ring(&dir.path().join("1"), 16 << 20), &network, 1).unwrap();
     let alone = large.command_bytes_max();
     let small = start(2, with_ring(&dir.path().join("2"), 4 << 20), &network, 1).unwrap();

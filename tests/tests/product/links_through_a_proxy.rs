@@ -101,7 +101,8 @@ impl End {
                 .frames
                 .recv_timeout(WAIT_TIMEOUT)
                 .expect("frames keep coming");
-            let (lane, number) = (usize::from(frame[0]), next[usize::from(frame[0])]);
+            let lane = usize::from(frame[0]);
+            let number = next[usize::from(frame[0])];
             assert_eq!(frame, numbered(lane, number), "frame {number} of lane {lane}");
             next[lane] += 1;
         }
@@ -141,7 +142,8 @@ impl Pair {
         for id in [1, 2] {
             tls::create_node(dir.path(), NodeId(id), &[], tls::LEAF_LIFETIME).expect("a certificate");
         }
-        let (one, two) = (End::start(dir.path(), 1), End::start(dir.path(), 2));
+        let one = End::start(dir.path(), 1);
+        let two = End::start(dir.path(), 2);
         let proxy = Proxy::start(two.transport.local_addr().expect("it is bound"), seed);
         two.transport.set_peer(NodeId(1), "127.0.0.1:9".to_owned());
         one.transport.set_peer(NodeId(2), proxy.address().to_string());

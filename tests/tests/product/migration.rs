@@ -94,7 +94,8 @@ fn reads_padded_trailers(server: &mut redis::Connection) -> bool {
 }
 
 fn move_files(program: &str) {
-    let (source, site) = (RedisServer::filled(program, ""), start(1));
+    let source = RedisServer::filled(program, "");
+    let site = start(1);
     std::fs::write(site.path("in.rdb"), source.save()).expect("a file");
     ok(&site, "import in.rdb");
     assert_same(source.port, port(&site));
@@ -138,11 +139,13 @@ fn suits_redis_6(command: &[Vec<u8>]) -> bool {
 }
 
 fn move_under_load(program: &str) {
-    let (source, mut site) = (RedisServer::filled(program, ""), start(3));
+    let source = RedisServer::filled(program, "");
+    let mut site = start(3);
     // The reference is a real replica, because Redis itself does not replicate every change of a consumer
     // group.
     let replica = RedisServer::start(program, &format!("--replicaof 127.0.0.1 {}", source.port), None);
-    let ((running, stopped), mut link) = (channel::<()>(), connect(source.port));
+    let (running, stopped) = channel::<()>();
+    let mut link = connect(source.port);
     let mut follower = follow(&site, &source.url());
     assert_eq!(ask::<u64>(&mut link, "WAIT 2 30000", b""), 2);
     let is_old = ask::<String>(&mut link, "INFO server", b"").contains("redis_version:6");
@@ -200,11 +203,10 @@ fn move_under_load(program: &str) {
 
 #[test]
 fn bad_files_and_unsupported_keys_change_nothing() {
-    let (source, site) = (
-        RedisServer::filled(REDIS_7_0, "--databases 32 --repl-diskless-sync no"),
-        start(1),
-    );
-    let (whole, ours) = (source.save(), &mut connect(port(&site)));
+    let source = RedisServer::filled(REDIS_7_0, "--databases 32 --repl-diskless-sync no");
+    let site = start(1);
+    let whole = source.save();
+    let ours = &mut connect(port(&site));
     let mut flipped = whole.clone();
     *flipped.last_mut().unwrap() ^= 1;
     std::fs::write(site.path("good.rdb"), &whole).unwrap();
@@ -274,16 +276,15 @@ fn bad_files_and_unsupported_keys_change_nothing() {
 
 #[test]
 fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
-    let (site, tls_port) = (start(1), free_ports(1)[0][0]);
+    let site = start(1);
+    let tls_port = free_ports(1)[0][0];
     let [certificate, key, ca] =
         ["node-1.crt", "node-1.key", "ca.crt"].map(|name| site.path(name).display().to_string());
     let flags = format!(
         "--tls-port {tls_port} --tls-cert-file {certificate} --tls-key-file {key} --tls-ca-cert-file {ca}"
     );
-    let (source, ours) = (
-        RedisServer::start(REDIS_7_0, &flags, None),
-        &mut connect(port(&site)),
-    );
+    let source = RedisServer::start(REDIS_7_0, &flags, None);
+    let ours = &mut connect(port(&site));
     source.run("ACL SETUSER mover on >secret +psync +replconf +info; SET a 1; SELECT 1; SET other 1");
     let arguments = format!(
         "rediss://mover:secret@127.0.0.1:{tls_port}/0 --database 4 --source-ca ca.crt --source-cert client.crt --source-key client.key"
@@ -299,9 +300,8 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
     assert_fails(&resume(), 4, "was aborted");
 
     let arguments = format!("{arguments} --replace --yes --spool second");
-    let (follower, resume) = (follow(&site, &arguments), || {
-        site.run(&format!("import --follow {arguments}"))
-    });
+    let follower = follow(&site, &arguments);
+    let resume = || site.run(&format!("import --follow {arguments}"));
     source.run("FLUSHALL; SET a 7; WAIT 1 30000");
     follower.end(Signal::KILL);
     source.run("CONFIG SET repl-backlog-size 16kb");
@@ -316,7 +316,8 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
 
 #[test]
 fn a_forced_finish_reports_writes_that_the_spool_has_lost() {
-    let (source, site) = (RedisServer::start(REDIS_7_0, "", None), start(1));
+    let source = RedisServer::start(REDIS_7_0, "", None);
+    let site = start(1);
     let follower = follow(&site, &source.url());
     site.cluster.nodes[0].freeze();
     source.run("SET a 1");

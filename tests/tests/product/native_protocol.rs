@@ -25,7 +25,8 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn frame(version: Version, request: Request<'_>) -> Vec<u8> {
-    let (mut out, timeout_ms) = (BytesMut::new(), 5000);
+    let mut out = BytesMut::new();
+    let timeout_ms = 5000;
     Call { timeout_ms, request }.encode_frame_in(version, 7, &mut out);
     out.to_vec()
 }
@@ -94,7 +95,8 @@ fn span_vectors() -> [Vec<u8>; 3] {
         end: Some("b".into()),
     };
     let after = vec![Position { span, version: 7 }];
-    let (request, mut frame) = (SpanRequest::Changes { after, wait_ms: 1000 }, BytesMut::new());
+    let request = SpanRequest::Changes { after, wait_ms: 1000 };
+    let mut frame = BytesMut::new();
     Envelope::new(5000, Action::Span(request)).encode_frame_in(Version::Two, 7, &mut frame);
     let effect = Effect::Put {
         value: "a".into(),
@@ -117,12 +119,16 @@ fn span_vectors() -> [Vec<u8>; 3] {
 
 fn extended_vectors() -> [Vec<u8>; 3] {
     let call = |database, mark, action| {
-        let (mut envelope, mut out) = (Envelope::new(5000, action), BytesMut::new());
-        (envelope.database, envelope.mark) = (database, mark);
+        let mut envelope = Envelope::new(5000, action);
+        let mut out = BytesMut::new();
+        envelope.database = database;
+        envelope.mark = mark;
         envelope.encode_frame_in(Version::Two, 7, &mut out);
         out[HEAD_BYTES..].to_vec()
     };
-    let (client, number, expires) = (1, 2, 3);
+    let client = 1;
+    let number = 2;
+    let expires = 3;
     let transaction = Transaction::new()
         .get("a")
         .require("b", Condition::Absent)

@@ -152,7 +152,8 @@ fn lost_response(cluster: &Cluster, observer: &blocking::Client) -> TestResult {
     assert_eq!(runtime.block_on(client.transact(&count))?.sums, [1, 1]);
     for round in 2..20 {
         proxy.set(Direction::Down, Faults::cut());
-        let (sender, count) = (client.clone(), count.clone());
+        let sender = client.clone();
+        let count = count.clone();
         let pending = runtime.spawn(async move { sender.transact(&count).await });
         wait_until("the connection is lost", || !client.is_up());
         let had_effect = observer.increment(b"z-count", 0)? == round;

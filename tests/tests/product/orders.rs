@@ -88,7 +88,8 @@ fn simultaneous_orders_take_effect_one_after_the_other() {
         let winner = if codes[0] == 0 { 2 } else { 3 };
         retry_until_accepted(&cluster, 0, &format!("node undrain {winner}"));
 
-        let (ranges, is_paused) = (100 + round, round % 2 == 1);
+        let ranges = 100 + round;
+        let is_paused = round % 2 == 1;
         let toggle = if is_paused {
             "balance pause"
         } else {
@@ -123,7 +124,8 @@ fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_
             .unwrap_or(0);
         id > 0
     });
-    let (at, other) = (id as usize - 1, id as usize % 4);
+    let at = id as usize - 1;
+    let other = id as usize % 4;
     retry_until_accepted(&cluster, other, &format!("node drain {id} --for 2h"));
     let replicas = row(&cluster, other, id).expect("its row")["replicas"].clone();
     assert_ne!(replicas, 0);

@@ -12,7 +12,8 @@ use std::process::{Command, Stdio};
 const OPTIONS: [&str; 6] = ["--split-bytes", "0", "--split-requests", "0", "--log-slow", "1ms"];
 
 fn script(scene: &str, cluster: &Cluster) -> Command {
-    let (node, dir) = (&cluster.nodes[0], cluster.dir.path());
+    let node = &cluster.nodes[0];
+    let dir = cluster.dir.path();
     let mut command = Command::new("node");
     command
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/page.cjs"))

@@ -84,11 +84,13 @@ struct Counter {
 impl Counter {
     fn start(node: &Node) -> Counter {
         let stop = Arc::new(AtomicBool::new(false));
-        let (told, port) = (Arc::clone(&stop), node.resp_port);
+        let told = Arc::clone(&stop);
+        let port = node.resp_port;
         let thread = std::thread::spawn(move || {
             let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("an address");
             let mut connection = client.get_connection().expect("the node serves");
-            let (mut round, mut longest) = (0, Duration::ZERO);
+            let mut round = 0;
+            let mut longest = Duration::ZERO;
             while !told.load(Ordering::Relaxed) {
                 round += 1;
                 for prefix in 0..RANGES {

@@ -29,12 +29,13 @@ impl Texts {
     fn add_files(&mut self, directory: &Path) {
         for entry in std::fs::read_dir(directory).expect("a readable directory") {
             let path = entry.expect("a readable directory").path();
-            match path.is_dir() {
-                true => self.add_files(&path),
-                false => self.0.push((
+            if path.is_dir() {
+                self.add_files(&path);
+            } else {
+                self.0.push((
                     path.display().to_string(),
                     std::fs::read(&path).expect("a readable file"),
-                )),
+                ));
             }
         }
     }
@@ -112,7 +113,8 @@ fn use_redis(node: &Node, texts: &mut Texts) {
 }
 
 fn use_command_line(cluster: &Cluster, secrets: &Path, texts: &mut Texts) {
-    let (file, users) = (secrets.join("password"), secrets.join("users.acl"));
+    let file = secrets.join("password");
+    let users = secrets.join("users.acl");
     std::fs::write(&file, PASSWORD).expect("the file can be written");
     let mut run = |line: &str, acl: &str, succeeds: bool| {
         std::fs::write(&users, acl.replace('$', PASSWORD)).expect("the file can be written");
@@ -273,7 +275,8 @@ fn start(secrets: &Path) -> Cluster {
 
 #[test]
 fn a_password_appears_in_no_log_file_or_output() {
-    let (secrets, mut texts) = (tempfile::tempdir().unwrap(), Texts::default());
+    let secrets = tempfile::tempdir().unwrap();
+    let mut texts = Texts::default();
     let mut cluster = start(secrets.path());
     wait_until("the node knows that all nodes support users", || {
         let add = ["user", "add", "first", "--no-password", "--if-not-exists"];

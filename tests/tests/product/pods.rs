@@ -19,7 +19,8 @@ struct Pods {
 impl Pods {
     /// Prepares `count` nodes without certificates, and does not start them.
     fn prepare(count: usize, more: &[&str]) -> Pods {
-        let (dir, ports) = (tempfile::tempdir().expect("a directory"), free_ports(count));
+        let dir = tempfile::tempdir().expect("a directory");
+        let ports = free_ports(count);
         let host = |at| if at == 0 { "localhost" } else { "127.0.0.1" };
         let addresses: Vec<String> = (0..count)
             .map(|at| format!("{}:{}", host(at), ports[at][0]))

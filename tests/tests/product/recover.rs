@@ -62,7 +62,8 @@ fn running(cluster: &Cluster) -> &Node {
 
 /// Starts a new node that joins the cluster.
 fn join(cluster: &mut Cluster) {
-    let (id, dir) = (cluster.nodes.len() + 1, cluster.dir.path());
+    let id = cluster.nodes.len() + 1;
+    let dir = cluster.dir.path();
     run(&[
         "cert",
         "node",
@@ -328,7 +329,8 @@ fn of_two_remaining_nodes_the_newer_log_survives_and_the_other_is_rebuilt() {
 
     let (path, found) = plan(&dir, &[1, 2]);
     for item in found["items"].as_array().expect("a list") {
-        let (survivor, id) = (&item["survivor"], &item["id"]);
+        let survivor = &item["survivor"];
+        let id = &item["id"];
         let ends = survivor["ends"].as_array().map(Vec::len);
         assert_eq!(
             (&item["verdict"], ends),

@@ -30,7 +30,8 @@ fn every_element_reaches_one_waiter_although_a_leader_is_killed() {
             connect(node).llen::<_, u32>("a").is_ok()
         });
         for _ in 0..2 {
-            let (mut connection, sender) = (connect(node), sender.clone());
+            let mut connection = connect(node);
+            let sender = sender.clone();
             std::thread::spawn(move || {
                 while let Ok((_, element)) = connection.blpop::<_, (String, u32)>(&QUEUES, 0.0) {
                     sender.send(element).unwrap();

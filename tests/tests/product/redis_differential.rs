@@ -61,7 +61,8 @@ pub(crate) fn seed() -> u64 {
 #[test]
 fn random_commands_get_the_replies_that_redis_gives() {
     let seed = seed();
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     for protocol in ["2", "3"] {
         let mut pair = Pair::connect(&redis, &ours);
         pair.both(&[words(&["FLUSHALL"]), words(&["HELLO", protocol])]);
@@ -105,10 +106,12 @@ const AFTER_EXPIRY: [&str; 13] = [
 
 #[test]
 fn keys_expire_as_in_redis() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     let mut pair = Pair::connect(&redis, &ours);
     pair.both(&[words(&["FLUSHALL"])]);
-    let (soon, later) = (deadline_in(1500).to_string(), deadline_in(900_000).to_string());
+    let soon = deadline_in(1500).to_string();
+    let later = deadline_in(900_000).to_string();
     let setup = [
         "SET px v PX 1500",
         "SET ex v EX 2",
@@ -169,7 +172,8 @@ fn keys_expire_as_in_redis() {
 
 #[test]
 fn broken_input_ends_the_connection_as_in_redis() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     let inputs: [&[u8]; 15] = [
         b"*x\r\n",
         b"*1\r\n:1\r\n",
@@ -282,7 +286,8 @@ const QUESTIONS: &str = "
 
 #[test]
 fn questions_about_the_server_are_answered_as_in_redis() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     for protocol in ["2", "3"] {
         let mut pair = Pair::connect(&redis, &ours);
         pair.both(&[words(&["FLUSHALL"]), words(&["HELLO", protocol])]);
@@ -316,7 +321,8 @@ fn commands_are_described_as_in_redis() {
     /// The last three fields of a command's info, which Flotilla leaves empty: tips, key specifications and
     /// subcommands.
     const LEFT_OUT: &[u8] = b"*0\r\n*0\r\n*0\r\n";
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     let mut pair = Pair::connect(&redis, &ours);
     pair.ours.send(&[words(&["COMMAND", "LIST"])]);
     let names = elements(&pair.ours.reply());
@@ -372,7 +378,8 @@ const CONVERSATION: &str = "
 
 #[test]
 fn transactions_answer_as_in_redis() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     for protocol in ["2", "3"] {
         let mut pairs = [Pair::connect(&redis, &ours), Pair::connect(&redis, &ours)];
         pairs[0].both(&[words(&["FLUSHALL"])]);
@@ -567,7 +574,8 @@ impl Pair {
         self.ours.send(commands);
         for command in commands {
             self.history.push(command.clone());
-            let (theirs, ours) = (self.redis.reply(), self.ours.reply());
+            let theirs = self.redis.reply();
+            let ours = self.ours.reply();
             self.compare(command, &theirs, &ours);
             self.last = ours;
         }
@@ -640,7 +648,8 @@ impl Pair {
 
     /// Compares the keys that a complete SCAN iteration finds with `options`, and returns them.
     pub(crate) fn compare_walk(&mut self, options: &[&str]) -> BTreeSet<Vec<u8>> {
-        let (theirs, ours) = (self.redis.walk(options), self.ours.walk(options));
+        let theirs = self.redis.walk(options);
+        let ours = self.ours.walk(options);
         assert_eq!(ours, theirs, "SCAN {options:?}");
         ours
     }
@@ -748,7 +757,8 @@ impl Client {
 
     /// Returns all keys that SCAN finds with `options`.
     fn walk(&mut self, options: &[&str]) -> BTreeSet<Vec<u8>> {
-        let (mut keys, mut cursor) = (BTreeSet::new(), "0".to_owned());
+        let mut keys = BTreeSet::new();
+        let mut cursor = "0".to_owned();
         loop {
             let mut command = words(&["SCAN", &cursor]);
             command.extend(words(options));
@@ -889,9 +899,10 @@ impl Generator {
 
     /// Returns the number of a database, which occasionally does not exist.
     fn database(&mut self) -> Vec<u8> {
-        match self.one_in(10) {
-            true => self.pick(&["16", "-1", "x"]).into(),
-            false => self.pick(&["0", "0", "1", "15"]).into(),
+        if self.one_in(10) {
+            self.pick(&["16", "-1", "x"]).into()
+        } else {
+            self.pick(&["0", "0", "1", "15"]).into()
         }
     }
 
@@ -954,7 +965,8 @@ impl Generator {
     }
 
     fn decimal(&mut self) -> Vec<u8> {
-        let (whole, fraction) = (self.next() % 2_000_000, self.next() % 1_000_000_000);
+        let whole = self.next() % 2_000_000;
+        let fraction = self.next() % 1_000_000_000;
         let digits = self.below(9) + 1;
         let fraction = &format!("{fraction:09}")[..digits];
         let sign = self.pick(&["", "-", "+"]);

@@ -76,7 +76,8 @@ fn acl_commands_change_the_open_connections_of_other_nodes() {
 #[test]
 fn pipelined_guesses_are_answered_one_by_one() {
     let (_gateway, port) = protected(RespOptions::default());
-    let (mut client, started) = (Client::connect(port), Instant::now());
+    let mut client = Client::connect(port);
+    let started = Instant::now();
     let first = client.ask("AUTH a\nAUTH b\nHELLO 3 AUTH default c\nAUTH secret");
     assert!(started.elapsed() >= Duration::from_millis(100));
     assert!(

@@ -27,7 +27,8 @@ impl Subscriber {
         let mut stream = TcpStream::connect(("127.0.0.1", node.resp_port)).unwrap();
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         stream.write_all(commands.as_bytes()).unwrap();
-        let (mut subscriber, mut seen) = (Subscriber(stream), String::new());
+        let mut subscriber = Subscriber(stream);
+        let mut seen = String::new();
         while !(seen.contains("subscribe") && seen.ends_with(":1\r\n")) {
             seen += &subscriber.read(1);
             assert!(!seen.contains("-ERR"), "{seen}");
@@ -92,10 +93,8 @@ fn messages_reach_every_node_in_order_despite_a_slow_subscriber_and_a_killed_nod
         counts.1 == 2
     });
 
-    let (mut slow, large) = (
-        Subscriber::new(&cluster.nodes[1], "SUBSCRIBE bulk\n"),
-        "x".repeat(1 << 20),
-    );
+    let mut slow = Subscriber::new(&cluster.nodes[1], "SUBSCRIBE bulk\n");
+    let large = "x".repeat(1 << 20);
     let disconnects = || cluster.nodes[1].metric("flotilla_pubsub_disconnects_total{reason=\"slow\"}");
     let is_dropped = |_: &u32| publish(&mut publishers[1], "bulk", &large).unwrap() == 0;
     let sent = (0..100)

@@ -51,7 +51,8 @@ fn redis_cli_works_on_every_node(ports: &[u16]) {
 
 /// Sends `requests` of each of three commands with redis-benchmark, and checks that none fails.
 fn redis_benchmark_runs_clean(port: u16, requests: u32) {
-    let (port, requests) = (port.to_string(), requests.to_string());
+    let port = port.to_string();
+    let requests = requests.to_string();
     let arguments = [
         "-p",
         &port,

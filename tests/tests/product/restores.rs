@@ -34,7 +34,8 @@ fn start_slowly(site: &Site, line: &str, state: FenceState) -> BackgroundCommand
 
 #[test]
 fn a_chain_is_restored_into_three_nodes_as_of_any_time() {
-    let (mut site, taken) = (Site::start(3, &[]), now_ms() - 2 * HOUR_MS);
+    let mut site = Site::start(3, &[]);
+    let taken = now_ms() - 2 * HOUR_MS;
     let special = [
         record(0, "gone", Some("g"), Some(taken + HOUR_MS)),
         record(5, "lives", Some("l"), Some(taken + 9 * HOUR_MS)),

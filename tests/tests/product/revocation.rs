@@ -34,7 +34,8 @@ fn edit(cluster: &Cluster, id: u64, edit: Edit) -> Applied {
     let admin = runtime
         .block_on(flotilla_client::Client::connect(options(cluster, 0, ".")))
         .expect("a connection");
-    let (request, mut applied) = (Request::Edit { id, edit }.encode(), None);
+    let request = Request::Edit { id, edit }.encode();
+    let mut applied = None;
     wait_until("the edit succeeds", || {
         let response = runtime.block_on(admin.inquire(&request));
         if let Ok(Ok(Response::Edited(result))) = response.map(|bytes| Response::decode(&bytes)) {
@@ -48,7 +49,8 @@ fn edit(cluster: &Cluster, id: u64, edit: Edit) -> Applied {
 #[test]
 fn a_revocation_ends_the_writes_on_every_node_even_behind_a_cut_link() {
     let (cluster, links) = Cluster::start_behind_links(NODES, 2, |_| (), 1);
-    let (ca, dir) = (cluster.dir.path(), cluster.dir.path().join("thief"));
+    let ca = cluster.dir.path();
+    let dir = cluster.dir.path().join("thief");
     run(&[
         "cert",
         "client",

@@ -65,7 +65,8 @@ fn failed_logins_are_counted_and_kept_across_a_rotation_and_a_stop() {
 #[test]
 fn unsafe_settings_prevent_the_start_of_a_new_node_and_leave_no_data() {
     let mut cluster = Cluster::unformed(1, 1);
-    let (directory, node) = (cluster.dir.path(), &mut cluster.nodes[0]);
+    let directory = cluster.dir.path();
+    let node = &mut cluster.nodes[0];
     let http = format!("--listen-http=127.0.0.1:{}", node.http_port);
     node.forget("--listen-http");
     let missing = format!("--security-log-file={}/missing/log", directory.display());

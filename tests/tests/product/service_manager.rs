@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 /// Receives messages until one contains `wanted`, and returns that one.
 fn receive(socket: &UnixDatagram, wanted: &str) -> String {
-    let (mut buffer, begun) = ([0; 512], Instant::now());
+    let mut buffer = [0; 512];
+    let begun = Instant::now();
     loop {
         let length = socket.recv(&mut buffer).expect("the node sends a message");
         let message = String::from_utf8_lossy(&buffer[..length]);
@@ -22,7 +23,8 @@ fn receive(socket: &UnixDatagram, wanted: &str) -> String {
 #[test]
 fn a_node_reports_its_life_cycle_and_serves_during_its_stop_delay() {
     let mut cluster = Cluster::unformed(1, 1);
-    let (dir, node) = (cluster.dir.path(), &mut cluster.nodes[0]);
+    let dir = cluster.dir.path();
+    let node = &mut cluster.nodes[0];
     let socket = UnixDatagram::bind(dir.join("notify")).unwrap();
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     node.set("NOTIFY_SOCKET", &dir.join("notify"));

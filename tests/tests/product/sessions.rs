@@ -20,7 +20,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Increments a key with compare-and-set on its last version until `stop` is set. Returns the final count.
 async fn count(client: Client, key: String, stop: Arc<AtomicBool>) -> Result<u64, Error> {
-    let (mut count, mut version) = (0, None);
+    let mut count = 0;
+    let mut version = None;
     while !stop.load(Ordering::Relaxed) {
         let condition = version.map_or(Condition::Absent, Condition::Version);
         let value = (count + 1).to_string();
@@ -28,7 +29,10 @@ async fn count(client: Client, key: String, stop: Arc<AtomicBool>) -> Result<u64
             .cas(key.as_bytes(), condition, Some(value.as_bytes()))
             .await?
         {
-            Swapped::Yes(now) => (count, version) = (count + 1, Some(now)),
+            Swapped::Yes(now) => {
+                count += 1;
+                version = Some(now);
+            }
             // No other client writes the key, so a mismatch means that this write had already taken effect
             // and was applied a second time.
             Swapped::No(found) => panic!("{key}: write {value} finds version {found:?}, not {version:?}"),
@@ -96,7 +100,8 @@ fn split(clients: &Clients, client: &Client, writer: usize) {
 fn no_write_is_done_twice_or_left_unknown_while_nodes_are_killed_and_ranges_split() {
     let mut cluster = Cluster::start(3, 1, &[]);
     let clients = Clients::of(&cluster);
-    let (stop, unknown) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let unknown = Arc::new(AtomicU64::new(0));
     let spawn = |writer| {
         let counted = count(clients.connect(writer, true), key(writer), stop.clone());
         let other = put(

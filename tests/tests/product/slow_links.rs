@@ -115,7 +115,8 @@ impl Scenario {
                 .map(|from| links.count(from, SLOW, |tally| tally.received_bytes))
                 .sum::<u64>()
         };
-        let (before, begin) = (sent(), Instant::now());
+        let before = sent();
+        let begin = Instant::now();
         cluster.nodes[SLOW].spawn();
         let line_time = Duration::from_secs(self.missing_bytes() / self.bytes_per_second);
         while !self.has_caught_up(&cluster.nodes[SLOW]) && begin.elapsed() < 4 * line_time + WAIT_TIMEOUT {
@@ -277,7 +278,8 @@ fn a_snapshot_continues_after_its_link_returns_and_keeps_its_log() {
         ..Faults::default()
     });
     cluster.nodes[SLOW].spawn();
-    let (first, slow) = (&cluster.nodes[0], &cluster.nodes[SLOW]);
+    let first = &cluster.nodes[0];
+    let slow = &cluster.nodes[SLOW];
     let explains = |words: &str| {
         let output = ask(cluster.dir.path(), first, &["range", "explain", "2"]);
         String::from_utf8_lossy(&output.stdout).contains(words)
@@ -293,10 +295,8 @@ fn a_snapshot_continues_after_its_link_returns_and_keeps_its_log() {
         slow.metric("flotilla_storage_staged_bytes_total") > 0.0
     });
     set(&Faults::cut());
-    let (wanted, failed) = (
-        total("flotilla_raft_snapshots_wanted_total"),
-        total("flotilla_raft_snapshots_failed_total"),
-    );
+    let wanted = total("flotilla_raft_snapshots_wanted_total");
+    let failed = total("flotilla_raft_snapshots_failed_total");
     // These writes cause several checkpoints, and far exceed the kept log.
     for number in 0..40 {
         command(

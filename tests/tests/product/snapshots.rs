@@ -72,11 +72,13 @@ fn delete_some(port: u16) {
 fn wait_until_quiet(cluster: &Cluster) {
     const QUIET: Duration = Duration::from_secs(3);
     let applied = |node: &Node| node.metric("flotilla_raft_applied_entries_total");
-    let (mut last, mut since) = (Vec::new(), Instant::now());
+    let mut last = Vec::new();
+    let mut since = Instant::now();
     wait_until("the nodes are quiet", || {
         let now: Vec<f64> = cluster.nodes.iter().map(applied).collect();
         if now != last {
-            (last, since) = (now, Instant::now());
+            last = now;
+            since = Instant::now();
         }
         since.elapsed() > QUIET
     });

@@ -36,7 +36,8 @@ impl Clients {
 
     /// Starts a client that repeats a request until all clients are stopped, or until it fails.
     fn start(&mut self, node: &Node, ask: impl Fn(&mut Connection, u64) -> RedisResult<()> + Send + 'static) {
-        let (stop, answered) = (Arc::clone(&self.stop), Arc::clone(&self.answered));
+        let stop = Arc::clone(&self.stop);
+        let answered = Arc::clone(&self.answered);
         let address = format!("redis://127.0.0.1:{}/", node.resp_port);
         self.threads.push(std::thread::spawn(move || {
             let mut connection = redis::Client::open(address)?.get_connection()?;

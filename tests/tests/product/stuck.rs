@@ -84,7 +84,8 @@ fn a_removed_replica_ends_although_all_members_that_it_knew_have_left() {
     place(&cluster, 2, &[1, 2, 4]);
     // These writes cause checkpoints, so the replicas that are added later never see the log entry that
     // removed node 3's replica.
-    let (mut connection, value) = (connect(&cluster, 1), vec![0_u8; 500_000]);
+    let mut connection = connect(&cluster, 1);
+    let value = vec![0_u8; 500_000];
     for key in 0..12 {
         wait_until("the key is written", || {
             redis::cmd("SET")

@@ -20,10 +20,8 @@ impl Server {
     /// with its own certificates in `other`.
     fn start(flags: &[&str]) -> Server {
         let mut cluster = Cluster::unformed(1, 1);
-        let (dir, port) = (
-            cluster.dir.path().display().to_string(),
-            free_ports(1)[0][0].to_string(),
-        );
+        let dir = cluster.dir.path().display().to_string();
+        let port = free_ports(1)[0][0].to_string();
         let other = format!("{dir}/other");
         run(&["cert", "ca", "--dir", &other]);
         run(&["cert", "client", "--dir", &other, "--name", "shop"]);

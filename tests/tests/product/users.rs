@@ -37,9 +37,12 @@ impl<'a> Cli<'a> {
     /// Runs the words of `line`. Text between single quotes is one word.
     fn output(self, line: &str) -> Output {
         let parts = line.split('\'').zip([false, true].into_iter().cycle());
-        let words = parts.flat_map(|(part, is_quoted)| match is_quoted {
-            true => vec![part],
-            false => part.split_whitespace().collect(),
+        let words = parts.flat_map(|(part, is_quoted)| {
+            if is_quoted {
+                vec![part]
+            } else {
+                part.split_whitespace().collect()
+            }
         });
         ask(self.certificates, self.node, &words.collect::<Vec<_>>())
     }
@@ -154,7 +157,8 @@ fn a_change_through_one_node_applies_on_all_nodes() {
 
 /// Rotates the password of the user `app` while a client logs in on all nodes, and returns the new password.
 fn rotate_during_logins(cluster: &Cluster, old: String) -> String {
-    let (current, mut failures) = (RwLock::new(old.clone()), Vec::new());
+    let current = RwLock::new(old.clone());
+    let mut failures = Vec::new();
     let logins = AtomicUsize::new(0);
     let some_logins = || {
         let goal = logins.load(Ordering::Relaxed) + 2 * cluster.nodes.len();
@@ -188,7 +192,8 @@ fn rotate_during_logins(cluster: &Cluster, old: String) -> String {
 #[test]
 fn strict_access_refuses_unnamed_certificates_and_a_node_is_the_way_back() {
     let cluster = start(1);
-    let (admin, cron) = (Cli::new(&cluster, 0), certificate(&cluster, "cron"));
+    let admin = Cli::new(&cluster, 0);
+    let cron = certificate(&cluster, "cron");
     let cron = admin.with(&cron);
     cron.ok("kv put a b");
     assert_eq!(cron.item("user whoami")["role"], "admin");

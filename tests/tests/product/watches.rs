@@ -179,10 +179,8 @@ fn databases(cluster: &Cluster, first: &Client) -> TestResult {
     second.add_feed("second", b"", &FeedOptions::default())?;
     first.put(b"\xff\xff\xff", b"0")?;
     second.put_many(&[("a", "2"), ("z", "2")])?;
-    let (mut of_first, mut of_second) = (
-        first.watch(b"", WatchStart::List)?,
-        second.watch(b"", WatchStart::List)?,
-    );
+    let mut of_first = first.watch(b"", WatchStart::List)?;
+    let mut of_second = second.watch(b"", WatchStart::List)?;
     assert_eq!(
         take(&mut of_first, 4)?,
         ["k;outside:0", "z:0", r"\xff\xff\xff:0", "ListComplete"]
@@ -231,8 +229,10 @@ fn resuming_after_each_event(client: &Client) -> TestResult {
 fn compaction(client: &Client) -> TestResult {
     // A range keeps changes for the most generous of its feeds.
     client.remove_feed("keys")?;
-    let (mut by_age, mut by_size) = (FeedOptions::default(), FeedOptions::default());
-    (by_age.keep, by_size.bytes_max) = (Duration::from_secs(1), 16 << 10);
+    let mut by_age = FeedOptions::default();
+    let mut by_size = FeedOptions::default();
+    by_age.keep = Duration::from_secs(1);
+    by_size.bytes_max = 16 << 10;
     let mut cursors = Vec::new();
     for (name, options) in [("age", by_age), ("size", by_size)] {
         client.add_feed(name, name.as_bytes(), &options)?;

@@ -87,7 +87,8 @@ fn children_of_splits_move_to_all_workers_under_load_and_survive_a_kill() {
     ];
     let mut cluster = Cluster::start(3, 1, &flags);
     let acknowledged = Arc::new(AtomicU64::new(0));
-    let (connection, shared) = (connect(&cluster.nodes[0]).unwrap(), Arc::clone(&acknowledged));
+    let connection = connect(&cluster.nodes[0]).unwrap();
+    let shared = Arc::clone(&acknowledged);
     let client = std::thread::spawn(move || count(connection, &shared));
 
     // The second round splits ranges that have moved, and its checkpoint stores the writes that they took along.
@@ -110,7 +111,8 @@ fn children_of_splits_move_to_all_workers_under_load_and_survive_a_kill() {
     client.join().unwrap().expect_err("the connection broke");
     cluster.nodes.iter_mut().for_each(Node::spawn);
     cluster.wait_ready();
-    let (least, mut values) = (acknowledged.load(Ordering::Relaxed), Vec::<u64>::new());
+    let least = acknowledged.load(Ordering::Relaxed);
+    let mut values = Vec::<u64>::new();
     wait_until("the keys can be read", || {
         let read = redis::cmd("MGET").arg(Vec::from_iter((0..KEYS).map(key))).clone();
         let read = connect(&cluster.nodes[1]).and_then(|mut connection| read.query(&mut connection));

@@ -37,10 +37,8 @@ fn old_spellings_work_without_a_cluster() {
 fn old_spellings_work_on_a_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path(), &["--nodes", "1", "--ranges", "1"]);
-    let (run, succeed) = (
-        |line: &str| run(folder.path(), line),
-        |line: &str| succeed(folder.path(), line),
-    );
+    let run = |line: &str| run(folder.path(), line);
+    let succeed = |line: &str| succeed(folder.path(), line);
     succeed("kv put k v --db 3");
     assert_eq!(succeed("kv get k --database 3").trim_end(), "v");
     assert_eq!(run("kv get k").status.code(), Some(3));

@@ -62,7 +62,8 @@ fn loads_whole(release: Release, line: &str) {
     wait_until("the node accepts all collections", || {
         uses_level_of_0_1_3(dev.resp_port)
     });
-    let (begun, mut rows) = (Instant::now(), promised(folder.path()));
+    let begun = Instant::now();
+    let mut rows = promised(folder.path());
     let output = dev::run(folder.path(), line);
     assert!(output.status.success(), "{output:?}");
     if line.starts_with("import") {

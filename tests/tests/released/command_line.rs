@@ -118,7 +118,9 @@ fn complaint(command: &str, line: &str, entries: &[String]) -> Option<String> {
 
 #[test]
 fn every_command_accepts_its_released_arguments() {
-    let (mut command, mut help, mut missing) = ("", Vec::new(), Vec::new());
+    let mut command = "";
+    let mut help = Vec::new();
+    let mut missing = Vec::new();
     // Most commands occur in several releases, and each costs a process.
     let mut known = BTreeMap::new();
     for line in sections("Command line") {

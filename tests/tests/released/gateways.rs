@@ -163,9 +163,10 @@ fn missing_errors(release: Release, port: u16) -> Vec<String> {
         // A subscribed connection rejects most commands, so SUBSCRIBE gets a connection of its own if the
         // release did not know it.
         let is_apart = command.starts_with("SUBSCRIBE ") && error.starts_with("ERR ");
-        let now = match release.errors_share_a_connection && !is_apart {
-            true => first_line(&shared, command),
-            false => first_line(&connect(port), command),
+        let now = if release.errors_share_a_connection && !is_apart {
+            first_line(&shared, command)
+        } else {
+            first_line(&connect(port), command)
         };
         // Ignore the example keys at the end of the error, because it now names the client's own. Commands
         // may also have been added.

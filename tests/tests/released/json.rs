@@ -128,7 +128,8 @@ pub(super) fn missing_output(release: Release, folder: &Path) -> Vec<String> {
         let command = command.strip_prefix("flotilla ").expect("our binary");
         let exit = exit.trim_start_matches(": exit ");
         let promises: Vec<&str> = block[1..].iter().map(|line| &line[2..]).collect();
-        let (begin, may_repeat) = (Instant::now(), !command.starts_with("kv"));
+        let begin = Instant::now();
+        let may_repeat = !command.starts_with("kv");
         let mut lost = missing_items(folder, command, exit, &promises);
         while !lost.is_empty() && may_repeat && begin.elapsed() < WAIT_TIMEOUT {
             std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by WAIT_TIMEOUT

@@ -64,7 +64,8 @@ impl CallSink for OldSink {
 
 impl ClientSink for OldSink {
     fn call(&self, _: &Arc<Client>, payload: Bytes, reply: Reply) {
-        let (node, version) = (self.id, self.version.to_owned());
+        let node = self.id;
+        let version = self.version.to_owned();
         let response = match Call::decode(&payload).map(|call| call.request) {
             Ok(Request::Status) => Response::Status(Status {
                 node,
@@ -105,7 +106,8 @@ impl OldNode {
             messages: AtomicUsize::new(0),
         });
         let runtime = Runtime::new().expect("a runtime");
-        let (file, starts) = (7_u128, Vec::<u8>::new());
+        let file = 7_u128;
+        let starts = Vec::<u8>::new();
         let config = Config {
             credentials: Credentials::load(dir, NodeId(id)).expect("the test has made them"),
             incarnation: 1000,
@@ -183,7 +185,8 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
 fn members_of(release: Release, folder: &Path) -> Vec<Node> {
     unpack(release, folder);
     // The cluster was founded with four nodes, of which the last has left.
-    let (dir, ports) = (folder.join("stopped"), free_ports(4));
+    let dir = folder.join("stopped");
+    let ports = free_ports(4);
     let members = (1..).zip(&ports);
     let members = members.map(|(id, ports)| format!("{id}=127.0.0.1:{}", ports[0]));
     let members = members.collect::<Vec<_>>().join(",");
@@ -194,7 +197,8 @@ fn members_of(release: Release, folder: &Path) -> Vec<Node> {
         for kind in ["crt", "key"] {
             std::fs::remove_file(dir.join(format!("node-{id}.{kind}"))).expect("it was unpacked");
         }
-        let (at, number) = (dir.to_str().expect("temporary paths are text"), id.to_string());
+        let at = dir.to_str().expect("temporary paths are text");
+        let number = id.to_string();
         run(&[
             "cert",
             "node",
@@ -218,12 +222,14 @@ fn members_of(release: Release, folder: &Path) -> Vec<Node> {
 
 fn keeps_its_data_until_the_old_nodes_have_stopped(release: Release, identity: Identity) {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let (mut nodes, dir) = (members_of(release, folder.path()), folder.path().join("stopped"));
+    let mut nodes = members_of(release, folder.path());
+    let dir = folder.path().join("stopped");
     let old = OldNode::start(identity, &nodes[2], &dir, 0);
     let before = files(&dir.join("data-1"));
     nodes[0].spawn();
     wait_until("the upgraded node exits", || nodes[0].has_ended());
-    let (status, said) = (nodes[0].wait_for_exit(), log(&nodes[0]));
+    let status = nodes[0].wait_for_exit();
+    let said = log(&nodes[0]);
     assert_eq!(status.code(), Some(75), "{said}");
     assert!(said.contains("node 3 runs flotilla 0.1.2 or older"), "{said}");
     assert!(said.contains("upgrade all nodes to 0.1.3"), "{said}");

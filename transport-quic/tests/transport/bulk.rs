@@ -24,7 +24,8 @@ fn takes_bulk(node: &Node) -> (BulkRecorder, Receiver<BulkSeen>) {
 
 fn send(node: &Node, to: u64, bytes: usize) -> (BulkHandle, BulkWatch) {
     let (source, watch) = BulkRun::new(Bytes::from(vec![7; bytes]), 100_000, false);
-    let (to, header) = (NodeId(to), Bytes::from_static(b"header"));
+    let to = NodeId(to);
+    let header = Bytes::from_static(b"header");
     (node.transport.send_bulk(Bulk { to, header, source }), watch)
 }
 
@@ -295,7 +296,8 @@ fn only_the_process_that_is_linked_may_send_in_bulk() {
 fn a_stream_finds_a_node_that_has_moved_and_dialed() {
     run(async {
         let ca = Ca::new();
-        let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
+        let one = Node::start(ca.node(1));
+        let two = Node::start(ca.node(2));
         let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         two.transport
             .set_peer(NodeId(1), nobody.local_addr().unwrap().to_string());

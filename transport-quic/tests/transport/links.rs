@@ -27,7 +27,8 @@ async fn expect_frames(node: &mut Node, from: u64, lanes: u32, count: u32) {
         let (sender, frame) = node.frame().await;
         assert_eq!(sender, NodeId(from));
         let tagged = u32::from_be_bytes(frame[..4].try_into().unwrap());
-        let (lane, number) = (tagged % lanes, tagged / lanes);
+        let lane = tagged % lanes;
+        let number = tagged / lanes;
         assert_eq!(number, next[lane as usize], "frames of lane {lane} are in order");
         next[lane as usize] += 1;
         assert_eq!(
@@ -87,7 +88,8 @@ fn three_nodes_link_once_per_pair_and_the_lower_id_dials() {
 fn the_higher_id_dials_when_the_lower_one_does_not() {
     run(async {
         let ca = Ca::new();
-        let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
+        let one = Node::start(ca.node(1));
+        let two = Node::start(ca.node(2));
         // No process listens on this address, so node 1 cannot dial node 2, but knows it as a member.
         one.transport.set_peer(NodeId(2), "127.0.0.1:9".to_owned());
         two.add_peer(&one);
@@ -182,7 +184,8 @@ fn a_full_lane_counts_its_dropped_frames_and_the_other_lane_continues() {
 fn frames_without_a_link_are_counted_not_kept() {
     run(async {
         let ca = Ca::new();
-        let (one, mut two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
+        let one = Node::start(ca.node(1));
+        let mut two = Node::start(ca.node(2));
         one.transport.set_peer(NodeId(2), "127.0.0.1:9".to_owned());
         one.send(2, Lane::Entries, vec![Bytes::from_static(b"lost")]);
         assert_eq!(one.transport.links()[0].entries.unlinked, 1);

@@ -88,7 +88,8 @@ impl Ca {
     /// Issues a certificate with these DNS names, and returns it as the credentials of node `id`.
     pub(crate) fn node_named(&self, id: u64, names: &[&str]) -> Credentials {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
-        let (now, usages) = (SystemTime::now(), [Usage::ServerAuth, Usage::ClientAuth]);
+        let now = SystemTime::now();
+        let usages = [Usage::ServerAuth, Usage::ClientAuth];
         self.issue(
             names,
             CertifiedName::Node(NodeId(id)),
@@ -290,7 +291,8 @@ impl Node {
 
     /// Starts a node that accepts shared certificates.
     pub(crate) fn start_sharing(credentials: Credentials) -> Node {
-        let (config, gate) = (Node::config(credentials), Arc::new(SharingGate));
+        let config = Node::config(credentials);
+        let gate = Arc::new(SharingGate);
         Node::begin(|handle, sinks| Transport::start(config, handle, Sinks { gate, ..sinks }))
     }
 
@@ -451,7 +453,8 @@ impl Drop for Node {
 
 /// Starts nodes 1 and 2, and waits until the link between them is up.
 pub(crate) async fn pair(ca: &Ca) -> (Node, Node) {
-    let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
+    let one = Node::start(ca.node(1));
+    let two = Node::start(ca.node(2));
     two.add_peer(&one);
     one.add_peer(&two);
     within(one.transport.up(NodeId(2))).await;

@@ -25,7 +25,8 @@ struct ExpectedReports {
 /// Starts two nodes and lets the first dial the second, which knows it as a member. Waits until both report
 /// the `expected` refusal.
 async fn refused(first: Credentials, second: Credentials, expected: &ExpectedReports) {
-    let (dialer, acceptor) = (Node::start(first), Node::start(second));
+    let dialer = Node::start(first);
+    let acceptor = Node::start(second);
     let id = acceptor.transport.node();
     // No process listens on this address, so the acceptor's own dial attempts never connect.
     acceptor
@@ -76,7 +77,8 @@ fn a_certificate_of_another_ca_is_refused_by_the_dialer() {
 fn a_certificate_of_another_ca_is_refused_by_the_acceptor() {
     run(async {
         for name in ["another CA", "a test CA"] {
-            let (ours, other) = (Ca::new(), Ca::named(name));
+            let ours = Ca::new();
+            let other = Ca::named(name);
             let mut credentials = ours.node(1);
             credentials.roots.push(other.certificate.clone());
             let expected = ExpectedReports {
@@ -128,7 +130,8 @@ fn a_node_that_claims_another_id_than_its_certificate_is_refused() {
 fn another_node_than_the_one_configured_at_an_address_is_refused() {
     run(async {
         let ca = Ca::new();
-        let (one, three) = (Node::start(ca.node(1)), Node::start(ca.node(3)));
+        let one = Node::start(ca.node(1));
+        let three = Node::start(ca.node(3));
         three.transport.set_peer(NodeId(1), "127.0.0.1:9".to_owned());
         one.transport.set_peer(NodeId(2), three.address().to_string());
         let expected = ExpectedReports {
@@ -152,7 +155,8 @@ fn another_node_than_the_one_configured_at_an_address_is_refused() {
 fn a_node_that_is_no_member_is_refused() {
     run(async {
         let ca = Ca::new();
-        let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
+        let one = Node::start(ca.node(1));
+        let two = Node::start(ca.node(2));
         one.add_peer(&two);
         let expected = ExpectedReports {
             reason: Refusal::NotAMember,
@@ -167,7 +171,8 @@ fn a_node_that_is_no_member_is_refused() {
 #[test]
 fn a_certificate_that_has_expired_or_is_not_valid_yet_is_refused_by_either_side() {
     run(async {
-        let (ca, now) = (Ca::new(), SystemTime::now());
+        let ca = Ca::new();
+        let now = SystemTime::now();
         let cases = [
             (
                 now - DAY..now - Duration::from_secs(60),
@@ -276,7 +281,8 @@ fn a_node_with_another_disk_is_rejected_as_dialer_and_as_acceptor() {
                 ..Node::config(ca.node(id))
             })
         };
-        let (dialer, acceptor) = (stranger(1), Node::start(ca.node(2)));
+        let dialer = stranger(1);
+        let acceptor = Node::start(ca.node(2));
         let unreachable = "127.0.0.1:9".to_owned();
         acceptor.transport.set_peer(NodeId(1), unreachable.clone());
         dialer.add_peer(&acceptor);
@@ -288,7 +294,8 @@ fn a_node_with_another_disk_is_rejected_as_dialer_and_as_acceptor() {
         };
         both_know(&dialer, &acceptor, 2, &expected).await;
 
-        let (dialer, acceptor) = (Node::start(ca.node(1)), stranger(2));
+        let dialer = Node::start(ca.node(1));
+        let acceptor = stranger(2);
         acceptor.transport.set_peer(NodeId(1), unreachable);
         dialer.add_peer(&acceptor);
         dialer

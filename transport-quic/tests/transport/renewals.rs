@@ -72,7 +72,8 @@ fn old_links_are_dialed_anew() {
                 ..Node::config(ca.node(id))
             })
         };
-        let (mut one, mut two) = (start(1), start(2));
+        let mut one = start(1);
+        let mut two = start(2);
         two.add_peer(&one);
         one.add_peer(&two);
         within(one.transport.up(NodeId(2))).await;
@@ -117,7 +118,8 @@ fn a_new_certificate_is_shown_at_once_and_a_wrong_one_never() {
 #[test]
 fn a_ca_is_replaced_without_a_link_going_down() {
     run(async {
-        let (old, new) = (Ca::named("old"), Ca::named("new"));
+        let old = Ca::named("old");
+        let new = Ca::named("new");
         let (mut one, mut two) = pair(&old).await;
         let both = vec![old.certificate.clone(), new.certificate.clone()];
         let steps = [
@@ -146,8 +148,10 @@ fn a_ca_is_replaced_without_a_link_going_down() {
 #[test]
 fn new_certificates_end_the_pause_after_refusals() {
     run(async {
-        let (ours, theirs) = (Ca::named("ours"), Ca::named("theirs"));
-        let (one, two) = (Node::start(ours.node(1)), Node::start(theirs.node(2)));
+        let ours = Ca::named("ours");
+        let theirs = Ca::named("theirs");
+        let one = Node::start(ours.node(1));
+        let two = Node::start(theirs.node(2));
         two.add_peer(&one);
         one.add_peer(&two);
         one.counts(By::Us, Refusal::WrongCa).await;

@@ -40,16 +40,12 @@ fn nodes_with_shared_and_own_certificates_link_under_their_ids() {
 fn a_transport_refuses_a_shared_certificate_unless_its_gate_asks_for_them() {
     run(async {
         let ca = Ca::new();
-        let (dialer, acceptor) = (
-            Node::start_sharing(ca.node_named(1, SHARED)),
-            Node::start(ca.node(2)),
-        );
+        let dialer = Node::start_sharing(ca.node_named(1, SHARED));
+        let acceptor = Node::start(ca.node(2));
         dial(&dialer, &acceptor);
         acceptor.counts(By::Us, Refusal::NotANode).await;
-        let (dialer, acceptor) = (
-            Node::start(ca.node(1)),
-            Node::start_sharing(ca.node_named(2, SHARED)),
-        );
+        let dialer = Node::start(ca.node(1));
+        let acceptor = Node::start_sharing(ca.node_named(2, SHARED));
         dial(&dialer, &acceptor);
         dialer.counts(By::Us, Refusal::WrongNode).await;
     });

@@ -49,9 +49,10 @@ async fn remove_member(node: Here, Path(id): Path<NodeId>) -> Response {
 
 async fn set_voters(node: Here, options: Query<VoterOptions>, body: String) -> Result<Response, Response> {
     let voters: Vec<NodeId> = parse(&body)?;
-    let removed = match options.demote {
-        true => Removed::BecomeLearners,
-        false => Removed::Leave,
+    let removed = if options.demote {
+        Removed::BecomeLearners
+    } else {
+        Removed::Leave
     };
     Ok(json(node.raft(GROUP).set_voters(voters, removed).await))
 }

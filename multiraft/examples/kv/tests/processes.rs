@@ -251,7 +251,8 @@ fn a_survivor_continues_by_force_and_its_export_founds_a_new_cluster() {
 
 #[test]
 fn wrong_certificates_and_missing_files_fail_the_start() {
-    let (mut cluster, other) = (Cluster::new(), Cluster::new());
+    let mut cluster = Cluster::new();
+    let other = Cluster::new();
     let file = |cluster: &Cluster, name: &str| cluster.dir.path().join(name);
     let mut refused = |id, from: std::path::PathBuf, to, words| {
         fs::copy(from, file(&cluster, to)).unwrap();

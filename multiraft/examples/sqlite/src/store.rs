@@ -28,7 +28,8 @@ impl Sqlite {
     ///
     /// Returns an error if the file cannot be opened, or if another process has locked it.
     pub fn open(path: impl AsRef<Path>) -> Result<Sqlite, Cause> {
-        let (db, name) = (Connection::open(&path)?, path.as_ref().display());
+        let db = Connection::open(&path)?;
+        let name = path.as_ref().display();
         match db.execute_batch(SETUP) {
             Ok(()) => Ok(Sqlite(Mutex::new(db))),
             Err(why) if why.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => {

@@ -68,7 +68,8 @@ impl BulkSender {
         let (to_task, batches) = mpsc::channel(1);
         let (accept, accepted) = oneshot::channel();
         let (report, outcome) = oneshot::channel();
-        let (source, header) = (Source(Some(bulk.source)), bulk.header);
+        let source = Source(Some(bulk.source));
+        let header = bulk.header;
         self.runtime
             .spawn_blocking(move || source.run(to_task, accepted, outcome, slot));
         let cancel = Arc::new(Notify::new());
@@ -127,7 +128,8 @@ impl Drop for Source {
 
 /// Reads up to `most` pieces from `source`, and stops earlier if they fill a request.
 fn read_batch(source: &mut dyn BulkSource, most: usize) -> Batch {
-    let (mut pieces, mut bytes) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut bytes = 0;
     while bytes < BATCH_BYTES && pieces.len() < most {
         let Some(piece) = source.next()? else {
             return Ok((pieces, true));
@@ -186,7 +188,8 @@ impl Transfer {
         accept: oneshot::Sender<()>,
     ) -> Result<u64, BulkOutcome> {
         self.step(0, Step::Begin(header)).await?;
-        let (mut number, mut accept) = (1, Some(accept));
+        let mut number = 1;
+        let mut accept = Some(accept);
         loop {
             let batch = batches
                 .recv()

@@ -169,7 +169,8 @@ impl Peer {
 
     /// Returns the token of a new session once both sides have admitted each other.
     async fn shake_hands(&self, route: &Route, attempt: u64) -> Result<(u64, Admission), String> {
-        let (gate, to) = (&self.gate, route.to);
+        let gate = &self.gate;
+        let to = route.to;
         let hello = Hello {
             cluster: gate.cluster.clone(),
             to,

@@ -48,7 +48,8 @@ impl Endpoint {
             Ok(request) => request,
             Err(why) => return Response::refused(format!("invalid request: {why}")).encode(0),
         };
-        let (id, response) = (request.id, self.serve(sender, request).await);
+        let id = request.id;
+        let response = self.serve(sender, request).await;
         response
             .unwrap_or_else(|| Response::refused("the node is not running"))
             .encode(id)

@@ -17,7 +17,8 @@ pub fn message(data: &[u8]) -> bool {
         prefix[4..].copy_from_slice(&crc32fast::hash(rest).to_le_bytes());
     }
     let data = Bytes::from(data);
-    let (request, response) = (Request::decode(data.clone()), Response::decode(data));
+    let request = Request::decode(data.clone());
+    let response = Response::decode(data);
     if let Ok(decoded) = &request {
         assert_eq!(Request::decode(decoded.encode()), request);
     }
@@ -82,7 +83,8 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
 /// Panics if the result depends on how the stream is divided into batches.
 pub fn stream(data: &[u8]) -> bool {
     let decode = |batch_bytes: usize| -> Result<Vec<_>, String> {
-        let (mut assembler, mut replies) = (Assembler::default(), Vec::new());
+        let mut assembler = Assembler::default();
+        let mut replies = Vec::new();
         for batch in data.chunks(batch_bytes) {
             let deliver = |message| decode_reply(message).map(|reply| replies.push(reply));
             assembler.feed(assembler.offset(), Bytes::copy_from_slice(batch), deliver)?;

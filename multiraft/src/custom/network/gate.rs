@@ -91,7 +91,8 @@ impl Gate {
             .get(&node)
             .is_none_or(|known| known.process.id != process.id)
         {
-            let (process, admission) = (process.clone(), watch::Sender::default());
+            let process = process.clone();
+            let admission = watch::Sender::default();
             admitted.insert(node, AdmittedProcess { process, admission });
             self.newcomers.send_replace(());
         }
@@ -112,7 +113,8 @@ impl Gate {
     /// Reports to the node that `peer` has rejected it permanently. Only the first rejection is reported.
     pub(super) async fn report_rejection(&self, peer: NodeId, words: &str) {
         if !self.is_rejected.swap(true, Ordering::Relaxed) {
-            let (arrivals, why) = (Arc::clone(&self.arrivals), format!("rejected by {peer}: {words}"));
+            let arrivals = Arc::clone(&self.arrivals);
+            let why = format!("rejected by {peer}: {words}");
             let _ = spawn_blocking(move || arrivals.rejected(why)).await; // This fails if the network closes.
         }
     }

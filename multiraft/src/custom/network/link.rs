@@ -194,9 +194,10 @@ impl Link {
         let [_, _, unsent_from] = self.queues.each_ref().map(Queue::close);
         let calls = std::mem::take(&mut *lock(&self.calls));
         for call in calls.into_values() {
-            (call.answer)(Err(match call.end > unsent_from {
-                true => CallFault::NotSent(why.to_owned()),
-                false => CallFault::Lost,
+            (call.answer)(Err(if call.end > unsent_from {
+                CallFault::NotSent(why.to_owned())
+            } else {
+                CallFault::Lost
             }));
         }
     }

@@ -61,8 +61,11 @@ impl Route {
             body,
         };
         let encoded = request.encode();
-        let (mut copies, mut oldest_first) = (JoinSet::new(), VecDeque::new());
-        let (mut sent, mut failures, mut next_copy) = (0, 0, Instant::now());
+        let mut copies = JoinSet::new();
+        let mut oldest_first = VecDeque::new();
+        let mut sent = 0;
+        let mut failures = 0;
+        let mut next_copy = Instant::now();
         loop {
             if next_copy <= Instant::now() {
                 oldest_first.push_back(copies.spawn(self.send_copy(request.id, encoded.clone())));
@@ -101,10 +104,8 @@ impl Route {
         id: u64,
         request: Bytes,
     ) -> impl Future<Output = Result<(Response, Duration), String>> + use<> {
-        let (began, sending) = (
-            Instant::now(),
-            (self.transport)(self.to, Arc::clone(&self.address), request),
-        );
+        let began = Instant::now();
+        let sending = (self.transport)(self.to, Arc::clone(&self.address), request);
         async move {
             match Response::decode(sending.await.map_err(|why| with_sources(&*why))?)? {
                 (answered, response) if answered == id => Ok((response, began.elapsed())),
@@ -165,10 +166,8 @@ mod tests {
     #[test]
     fn a_slow_link_gets_no_copies_of_requests_that_take_their_usual_time() {
         let route = Route::new(erase(MemTransport::new()), NodeId(1), NodeId(2), "n2");
-        let (batch, usual) = (
-            Body::Batch(Channel::Entries, 0, Bytes::new()),
-            Duration::from_secs(2),
-        );
+        let batch = Body::Batch(Channel::Entries, 0, Bytes::new());
+        let usual = Duration::from_secs(2);
         let delay = |bytes| route.resend_delay(&batch, bytes, 0);
         assert!(delay(BATCH_BYTES) < usual);
         route.record_response(&batch, BATCH_BYTES, usual);

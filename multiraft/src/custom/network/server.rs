@@ -83,7 +83,8 @@ impl Server {
             Some(session) if session.attempt > hello.attempt => return Response::Done,
             _ if admission.is_revoked() => return Response::refused(format!("{from} has restarted")),
             _ => {
-                let (arrivals, threads) = (Arc::clone(&self.gate.arrivals), Arc::clone(&self.bulk_threads));
+                let arrivals = Arc::clone(&self.gate.arrivals);
+                let threads = Arc::clone(&self.bulk_threads);
                 let session = Arc::new(Session::new(from, hello.attempt, admission, arrivals, threads));
                 sessions.insert(from, Arc::clone(&session));
                 session.token
@@ -93,7 +94,9 @@ impl Server {
     }
 
     fn check_destination(&self, from: NodeId, hello: &Hello) -> Result<(), String> {
-        let (node, ours, theirs) = (self.gate.node, &self.gate.cluster, &hello.cluster);
+        let node = self.gate.node;
+        let ours = &self.gate.cluster;
+        let theirs = &hello.cluster;
         if theirs != ours {
             Err(format!(
                 "{from} is in cluster {theirs:?}, but {node} is in cluster {ours:?}: check the addresses"

@@ -74,8 +74,10 @@ impl Queue {
 
     fn take(&self) -> Option<(u64, Vec<Bytes>)> {
         let mut state = lock(&self.state);
-        let (offset, size) = (state.taken, state.bytes.min(BATCH_BYTES));
-        let (mut chunks, mut left) = (Vec::new(), size);
+        let offset = state.taken;
+        let size = state.bytes.min(BATCH_BYTES);
+        let mut chunks = Vec::new();
+        let mut left = size;
         while left > 0 {
             let mut chunk = state.chunks.pop_front()?;
             if chunk.len() > left {
@@ -92,7 +94,9 @@ impl Queue {
     /// Discards the waiting bytes, and returns the offset from which nothing was or will be sent.
     pub(super) fn close(&self) -> u64 {
         let mut state = lock(&self.state);
-        (state.chunks, state.bytes, state.is_closed) = (VecDeque::new(), 0, true);
+        state.chunks = VecDeque::new();
+        state.bytes = 0;
+        state.is_closed = true;
         state.taken
     }
 

@@ -124,7 +124,9 @@ impl Request {
 
     pub(super) fn decode(message: Bytes) -> Result<Request, String> {
         let mut reader = Reader::new(message)?;
-        let (id, from, session) = (reader.u64()?, NodeId(reader.u64()?), reader.u64()?);
+        let id = reader.u64()?;
+        let from = NodeId(reader.u64()?);
+        let session = reader.u64()?;
         let body = match reader.u8()? {
             0 => Body::Hello(Hello {
                 cluster: reader.text()?,

@@ -135,7 +135,8 @@ pub(super) fn read_entries(
 ) -> Result<Vec<Entry>, FatalError> {
     let key_of = |index| format::entry_key(group, Index(index));
     let mut cursor = Cursor::new(backend, key_of(first.0), key_of(last.0.saturating_add(1)));
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for index in first.0..=last.0 {
         let found = cursor
             .pop()?

@@ -52,7 +52,8 @@ impl Export {
         from: &[u8],
         changes: &mut Vec<Change>,
     ) -> Result<Option<Vec<u8>>, FatalError> {
-        let (keyspace, from) = (frozen.keyspace.id, from.max(&self.position[..]));
+        let keyspace = frozen.keyspace.id;
+        let from = from.max(&self.position[..]);
         let mut current = Cursor::rows(backend, keyspace, from);
         let mut preserved = Cursor::rows(backend, self.pre_images.id, from);
         let mut unread = frozen
@@ -77,13 +78,15 @@ impl Export {
         };
         let mut current = Cursor::rows(backend, keyspace.id, &self.position);
         let mut preserved = Cursor::rows(backend, self.pre_images.id, &self.position);
-        let (mut rows, mut slice) = (Vec::new(), Slice::default());
+        let mut rows = Vec::new();
+        let mut slice = Slice::default();
         while !slice.is_full() {
             let next = [current.peek()?, preserved.peek()?].into_iter().flatten().min();
             let Some(key) = next.map(<[u8]>::to_vec) else {
                 return Ok((!rows.is_empty()).then_some(rows));
             };
-            let (value, pre_image) = (take(&mut current, &key)?, take(&mut preserved, &key)?);
+            let value = take(&mut current, &key)?;
+            let pre_image = take(&mut preserved, &key)?;
             slice.count(key.len() + value.iter().chain(&pre_image).map(Vec::len).sum::<usize>());
             self.position = [&key[..], &[0]].concat();
             let value = pre_image.map_or(value, |pre_image| pre_image.get(1..).map(<[u8]>::to_vec));
@@ -95,8 +98,9 @@ impl Export {
 
 /// Consumes the cursor's next row and returns its value, if that row has the program's key `key`.
 fn take(cursor: &mut Cursor<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, FatalError> {
-    match cursor.peek()? == Some(key) {
-        true => Ok(cursor.pop()?.map(|(_, value)| value)),
-        false => Ok(None),
+    if cursor.peek()? == Some(key) {
+        Ok(cursor.pop()?.map(|(_, value)| value))
+    } else {
+        Ok(None)
     }
 }

@@ -50,7 +50,8 @@ pub(super) fn row_key(keyspace: u64, key: &[u8]) -> Vec<u8> {
 
 /// Returns the change that deletes the keyspaces from `first` up to, but not including, `end`.
 pub(super) fn delete_keyspaces(first: u64, end: u64) -> Change {
-    let (start, end) = (row_key(first, &[]), row_key(end, &[]));
+    let start = row_key(first, &[]);
+    let end = row_key(end, &[]);
     Change::DeleteRange { start, end }
 }
 
@@ -245,7 +246,8 @@ impl Record for Membership {
     fn read(input: &mut &[u8]) -> Option<Membership> {
         let mut membership = Membership::default();
         for _ in 0..u64::read(input)? {
-            let (replica, node) = (ReplicaId::read(input)?, NodeId::read(input)?);
+            let replica = ReplicaId::read(input)?;
+            let node = NodeId::read(input)?;
             let roles = input.try_get_u8().ok().filter(|roles| (1..8).contains(roles))?;
             if membership.nodes.keys().next_back() >= Some(&replica) {
                 return None;

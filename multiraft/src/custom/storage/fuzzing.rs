@@ -21,7 +21,8 @@ pub fn record(data: &[u8]) -> bool {
 
 /// Returns valid inputs for [`record`].
 pub fn record_seeds() -> Vec<Vec<u8>> {
-    let (id, bytes) = (EntryId::new(2, 7), Bytes::from_static(b"bytes"));
+    let id = EntryId::new(2, 7);
+    let bytes = Bytes::from_static(b"bytes");
     let membership = Membership::of_voters((1..=3).map(|n| (ReplicaId(n), NodeId(n))));
     let payloads = [
         Payload::Noop(Stamp(1)),
@@ -53,7 +54,8 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
 /// Panics if the result depends on how the stream is cut into pieces.
 pub fn snapshot(data: &[u8]) -> bool {
     let decode = |piece_bytes| {
-        let (mut decoder, mut rows) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut rows = Vec::new();
         for piece in data.chunks(piece_bytes) {
             rows.extend(decoder.decode(piece).ok()?);
         }

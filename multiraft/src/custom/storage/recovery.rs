@@ -39,7 +39,9 @@ pub(super) fn open(backend: &Backend, owner: Owner, jobs: &Sender<Job>) -> Resul
     let bases = read_table::<Base>(backend, format::BASE, counts.groups)?;
     let mut progresses = read_table(backend, format::PROGRESS, counts.groups)?;
 
-    let (mut groups, mut restored, mut used) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
+    let mut groups = BTreeMap::new();
+    let mut restored = Vec::new();
+    let mut used = BTreeSet::new();
     for (id, base) in bases {
         let missing = || format::corrupt(&format::group_key(format::PROGRESS, id), "is missing");
         let progress = progresses.remove(&id).ok_or_else(missing)?;
@@ -110,7 +112,8 @@ fn check_header(contents: &[u8], owner: Owner) -> Result<Header, Cause> {
         );
     }
     if header.node != owner.node {
-        let (found, own) = (header.node, owner.node);
+        let found = header.node;
+        let own = owner.node;
         return Err(
             format!("the store belongs to {found}, not to {own}: give each node its own store").into(),
         );
@@ -128,7 +131,8 @@ fn read_table<T: Record>(
     kind: u8,
     count: u64,
 ) -> Result<BTreeMap<GroupId, T>, FatalError> {
-    let (mut cursor, mut table) = (Cursor::new(backend, vec![kind], vec![kind + 1]), BTreeMap::new());
+    let mut cursor = Cursor::new(backend, vec![kind], vec![kind + 1]);
+    let mut table = BTreeMap::new();
     while let Some((key, contents)) = cursor.pop()? {
         table.insert(GroupId::decode(&key, &key[1..])?, T::decode(&key, &contents)?);
     }
@@ -148,7 +152,8 @@ fn read_group(
     base: Base,
     progress: Progress,
 ) -> Result<(Group, RestoredGroup), FatalError> {
-    let (truncated, last) = (base.truncated, progress.last);
+    let truncated = base.truncated;
+    let last = progress.last;
     let first = Index(truncated.index.0.saturating_add(1));
     let entries = cursor::read_entries(backend, id, (first, last), usize::MAX)?;
     let group = Group::new(id, base, progress, &entries);

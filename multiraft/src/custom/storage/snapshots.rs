@@ -124,9 +124,10 @@ impl SnapshotWriter for IncomingSnapshot {
                 .push(format::put(format::row_key(self.keyspace.id, &key), &value));
         }
         self.unwritten_bytes += piece.len();
-        match self.unwritten_bytes < WRITE_BYTES {
-            true => Ok(()),
-            false => self.flush(),
+        if self.unwritten_bytes < WRITE_BYTES {
+            Ok(())
+        } else {
+            self.flush()
         }
     }
 

@@ -59,7 +59,8 @@ impl Decoder {
     /// Consumes a piece, and returns the rows that it completes.
     pub(super) fn decode(&mut self, piece: &[u8]) -> Result<Vec<Pair>, String> {
         self.pending.extend_from_slice(piece);
-        let (mut rows, mut rest) = (Vec::new(), &self.pending[..]);
+        let mut rows = Vec::new();
+        let mut rest = &self.pending[..];
         while let Some(&kind) = rest.first() {
             let length = if self.is_ended {
                 return Err("the snapshot has data after its end".to_owned());
@@ -108,7 +109,8 @@ impl Decoder {
 /// Returns the row at the start of `input` and its encoded length, or `None` if it is not complete yet.
 fn read_row(input: &[u8]) -> Option<(Pair, usize)> {
     let mut rest = &input[1..];
-    let (key_bytes, value_bytes) = (rest.try_get_u32().ok()?, rest.try_get_u32().ok()?);
+    let key_bytes = rest.try_get_u32().ok()?;
+    let value_bytes = rest.try_get_u32().ok()?;
     let key = rest.split_off(..key_bytes as usize)?;
     let value = rest.split_off(..value_bytes as usize)?;
     Some(((key.to_vec(), value.to_vec()), input.len() - rest.len()))

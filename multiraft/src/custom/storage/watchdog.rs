@@ -48,7 +48,8 @@ impl Watchdog {
             failure: watch::Sender::new(None),
             on_fatal: OnceLock::new(),
         });
-        let ((alive, dropped), counter) = (channel(), Arc::clone(&watchdog));
+        let (alive, dropped) = channel();
+        let counter = Arc::clone(&watchdog);
         let thread = std::thread::Builder::new().name("multiraft-watchdog".to_owned());
         thread.spawn(move || {
             while dropped.recv_timeout(step) == Err(RecvTimeoutError::Timeout) {

@@ -155,9 +155,10 @@ impl Writer {
 
     /// Writes `changes`, if there are any.
     fn write(&self, changes: Vec<Change>) -> Result<(), FatalError> {
-        self.report_error(match changes.is_empty() {
-            true => self.shared.backend.check(),
-            false => self.shared.backend.write(changes),
+        self.report_error(if changes.is_empty() {
+            self.shared.backend.check()
+        } else {
+            self.shared.backend.write(changes)
         })
     }
 
@@ -209,7 +210,9 @@ impl Writer {
     }
 
     fn install(&mut self, install: Install, round: &mut Round) -> Completion {
-        let (group, life, staging) = (install.group, install.life, install.staging);
+        let group = install.group;
+        let life = install.life;
+        let staging = install.staging;
         let keyspace = self
             .staged
             .remove(&staging.0)
@@ -267,7 +270,8 @@ impl Writer {
             LaterJob::Fetch(worker, request) => self.sinks[worker].complete(self.fetch(&request)?),
             LaterJob::Checkpoint(parts) => self.start_checkpoint(parts),
             LaterJob::Preserve(id, frozen, from) => {
-                let (export, backend) = (&self.exports[&id], &self.shared.backend);
+                let export = &self.exports[&id];
+                let backend = &self.shared.backend;
                 if let Some(next) = export.preserve(backend, &frozen, &from, &mut self.pre_images)? {
                     self.later.push_front(LaterJob::Preserve(id, frozen, next));
                 }
@@ -287,7 +291,8 @@ impl Writer {
     }
 
     fn fetch(&self, request: &FetchRequest) -> Result<Completion, FatalError> {
-        let (first, last) = (*request.range.start(), *request.range.end());
+        let first = *request.range.start();
+        let last = *request.range.end();
         let entries = match self.groups.get(&request.group) {
             Some(group) if first > group.base.truncated.index => {
                 let range = (first, last.min(group.progress.last));
@@ -331,7 +336,8 @@ impl Writer {
     }
 
     fn write_checkpoint(&mut self, parts: Vec<CutPart>) -> Result<(), FatalError> {
-        let (mut changes, mut completions) = (std::mem::take(&mut self.pre_images), Vec::new());
+        let mut changes = std::mem::take(&mut self.pre_images);
+        let mut completions = Vec::new();
         for part in parts {
             let mut rows = Vec::new();
             for row in part.rows.into_iter().flatten() {

@@ -185,11 +185,13 @@ fn start_with_strays(client: &Client, adopted: &mpsc::Sender<GroupId>) -> (Host,
 
 #[test]
 fn a_leader_keeps_its_term_its_writes_in_flight_and_the_order_of_its_requests() {
-    let ((outcomes, answered), (adopted, adoptions)) = (mpsc::channel(), mpsc::channel());
+    let (outcomes, answered) = mpsc::channel();
+    let (adopted, adoptions) = mpsc::channel();
     let intake = Intake::new(2, InboxLimits::default());
     let client = Client { intake, outcomes };
     let (host, disk) = start_with_strays(&client, &adopted);
-    let (runtime, rafts) = (runtime(), [BUSY, QUIET].map(|group| host.raft(group)));
+    let runtime = runtime();
+    let rafts = [BUSY, QUIET].map(|group| host.raft(group));
     let status = |raft: &Raft| runtime.block_on(raft.status()).expect("the replica runs");
     for raft in &rafts {
         raft.campaign();

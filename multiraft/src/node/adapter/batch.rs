@@ -75,7 +75,8 @@ impl<'a> Cursor<'a> {
     #[inline(always)]
     pub(super) fn respond(&mut self, response: Bytes) {
         self.responses.push(response);
-        (self.entries, self.applied) = (&self.entries[1..], self.applied + 1);
+        self.entries = &self.entries[1..];
+        self.applied += 1;
         let is_timed = self.applied.is_power_of_two() || self.applied.is_multiple_of(ENTRIES_PER_TIMING);
         if is_timed && !self.entries.is_empty() && (self.is_late)() {
             self.entries = &[];
@@ -152,7 +153,8 @@ impl Applier<'_, '_> {
         command: &[u8],
         apply: &mut ApplyCommand<'_, M>,
     ) -> Result<Bytes, Error> {
-        let (entry, ticket) = (self.state.applied, self.cursor.ticket(self.state.applied));
+        let entry = self.state.applied;
+        let ticket = self.cursor.ticket(self.state.applied);
         let is_awaited = ticket.is_some() || self.cursor.tickets.is_none();
         self.encoded.clear();
         let has_answer = !self.around.reflects(entry.index)

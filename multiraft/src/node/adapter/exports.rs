@@ -53,9 +53,10 @@ impl ExportRequests {
     }
 
     pub(super) fn take(&self) -> Vec<(GroupId, Sender<Page>)> {
-        match self.is_any() && self.is_any.swap(false, Ordering::Acquire) {
-            true => std::mem::take(&mut lock(&self.waiting)),
-            false => Vec::new(),
+        if self.is_any() && self.is_any.swap(false, Ordering::Acquire) {
+            std::mem::take(&mut lock(&self.waiting))
+        } else {
+            Vec::new()
         }
     }
 }
@@ -152,7 +153,9 @@ impl Export {
         } else if self.next == END_KEY {
             return Page::End;
         }
-        let (mut page, mut bytes, mut end) = (BTreeMap::new(), 0, END_KEY.to_vec());
+        let mut page = BTreeMap::new();
+        let mut bytes = 0;
+        let mut end = END_KEY.to_vec();
         rows.scan(self.group, &self.next, END_KEY, &mut |key, value| {
             if bytes >= PAGE_BYTES {
                 end = key.to_vec();

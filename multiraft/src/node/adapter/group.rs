@@ -140,7 +140,8 @@ impl<M: Machine> Group<M> {
             pieces += 1;
         }
         (pieces..self.pieces).for_each(|number| rows.delete(self.state.id, &piece_key(number)));
-        (self.pieces, self.state.is_saved) = (pieces, true);
+        self.pieces = pieces;
+        self.state.is_saved = true;
         Ok(())
     }
 
@@ -188,9 +189,10 @@ impl<M: Machine> Group<M> {
                 cursor,
                 encoded: Vec::new(),
             };
-            match needs_machine {
-                true => self.machine.apply_batch(&mut Batch { source: &mut applier }),
-                false => applier.apply_next::<M>(entry, action, &mut |_, _| unreachable!("no command runs")),
+            if needs_machine {
+                self.machine.apply_batch(&mut Batch { source: &mut applier });
+            } else {
+                applier.apply_next::<M>(entry, action, &mut |_, _| unreachable!("no command runs"));
             }
             cursor = applier.cursor;
             if cursor.applied == before {

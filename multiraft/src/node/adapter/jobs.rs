@@ -94,7 +94,8 @@ impl<M: Machine> JobMachine for AdapterSlot<M> {
                 if at > 0 && is_late() {
                     break;
                 }
-                let (tickets, before) = (&job.tickets[write.tickets.clone()], job.answers.len());
+                let tickets = &job.tickets[write.tickets.clone()];
+                let before = job.answers.len();
                 let cursor = Cursor::new(&write.entries, Some(tickets), &mut job.answers, &mut is_late);
                 adapter.apply_from(write.group, cursor);
                 write.applied = job.answers.len() - before;

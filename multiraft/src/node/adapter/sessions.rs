@@ -101,7 +101,8 @@ impl Sessions {
         session.keep_last(session.next.saturating_sub(sequence.oldest));
         let fits = session.bytes.len() + answer.len() <= ANSWER_BYTES_MAX;
         session.push(if fits { answer } else { &[] });
-        (session.next, session.used) = (session.next + 1, index);
+        session.next += 1;
+        session.used = index;
         if !self.changed.contains(&sequence.session) {
             self.changed.insert(sequence.session);
         }
@@ -119,7 +120,8 @@ impl Sessions {
     }
 
     pub(super) fn load(rows: &dyn Rows, group: GroupId) -> Result<Sessions, Cause> {
-        let (mut sessions, mut is_damaged) = (Sessions::default(), false);
+        let mut sessions = Sessions::default();
+        let mut is_damaged = false;
         rows.scan(group, &[ROW_PREFIX], &[ROW_PREFIX + 1], &mut |key, value| {
             let id = key[1..].try_into().ok().map(u128::from_be_bytes);
             let found = id.zip(Session::decode(Bytes::copy_from_slice(value)));
@@ -127,9 +129,10 @@ impl Sessions {
             sessions.open.extend(found);
             ControlFlow::Continue(())
         });
-        match is_damaged {
-            true => Err("the row of a session is damaged".into()),
-            false => Ok(sessions),
+        if is_damaged {
+            Err("the row of a session is damaged".into())
+        } else {
+            Ok(sessions)
         }
     }
 }
@@ -190,7 +193,8 @@ mod tests {
 
     #[test]
     fn answers_are_kept_until_the_client_has_them_and_survive_a_restart() {
-        let (mut sessions, mut rows) = (Sessions::default(), MemRows::new(MemDisk::default()));
+        let mut sessions = Sessions::default();
+        let mut rows = MemRows::new(MemDisk::default());
         let large = Bytes::from(vec![7; ANSWER_BYTES_MAX]);
         sessions.open(9, 1);
         for (number, oldest, answer) in [(0, 0, "zero".into()), (1, 1, "one".into()), (2, 1, large)] {
@@ -215,7 +219,8 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_session_makes_room() {
-        let (mut sessions, mut rows) = (Sessions::default(), MemRows::new(MemDisk::default()));
+        let mut sessions = Sessions::default();
+        let mut rows = MemRows::new(MemDisk::default());
         (0..SESSIONS_MAX as u64).for_each(|id| sessions.open(id.into(), id));
         sessions.record(sequence(0, 0, 0), 9000, b"ok");
         sessions.save(&mut rows, GroupId(1));

@@ -61,7 +61,8 @@ impl GroupState {
 
     /// Stops the node, because skipping the current entry would make this replica diverge.
     pub(super) fn cannot_apply(&self, fatal: &FatalHandler, why: &dyn std::fmt::Display) -> ! {
-        let (entry, group) = (self.applied, self.id);
+        let entry = self.applied;
+        let group = self.id;
         let message = format!(
             "cannot apply committed entry {entry} of {group}: {why}; no data is lost: start a version of \
              the program that knows the command"

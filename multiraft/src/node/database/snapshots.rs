@@ -43,7 +43,8 @@ impl Preamble {
 
     pub(in crate::node) fn decode(piece: &[u8]) -> Option<Preamble> {
         let mut rest = piece.strip_prefix(MAGIC)?;
-        let (index, bytes) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
+        let index = rest.try_get_u64().ok()?;
+        let bytes = rest.try_get_u64().ok()?;
         rest.is_empty().then_some(Preamble { index, bytes })
     }
 }
@@ -261,7 +262,8 @@ impl SnapshotWriter for Writer {
         let copy = self.copy.filter(|copy| copy.missing == 0);
         let copy = copy.ok_or("the copy of the database is incomplete")?;
         let staged = self.stored.finish()?;
-        let (databases, group) = (&self.transfer.databases, self.transfer.group);
+        let databases = &self.transfer.databases;
+        let group = self.transfer.group;
         // A forced removal must know that the database may not match this node's log, even after a crash. The
         // exact index of the copy is known only after the import.
         let record = |index| self.roster.upgrade().ok_or(STOPPED)?.record_import(group, index);

@@ -47,10 +47,14 @@ fn open(path: &Path) -> io::Result<Decoder<BufReader<File>>> {
 }
 
 fn verify(path: PathBuf) -> io::Result<VerifiedExport> {
-    let (mut decoder, mut head, mut machine) = (open(&path)?, None, None::<Vec<u8>>);
-    let (mut blocks, mut block_bytes_max) = (0, 0);
+    let mut decoder = open(&path)?;
+    let mut head = None;
+    let mut machine = None::<Vec<u8>>;
+    let mut blocks = 0;
+    let mut block_bytes_max = 0;
     while let Some((_, block)) = decoder.next()? {
-        (blocks, block_bytes_max) = (blocks + 1, block.len().max(block_bytes_max));
+        blocks += 1;
+        block_bytes_max = block.len().max(block_bytes_max);
         match Block::parse(&block) {
             Some(Block::Head(found)) => head = Some(found),
             Some(Block::Rows(fragments)) => {
@@ -83,7 +87,8 @@ impl Shared {
     /// read is not routed, because another node's answer would say nothing about this replica.
     pub(super) async fn catch_up(&self, group: GroupId, timeout: Duration) -> Result<(), Error> {
         let attempts = async {
-            let (raft, mut pauses) = (self.rafts.of(group), Pauses::new());
+            let raft = self.rafts.of(group);
+            let mut pauses = Pauses::new();
             while raft.read_as(Bytes::new(), ReadPolicy::Here).await.is_err() {
                 if self.status(group).await.is_none() {
                     self.runs()?;
@@ -117,7 +122,8 @@ impl Shared {
             Page::Failed(why) => return Err(Error::Invalid(why.to_owned())),
             page => unreachable!("an export starts with its head, not with {page:?}"),
         };
-        let (failed, target) = (|why| file_error("write", path, &why), path.to_owned());
+        let failed = |why| file_error("write", path, &why);
+        let target = path.to_owned();
         let writer = self
             .background
             .blocking(move || ExportWriter::begin(&target, head));
@@ -165,9 +171,8 @@ impl Shared {
 impl VerifiedExport {
     /// Replicates the blocks that the group does not have yet.
     pub(super) async fn import(self, route: &Route) -> Result<(), Error> {
-        let (background, failed) = (&route.shared.background, |why| {
-            file_error("read", &self.path, &why)
-        });
+        let background = &route.shared.background;
+        let failed = |why| file_error("read", &self.path, &why);
         let path = self.path.clone();
         let mut decoder = background.blocking(move || open(&path)).await.map_err(failed)?;
         let mut needed = Some(0);

@@ -58,7 +58,8 @@ impl ExportWriter {
     /// Returns an error if the key is longer than 512 KiB, the value has 64 MiB or more, or the file cannot
     /// be written.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> io::Result<()> {
-        let (key, value) = (stored(key.as_ref()), value.as_ref());
+        let key = stored(key.as_ref());
+        let value = value.as_ref();
         if key.len() + value.len() >= 64 << 20 {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,

@@ -131,7 +131,8 @@ async fn a_query_sees_time_pass_in_an_idle_group() {
 #[tokio::test]
 async fn many_groups_quiesce_on_several_workers_and_each_has_its_own_state() {
     let mut cluster = Cluster::of(0);
-    (cluster.options.workers, cluster.options.raft.rests) = (3, true);
+    cluster.options.workers = 3;
+    cluster.options.raft.rests = true;
     (1..=3).for_each(|id| cluster.start(id));
     let groups = || (1..=60).map(GroupId);
     for group in groups() {
@@ -163,7 +164,8 @@ async fn status_and_metrics_are_json() {
 #[test]
 fn all_invalid_options_are_reported_at_once() {
     let mut options = Options::default();
-    (options.workers, options.raft.heartbeat_interval) = (0, Duration::MAX);
+    options.workers = 0;
+    options.raft.heartbeat_interval = Duration::MAX;
     let builder = Builder::new(NodeId(0), MemDisk::default(), MemNetwork::new(), |_| {
         Diary::default()
     });

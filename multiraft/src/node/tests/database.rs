@@ -102,7 +102,8 @@ fn raft(node: &Node<Appender>) -> Raft<Appender> {
 
 #[tokio::test]
 async fn each_command_applies_once_whether_or_not_a_crash_loses_unsynced_data() {
-    let (site, network) = (Site::new(1), MemNetwork::new());
+    let site = Site::new(1);
+    let network = MemNetwork::new();
     let mut node = site.start(&network).unwrap();
     raft(&node).found(ids([1])).await.unwrap();
     for round in 0..4 {
@@ -139,7 +140,8 @@ async fn each_command_applies_once_whether_or_not_a_crash_loses_unsynced_data() 
 
 #[tokio::test]
 async fn a_new_member_gets_a_copy_that_is_ahead_of_its_snapshot() {
-    let (sites, network) = ([1, 2].map(Site::new), MemNetwork::new());
+    let sites = [1, 2].map(Site::new);
+    let network = MemNetwork::new();
     // The new member's database has leftovers with a high index, which must not survive.
     sites[1]
         .numbers
@@ -149,7 +151,8 @@ async fn a_new_member_gets_a_copy_that_is_ahead_of_its_snapshot() {
     let [one, two] = nodes.each_ref().map(raft);
     one.found(ids([1])).await.unwrap();
     // The copy is larger than one piece of a snapshot.
-    let (session, first) = (one.session(), u64::MAX - 40_000);
+    let session = one.session();
+    let first = u64::MAX - 40_000;
     sites[0]
         .numbers
         .with(|current, _| current.1.extend(first..first + 35_000))
@@ -190,7 +193,8 @@ async fn a_new_member_gets_a_copy_that_is_ahead_of_its_snapshot() {
 
 #[tokio::test]
 async fn a_group_is_not_forced_to_reuse_indexes_that_a_database_has_applied() {
-    let (sites, network) = ([1, 2].map(Site::new), MemNetwork::new());
+    let sites = [1, 2].map(Site::new);
+    let network = MemNetwork::new();
     let nodes = sites.each_ref().map(|site| site.start(&network).unwrap());
     raft(&nodes[0]).found(ids([1, 2])).await.unwrap();
     raft(&nodes[0]).read_as((), ReadPolicy::Here).await.unwrap();
@@ -205,21 +209,26 @@ async fn a_group_is_not_forced_to_reuse_indexes_that_a_database_has_applied() {
 
 #[test]
 fn a_slow_export_keeps_its_stream_alive_and_is_not_started_twice() {
-    let (site, (stored, sink)) = (Site::new(1), (MemDisk::default(), Site::new(2)));
+    let site = Site::new(1);
+    let stored = MemDisk::default();
+    let sink = Site::new(2);
     let open = |site: &Site| {
         let directory = site.copies.path().to_owned();
         Arc::new(Databases::open(Box::new(site.numbers.clone()), directory, Default::default()).unwrap())
     };
-    let (databases, receiving) = (open(&site), open(&sink));
+    let databases = open(&site);
+    let receiving = open(&sink);
     databases.opened(GROUP, 0);
-    let (log, databases) = (stored.storage(0), Some(databases));
+    let log = stored.storage(0);
+    let databases = Some(databases);
     let mut log = DatabaseLog { log, databases };
     let staging = DatabaseStaging {
         staging: Arc::new(stored),
         databases: Arc::downgrade(&receiving),
         roster: Default::default(),
     };
-    let (mut reader, mut writer) = (log.snapshot(GROUP), staging.stage_for(GROUP).unwrap());
+    let mut reader = log.snapshot(GROUP);
+    let mut writer = staging.stage_for(GROUP).unwrap();
     assert!(staging.stage_for(GROUP).is_err());
 
     let blocked = site.numbers.0.lock().unwrap();
@@ -235,7 +244,8 @@ fn a_slow_export_keeps_its_stream_alive_and_is_not_started_twice() {
 fn a_hung_database_does_not_keep_a_bootstrap_from_timing_out() {
     let site = Site::new(1);
     let node = site.start(&MemNetwork::new()).unwrap();
-    let (raft, _hung) = (raft(&node).with_timeout(BRIEFLY), site.numbers.0.lock().unwrap());
+    let raft = raft(&node).with_timeout(BRIEFLY);
+    let _hung = site.numbers.0.lock().unwrap();
     let founded = disks::in_time(async move { raft.found(ids([1])).await });
     assert!(matches!(founded, Err(Error::Unavailable(_))), "{founded:?}");
 }

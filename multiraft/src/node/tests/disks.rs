@@ -123,7 +123,8 @@ async fn a_node_that_missed_a_start_learns_of_it_from_its_peers() {
 #[tokio::test]
 async fn only_one_of_two_disjoint_founder_lists_founds_the_group() {
     let cluster = Cluster::of(2);
-    let (one, two) = (cluster.raft(1), cluster.raft(2));
+    let one = cluster.raft(1);
+    let two = cluster.raft(2);
     let (first, second) = tokio::join!(one.found(ids([1])), two.found(ids([2])));
     assert!(first.is_ok() != second.is_ok(), "{first:?} {second:?}");
     assert_error(first.and(second), "exists");
@@ -311,7 +312,8 @@ pub(super) fn in_time<T: Send + 'static>(call: impl Future<Output = T> + Send + 
 
 #[test]
 fn a_hung_store_does_not_switch_off_the_timeouts() {
-    let (mut cluster, store) = (Cluster::of(2), GatedStore::default());
+    let mut cluster = Cluster::of(2);
+    let store = GatedStore::default();
     cluster.options.timeout = BRIEFLY;
     let storage = CustomStorage::new(store.clone());
     let builder = Builder::new(NodeId(3), storage, cluster.network.clone(), |_| Diary::default());

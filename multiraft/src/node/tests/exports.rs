@@ -9,7 +9,8 @@ use std::fs;
 
 #[tokio::test]
 async fn an_export_during_writes_founds_a_group_with_the_state_of_one_moment() {
-    let (old, directory) = (Cluster::founded(4).await, tempfile::tempdir().unwrap());
+    let old = Cluster::founded(4).await;
+    let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("export");
     let session = old.raft(1).session();
     // Each command adds one row, so a state is consistent if it has as many rows as it counted commands.
@@ -61,8 +62,10 @@ async fn an_export_during_writes_founds_a_group_with_the_state_of_one_moment() {
 
 #[tokio::test]
 async fn a_damaged_file_changes_nothing_and_an_interrupted_import_continues() {
-    let (mut cluster, directory) = (Cluster::of(1), tempfile::tempdir().unwrap());
-    let (path, large) = (directory.path().join("export"), vec![7; 1_200_000]);
+    let mut cluster = Cluster::of(1);
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("export");
+    let large = vec![7; 1_200_000];
     let mut writer = ExportWriter::create(&path, &Diary { count: 41 }, 0).unwrap();
     writer.put("large", &large).unwrap();
     writer.put("empty", "").unwrap();
@@ -82,7 +85,8 @@ async fn a_damaged_file_changes_nothing_and_an_interrupted_import_continues() {
 
     cluster.raft(1).found(ids([1])).await.unwrap();
     let route = Route::new(cluster.nodes[&1].shared.clone(), GROUP);
-    let (mut decoder, mut id) = (Decoder::new(&intact[..]).unwrap(), 0);
+    let mut decoder = Decoder::new(&intact[..]).unwrap();
+    let mut id = 0;
     while let Some((number @ 0..2, block)) = decoder.next().unwrap() {
         if let Some(Block::Head(head)) = Block::parse(&block) {
             id = head.id;
@@ -110,7 +114,8 @@ async fn a_damaged_file_changes_nothing_and_an_interrupted_import_continues() {
 
 #[tokio::test]
 async fn a_replica_that_is_cut_off_exports_only_on_explicit_request() {
-    let (cluster, directory) = (Cluster::founded(4).await, tempfile::tempdir().unwrap());
+    let cluster = Cluster::founded(4).await;
+    let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("export");
     cluster.words(3).await;
     cluster.isolate(3, true);

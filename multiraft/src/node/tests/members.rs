@@ -5,7 +5,8 @@ use super::*;
 #[tokio::test]
 async fn a_node_is_learner_voter_learner_and_gone_and_every_step_can_be_repeated() {
     let cluster = Cluster::founded(4).await;
-    let (raft, four) = (cluster.raft(2), NodeId(4));
+    let raft = cluster.raft(2);
+    let four = NodeId(4);
     assert_error(raft.promote(four).await, "add it first");
     for _ in 0..2 {
         raft.add_learner(four).await.unwrap();
@@ -58,7 +59,8 @@ async fn a_group_of_one_grows_by_joins_and_keeps_its_last_voter() {
         cluster.nodes[&2].forget(NodeId(1)).await,
         "remove or replace it first",
     );
-    let (second, third) = (cluster.raft(2), cluster.raft(3));
+    let second = cluster.raft(2);
+    let third = cluster.raft(3);
     assert_eq!(tokio::join!(second.join(), third.join()), (Ok(()), Ok(())));
     cluster.stop(1);
     cluster.note(3, "without the founder").await;

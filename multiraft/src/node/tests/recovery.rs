@@ -20,14 +20,16 @@ async fn five() -> Cluster {
 #[tokio::test]
 async fn the_newest_surviving_log_continues_and_lost_nodes_stay_out() {
     let mut cluster = five().await;
-    let (lost, raft) = (ids([3, 4, 5]), cluster.raft(1).with_timeout(BRIEFLY));
+    let lost = ids([3, 4, 5]);
+    let raft = cluster.raft(1).with_timeout(BRIEFLY);
     assert_error(raft.force_remove(lost).await, "n3 is running");
     (3..=5).for_each(|id| cluster.stop(id));
     assert_error(raft.force_remove(lost).await, "n2 does not respond");
     cluster.stop(1);
     (1..=2).rev().for_each(|id| cluster.start(id));
 
-    let (one, two) = (cluster.raft(1), cluster.raft(2));
+    let one = cluster.raft(1);
+    let two = cluster.raft(2);
     let (first, second) = tokio::join!(two.force_remove(lost), one.force_remove(lost));
     assert_eq!(first.unwrap().or(second.unwrap()).unwrap().node, NodeId(1));
     assert_eq!(cluster.members(2).await, [vec![1, 2], vec![]]);

@@ -106,17 +106,16 @@ impl Drop for Trio {
 
 impl Trio {
     async fn start(runtime: Option<&Handle>) -> Trio {
-        let (network, gates) = (MemNetwork::new(), <[Arc<Gate>; 3]>::default());
+        let network = MemNetwork::new();
+        let gates = <[Arc<Gate>; 3]>::default();
         let mut options = Options {
             timeout: WAIT_TIMEOUT,
             ..Options::default()
         };
         // A job counts as hung after 6 s, and a busy machine causes no election by itself.
         options.raft.heartbeat_interval = Duration::from_millis(20);
-        (
-            options.raft.election_timeout_min,
-            options.raft.election_timeout_max,
-        ) = (BRIEFLY, BRIEFLY * 3 / 2);
+        options.raft.election_timeout_min = BRIEFLY;
+        options.raft.election_timeout_max = BRIEFLY * 3 / 2;
         let start = |(id, gate): (u64, Arc<Gate>)| {
             let make = move |_| Counter {
                 gate: gate.clone(),
@@ -190,10 +189,12 @@ async fn a_leader_stays_while_its_machine_applies_queries_or_saves() {
 #[tokio::test]
 async fn commands_commit_beside_a_busy_machine_and_then_share_a_batch() {
     let trio = Trio::start(None).await;
-    let (raft, mut writes) = (&trio.rafts[0], tokio::task::JoinSet::new());
+    let raft = &trio.rafts[0];
+    let mut writes = tokio::task::JoinSet::new();
     let commit_more = async {
         for _ in 0..20 {
-            let (before, raft) = (raft.status().await.unwrap().commit, raft.clone());
+            let before = raft.status().await.unwrap().commit;
+            let raft = raft.clone();
             writes.spawn(async move { raft.write(Step::Count).await.unwrap() });
             assert!(
                 trio.reaches(0, WAIT_TIMEOUT, |status| status.commit > before)

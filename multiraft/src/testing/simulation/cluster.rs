@@ -144,8 +144,10 @@ impl<'a, M: Machine> Cluster<'a, M> {
     /// Runs a turn and its job, or a standby turn if a job is still running.
     pub(super) fn turn(&mut self, node: usize) {
         self.time.0 += 1000;
-        let (now, until) = (self.time.now(), self.slow_until[node]);
-        let (running, node) = (&mut self.jobs[node], &mut self.nodes[node]);
+        let now = self.time.now();
+        let until = self.slow_until[node];
+        let running = &mut self.jobs[node];
+        let node = &mut self.nodes[node];
         if running.is_some() {
             node.deadline = node.worker.standby_turn(&mut node.inbox, &self.time).deadline;
         } else {
@@ -170,7 +172,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
 
     pub(super) fn deliver(&self, node: usize) {
         for outgoing in self.nodes[node].frames.try_iter() {
-            let (from, to) = (id(node), outgoing.to.0 as usize - 1);
+            let from = id(node);
+            let to = outgoing.to.0 as usize - 1;
             if self.is_linked(node, to) {
                 // Deliver only Raft messages, because the simulation has no quiescence or membership changes.
                 let messages = wire::decode(&outgoing.frame.to_bytes())
@@ -266,7 +269,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
             self.disk(node).commit_checkpoint();
             self.settle();
         }
-        let (group, index) = (GROUP, self.status(node).applied);
+        let group = GROUP;
+        let index = self.status(node).applied;
         self.nodes[node]
             .sender
             .push(Event::Control(Control::Truncate { group, index }));
@@ -295,7 +299,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
         let number = self.number;
         let payload = (self.program.command)(number);
         self.commands.insert(number, payload.clone());
-        let (group, sink) = (GROUP, self.clerk.clone());
+        let group = GROUP;
+        let sink = self.clerk.clone();
         let ticket = Ticket { sink, number };
         self.nodes[node.unwrap_or(first)].sender.push(Event::Propose {
             group,

@@ -22,7 +22,8 @@ pub(crate) struct Node<M: StateMachine> {
 impl<M: StateMachine> Node<M> {
     pub(crate) fn start(disk: MemDisk, machine: M, options: WorkerOptions, now: Instant) -> Self {
         let (inbox, sender) = Inbox::new(InboxLimits::default(), Arc::new(SilentBell));
-        let (frames, bulks) = (channel(), channel());
+        let frames = channel();
+        let bulks = channel();
         let wire = Wire {
             frames: frames.0,
             bulks: bulks.0,

@@ -126,9 +126,10 @@ impl<M: Machine> Checker<'_, M> {
     }
 
     fn differs(&self, what: &str, index: Index, own: &[u8], right: &[u8]) -> ! {
-        let cause = match self.loaded.is_some() && self.referee.borrow().is_deterministic() {
-            true => NOT_SAVED,
-            false => NOT_DETERMINISTIC,
+        let cause = if self.loaded.is_some() && self.referee.borrow().is_deterministic() {
+            NOT_SAVED
+        } else {
+            NOT_DETERMINISTIC
         };
         // Skip most of the common prefix, so that the message shows the difference.
         let same = own

@@ -217,7 +217,8 @@ fn groups_that_a_turn_has_no_time_for_go_first_in_the_next() {
 fn leaders_and_current_followers_do_not_wait_for_the_followers_that_catch_up() {
     for (leads, restarts) in [(true, true), (false, true), (true, false), (false, false)] {
         // Node 1 misses a write to groups 1 to 3, and also to group 4 if it is going to lead that group.
-        let (mut trio, urgent) = (Trio::led_by_first(4), GroupId(4));
+        let mut trio = Trio::led_by_first(4);
+        let urgent = GroupId(4);
         trio.cut_off.push(1);
         for group in 1..=3 + u64::from(leads) {
             trio.propose(0, GroupId(group), Tally::add(1));
@@ -230,7 +231,9 @@ fn leaders_and_current_followers_do_not_wait_for_the_followers_that_catch_up() {
         trio.cut_off.clear();
         trio.pass(Duration::from_secs(2));
         if leads {
-            let (group, target, ticket) = (urgent, birth(urgent, 1).replica, trio.ticket());
+            let group = urgent;
+            let target = birth(urgent, 1).replica;
+            let ticket = trio.ticket();
             let order = Control::Transfer {
                 group,
                 target,
@@ -386,7 +389,8 @@ fn a_cold_read_that_may_overtake_starts_its_load_at_once() {
 #[test]
 fn long_entries_are_applied_in_shorter_batches() {
     for (kib, batches) in [(1, &[20][..]), (10, &[13, 7]), (40, &[8, 8, 4])] {
-        let (mut trio, mut command) = (Trio::led_by_first(1), Tally::add(1).to_vec());
+        let mut trio = Trio::led_by_first(1);
+        let mut command = Tally::add(1).to_vec();
         command.resize(kib << 10, 0);
         for _ in 0..20 {
             trio.propose(0, GROUP, Bytes::from(command.clone()));

@@ -157,7 +157,8 @@ impl Chaos {
 
     /// Sends `node` a random control command, as a host or an operator would.
     fn order(&mut self, node: usize) {
-        let (group, other) = (self.group(), NodeId(1 + self.dice.below(NODES as u64)));
+        let group = self.group();
+        let other = NodeId(1 + self.dice.below(NODES as u64));
         let ticket = self.trio.ticket();
         let control = match self.dice.below(14) {
             0..=2 => return self.push(node, Event::Unreachable(other)),
@@ -207,7 +208,8 @@ impl Chaos {
                 self.dice.of(&changes)
             }
         };
-        let (changes, ticket) = (vec![change], self.trio.ticket());
+        let changes = vec![change];
+        let ticket = self.trio.ticket();
         let order = Control::Change {
             group,
             changes,
@@ -253,9 +255,10 @@ impl Chaos {
     }
 
     fn some(&mut self, node: usize) -> Vec<usize> {
-        match self.dice.of(&[true, false]) {
-            true => vec![node],
-            false => Vec::new(),
+        if self.dice.of(&[true, false]) {
+            vec![node]
+        } else {
+            Vec::new()
         }
     }
 

@@ -35,10 +35,8 @@ fn a_leader_whose_disk_hangs_hands_over_and_answers_all_requests() {
         trio.outcome(read),
         Some(Outcome::Refused(Refusal::NotLeader(_)))
     ));
-    let (late, more) = (
-        trio.propose(0, GROUP, Tally::add(1)),
-        trio.propose(leader, GROUP, Tally::add(1)),
-    );
+    let late = trio.propose(0, GROUP, Tally::add(1));
+    let more = trio.propose(leader, GROUP, Tally::add(1));
     trio.settle();
     assert_eq!((trio.outcome(late), trio.outcome(more)), (elsewhere, answered(2)));
 

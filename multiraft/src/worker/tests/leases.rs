@@ -6,7 +6,8 @@ impl Trio {
     /// Creates a cluster in which node 0 has reported a lease.
     fn with_lease() -> Trio {
         let mut options = WorkerOptions::default();
-        (options.replica.leases, options.replica.rests) = (true, true);
+        options.replica.leases = true;
+        options.replica.rests = true;
         let mut trio = Trio::with_options(1, options);
         trio.lead(0, 1);
         trio.pass(Duration::from_millis(200));
@@ -44,7 +45,9 @@ fn a_leader_has_no_lease_while_its_followers_may_have_applied_more() {
 #[test]
 fn a_lease_is_withdrawn_before_timeout_now_is_sent() {
     let mut trio = Trio::with_lease();
-    let (group, target, ticket) = (GROUP, ReplicaId(13), trio.ticket());
+    let group = GROUP;
+    let target = ReplicaId(13);
+    let ticket = trio.ticket();
     let worker = &mut trio.nodes[0].worker;
     worker.on_control(Control::Transfer {
         group,
@@ -73,7 +76,8 @@ fn a_confirmed_read_extends_the_lease_of_a_resting_group_without_a_gap() {
 
 #[test]
 fn a_replica_that_stops_running_loses_its_lease() {
-    let (group, lowest) = (GROUP, ReplicaId(20));
+    let group = GROUP;
+    let lowest = ReplicaId(20);
     for control in [
         Control::Stop,
         Control::Bar(group),

@@ -76,7 +76,8 @@ impl Trio {
 
     /// Delivers `notice` from node 1 to node 3, and runs a turn there.
     fn deliver_notice(&mut self, notice: Notice) {
-        let (from, notices) = (NodeId(1), vec![notice]);
+        let from = NodeId(1);
+        let notices = vec![notice];
         self.nodes[2].sender.push(Event::Notices { from, notices });
         self.turn(2);
     }
@@ -116,7 +117,8 @@ impl Trio {
     }
 
     fn order(&mut self, changes: &[MemberChange]) -> u64 {
-        let (changes, ticket) = (changes.to_vec(), self.ticket());
+        let changes = changes.to_vec();
+        let ticket = self.ticket();
         let number = ticket.number;
         self.nodes[0].sender.push(Event::Control(Control::Change {
             group: GROUP,
@@ -339,7 +341,9 @@ fn r6_a_replica_removed_before_it_learned_of_its_addition_asks_its_peers() {
     assert!(!trio.status(2, GROUP).membership.nodes.contains_key(&id(3)));
     // This `Ask` must get no `Gone` from a member in the same term, because such a member may not have
     // applied the entry that added the replica yet.
-    let (from, to, saying) = (id(3), id(1), Saying::Ask { last: trio.horizon() });
+    let from = id(3);
+    let to = id(1);
+    let saying = Saying::Ask { last: trio.horizon() };
     let ask = Notice {
         group: GROUP,
         from,
@@ -348,7 +352,8 @@ fn r6_a_replica_removed_before_it_learned_of_its_addition_asks_its_peers() {
     };
     trio.order(&[MemberChange::Remove(id(3))]);
     trio.pass(Duration::from_secs(1));
-    let (from, notices) = (NodeId(3), vec![ask]);
+    let from = NodeId(3);
+    let notices = vec![ask];
     trio.nodes[0].wire.frames.lock().unwrap().clear();
     trio.nodes[0].sender.push(Event::Notices { from, notices });
     trio.turn(0);
@@ -532,7 +537,8 @@ fn a_removal_answers_pending_requests_and_drops_late_completions() {
 #[test]
 fn an_uninitialized_replica_on_a_hanging_disk_does_not_keep_the_worker_busy() {
     let mut trio = founded();
-    (trio.cut_off, trio.hanging) = (vec![2], vec![2]);
+    trio.cut_off = vec![2];
+    trio.hanging = vec![2];
     trio.deliver_notice(contact(id(3)));
     trio.deliver_message(vote(id(1), id(3)));
     // `pass` panics if a timer keeps a worker busy at any step of this period.
@@ -568,7 +574,8 @@ fn left_behind(is_voter: bool, is_barred: bool) -> Trio {
         base: EntryId::new(5, 100),
         ..birth(GROUP, 1)
     };
-    let (group, lowest) = (GROUP, replica);
+    let group = GROUP;
+    let lowest = replica;
     trio.nodes[0]
         .sender
         .push(Event::Control(Control::Remove { group, lowest }));

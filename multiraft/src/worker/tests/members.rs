@@ -29,7 +29,8 @@ fn duo() -> Trio {
 
 impl Trio {
     pub(super) fn change(&mut self, node: usize, changes: &[MemberChange]) -> u64 {
-        let (changes, ticket) = (changes.to_vec(), self.ticket());
+        let changes = changes.to_vec();
+        let ticket = self.ticket();
         let order = Control::Change {
             group: GROUP,
             changes,
@@ -206,8 +207,10 @@ fn a_read_for_which_a_follower_never_becomes_ready_is_refused() {
     let Message::ReadIndex { request } = question.envelope.message else {
         panic!("{question:?}");
     };
-    let (from, to) = (question.envelope.to, question.envelope.from);
-    let (index, term) = (trio.status(0, GROUP).commit, question.envelope.term);
+    let from = question.envelope.to;
+    let to = question.envelope.from;
+    let index = trio.status(0, GROUP).commit;
+    let term = question.envelope.term;
     let reply = GroupMessage {
         group: GROUP,
         envelope: raft_core::Envelope {

@@ -9,7 +9,8 @@ impl Trio {
     /// Creates a cluster of quiescent groups that node 0 leads. Only `nodes` have node leases.
     fn with_node_leases(groups: u64, nodes: std::ops::Range<usize>) -> Trio {
         let mut options = WorkerOptions::default();
-        (options.replica.leases, options.replica.rests) = (true, true);
+        options.replica.leases = true;
+        options.replica.rests = true;
         let mut trio = Trio::with_options(groups, options);
         nodes.for_each(|node| trio.turn_on_node_leases(node));
         trio.lead(0, groups);
@@ -21,7 +22,9 @@ impl Trio {
     }
 
     fn turn_on_node_leases(&mut self, node: usize) {
-        let (now, options, node) = (self.clock.now(), &self.options.replica, &mut self.nodes[node]);
+        let now = self.clock.now();
+        let options = &self.options.replica;
+        let node = &mut self.nodes[node];
         node.neighbours = Arc::new(Neighbours::new(now.0 + 1, 1, options).with_node_leases(now, options));
         node.worker.watch(Arc::clone(&node.neighbours), 0);
     }
@@ -230,7 +233,8 @@ fn bound_followers_replace_a_leader_whose_node_keeps_asking_for_pledges() {
     let restart: fn(&mut Trio) = |trio| {
         trio.crash(0);
         trio.turn_on_node_leases(0);
-        let (group, delay) = (GROUP, 3600 * SECOND);
+        let group = GROUP;
+        let delay = 3600 * SECOND;
         trio.nodes[0]
             .sender
             .push(Event::Control(Control::Delay { group, delay }));

@@ -127,9 +127,10 @@ fn a_snapshot_starts_over_if_the_receiver_has_restarted_or_timed_out() {
     for restarts in [true, false] {
         let (mut trio, stream) = Trio::with_open_stream();
         stream.break_off();
-        match restarts {
-            true => trio.crash(2),
-            false => trio.pass(SNAPSHOT_STALL_TIMEOUT + SECOND),
+        if restarts {
+            trio.crash(2);
+        } else {
+            trio.pass(SNAPSHOT_STALL_TIMEOUT + SECOND);
         }
         assert_eq!(trio.open_stream().err(), Some(None));
         trio.assert_starts_over();

@@ -71,7 +71,8 @@ fn remove(name: &str) -> Edit {
 
 #[test]
 fn both_passwords_work_during_a_rotation() {
-    let (mut cluster, cli) = (Cluster::new(), native("cli"));
+    let mut cluster = Cluster::new();
+    let cli = native("cli");
     cluster.set(&cli, rules("app", "on >old")).unwrap();
     cluster.set(&cli, rules("app", ">new")).unwrap();
     assert!(cluster.accepts("app", "old") && cluster.accepts("app", "new") && !cluster.accepts("app", ""));
@@ -88,7 +89,8 @@ fn both_passwords_work_during_a_rotation() {
 
 #[test]
 fn logins_end_when_a_user_is_disabled_recreated_or_given_only_new_passwords() {
-    let (mut cluster, cli) = (Cluster::new(), native("cli"));
+    let mut cluster = Cluster::new();
+    let cli = native("cli");
     let redis = Actor {
         port: Port::Redis,
         certificate: None,
@@ -121,7 +123,8 @@ fn logins_end_when_a_user_is_disabled_recreated_or_given_only_new_passwords() {
 
 #[test]
 fn the_default_user_starts_from_the_options_and_nopass_needs_a_trusted_connection() {
-    let (mut cluster, cli) = (Cluster::new(), native("cli"));
+    let mut cluster = Cluster::new();
+    let cli = native("cli");
     cluster.set(&cli, rules("default", "-flushall")).unwrap();
     assert!(cluster.accepts("default", "option") && cluster.0.without_login(true).is_none());
     cluster.set(&cli, rules("default", "nopass")).unwrap();
@@ -153,7 +156,8 @@ fn an_error_names_the_rule_but_never_a_password() {
 
 #[test]
 fn a_certificate_that_lost_its_user_does_not_become_an_admin() {
-    let (mut cluster, cli) = (Cluster::new(), native("cli"));
+    let mut cluster = Cluster::new();
+    let cli = native("cli");
     cluster.set(&cli, rules("oncall", "on")).unwrap();
     assert_eq!(cluster.0.judge(&certificate("oncall")), Judgement::Unnamed);
     cluster.set(&cli, with_role("oncall", Role::Viewer)).unwrap();
@@ -189,7 +193,8 @@ fn a_certificate_that_lost_its_user_does_not_become_an_admin() {
 
 #[test]
 fn the_last_admin_cannot_be_lost() {
-    let (mut cluster, cli) = (Cluster::new(), native("cli"));
+    let mut cluster = Cluster::new();
+    let cli = native("cli");
     assert_eq!(
         cluster.set(&cli, with_role("cli", Role::Viewer)),
         Err(EditErrorKind::Conflict)

@@ -133,16 +133,18 @@ impl State {
         self.open
             .end
             .advance(&covered.start, covered.end.as_deref(), page.version.min(target));
-        Ok(match page.is_current || page.version >= target {
-            true => span.after(covered.end),
-            false => span.after(Some(covered.start)),
+        Ok(if page.is_current || page.version >= target {
+            span.after(covered.end)
+        } else {
+            span.after(Some(covered.start))
         })
     }
 
     /// Returns the changes up to `cut`, and continues at the positions of that cut.
     pub(super) async fn seal(&mut self, cut: &Cut) -> Result<Interval> {
         self.check()?;
-        let (gaps, lost) = (gaps(cut, &self.scope), self.lost_within(cut));
+        let gaps = gaps(cut, &self.scope);
+        let lost = self.lost_within(cut);
         let mut end = cursor_of(cut, &self.scope);
         let unchanged = self.open.lost.complement(gaps.spans());
         for position in self.open.start.positions() {

@@ -65,7 +65,8 @@ async fn seal(state: &mut State, cut: &Cut) -> Interval {
 
 /// Writes the changes of `interval` to a part, and describes the records of that part.
 async fn shown(interval: &Interval, cut: &Cut) -> Vec<String> {
-    let (fixture, id) = (Fixture::new(), BackupId::incremental(1));
+    let fixture = Fixture::new();
+    let id = BackupId::incremental(1);
     let mut writer = PartWriter::new(&fixture.repository, &fixture.encryption, &id, "1");
     let changes = interval.changes.at(cut);
     changes
@@ -73,10 +74,8 @@ async fn shown(interval: &Interval, cut: &Cut) -> Vec<String> {
         .await
         .unwrap();
     let part = writer.finish().await.unwrap().remove(0);
-    let (mut reader, mut shown) = (
-        PartReader::open(&fixture.repository, &id, &part, None),
-        Vec::new(),
-    );
+    let mut reader = PartReader::open(&fixture.repository, &id, &part, None);
+    let mut shown = Vec::new();
     while let Some(Record { key, state, .. }) = reader.next().await.unwrap() {
         let key = key.escape_ascii();
         shown.push(match state {
@@ -99,7 +98,8 @@ async fn shown(interval: &Interval, cut: &Cut) -> Vec<String> {
 
 #[tokio::test]
 async fn an_unchanged_range_needs_no_request_but_has_its_pending_changes() {
-    let (mut state, mut cut) = (state_at(&[], &[7]), cut_of::<&str>(&[], &[7]));
+    let mut state = state_at(&[], &[7]);
+    let mut cut = cut_of::<&str>(&[], &[7]);
     cut.pending = vec![put("a", 0, Some(cut.time_ms + 1)), put("b", 0, Some(cut.time_ms))];
     assert_eq!(
         shown(&seal(&mut state, &cut).await, &cut).await,
@@ -109,7 +109,8 @@ async fn an_unchanged_range_needs_no_request_but_has_its_pending_changes() {
 
 #[tokio::test]
 async fn the_last_change_up_to_the_cut_counts_even_if_the_range_has_merged_and_splits() {
-    let (state, mut cut) = (&mut state_at(&["g"], &[1, 3]), cut_of::<&str>(&[], &[9]));
+    let state = &mut state_at(&["g"], &[1, 3]);
+    let mut cut = cut_of::<&str>(&[], &[9]);
     cut.pending = vec![put("b", 0, None)];
     step(state, NO_TARGET, &[("", 1), ("g", 3)], page("~", 2, &[("b", 2)])).await;
     step(
@@ -142,7 +143,8 @@ async fn the_last_change_up_to_the_cut_counts_even_if_the_range_has_merged_and_s
 
 #[tokio::test]
 async fn an_overflow_loses_only_its_span_and_stays_lost_until_a_backup_has_stored_it() {
-    let (state, cut) = (&mut state_at(&[], &[1]), cut_of::<&str>(&[], &[5]));
+    let state = &mut state_at(&[], &[1]);
+    let cut = cut_of::<&str>(&[], &[5]);
     step(state, NO_TARGET, &[("", 1)], page("~", 3, &[("a", 2), ("z", 3)])).await;
     let left = KEYS.before(b"g").unwrap();
     let request = state.request(&left, 5).unwrap();
@@ -168,7 +170,8 @@ async fn the_changes_of_a_collection_add_up_across_an_interval_that_was_put_back
             part: (*part).into(),
             value: exists.then(Bytes::new),
         });
-        let (head, members) = ("head".into(), members.collect());
+        let head = "head".into();
+        let members = members.collect();
         event(
             key,
             0,
@@ -180,7 +183,8 @@ async fn the_changes_of_a_collection_add_up_across_an_interval_that_was_put_back
             },
         )
     };
-    let (state, mut cut) = (&mut state_at(&[], &[1]), cut_of::<&str>(&[], &[1]));
+    let state = &mut state_at(&[], &[1]);
+    let mut cut = cut_of::<&str>(&[], &[1]);
     cut.pending = vec![
         change("a", true, &[("1", true), ("2", true)]),
         change("b", false, &[("1", true)]),
@@ -201,7 +205,8 @@ async fn the_changes_of_a_collection_add_up_across_an_interval_that_was_put_back
 
 #[tokio::test]
 async fn the_changes_in_a_gap_of_the_cut_wait_for_a_later_interval() {
-    let (state, mut cut) = (&mut state_at(&[], &[1]), cut_of(&["g"], &[3, 3]));
+    let state = &mut state_at(&[], &[1]);
+    let mut cut = cut_of(&["g"], &[3, 3]);
     step(state, NO_TARGET, &[("", 1)], page("~", 3, &[("a", 2), ("z", 3)])).await;
     cut.ranges.remove(0);
     let interval = seal(state, &cut).await;
@@ -231,7 +236,8 @@ fn a_round_polls_the_busy_ranges_and_the_others_take_turns() {
     let borders: Vec<String> = (1..1000).map(|number| format!("{number:03}")).collect();
     let mut state = state_at(&[], &[1]);
     state.lanes = lanes(&cut_of(&borders, &[1; 1000]), &Scope::All);
-    let (busy, mut turn) = (SpanSet::from_iter([state.lanes[500].span.clone()]), 0);
+    let busy = SpanSet::from_iter([state.lanes[500].span.clone()]);
+    let mut turn = 0;
     let mut polled = SpanSet::default();
     for _ in 0..state.lanes.len().div_ceil(QUIET_RANGES_PER_ROUND) {
         let due = state.due_lanes(&busy, &mut turn);

@@ -147,7 +147,9 @@ impl Cluster {
     where
         F: Future<Output = Result<T, SpanError>>,
     {
-        let (mut attempt, mut backoff, mut first_failure) = (0, BACKOFF_MIN, None);
+        let mut attempt = 0;
+        let mut backoff = BACKOFF_MIN;
+        let mut first_failure = None;
         loop {
             let mut client = self.connection(preferred, attempt);
             // If the node fails during the attempt, a read must not wait for the return of that node.
@@ -164,7 +166,8 @@ impl Cluster {
             }
             // pace: the jitter keeps two cuts that have collided from colliding again.
             tokio::time::sleep(jittered(backoff)).await;
-            (attempt, backoff) = (attempt + 1, BACKOFF_MAX.min(backoff * 2));
+            attempt += 1;
+            backoff = BACKOFF_MAX.min(backoff * 2);
         }
     }
 

@@ -101,12 +101,13 @@ fn within(fences: &[Fence], scope: &Scope) -> Vec<LeftOut> {
 /// Returns `true` if `left_out`, which is the result of [`within`], has all keys of `scope`.
 fn covers(left_out: &[LeftOut], scope: &Scope) -> bool {
     scope.spans().into_iter().all(|span| {
-        let rest = left_out
-            .iter()
-            .try_fold(span, |rest, part| match part.span.start == rest.start {
-                true => rest.after(part.span.end.clone()),
-                false => Some(rest),
-            });
+        let rest = left_out.iter().try_fold(span, |rest, part| {
+            if part.span.start == rest.start {
+                rest.after(part.span.end.clone())
+            } else {
+                Some(rest)
+            }
+        });
         rest.is_none()
     })
 }
@@ -117,7 +118,8 @@ mod tests {
     use flotilla_client::protocol::spans::FenceState;
 
     fn segment(start: &'static str, end: &'static str, fence: Option<&str>) -> Segment {
-        let (start, end) = (start.into(), Some(end.into()));
+        let start = start.into();
+        let end = Some(end.into());
         Segment {
             span: KeySpan { start, end },
             feeds: Vec::new(),
@@ -134,7 +136,8 @@ mod tests {
             segment("b3", "b4", None),
             segment("b4", "c", Some("two")),
         ];
-        let (fences, database) = (joined(segments.clone()), 0);
+        let fences = joined(segments.clone());
+        let database = 0;
         assert_eq!(fences.len(), 3);
         for (prefix, parts, name) in [
             ("a", 2, Some("one")),

@@ -42,7 +42,8 @@ impl Scope {
         let Scope::Prefix { database, prefix } = self else {
             return KeySpan::ALL;
         };
-        let (spans, start) = (self.spans(), stored_key(*database, prefix));
+        let spans = self.spans();
+        let start = stored_key(*database, prefix);
         let end = spans.last().map_or(Some(start.clone()), |last| last.end.clone());
         KeySpan { start, end }
     }

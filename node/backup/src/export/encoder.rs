@@ -156,7 +156,9 @@ mod tests {
             name: String::new(),
         };
         (&input.file).write_all(bytes).unwrap();
-        let (mut encoder, mut members, mut settings) = (Encoder::new(form), Vec::new(), Settings::default());
+        let mut encoder = Encoder::new(form);
+        let mut members = Vec::new();
+        let mut settings = Settings::default();
         settings.limits.value_bytes = 100;
         let read = input.read(&settings, &mut |_, item| {
             let Item::Entry(mut entry) = item else {
@@ -182,7 +184,8 @@ mod tests {
     #[test]
     fn all_types_keep_their_elements_through_both_forms() {
         for length in [1, 100, 10_000] {
-            let (file, lines) = (sample_file(length), converted(&sample_file(length), Form::Lines));
+            let file = sample_file(length);
+            let lines = converted(&sample_file(length), Form::Lines);
             let again = converted(&lines, Form::Rdb);
             assert_eq!(again.len(), file.len());
             assert!(

@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn the_pause_doubles_up_to_its_limit() {
-        let (mut backoff, now) = (Backoff::default(), Instant::now());
+        let mut backoff = Backoff::default();
+        let now = Instant::now();
         let mut pause = |every| {
             backoff.count(Duration::from_secs(every), now);
             backoff.remaining(now).map_or(0, |pause| pause.as_secs())

@@ -34,7 +34,8 @@ impl Chain {
     /// Returns the chain of the newest full backup that has a cursor. The backups of `create` have none. Returns
     /// `None` if there is no such chain, or if it is broken.
     pub(super) async fn find(repository: &Repository) -> Result<Option<Chain>> {
-        let (mut roots, now_ms) = (repository.ids().await?, crate::target::now_ms());
+        let mut roots = repository.ids().await?;
+        let now_ms = crate::target::now_ms();
         roots.retain(BackupId::is_full);
         // A chain from the future is the last choice, because it would otherwise hide all chains that followed it.
         roots.sort_by_key(|id| !id.is_future(now_ms));
@@ -62,7 +63,8 @@ impl Chain {
         let Some(newest) = readable(repository.manifest(id).await)? else {
             return Ok(None);
         };
-        (self.newest, self.incrementals) = (newest, *incrementals);
+        self.newest = newest;
+        self.incrementals = *incrementals;
         Ok(self.has_intact_files(repository, &backups).await?.then_some(self))
     }
 
@@ -111,7 +113,8 @@ impl Chain {
     /// Hashes the chain's files that were modified after their manifests, which Flotilla never does. Returns
     /// `false` if one of them is damaged.
     async fn has_intact_files(&mut self, repository: &Repository, backups: &Inspection) -> Result<bool> {
-        let (mut files, mut versions) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut versions = Vec::new();
         for (id, backup) in backups {
             let is_member = backup.origin.as_ref().is_some_and(|(root, _)| *root == self.root);
             let manifest = backup.manifest.iter().filter(|_| is_member);

@@ -56,7 +56,8 @@ impl Tail {
 
     /// Takes a cut, and writes the changes between `parent` and that cut as a new backup.
     pub(super) async fn extend(&mut self, parent: &Manifest) -> Result<Manifest, ExtendError> {
-        let (job, pause) = (self.backlog.job(), self.backlog.pause().await);
+        let job = self.backlog.job();
+        let pause = self.backlog.pause().await;
         let take = async { Ok(job.cluster.cut_around(&job.scope, false).await?) };
         let (cut, left_out) = guard(job, take).await?;
         // The IDs of a chain only grow, so all further ones would lie in the future too.
@@ -97,7 +98,8 @@ impl Tail {
         left_out: Vec<LeftOut>,
         pinned: Option<&PinnedCut>,
     ) -> Result<Manifest, ExtendError> {
-        let (job, interval) = (self.backlog.job(), pause.seal(cut).await?);
+        let job = self.backlog.job();
+        let interval = pause.seal(cut).await?;
         // Backups are ordered by their times, so a coordinator whose clock is behind must not reverse two of them.
         let id = BackupId::incremental(cut.time_ms.max(parent.time_ms() + 1));
         let write = async {
@@ -112,13 +114,11 @@ impl Tail {
             if contents.is_err() {
                 job.delete_files(&id, |_| true).await;
             }
-            let (contents, cursor) = (
-                Contents {
-                    left_out,
-                    ..contents?
-                },
-                interval.end.positions().to_vec(),
-            );
+            let contents = Contents {
+                left_out,
+                ..contents?
+            };
+            let cursor = interval.end.positions().to_vec();
             let manifest = job.manifest(&parent.cluster, &id, Some(parent.id.clone()), contents, cursor);
             job.repository.commit(&manifest).await?;
             Ok(manifest)

@@ -51,9 +51,10 @@ pub(super) fn bytes_to_copy(
     let total: u64 = cut.ranges.iter().filter_map(|range| range.bytes).sum();
     let is_too_much =
         ranges.len() == cut.ranges.len() || copied_bytes + bytes > COPIED_BYTES_MIN.max(total / 2);
-    match parent.is_encrypted() || is_too_much {
-        true => Err(ExtendError::Broken(format!("{CAUSE} ({ADVICE})"))),
-        false => Ok(bytes),
+    if parent.is_encrypted() || is_too_much {
+        Err(ExtendError::Broken(format!("{CAUSE} ({ADVICE})")))
+    } else {
+        Ok(bytes)
     }
 }
 
@@ -64,9 +65,10 @@ fn lost_ranges<'a>(cut: &'a Cut, lost: &SpanSet) -> Vec<&'a CutRange> {
 
 /// Converts an error from reading the chain. A chain that cannot be read must not be extended.
 fn unreadable(error: Error) -> ExtendError {
-    match error.is_unreadable() {
-        true => ExtendError::Broken(format!("{CAUSE}, and the chain cannot be read: {error}")),
-        false => ExtendError::Failed(error),
+    if error.is_unreadable() {
+        ExtendError::Broken(format!("{CAUSE}, and the chain cannot be read: {error}"))
+    } else {
+        ExtendError::Failed(error)
     }
 }
 
@@ -78,7 +80,8 @@ impl<'a> Overflow<'a> {
         cut: &'a PinnedCut,
         lost: &SpanSet,
     ) -> Result<Overflow<'a>, ExtendError> {
-        let (count, all) = (lost_ranges(cut.cut(), lost).len(), cut.cut().ranges.len());
+        let count = lost_ranges(cut.cut(), lost).len();
+        let all = cut.cut().ranges.len();
         (job.warn)(&format!(
             "copying all keys of {count} of {all} ranges, because {CAUSE} ({ADVICE})"
         ));

@@ -69,7 +69,8 @@ impl CommandQueue {
     /// command.
     pub(super) fn fill(&mut self, stored: u64) -> Result<bool> {
         while self.reader.position < stored && !self.is_full() {
-            let ((time_ms, bytes), end) = (self.reader.next()?, self.reader.position);
+            let (time_ms, bytes) = self.reader.next()?;
+            let end = self.reader.position;
             let malformed = |_| {
                 Error::new(
                     ErrorKind::Damaged,
@@ -130,7 +131,8 @@ impl CommandQueue {
             )
             .with_hint(hint));
         }
-        (checkpoint.offset, checkpoint.selected) = (commands[batch.commands - 1].end, batch.selected);
+        checkpoint.offset = commands[batch.commands - 1].end;
+        checkpoint.selected = batch.selected;
         checkpoint.applied_writes += applied as u64;
         checkpoint.skipped_writes += skipped.len() as u64;
         checkpoint.redo = batch

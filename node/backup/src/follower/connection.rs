@@ -219,7 +219,8 @@ impl SourceConnection {
             }),
             _ => None,
         };
-        let (position, header) = (position.ok_or_else(|| self.unexpected())?, self.line()?);
+        let position = position.ok_or_else(|| self.unexpected())?;
+        let header = self.line()?;
         // A snapshot either has a length, or ends with a random mark. Nothing follows the mark until it is
         // acknowledged.
         let mark = header.strip_prefix("$EOF:").unwrap_or_default().as_bytes();

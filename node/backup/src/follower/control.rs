@@ -115,7 +115,8 @@ impl Spool {
     /// Fails if the follower is not running, or is not connected to the source.
     pub async fn finish(&self, progress: &Progress) -> Result<Checkpoint> {
         let is_taken = || Error::new(ErrorKind::Conflict, "another `flotilla import finish` is running");
-        let (first, _request) = (self.status()?, self.lock(FINISH_LOCK)?.ok_or_else(is_taken)?);
+        let first = self.status()?;
+        let _request = self.lock(FINISH_LOCK)?.ok_or_else(is_taken)?;
         progress.set_total(first.lag_bytes());
         loop {
             let FollowerStatus {
@@ -169,7 +170,8 @@ impl Server {
     ///
     /// Fails if the source cannot be reached, or is not a single primary.
     pub fn survey(&self) -> Result<SourceSurvey> {
-        let (mut connection, mut survey) = (SourceConnection::open(self)?, SourceSurvey::default());
+        let mut connection = SourceConnection::open(self)?;
+        let mut survey = SourceSurvey::default();
         if let (_, backlog @ ..BACKLOG_BYTES_MIN) = connection.primary_state()? {
             survey.warnings.push(format!(
                 "the source keeps only {} KiB of writes for a follower that restarts: raise its repl-backlog-size",

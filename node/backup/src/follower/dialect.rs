@@ -32,7 +32,8 @@ fn number(word: &[u8]) -> Option<u16> {
 
 /// Returns the meaning of the command `words`, which the source has run in its database `selected`.
 pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings) -> Meaning<'c> {
-    let (name, target) = (words[0].to_ascii_lowercase(), settings.target_of(selected));
+    let name = words[0].to_ascii_lowercase();
+    let target = settings.target_of(selected);
     let is_imported = |word: &Bytes| {
         number(word)
             .and_then(|source| settings.target_of(source))
@@ -117,7 +118,8 @@ fn without_options(
     dropped: &[(&str, usize)],
     kept: &[(&str, usize)],
 ) -> Vec<Bytes> {
-    let (mut plain, mut rest) = (words[..first].to_vec(), &words[first..]);
+    let mut plain = words[..first].to_vec();
+    let mut rest = &words[first..];
     while let Some(option) = dropped
         .iter()
         .chain(kept)

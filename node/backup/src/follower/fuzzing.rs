@@ -12,7 +12,8 @@ use crate::import::Settings;
 /// Panics if the commands depend on the portions in which the bytes arrive.
 pub fn spool(bytes: &[u8]) -> bool {
     let parse = |portion: usize| {
-        let (mut parser, mut end) = (CommandParser::default(), 0);
+        let mut parser = CommandParser::default();
+        let mut end = 0;
         let outcome = bytes.chunks(portion).try_for_each(|bytes| {
             end += bytes.len() as u64;
             parser.push(bytes, end, 0)

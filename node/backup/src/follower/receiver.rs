@@ -74,10 +74,8 @@ impl Receiver {
     }
 
     fn reconnect(&self) -> Result<SourceConnection> {
-        let (mut connection, end) = (
-            SourceConnection::open(&self.server)?,
-            self.state.borrow().end.clone(),
-        );
+        let mut connection = SourceConnection::open(&self.server)?;
+        let end = self.state.borrow().end.clone();
         let history = connection.resume(&end)?;
         self.spool.save(HISTORY, &history)?;
         self.state.send_modify(|state| state.end.history = history);
@@ -87,7 +85,9 @@ impl Receiver {
     /// Stores commands until the connection fails or the follower ends.
     fn receive(&mut self, mut connection: SourceConnection) -> Result<()> {
         connection.set_timeout(INTERVAL)?;
-        let (mut last_read, mut due, mut bytes) = (Instant::now(), Instant::now(), Vec::new());
+        let mut last_read = Instant::now();
+        let mut due = Instant::now();
+        let mut bytes = Vec::new();
         loop {
             if due <= Instant::now() {
                 connection.send(&[b"REPLCONF", b"ACK", self.writer.end.to_string().as_bytes()])?;

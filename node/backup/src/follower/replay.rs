@@ -60,7 +60,8 @@ pub(super) fn run(client: &RowClient, writes: &[TimedWrite]) -> Result<Option<Ba
     loop {
         rows.fetch(rows.missed.take().into_iter().collect());
         rows.trial += 1;
-        let (mut workspace, mut failures) = (Workspace::new(&rows, &[]), Vec::new());
+        let mut workspace = Workspace::new(&rows, &[]);
+        let mut failures = Vec::new();
         for (at, (write, time_ms)) in writes.iter().enumerate() {
             failures.extend(failure_in(workspace.replay(write, *time_ms)).map(|error| (at, error)));
             workspace.checkpoint();

@@ -67,7 +67,9 @@ pub(super) fn read_frame(file: &mut dyn Read) -> io::Result<Option<(u64, Bytes)>
         return Ok(None);
     }
     let mut header = &frame[..];
-    let (checksum, length, time_ms) = (header.get_u32(), header.get_u32(), header.get_u64());
+    let checksum = header.get_u32();
+    let length = header.get_u32();
+    let time_ms = header.get_u64();
     file.take(length.into()).read_to_end(&mut frame)?;
     Ok((crc32fast::hash(&frame[4..]) == checksum)
         .then(|| (time_ms, Bytes::from(frame).slice(HEADER_BYTES..))))
@@ -155,9 +157,10 @@ impl SegmentReader {
             let (start, at) = self.offsets;
             let Some((time_ms, bytes)) = self.spool.with("", |_| read_frame(&mut self.file))? else {
                 *self = SegmentReader::open(&self.spool, self.position)?;
-                match self.offsets.0 > start {
-                    true => continue,
-                    false => return Err(self.spool.damaged(&name_of(start))),
+                if self.offsets.0 > start {
+                    continue;
+                } else {
+                    return Err(self.spool.damaged(&name_of(start)));
                 }
             };
             self.offsets.1 += bytes.len() as u64;
@@ -193,7 +196,8 @@ mod tests {
 
             let mut writer = SegmentWriter::open(&spool, applied).unwrap();
             assert_eq!(writer.end, applied.max(12 + kept / 20 * 4));
-            let (mut reader, mut read) = (SegmentReader::open(&spool, applied).unwrap(), Vec::new());
+            let mut reader = SegmentReader::open(&spool, applied).unwrap();
+            let mut read = Vec::new();
             stream[writer.end as usize..]
                 .chunks(7)
                 .for_each(|bytes| writer.append(bytes).unwrap());

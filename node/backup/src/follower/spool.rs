@@ -133,13 +133,14 @@ impl Spool {
                 .flatten()
                 .all(|entry| entry.file_name() == "lost+found"))
         })?;
-        match is_empty || self.exists() {
-            true => Ok(()),
-            false => Err(Error::new(
+        if is_empty || self.exists() {
+            Ok(())
+        } else {
+            Err(Error::new(
                 ErrorKind::Conflict,
                 format!("{} has other files", self.0.display()),
             )
-            .with_hint("name a new directory with --spool")),
+            .with_hint("name a new directory with --spool"))
         }
     }
 
@@ -194,9 +195,10 @@ impl Spool {
     /// Replaces the file `name` atomically. All files except `LINK` are durable afterwards.
     pub(super) fn save(&self, name: &str, value: &impl Serialize) -> Result<()> {
         let temporary = format!("{name}.new");
-        let (mut file, sync) = (self.create(&temporary)?, |file: File| {
+        let mut file = self.create(&temporary)?;
+        let sync = |file: File| {
             if name == LINK { Ok(()) } else { file.sync_all() }
-        });
+        };
         self.with(name, |path| {
             file.write_all(&encode(value))?;
             sync(file)?;
@@ -218,7 +220,8 @@ impl Spool {
     /// Returns the length of the snapshot and its last bytes, which are its checksum.
     pub(super) fn snapshot_end(&self) -> Result<(u64, [u8; 8])> {
         self.with(SNAPSHOT, |path| {
-            let (length, mut last) = (path.metadata()?.len(), [0; 8]);
+            let length = path.metadata()?.len();
+            let mut last = [0; 8];
             File::open(path)?.read_at(&mut last, length.saturating_sub(8))?;
             Ok((length, last))
         })

@@ -63,7 +63,8 @@ impl BlockDecoder {
                 self.block
                     .reserve_exact(self.block.len().clamp(32 << 10, 1 << 20));
             }
-            let (mut source, filled) = (InBuffer::around(input), self.block.len());
+            let mut source = InBuffer::around(input);
+            let filled = self.block.len();
             let remaining = self
                 .zstd
                 .run(&mut source, &mut OutBuffer::around_pos(&mut self.block, filled));
@@ -96,9 +97,10 @@ impl BlockDecoder {
 
     /// Checks that the input has ended between two frames.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        match self.start.is_empty() {
-            true => Ok(()),
-            false => Err(DecodeError::damaged("its last block is truncated")),
+        if self.start.is_empty() {
+            Ok(())
+        } else {
+            Err(DecodeError::damaged("its last block is truncated"))
         }
     }
 }

@@ -24,7 +24,8 @@ pub fn part(data: &[u8]) -> bool {
 }
 
 fn decompress(data: &[u8], chunk_bytes: usize) -> Result<Vec<u8>, DecodeError> {
-    let (mut decoder, mut content) = (BlockDecoder::new(), Vec::new());
+    let mut decoder = BlockDecoder::new();
+    let mut content = Vec::new();
     for mut chunk in data.chunks(chunk_bytes).map(Bytes::copy_from_slice) {
         while let Some(block) = decoder.decode(&mut chunk)? {
             content.extend_from_slice(&block);
@@ -42,7 +43,8 @@ pub fn records(data: &[u8]) -> bool {
     if decode_header(&mut block).is_err() {
         return false;
     }
-    let (expected, mut encoded) = (block.clone(), Vec::new());
+    let expected = block.clone();
+    let mut encoded = Vec::new();
     while !block.is_empty() {
         match Record::decode(&mut block) {
             Ok(record) => record.encode(&mut encoded),

@@ -56,9 +56,10 @@ impl BackupId {
     /// applies to all of them, because a backup whose wrong time has just come would otherwise hide the later
     /// ones.
     pub(crate) fn taken_ms(&self, written_ms: u64, has_future: bool) -> u64 {
-        match has_future {
-            true => self.time_ms.min(written_ms),
-            false => self.time_ms,
+        if has_future {
+            self.time_ms.min(written_ms)
+        } else {
+            self.time_ms
         }
     }
 

@@ -135,9 +135,10 @@ impl Index {
         let mut listed: Vec<&StoredFile> = contents.parts.iter().collect();
         described.sort_by_key(|file| &file.name);
         listed.sort_by_key(|file| &file.name);
-        match described == listed && index.counts() == contents.counts {
-            true => Ok(index),
-            false => Err("its indexes describe other parts than it lists".to_owned()),
+        if described == listed && index.counts() == contents.counts {
+            Ok(index)
+        } else {
+            Err("its indexes describe other parts than it lists".to_owned())
         }
     }
 }

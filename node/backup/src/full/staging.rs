@@ -89,7 +89,9 @@ impl Staging {
     /// `missing`, even if it fails.
     pub(super) async fn copy(&mut self, cut: &PinnedCut, missing: &mut SpanSet) -> Result<()> {
         self.discard(missing);
-        let (job, failure, mut copies) = (&self.job, Stop::default(), Vec::new());
+        let job = &self.job;
+        let failure = Stop::default();
+        let mut copies = Vec::new();
         let spans: Vec<KeySpan> = job
             .scope
             .spans()
@@ -123,12 +125,16 @@ impl Staging {
 
     /// Writes the staged keys with their `changes` to the parts of backup `id`.
     pub(super) async fn merge(&mut self, changes: CutChanges, id: &BackupId) -> Result<Vec<Part>> {
-        let (job, changes, mut merges) = (&self.job, Arc::new(changes), Vec::new());
+        let job = &self.job;
+        let changes = Arc::new(changes);
+        let mut merges = Vec::new();
         let bytes = |parts: &[Part]| parts.iter().map(|part| part.counts.bytes).sum::<u64>();
         let staged_bytes: u64 = self.staged.iter().map(|staged| bytes(&staged.parts)).sum();
         job.progress.set_total(job.progress.bytes() + staged_bytes);
         for (number, StagedSpan { span, parts }) in self.staged.drain(..).enumerate() {
-            let (folder, changes, progress) = (self.folder.clone(), changes.clone(), job.progress.clone());
+            let folder = self.folder.clone();
+            let changes = changes.clone();
+            let progress = job.progress.clone();
             let mut writer = PartWriter::new(&job.repository, &job.encryption, id, &format!("1-{number}"));
             merges.push(async move {
                 changes.write_over(&folder, &parts, &span, &mut writer).await?;
@@ -197,9 +203,10 @@ fn truncate(spans: &mut Vec<KeySpan>, last: Option<&Record>) {
         return spans.clear();
     };
     let is_unfinished = last.collection.as_ref().is_some_and(|piece| piece.next.is_some());
-    let end = match is_unfinished {
-        true => last.key.to_vec(),
-        false => [&last.key[..], &[0]].concat(),
+    let end = if is_unfinished {
+        last.key.to_vec()
+    } else {
+        [&last.key[..], &[0]].concat()
     };
     let partial = spans[at].before(&end);
     spans.truncate(at);

@@ -106,7 +106,8 @@ impl Import {
 
     /// Counts an entry. `may_repeat` says whether its key may have occurred before.
     fn add(&mut self, entry: &Entry, may_repeat: bool) {
-        let (name, is_first) = ((entry.database, entry.key.clone()), entry.keys() > 0);
+        let name = (entry.database, entry.key.clone());
+        let is_first = entry.keys() > 0;
         let is_highest = self.highest.as_ref().is_none_or(|highest| name > *highest);
         self.is_unsorted |= !is_highest;
         if is_highest {
@@ -154,7 +155,8 @@ impl Import {
 
     /// Returns the kind of unsupported key that `entry` belongs to, if the cluster does not accept it.
     fn obstacle(&self, entry: &Entry) -> Option<&'static str> {
-        let (needed, Settings { limits, replaces, .. }) = (needed_by(entry), self.settings);
+        let needed = needed_by(entry);
+        let Settings { limits, replaces, .. } = self.settings;
         let is_elsewhere = self
             .settings
             .target_database()

@@ -91,10 +91,8 @@ pub(super) async fn write_piece(
     earlier: PieceTotals,
     fencing: &Fencing,
 ) -> Result<()> {
-    let (span, name) = (
-        pieces::span_of(&record.key, &record.key),
-        name(&record.key, fencing.run),
-    );
+    let span = pieces::span_of(&record.key, &record.key);
+    let name = name(&record.key, fencing.run);
     if !record.is_continuation() {
         // pace: a backup needs a moment in which no fence changes.
         tokio::time::sleep(fencing.next_pause(Instant::now())).await;
@@ -147,7 +145,8 @@ impl ImportFence {
 
     /// Clears the fences of all earlier imports within `scope`. Fails if one of them extends beyond it.
     pub(crate) async fn clear_within(cluster: &Cluster, scope: &Scope) -> Result<()> {
-        let (fences, spans) = (ImportFence::find(cluster, &KeySpan::ALL).await?, scope.spans());
+        let fences = ImportFence::find(cluster, &KeySpan::ALL).await?;
+        let spans = scope.spans();
         let (inside, outside): (Vec<_>, Vec<_>) = fences
             .into_iter()
             .partition(|fence| spans.iter().any(|span| span.overlap(&fence.span).is_some()));
@@ -207,7 +206,8 @@ impl ImportFence {
                 None => return Ok(()),
             }
         }
-        let (span, name) = (|| self.span.clone(), || self.name.clone());
+        let span = || self.span.clone();
+        let name = || self.name.clone();
         if self.is_incomplete {
             // After the abort, the range refuses further pieces of an import that is still running.
             cluster
@@ -230,9 +230,8 @@ mod tests {
     #[test]
     fn an_import_pauses_only_after_a_long_series_of_fences() {
         let start = Instant::now();
-        let (fencing, at) = (Fencing::new(start), |seconds| {
-            start + Duration::from_secs(seconds)
-        });
+        let fencing = Fencing::new(start);
+        let at = |seconds| start + Duration::from_secs(seconds);
         for (unfenced, now, pause) in [
             (19, 19, 0),
             (20, 21, 2),

@@ -85,12 +85,15 @@ impl Input {
     }
 
     fn read_rdb(&self, settings: &Settings, take: TakeItem<'_>) -> Result<()> {
-        let (mut assembler, mut items) = (Assembler::new(settings.limits.value_bytes), Vec::new());
-        let (mut is_wanted, mut outcome) = (true, Ok(()));
+        let mut assembler = Assembler::new(settings.limits.value_bytes);
+        let mut items = Vec::new();
+        let mut is_wanted = true;
+        let mut outcome = Ok(());
         let read = rdb::read_file(&mut &self.file, &mut |mut event| {
             if let Event::Begin(key) = &mut event {
                 let target = settings.target_of(key.database);
-                (is_wanted, key.database) = (target.is_some(), target.unwrap_or(0));
+                is_wanted = target.is_some();
+                key.database = target.unwrap_or(0);
             }
             if is_wanted {
                 let assembled = assembler

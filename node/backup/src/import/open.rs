@@ -19,7 +19,8 @@ const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress) -> Result<()> {
     clear_fences(&import, cluster).await?;
-    let (rows, fencing) = (RowClient::new(cluster), Fencing::new(Instant::now()));
+    let rows = RowClient::new(cluster);
+    let fencing = Fencing::new(Instant::now());
     let takes_rows = match tokio::time::timeout(LEVEL_TIMEOUT, check_support(&rows.cluster)).await {
         Ok(Err(SpanError::Request(error))) if error.is_denied() => false,
         Ok(outcome) => outcome.map(|()| true)?,
@@ -59,7 +60,8 @@ async fn clear_fences(import: &Import, cluster: &Cluster) -> Result<()> {
 
 /// Writes whole keys with the requests that nodes of 0.1.2 accept. Strings need no admin then.
 async fn write_without_rows(rows: &RowClient, records: &[Record]) -> Result<()> {
-    let (cluster, routes) = (&rows.cluster, rows.routes().await?);
+    let cluster = &rows.cluster;
+    let routes = rows.routes().await?;
     let (strings, collections): (Vec<_>, Vec<_>) = records
         .iter()
         .cloned()
@@ -75,10 +77,8 @@ async fn write_without_rows(rows: &RowClient, records: &[Record]) -> Result<()> 
         })
     });
     let writes = stream::iter(batches).map(async |batch| {
-        let (span, leader) = (
-            pieces::span_of(&batch[0].key, &batch[batch.len() - 1].key),
-            routes.locate(&batch[0].key).1,
-        );
+        let span = pieces::span_of(&batch[0].key, &batch[batch.len() - 1].key);
+        let leader = routes.locate(&batch[0].key).1;
         let load = |span| pieces::request(span, None, batch, PieceTotals::default());
         match batch[0].collection {
             None => cluster.retry(leader, |client| put_strings(client, batch)).await,

@@ -113,12 +113,13 @@ impl WindowReader {
                 }
             })?;
         }
-        match number == import.items {
-            true => self.send(),
-            false => Err(Error::new(
+        if number == import.items {
+            self.send()
+        } else {
+            Err(Error::new(
                 ErrorKind::Conflict,
                 "the input has changed during the import",
-            )),
+            ))
         }
     }
 
@@ -150,13 +151,15 @@ impl WindowReader {
                 .and_then(|previous| previous.collection)
             {
                 joined.members.append(&mut piece.members);
-                (piece.from, piece.members) = (joined.from, joined.members);
+                piece.from = joined.from;
+                piece.members = joined.members;
             }
         }
         window.records.push(record);
-        match is_alone || window.memory >= WINDOW_BYTES {
-            true => self.send(),
-            false => Ok(()),
+        if is_alone || window.memory >= WINDOW_BYTES {
+            self.send()
+        } else {
+            Ok(())
         }
     }
 

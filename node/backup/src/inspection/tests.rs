@@ -23,7 +23,8 @@ async fn verified(fixture: &Fixture) -> Findings {
 
 #[tokio::test]
 async fn a_lost_or_shortened_file_ends_the_restorable_backups_before_it() {
-    let (fixture, mut inspector) = (Fixture::new(), Inspector::default());
+    let fixture = Fixture::new();
+    let mut inspector = Inspector::default();
     let chain = fixture.add_chain(&[1, 2, 3]).await;
     let sound = condition(&mut inspector, &fixture).await;
     assert!(sound.restorable_ms == Some(3) && sound.is_newest_restorable && sound.fault.is_none());
@@ -32,9 +33,10 @@ async fn a_lost_or_shortened_file_ends_the_restorable_backups_before_it() {
             let file = fixture.file(&object.path);
             let intact = std::fs::read(&file).unwrap();
             for is_deleted in [false, true] {
-                match is_deleted {
-                    false => std::fs::write(&file, &intact[1..]).unwrap(),
-                    true => std::fs::remove_file(&file).unwrap(),
+                if is_deleted {
+                    std::fs::remove_file(&file).unwrap();
+                } else {
+                    std::fs::write(&file, &intact[1..]).unwrap();
                 }
                 let found = condition(&mut inspector, &fixture).await;
                 assert_eq!(
@@ -54,8 +56,10 @@ async fn a_lost_or_shortened_file_ends_the_restorable_backups_before_it() {
 
 #[tokio::test]
 async fn the_damage_that_verify_finds_counts_until_verify_finds_the_repair() {
-    let (fixture, mut inspector) = (Fixture::new(), Inspector::default());
-    let (repository, chain) = (&fixture.repository, fixture.add_chain(&[1, 2, 3]).await);
+    let fixture = Fixture::new();
+    let mut inspector = Inspector::default();
+    let repository = &fixture.repository;
+    let chain = fixture.add_chain(&[1, 2, 3]).await;
     fixture.flip(&first_part(&chain[1]), 200);
     let findings = verified(&fixture).await;
     let unmarked = inspector
@@ -77,7 +81,8 @@ async fn the_damage_that_verify_finds_counts_until_verify_finds_the_repair() {
 
 #[tokio::test]
 async fn a_backup_from_the_future_counts_from_the_time_at_which_it_was_written() {
-    let (fixture, now_ms) = (Fixture::new(), crate::target::now_ms());
+    let fixture = Fixture::new();
+    let now_ms = crate::target::now_ms();
     let future = fixture.add(now_ms + 86_400_000, None).await;
     fixture.set_modified(&future.id.path(Manifest::FILE), 5000);
     let found = condition(&mut Inspector::default(), &fixture).await;
@@ -105,7 +110,8 @@ async fn a_backup_from_the_future_counts_from_the_time_at_which_it_was_written()
 
 #[tokio::test]
 async fn the_backups_of_another_cluster_do_not_count() {
-    let (fixture, findings) = (Fixture::new(), Findings::default());
+    let fixture = Fixture::new();
+    let findings = Findings::default();
     fixture.add(1, None).await;
     let found = Inspector::default()
         .condition(&fixture.repository, "other", &findings)
@@ -115,7 +121,8 @@ async fn the_backups_of_another_cluster_do_not_count() {
 
 #[tokio::test]
 async fn a_backup_that_lacks_fenced_keys_does_not_count_as_the_last_one() {
-    let (fixture, mut inspector) = (Fixture::new(), Inspector::default());
+    let fixture = Fixture::new();
+    let mut inspector = Inspector::default();
     fixture.add_fenced(1, None, "backup ID into database 0").await;
     let lacking = fixture
         .add_fenced(2, None, "backup ID into database 0, replacing")
@@ -134,7 +141,9 @@ async fn add_written_at(fixture: &Fixture, written_ms: u64, ahead_ms: u64) -> Ma
 
 #[tokio::test]
 async fn a_backup_whose_wrong_time_has_just_come_does_not_hide_later_ones() {
-    let (fixture, now_ms, hour_ms) = (Fixture::new(), crate::target::now_ms(), 3_600_000);
+    let fixture = Fixture::new();
+    let now_ms = crate::target::now_ms();
+    let hour_ms = 3_600_000;
     add_written_at(&fixture, now_ms - hour_ms, hour_ms).await;
     for (written_ms, ahead_ms) in [(now_ms - 60_000, hour_ms), (now_ms - 30_000, 0)] {
         let last = add_written_at(&fixture, written_ms, ahead_ms).await;
@@ -146,7 +155,8 @@ async fn a_backup_whose_wrong_time_has_just_come_does_not_hide_later_ones() {
 
 #[tokio::test]
 async fn a_backup_that_is_only_minutes_ahead_does_not_hide_a_later_one() {
-    let (fixture, now_ms) = (Fixture::new(), crate::target::now_ms());
+    let fixture = Fixture::new();
+    let now_ms = crate::target::now_ms();
     add_written_at(&fixture, now_ms - 20_000, 240_000).await;
     let later = add_written_at(&fixture, now_ms - 10_000, 0).await;
     assert_eq!(fixture.repository.at(u64::MAX).await, Ok(later));

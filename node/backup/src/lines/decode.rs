@@ -98,10 +98,8 @@ impl Fields {
                 .and_then(|number| number.checked_sub(1))
                 .ok_or_else(|| wrong("piece", "a number from 1", &piece))
         };
-        let (earlier, has_more) = (
-            self.piece.take().map_or(Ok(0), earlier_of)?,
-            self.more.take() == Some(true),
-        );
+        let earlier = self.piece.take().map_or(Ok(0), earlier_of)?;
+        let has_more = self.more.take() == Some(true);
         // The value is parsed again, because a `Value` has lost the order of an object's fields.
         self.value = Some(Value::from(""));
         let Entry {
@@ -136,11 +134,10 @@ impl Fields {
             collection,
             deadline: self.deadline.as_ref().map(deadline_of).transpose()?,
         };
-        match entry.database == 0 && entry.key.starts_with(DATABASE_PREFIX) {
-            true => {
-                Err("the key starts with the prefix that is reserved for databases other than 0".to_owned())
-            }
-            false => Ok(entry),
+        if entry.database == 0 && entry.key.starts_with(DATABASE_PREFIX) {
+            Err("the key starts with the prefix that is reserved for databases other than 0".to_owned())
+        } else {
+            Ok(entry)
         }
     }
 

@@ -16,7 +16,9 @@ pub(super) const DEADLINE_MIN: u64 = 100_000_000_000;
 
 /// Appends the JSON value for some `elements` of a collection of the type `kind` to `out`.
 pub(super) fn write(kind: Kind, elements: Vec<Element>, out: &mut Vec<u8>) {
-    let (mut items, mut scores, mut fields) = (Vec::new(), Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut scores = Vec::new();
+    let mut fields = Vec::new();
     let mut stream = StreamJson::default();
     for element in elements {
         match element {
@@ -30,8 +32,8 @@ pub(super) fn write(kind: Kind, elements: Vec<Element>, out: &mut Vec<u8>) {
                 fields: fields.into_iter().map(Text).collect(),
             }),
             Element::Counters(counters) => {
-                (stream.last_id, stream.max_deleted_id) =
-                    (Some(IdText(counters.last)), Some(IdText(counters.max_deleted)));
+                stream.last_id = Some(IdText(counters.last));
+                stream.max_deleted_id = Some(IdText(counters.max_deleted));
                 stream.entries_added = Some(Count(counters.added));
             }
             Element::Group(group) => stream.groups.push(group.into()),
@@ -176,9 +178,10 @@ struct Score(f64);
 
 impl Serialize for Score {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.0.is_finite() {
-            true => serializer.serialize_f64(self.0),
-            false => serializer.collect_str(&self.0),
+        if self.0.is_finite() {
+            serializer.serialize_f64(self.0)
+        } else {
+            serializer.collect_str(&self.0)
         }
     }
 }
@@ -201,9 +204,10 @@ struct Pairs<V>(Vec<(Text, V)>);
 
 impl<V: Serialize> Serialize for Pairs<V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.0.iter().all(|(name, _)| str::from_utf8(&name.0).is_ok()) {
-            true => serializer.collect_map(self.0.iter().map(|(name, value)| (name, value))),
-            false => self.0.serialize(serializer),
+        if self.0.iter().all(|(name, _)| str::from_utf8(&name.0).is_ok()) {
+            serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
+        } else {
+            self.0.serialize(serializer)
         }
     }
 }

@@ -81,7 +81,8 @@ impl CollectionWriter {
 
     /// Appends the current line to `out`.
     pub(crate) fn write(&mut self, has_more: bool, out: &mut Vec<u8>) {
-        (self.line.has_more, self.weight) = (has_more, (0, 0));
+        self.line.has_more = has_more;
+        self.weight = (0, 0);
         self.line.write(out).expect("a vector accepts all bytes");
     }
 }
@@ -127,15 +128,13 @@ impl CollectionReader {
     /// Takes the next line, and returns the items that it completes. The error says what is wrong with the
     /// line.
     pub(super) fn take(&mut self, line: CollectionLine) -> Result<Vec<Item>, String> {
-        let (
-            CollectionLine {
-                key,
-                elements,
-                earlier,
-                has_more,
-            },
-            mut items,
-        ) = (line, Vec::new());
+        let CollectionLine {
+            key,
+            elements,
+            earlier,
+            has_more,
+        } = line;
+        let mut items = Vec::new();
         match self.open.take() {
             None if earlier == 0 && !has_more && elements.is_empty() && key.kind != Kind::Stream => {
                 return Err(format!("a {} cannot be empty: remove the line", key.kind.name()));
@@ -160,9 +159,10 @@ impl CollectionReader {
             }
             self.assembler.take(Event::Element(element), &mut items)?;
         }
-        match has_more {
-            true => self.open = Some((key, earlier + 1)),
-            false => self.assembler.take(Event::End, &mut items)?,
+        if has_more {
+            self.open = Some((key, earlier + 1));
+        } else {
+            self.assembler.take(Event::End, &mut items)?;
         }
         Ok(items)
     }

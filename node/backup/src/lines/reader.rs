@@ -79,7 +79,8 @@ pub fn read<E>(
 ) -> Result<Ending, ReadError<E>> {
     // The opaque piece that must come next, without its members.
     let mut expected: Option<Entry> = None;
-    let (mut collections, mut last_place) = (CollectionReader::new(value_bytes_max), Place::Line(1));
+    let mut collections = CollectionReader::new(value_bytes_max);
+    let mut last_place = Place::Line(1);
     let outcome = read_entries(input, database, |place, line| {
         last_place = place;
         let items = match (line, &expected, &collections.open) {
@@ -149,9 +150,10 @@ fn read_entries<E>(
         input.read_exact(&mut [0; BYTE_ORDER_MARK.len()])?;
     }
     let visible = start.iter().filter(|byte| byte.is_ascii_graphic());
-    match visible.take(DOCUMENT_START.len()).eq(DOCUMENT_START) {
-        true => read_document(input, database, take),
-        false => read_lines(input, database, take).map(|()| Ending::Complete),
+    if visible.take(DOCUMENT_START.len()).eq(DOCUMENT_START) {
+        read_document(input, database, take)
+    } else {
+        read_lines(input, database, take).map(|()| Ending::Complete)
     }
 }
 
@@ -160,7 +162,8 @@ fn read_lines<E>(
     database: u16,
     mut take: impl FnMut(Place, Line) -> Result<(), E>,
 ) -> Result<(), ReadError<E>> {
-    let (mut line, mut number) = (Vec::new(), 0);
+    let mut line = Vec::new();
+    let mut number = 0;
     while next_line(&mut input, &mut line)? {
         number += 1;
         let malformed = |problem| ReadError::Malformed(Place::Line(number), problem);
@@ -190,7 +193,8 @@ fn next_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
             return Ok(!line.is_empty());
         }
         let end = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
-        let (length, terminator) = (end.unwrap_or(buffer.len()), end.map(|end| buffer[end]));
+        let length = end.unwrap_or(buffer.len());
+        let terminator = end.map(|end| buffer[end]);
         line.extend_from_slice(&buffer[..length]);
         input.consume(length + usize::from(end.is_some()));
         if terminator == Some(b'\r') && input.fill_buf()?.starts_with(b"\n") {
@@ -207,7 +211,8 @@ fn read_document<E>(
     database: u16,
     mut take: impl FnMut(Place, Line) -> Result<(), E>,
 ) -> Result<Ending, ReadError<E>> {
-    let (mut number, mut stop) = (0, None);
+    let mut number = 0;
+    let mut stop = None;
     let mut take_item = |fields: decode::Fields| {
         number += 1;
         let place = Place::Item(number);

@@ -62,7 +62,8 @@ fn the_form_never_changes() {
 
 #[test]
 fn files_are_read_as_editors_save_them() {
-    let (crlf, marked) = (SAMPLE.replace('\n', "\r\n"), format!("\u{feff}{SAMPLE}"));
+    let crlf = SAMPLE.replace('\n', "\r\n");
+    let marked = format!("\u{feff}{SAMPLE}");
     let inputs: [Vec<u8>; 10] = [
         crlf.clone().into(),
         SAMPLE.replace('\n', "\r").into(),
@@ -102,10 +103,8 @@ fn lines_from_tables_and_documents_of_kv_scan_are_accepted() {
         parsed(table).unwrap().0,
         [entry(9, b"a", b"", Some(1_798_761_600_000))]
     );
-    let (item, expected) = (
-        r#"{"key":{"utf8":"a"},"value":{"hex":"fF00"}}"#,
-        entry(9, b"a", b"\xff\0", None),
-    );
+    let item = r#"{"key":{"utf8":"a"},"value":{"hex":"fF00"}}"#;
+    let expected = entry(9, b"a", b"\xff\0", None);
     assert_eq!(parsed(item), Ok((vec![expected.clone()], Ending::Complete)));
     let document = |rest| format!("\u{feff}{{\n \"apiVersion\":\"v1\",\"items\":[{item},\n{item}]{rest}}}\n");
     let both = vec![expected; 2];

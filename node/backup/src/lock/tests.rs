@@ -17,7 +17,8 @@ async fn acquire(repository: &Repository, stop: &Stop) -> Result<Lock> {
 
 #[tokio::test]
 async fn one_of_several_contenders_gets_the_lock_until_it_releases_it() {
-    let ((_directory, repository), stop) = (repository(), Stop::default());
+    let (_directory, repository) = repository();
+    let stop = Stop::default();
     let attempts = futures_util::future::join_all((0..8).map(|_| acquire(&repository, &stop))).await;
     let mut locks: Vec<Lock> = attempts.into_iter().flatten().collect();
     assert_eq!(locks.len(), 1);
@@ -34,7 +35,8 @@ async fn one_of_several_contenders_gets_the_lock_until_it_releases_it() {
 
 #[tokio::test]
 async fn a_stale_lock_is_taken_over_and_its_holder_is_stopped() {
-    let ((directory, repository), stop) = (repository(), Stop::default());
+    let (directory, repository) = repository();
+    let stop = Stop::default();
     let first = acquire(&repository, &stop).await.unwrap();
     let file = std::fs::File::open(directory.path().join(FOLDER).join("1")).unwrap();
     // Age the file by the clock of the file system, which can be a few milliseconds behind `SystemTime::now`.

@@ -95,7 +95,8 @@ impl CutChanges {
         rate: &RateLimit,
     ) -> Result<()> {
         let mut merged = MergedSources::at_cut(self.changes.sources(span), self.cut.clone()).await?;
-        let (mut is_replaced, mut bytes) = (false, 0);
+        let mut is_replaced = false;
+        let mut bytes = 0;
         while let Some(change) = merged.next().await? {
             if change.part.is_empty() {
                 is_replaced = change.replaces_key();

@@ -75,9 +75,10 @@ impl Sorter {
         });
         self.table_bytes += size(&place, value.as_ref());
         self.table.insert(place, value);
-        match self.table_bytes > self.table_bytes_max {
-            true => self.spill().await,
-            false => Ok(()),
+        if self.table_bytes > self.table_bytes_max {
+            self.spill().await
+        } else {
+            Ok(())
         }
     }
 
@@ -90,7 +91,8 @@ impl Sorter {
     async fn spill(&mut self) -> Result<(), Error> {
         self.table_bytes = 0;
         let table = Arc::new(std::mem::take(&mut self.table));
-        let (mut level, mut sources) = (0, vec![Source::Table(TableReader::new(table, &KeySpan::ALL))]);
+        let mut level = 0;
+        let mut sources = vec![Source::Table(TableReader::new(table, &KeySpan::ALL))];
         loop {
             self.runs.push((level, Arc::new(write_run(sources).await?)));
             let first = self.runs.len().checked_sub(FAN_IN);
@@ -115,7 +117,8 @@ impl Sorter {
 
 /// Merges `sources`, which are ordered from the oldest to the newest, into a new run.
 async fn write_run(sources: Vec<Source>) -> Result<Run, Error> {
-    let (mut merged, mut run) = (MergedSources::new(sources).await?, Run::new()?);
+    let mut merged = MergedSources::new(sources).await?;
+    let mut run = Run::new()?;
     while let Some(first) = merged.next().await? {
         let mut block = Vec::with_capacity(BLOCK_BYTES);
         encode(&first, &mut block);
@@ -157,10 +160,8 @@ mod tests {
     }
 
     async fn read(changes: &Changes, span: &KeySpan) -> Vec<(Bytes, Option<Value>)> {
-        let (mut merged, mut found) = (
-            MergedSources::new(changes.sources(span)).await.unwrap(),
-            Vec::new(),
-        );
+        let mut merged = MergedSources::new(changes.sources(span)).await.unwrap();
+        let mut found = Vec::new();
         while let Some(change) = merged.next().await.unwrap() {
             found.push((change.key, change.value));
         }
@@ -169,7 +170,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_newest_change_wins_across_a_few_runs_of_many_levels() {
-        let (mut sorter, mut model, mut runs_max) = (Sorter::new(4000), BTreeMap::new(), 0);
+        let mut sorter = Sorter::new(4000);
+        let mut model = BTreeMap::new();
+        let mut runs_max = 0;
         for step in 0..3000usize {
             let key = key(step * step % 1009);
             let value = (step % 5 > 0).then(|| Value {
@@ -207,7 +210,8 @@ mod tests {
 
     #[tokio::test]
     async fn members_last_until_their_key_is_replaced_wherever_the_runs_end() {
-        let (mut sorter, mut model) = (Sorter::new(3000), Table::new());
+        let mut sorter = Sorter::new(3000);
+        let mut model = Table::new();
         let value = |step: usize, form| {
             Some(Value {
                 bytes: format!("{step:700}").into(),
@@ -217,7 +221,8 @@ mod tests {
         };
         for step in 0..1500usize {
             let own = (key(step % 3), Bytes::new());
-            let (mut head, mut form) = (value(step, Form::NewHead), Form::NewHead);
+            let mut head = value(step, Form::NewHead);
+            let mut form = Form::NewHead;
             if step % 401 == 400 {
                 head = None;
             }
@@ -238,7 +243,8 @@ mod tests {
                 sorter.push(Change { key, part, value }).await.unwrap();
             }
         }
-        let (changes, mut found) = (sorter.finish(), Table::new());
+        let changes = sorter.finish();
+        let mut found = Table::new();
         for (start, end) in [(key(0), Some(key(1))), (key(1), None)] {
             let mut merged = MergedSources::new(changes.sources(&KeySpan { start, end }))
                 .await

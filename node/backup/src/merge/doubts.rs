@@ -50,10 +50,8 @@ pub(crate) fn of_time(backup: &BackupId, choice: &Choice, now_ms: u64) -> Option
         _ if gap_ms >= 2 * HOUR_MS => (HOUR_MS, "hours"),
         _ => (MINUTE_MS, "minutes"),
     };
-    let (count, time) = (
-        gap_ms.saturating_add(unit_ms / 2) / unit_ms,
-        format_time(backup.time_ms()),
-    );
+    let count = gap_ms.saturating_add(unit_ms / 2) / unit_ms;
+    let time = format_time(backup.time_ms());
     (gap_ms > tolerated_ms).then(|| Doubt {
         text: format!("the backup has the state of {time}, which is {count} {unit} before {requested}"),
         is_grave: gap_ms > FAR_MS && *choice != Choice::Newest,

@@ -136,7 +136,8 @@ mod tests {
     use super::*;
 
     fn renaming(database: u16, from: &'static str, to: &'static str) -> Mapping {
-        let (from, to) = (from.into(), to.into());
+        let from = from.into();
+        let to = to.into();
         Mapping::Prefix { database, from, to }
     }
 

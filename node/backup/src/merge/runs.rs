@@ -162,7 +162,9 @@ fn decode(block: &mut Bytes) -> Change {
         let length = block.get_u32() as usize;
         block.split_to(length)
     };
-    let (key, part, kind) = (take_sized(block), take_sized(block), block.get_u8());
+    let key = take_sized(block);
+    let part = take_sized(block);
+    let kind = block.get_u8();
     let value = (kind != DELETED).then(|| Value {
         deadline: (kind == EXPIRING).then(|| block.get_u64()),
         bytes: take_sized(block),

@@ -131,7 +131,8 @@ impl MergedSources {
         while let Some((Reverse((key, part)), newest)) = self.heads.pop() {
             let value = self.advance(newest).await?;
             // `oldest` is the oldest source whose change of this place still counts.
-            let (mut change, mut oldest) = (Change { key, part, value }, newest);
+            let mut change = Change { key, part, value };
+            let mut oldest = newest;
             while let Some(&(Reverse((ref key, ref part)), older)) = self.heads.peek()
                 && (key, part) == (&change.key, &change.part)
             {

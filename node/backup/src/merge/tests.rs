@@ -101,7 +101,8 @@ async fn read(chain: &Chain) -> Result<Vec<((u16, Bytes), State)>> {
 }
 
 fn renaming(database: u16, from: &'static str, to: &'static str) -> Mapping {
-    let (from, to) = (from.into(), to.into());
+    let from = from.into();
+    let to = to.into();
     Mapping::Prefix { database, from, to }
 }
 
@@ -124,10 +125,8 @@ async fn each_key_has_the_state_of_the_newest_backup_that_changed_it() {
             let stored = mapping.apply(database, &key)?;
             Some(((database, stored.slice_ref(split_stored_key(&stored).1)), state))
         });
-        let (expected, chain) = (
-            expected.collect::<Vec<_>>(),
-            open(&repository, time, mapping).await,
-        );
+        let expected = expected.collect::<Vec<_>>();
+        let chain = open(&repository, time, mapping).await;
         assert!(expected.len() > 5 && chain.sections().len() > 1 && chain.version_max == 100);
         assert_eq!(read(&chain).await.unwrap(), expected, "{time} {mapping:?}");
 
@@ -218,7 +217,8 @@ async fn collections_are_joined_across_parts_and_backups() {
             );
         }
     }
-    let (changed, untouched) = ("0".repeat(40) + &"1".repeat(20), "0".repeat(100));
+    let changed = "0".repeat(40) + &"1".repeat(20);
+    let untouched = "0".repeat(100);
     assert_eq!(
         found,
         [

@@ -138,7 +138,8 @@ impl Source {
         mut chunks: mpsc::Receiver<Bytes>,
         path: &str,
     ) -> Result<BlockDecoder, DecodeError> {
-        let (mut decoder, mut is_first) = (BlockDecoder::new(), true);
+        let mut decoder = BlockDecoder::new();
+        let mut is_first = true;
         while let Some(mut chunk) = chunks.recv().await {
             while !chunk.is_empty() {
                 let block;

@@ -44,10 +44,8 @@ impl Summary {
             key: record.key.clone(),
             part: record.part().cloned().unwrap_or_default(),
         };
-        let (is_member, is_collection) = (
-            record.part().is_some(),
-            matches!(record.state, State::Collection { .. }),
-        );
+        let is_member = record.part().is_some();
+        let is_collection = matches!(record.state, State::Collection { .. });
         self.is_in_collection = is_member || is_collection;
         if self.is_empty() {
             self.first = detached(&self.last);

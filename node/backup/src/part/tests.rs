@@ -83,11 +83,10 @@ async fn damage_yields_no_wrong_record() {
 
 #[tokio::test]
 async fn a_large_part_of_another_backup_yields_no_record() {
-    let (fixture, records) = (Fixture::new(), incompressible(50));
-    let (own, other) = (
-        fixture.add_with(1, None, &records).await,
-        fixture.add_with(2, None, &records).await,
-    );
+    let fixture = Fixture::new();
+    let records = incompressible(50);
+    let own = fixture.add_with(1, None, &records).await;
+    let other = fixture.add_with(2, None, &records).await;
     std::fs::rename(fixture.file(&first_part(&other)), fixture.file(&first_part(&own))).unwrap();
     let (read, outcome) = fixture.read(&own, None).await;
     assert_eq!((read.len(), outcome.unwrap_err().kind()), (0, ErrorKind::Damaged));
@@ -95,7 +94,8 @@ async fn a_large_part_of_another_backup_yields_no_record() {
 
 #[tokio::test]
 async fn a_record_of_an_unknown_kind_is_never_skipped() {
-    let (fixture, record) = (Fixture::new(), string(0, "a", "b"));
+    let fixture = Fixture::new();
+    let record = string(0, "a", "b");
     let manifest = fixture.add_with(1, None, std::slice::from_ref(&record)).await;
     let mut part = fixture
         .repository

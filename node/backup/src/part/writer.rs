@@ -127,12 +127,11 @@ impl PartWriter {
         self.end_block().await;
         let content = self.take_frames().await;
         self.await_upload().await?;
-        let (name, summary) = (self.name(), take(&mut self.summary));
-        let (repository, encryption, backup) = (
-            self.repository.clone(),
-            self.encryption.clone(),
-            self.backup.clone(),
-        );
+        let name = self.name();
+        let summary = take(&mut self.summary);
+        let repository = self.repository.clone();
+        let encryption = self.encryption.clone();
+        let backup = self.backup.clone();
         self.upload = Some(Task::spawn(async move {
             let file = repository
                 .write_file(&backup, name, content.into(), &encryption)
@@ -173,7 +172,8 @@ impl PartWriter {
         if self.block.is_empty() {
             return;
         }
-        let (mut frames, block) = (self.take_frames().await, take(&mut self.block));
+        let mut frames = self.take_frames().await;
+        let block = take(&mut self.block);
         self.flushed_bytes += block.len() as u64;
         self.frames = Some(Task::blocking(move || {
             frames.extend_from_slice(&block::compress(&block));

@@ -139,7 +139,8 @@ async fn backups_without_fenced_keys_displace_neither_complete_ones_nor_the_rest
 
 #[tokio::test]
 async fn a_marked_backup_with_matching_hashes_keeps_its_mark_and_displaces_no_sound_one() {
-    let (fixture, mut marks) = (Fixture::new(), Vec::new());
+    let fixture = Fixture::new();
+    let mut marks = Vec::new();
     for time in 1..=3 {
         fixture.add(time, None).await;
     }
@@ -166,7 +167,8 @@ async fn all_backups_stay_if_none_is_sound() {
 
 #[tokio::test]
 async fn only_the_backups_that_replace_deleted_ones_are_hashed() {
-    let (fixture, mut sizes) = (Fixture::new(), Vec::new());
+    let fixture = Fixture::new();
+    let mut sizes = Vec::new();
     for time in 1..=4 {
         sizes.push(fixture.add(time, None).await.contents.stored_bytes());
     }
@@ -181,7 +183,8 @@ async fn only_the_backups_that_replace_deleted_ones_are_hashed() {
 
 #[tokio::test]
 async fn backups_from_the_future_do_not_displace_the_last_ones() {
-    let (fixture, tomorrow) = (Fixture::new(), crate::target::now_ms() + 86_400_000);
+    let fixture = Fixture::new();
+    let tomorrow = crate::target::now_ms() + 86_400_000;
     for time in [tomorrow, tomorrow + 1, 1, 2, 3] {
         fixture.add(time, None).await;
     }

@@ -88,12 +88,15 @@ impl Repository {
     pub async fn manifest(&self, id: &BackupId) -> Result<Manifest> {
         let path = id.path(Manifest::FILE);
         let bytes = self.get(&path).await?.ok_or_else(|| self.no_such_backup(id))?;
-        let decoded = Manifest::decode(&bytes).and_then(|manifest| match manifest.id == *id {
-            true => Ok(manifest),
-            false => Err(DecodeError::Damaged(format!(
-                "it describes backup {}",
-                manifest.id
-            ))),
+        let decoded = Manifest::decode(&bytes).and_then(|manifest| {
+            if manifest.id == *id {
+                Ok(manifest)
+            } else {
+                Err(DecodeError::Damaged(format!(
+                    "it describes backup {}",
+                    manifest.id
+                )))
+            }
         });
         decoded.map_err(|error| error.in_file(&self.locate(&path)))
     }
@@ -121,7 +124,8 @@ impl Repository {
     ///
     /// Fails if the storage is unreachable or rejects a read.
     pub async fn survey(&self, ids: Vec<BackupId>) -> Result<BTreeMap<BackupId, Result<Manifest>>> {
-        let (mut fetched, mut manifests) = (self.manifests(ids), BTreeMap::new());
+        let mut fetched = self.manifests(ids);
+        let mut manifests = BTreeMap::new();
         while let Some((id, manifest)) = fetched.next().await {
             match manifest.map(|manifest| Manifest {
                 cursor: Vec::new(),
@@ -148,7 +152,8 @@ impl Repository {
         match (newest, listed.first()) {
             (Some(id), _) => self.manifest(&id).await,
             (None, Some((oldest, _))) => {
-                let (wanted, oldest) = (format_time(time_ms), format_time(oldest.time_ms()));
+                let wanted = format_time(time_ms);
+                let oldest = format_time(oldest.time_ms());
                 let message = format!("no backup is as old as {wanted}: the oldest is of {oldest}");
                 Err(Error::new(ErrorKind::NotFound, message)
                     .with_hint("run `flotilla backup ls` to list the backups"))

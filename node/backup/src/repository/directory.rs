@@ -77,7 +77,8 @@ impl Directory {
     }
 
     pub(super) async fn list(&self, folder: &str) -> Result<Vec<Object>> {
-        let (root, prefix) = (self.root.clone(), folder.to_owned());
+        let root = self.root.clone();
+        let prefix = folder.to_owned();
         let listed = run("list", self.root.join(folder), move |folder| {
             let mut objects = Vec::new();
             walk(folder, &prefix, &mut objects)?;
@@ -267,7 +268,8 @@ mod tests {
             (2 * SYNC_BYTES + 1, vec![SYNC_BYTES, 2 * SYNC_BYTES]),
         ] {
             let content: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
-            let (mut file, mut synced) = (Vec::<u8>::new(), Vec::new());
+            let mut file = Vec::<u8>::new();
+            let mut synced = Vec::new();
             let sync = |file: &Vec<u8>| {
                 synced.push(file.len());
                 Ok(())

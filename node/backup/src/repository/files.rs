@@ -91,7 +91,8 @@ impl Repository {
         plain: Bytes,
         encryption: &Encryption,
     ) -> Result<StoredFile> {
-        let (path, content) = (backup.path(&name), encryption.encrypt(plain).await?);
+        let path = backup.path(&name);
+        let content = encryption.encrypt(plain).await?;
         let hashed = content.clone();
         let file = Task::blocking(move || StoredFile::of(name, &hashed));
         self.put_new(&path, content).await?;
@@ -172,11 +173,12 @@ impl Repository {
             if start + CHUNK_BYTES < file.bytes {
                 return Ok(Some((excerpt.bytes, Some((start + CHUNK_BYTES, hash)))));
             }
-            match hex(hash.finish().as_ref()) == file.sha256 {
-                true => Ok(Some((excerpt.bytes, None))),
-                false => Err(damaged(
+            if hex(hash.finish().as_ref()) == file.sha256 {
+                Ok(Some((excerpt.bytes, None)))
+            } else {
+                Err(damaged(
                     "it does not match the SHA-256 hash in the manifest".to_owned(),
-                )),
+                ))
             }
         })
     }

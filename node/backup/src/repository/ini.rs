@@ -17,7 +17,8 @@ pub(super) struct Entry<'a> {
 /// Fails with the number of the first malformed line, but does not check the lines of a section that is not needed.
 /// The error does not quote the line, because it may hold a secret.
 pub(super) fn parse(text: &str, is_needed: impl Fn(&str) -> bool) -> Result<Vec<Entry<'_>>, usize> {
-    let (mut entries, mut section) = (Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut section = None;
     // The last key without a value, and its indentation.
     let mut group: Option<(&str, usize)> = None;
     // The least indentation of the keys in this section. A line that is indented further may continue a value.
@@ -30,14 +31,16 @@ pub(super) fn parse(text: &str, is_needed: impl Fn(&str) -> bool) -> Result<Vec<
         }
         if let Some(header) = line.strip_prefix('[') {
             section = Some(header.split_once(']').ok_or(number)?.0.trim());
-            (group, margin) = (None, None);
+            group = None;
+            margin = None;
             continue;
         }
         if section.is_some_and(|header| !is_needed(header)) {
             continue;
         }
         let (key, value) = line.split_once(['=', ':']).unwrap_or_default();
-        let (key, value) = (key.trim(), unquote(value));
+        let key = key.trim();
+        let value = unquote(value);
         if key.is_empty() || key.contains(char::is_whitespace) {
             if margin.is_some_and(|outer| indentation > outer) {
                 continue;

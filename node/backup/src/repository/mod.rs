@@ -198,12 +198,13 @@ impl Repository {
     /// Fails with `Conflict` if the object exists. In S3, an existing object with the same content counts as
     /// success, because an earlier attempt of this call may have written it. So a lock needs unique content.
     pub async fn put_new(&self, path: &str, content: Bytes) -> Result<()> {
-        match on_storage!(self, put(path, content, OverwritePolicy::Keep))? {
-            true => Ok(()),
-            false => Err(Error::new(
+        if on_storage!(self, put(path, content, OverwritePolicy::Keep))? {
+            Ok(())
+        } else {
+            Err(Error::new(
                 ErrorKind::Conflict,
                 format!("{} already exists", self.locate(path)),
-            )),
+            ))
         }
     }
 

@@ -47,7 +47,8 @@ async fn a_new_object_never_replaces_another() {
 
 #[tokio::test]
 async fn a_backup_with_a_missing_file_or_parent_is_not_committed() {
-    let (fixture, records) = (Fixture::new(), [string(0, "key", "value")]);
+    let fixture = Fixture::new();
+    let records = [string(0, "key", "value")];
     let full = fixture.write(1, None, &records).await;
     let child = fixture.write(2, Some(&full), &records).await;
     fixture.repository.delete(&first_part(&full)).await.unwrap();

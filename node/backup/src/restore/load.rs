@@ -131,7 +131,9 @@ impl Batches {
         let Some(mut span) = self.rest.take() else {
             return Ok(None);
         };
-        let (mut records, mut tally, mut members) = (Vec::new(), Tally::default(), 0);
+        let mut records = Vec::new();
+        let mut tally = Tally::default();
+        let mut members = 0;
         while let Some(record) = self.next_live(&mut tally).await? {
             let with_record = tally.plus(tally_of(&record));
             if let Some(piece) = partial(&record).filter(|_| record.key == span.start) {
@@ -208,7 +210,9 @@ pub(super) async fn survey(
     progress.set_total(chain.estimate_bytes(chain.sections()));
     let survey_section = async |section| {
         let mut batches = Batches::open(chain, section, deadlines).await?;
-        let (mut tally, mut needed, mut space) = (Tally::default(), Limits::default(), 0);
+        let mut tally = Tally::default();
+        let mut needed = Limits::default();
+        let mut space = 0;
         while let Some(batch) = batches.next().await? {
             progress.add(batch.tally.bytes, batch.tally.keys);
             tally = tally.plus(batch.tally);

@@ -96,7 +96,8 @@ mod tests {
     use super::*;
 
     fn name(database: u16, from: &[u8], to: &[u8], replaces: bool) -> RestoreName {
-        let (from, to) = (from.to_vec().into(), to.to_vec().into());
+        let from = from.to_vec().into();
+        let to = to.to_vec().into();
         let mapping = Mapping::Prefix { database, from, to };
         RestoreName {
             backup: "20261226T140200.000Z-full-5f3a9c01".parse().unwrap(),

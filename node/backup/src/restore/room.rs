@@ -45,7 +45,8 @@ impl Room {
         if freed >= shortfall {
             return Ok(());
         }
-        let (needed, available) = ((self.0 + shortfall).div_ceil(1 << 20), (self.0 + freed) >> 20);
+        let needed = (self.0 + shortfall).div_ceil(1 << 20);
+        let available = (self.0 + freed) >> 20;
         let message = format!(
             "the backup does not fit: each replica of its keys needs about {needed} MiB of disk space, but the nodes have \
              room for {available} MiB"
@@ -60,7 +61,8 @@ impl Room {
 async fn measure(cluster: &Cluster, target: &Scope, enough: u64) -> Result<u64> {
     let cut = PinnedCut::take(cluster, target).await?;
     let read = async {
-        let (mut pages, mut bytes) = (cut.pages(&target.spans()), 0);
+        let mut pages = cut.pages(&target.spans());
+        let mut bytes = 0;
         while bytes < enough
             && let Some(page) = pages.next().await?
         {

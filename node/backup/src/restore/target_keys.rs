@@ -75,7 +75,8 @@ pub(super) async fn split(cluster: &Cluster, sections: &[Section]) {
 
 /// Returns the starts of the sections that follow enough data for a range, in key order.
 fn borders(sections: &[Section]) -> Vec<Vec<u8>> {
-    let (mut borders, mut bytes) = (BTreeSet::new(), 0u64);
+    let mut borders = BTreeSet::new();
+    let mut bytes = 0u64;
     for section in sections.iter().filter(|section| !section.parts.is_empty()) {
         if bytes >= RANGE_BYTES_MIN {
             borders.insert(border(&section.span.start).to_vec());

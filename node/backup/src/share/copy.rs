@@ -22,9 +22,10 @@ type Queue = Arc<Mutex<std::vec::IntoIter<Pages>>>;
 /// Writes the parts and the index of `share` into the folder of backup `id`. Their names start with the number of
 /// the share, followed by a dash or a dot.
 pub(crate) async fn copy_share(job: &Job, cut: &PinnedCut, id: &BackupId, share: Share) -> Result<Contents> {
-    let users = match share.is_first() {
-        true => job.read_users().await?,
-        false => None,
+    let users = if share.is_first() {
+        job.read_users().await?
+    } else {
+        None
     };
     let all = slices(cut.cut(), &job.scope.spans(), STREAMS * u64::from(share.count()));
     let own: Vec<Slice> = share.select(all).collect();
@@ -84,7 +85,8 @@ pub(crate) async fn next_page(pages: &mut Pages) -> Result<Option<Vec<spans::Rec
 
 /// Writes the records of one page, counts them as progress, and waits for the rate limit.
 pub(crate) async fn copy_page(job: &Job, page: Vec<spans::Record>, writer: &mut PartWriter) -> Result<()> {
-    let (mut keys, mut bytes) = (0, 0);
+    let mut keys = 0;
+    let mut bytes = 0;
     for record in page.into_iter().flat_map(Record::of_cut) {
         keys += u64::from(record.part().is_none());
         bytes += record.bytes();

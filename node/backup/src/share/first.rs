@@ -22,9 +22,10 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn lead(job: &Job, cut: &PinnedCut, plan: &Plan, wait: Duration) -> Result<Contents> {
     let outcome = job.stop.guard(collect(job, cut, plan, wait)).await;
     let withdraw = async {
-        match plan.is_published(job).await? {
-            true => job.repository.delete(PLAN).await,
-            false => Ok(()),
+        if plan.is_published(job).await? {
+            job.repository.delete(PLAN).await
+        } else {
+            Ok(())
         }
     };
     let _ = timeout(WITHDRAW_TIMEOUT, withdraw).await;
@@ -52,7 +53,9 @@ pub(crate) async fn delete_reports(job: &Job, backup: &BackupId) {
 
 /// Waits until `share` is copied, and returns its files.
 async fn await_report(job: &Job, backup: &BackupId, share: Share, wait: Duration) -> Result<Contents> {
-    let (start, mut pauses, mut has_started) = (Instant::now(), Pauses::new(), false);
+    let start = Instant::now();
+    let mut pauses = Pauses::new();
+    let mut has_started = false;
     let failed = |how: String| {
         Error::new(ErrorKind::Failed, format!("share {share} {how}"))
             .with_hint("see the error of that share, and then start all shares again")

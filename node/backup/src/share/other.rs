@@ -71,9 +71,10 @@ async fn give_up(job: &Job, plan: &Plan, share: Share, error: Error) -> Result<M
     let report = async {
         let is_running = plan.is_published(job).await? && is_first_running(job, plan).await?;
         if is_running {
-            let report = match error.is_disturbance() {
-                true => Report::Disturbed(error.to_string()),
-                false => Report::Failed(error.to_string()),
+            let report = if error.is_disturbance() {
+                Report::Disturbed(error.to_string())
+            } else {
+                Report::Failed(error.to_string())
             };
             write(job, &share.report_path(&plan.backup), &report).await?;
         }
@@ -86,15 +87,17 @@ async fn give_up(job: &Job, plan: &Plan, share: Share, error: Error) -> Result<M
         ));
     }
     // If the first process has given the cut up, its outcome counts. A resulting error here would hide the cause.
-    match error.is_disturbance() || (is_abandoned && error.kind() != ErrorKind::Interrupted) {
-        true => job.stop.guard(await_manifest(job, plan)).await,
-        false => Err(error),
+    if error.is_disturbance() || (is_abandoned && error.kind() != ErrorKind::Interrupted) {
+        job.stop.guard(await_manifest(job, plan)).await
+    } else {
+        Err(error)
     }
 }
 
 /// Waits for the plan of a first process that is running.
 async fn await_plan(job: &Job, share: Share, wait: Duration) -> Result<Plan> {
-    let (start, mut pauses) = (Instant::now(), Pauses::new());
+    let start = Instant::now();
+    let mut pauses = Pauses::new();
     loop {
         if let Some(plan) = read(job, PLAN).await?
             && is_first_running(job, &plan).await?

@@ -27,12 +27,13 @@ pub(crate) fn slices(cut: &Cut, spans: &[KeySpan], streams: u64) -> Vec<Slice> {
     let average = known.iter().sum::<u64>() / known.len().max(1) as u64;
     let mut is_counted = vec![false; cut.ranges.len()];
     let pieces = spans.iter().flat_map(|span| divide(cut, span));
-    let sized = pieces.map(
-        |(range, span)| match std::mem::replace(&mut is_counted[range], true) {
-            true => (span, 0),
-            false => (span, cut.ranges[range].bytes.unwrap_or(average)),
-        },
-    );
+    let sized = pieces.map(|(range, span)| {
+        if std::mem::replace(&mut is_counted[range], true) {
+            (span, 0)
+        } else {
+            (span, cut.ranges[range].bytes.unwrap_or(average))
+        }
+    });
     let pieces: Vec<(KeySpan, u64)> = sized.collect();
     let total: u64 = pieces.iter().map(|(_, bytes)| bytes + RANGE_COST_BYTES).sum();
     let cost_max = total.div_ceil(streams).min(SLICE_BYTES_MAX);

@@ -180,18 +180,21 @@ pub(super) fn render(manifest: &Manifest, format: Format) -> String {
         }
         return json_list("Backup", vec![item]);
     }
-    let (id, counts) = (&manifest.id, manifest.contents.counts);
+    let id = &manifest.id;
+    let counts = manifest.contents.counts;
     let keys = counted(
         counts.records as usize,
         if id.is_full() { "key" } else { "changed key" },
     );
-    let (bytes, stored) = (size(counts.bytes), size(manifest.contents.stored_bytes()));
+    let bytes = size(counts.bytes);
+    let stored = size(manifest.contents.stored_bytes());
     let created = format!("created backup {id}: {keys}, {bytes}, stored as {stored}");
-    match fences.is_empty() {
-        true => created,
-        false => format!(
+    if fences.is_empty() {
+        created
+    } else {
+        format!(
             "{created}; warning: it leaves out the keys that are being loaded ({})",
             fences.join("; ")
-        ),
+        )
     }
 }

@@ -42,7 +42,8 @@ pub(crate) struct FollowArguments {
 
 impl FollowArguments {
     fn check(&self) -> Result<(), Failure> {
-        let (every, keep) = (self.every, self.keep);
+        let every = self.every;
+        let keep = self.keep;
         let problem = if every < EVERY_MIN {
             format!("--every is {every:?}, but must be at least {EVERY_MIN:?}")
         } else if keep / 2 < every {

@@ -52,9 +52,10 @@ fn find(recorded: &[BackupState], name: &str) -> Result<BackupState, Failure> {
     match exact.or_else(|| names.iter().position(is_equivalent)) {
         Some(at) => Ok(recorded[at].clone()),
         None => {
-            let hint = match names.is_empty() {
-                true => "no backup is recorded, so there is nothing to forget".to_owned(),
-                false => format!("pass one of these names: {}", names.join(", ")),
+            let hint = if names.is_empty() {
+                "no backup is recorded, so there is nothing to forget".to_owned()
+            } else {
+                format!("pass one of these names: {}", names.join(", "))
             };
             let message = format!("the cluster has no record of a backup to `{name}`");
             Err(Failure::new(Code::NotFound, message).hint(hint))

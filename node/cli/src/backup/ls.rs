@@ -94,7 +94,8 @@ fn row((id, manifest): &Backup) -> Vec<String> {
 }
 
 pub(super) fn item((id, manifest): &Backup) -> Value {
-    let (time_ms, time) = (id.time_ms(), format_time(id.time_ms()));
+    let time_ms = id.time_ms();
+    let time = format_time(id.time_ms());
     match manifest {
         Ok(manifest) => json!({
             "id": id, "time": time, "time_ms": time_ms, "kind": kind(id), "error": null,

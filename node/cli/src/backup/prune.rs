@@ -156,7 +156,8 @@ fn cutoff_by_cluster_ms(
     if !is_future(now_ms, cluster_ms) {
         return None;
     }
-    let (here, there) = (format_time(now_ms), format_time(cluster_ms));
+    let here = format_time(now_ms);
+    let there = format_time(cluster_ms);
     warnings.push(format!(
         "--keep counts from the cluster's time {there}, because this machine's time {here} is later: \
          correct the wrong clock"
@@ -239,7 +240,8 @@ mod tests {
 
     #[test]
     fn the_clock_of_the_cluster_counts_only_if_this_machine_is_far_ahead() {
-        let (day_ms, keep) = (86_400_000, values::duration("14d").unwrap());
+        let day_ms = 86_400_000;
+        let keep = values::duration("14d").unwrap();
         let cluster_ms = 20 * day_ms;
         for (now_ms, expected) in [
             (day_ms, None),

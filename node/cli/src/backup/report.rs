@@ -95,7 +95,8 @@ impl Reporter {
     /// Reports the events of `follow` until the channel closes, and prints warnings. All waiting events make one
     /// report, so a slow meta group causes no backlog.
     pub(super) async fn report_events(mut self, job: &Job, mut events: UnboundedReceiver<FollowEvent>) {
-        let (mut batch, mut breaks) = (Vec::new(), Vec::new());
+        let mut batch = Vec::new();
+        let mut breaks = Vec::new();
         while events.recv_many(&mut batch, usize::MAX).await > 0 {
             let mut seen = Observations::default();
             for event in batch.drain(..) {
@@ -146,7 +147,8 @@ impl Reporter {
             None if seen.completed_ms.is_none() => return Ok(None),
             recorded => recorded.unwrap_or_else(|| BackupState::empty(&self.name)),
         };
-        let (mut new, mut warnings) = (old.clone(), Vec::new());
+        let mut new = old.clone();
+        let mut warnings = Vec::new();
         new.last.expect_every_ms = self.expect_every_ms.or(old.last.expect_every_ms);
         for (fault, is_present) in &seen.faults {
             new.set(*fault, *is_present);
@@ -193,7 +195,8 @@ fn judge(
     seen: &Observations,
     (started_ms, now_ms): (u64, u64),
 ) -> Vec<String> {
-    let (recorded_ms, mut warnings) = (state.last.time_ms, Vec::new());
+    let recorded_ms = state.last.time_ms;
+    let mut warnings = Vec::new();
     state.set(Unreachable, inspection.is_err());
     let condition = match inspection {
         Ok(condition) => condition,

@@ -44,7 +44,8 @@ pub(super) fn run(arguments: &VerifyArguments, format: Format) -> Result<(), Fai
 }
 
 async fn check(arguments: &VerifyArguments, repository: &Repository) -> Result<Verification, Failure> {
-    let (identity, progress) = (arguments.identity.load().await?, Progress::default());
+    let identity = arguments.identity.load().await?;
+    let progress = Progress::default();
     let work = verify(repository, arguments.id.as_ref(), identity.as_ref(), &progress);
     with_progress("verifying", &progress, work)
         .await

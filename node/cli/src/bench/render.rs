@@ -50,7 +50,8 @@ pub(super) fn report(report: &Report, format: Format) -> String {
 
 /// Returns the lines that describe the load and the data.
 fn heading(report: &Report) -> Vec<String> {
-    let (plan, distribution) = (&report.plan, report.plan.distribution.name());
+    let plan = &report.plan;
+    let distribution = report.plan.distribution.name();
     let operations = match (plan.workload, plan.distribution) {
         (Some(workload), _) => format!("workload {} ({}, {distribution})", workload.name(), plan.mix),
         (None, Distribution::Uniform) => plan.mix.to_string(),
@@ -68,7 +69,9 @@ fn heading(report: &Report) -> Vec<String> {
         counted(plan.value_size, "byte"),
     ));
     if plan.workload.is_some() {
-        let (bytes, prefix, inserted) = (size(report.data_bytes()), &plan.prefix, report.inserted);
+        let bytes = size(report.data_bytes());
+        let prefix = &plan.prefix;
+        let inserted = report.inserted;
         lines.push(format!(
             "data: {bytes} under the prefix {prefix:?}, including {inserted} inserted keys"
         ));
@@ -77,15 +80,18 @@ fn heading(report: &Report) -> Vec<String> {
 }
 
 fn text(report: &Report) -> String {
-    let (recorder, mut lines) = (&report.recorder, heading(report));
+    let recorder = &report.recorder;
+    let mut lines = heading(report);
     let seconds = report.measured.as_secs_f64();
-    let (answered, per_second) = (report.answered(), report.per_second());
+    let answered = report.answered();
+    let per_second = report.per_second();
     lines.push(format!(
         "{answered} operations in {seconds:.2} s: {per_second:.0} ops/s"
     ));
     lines.push(latency_table(report));
     if let Some(scans) = recorder.latencies.get(&Operation::Scan) {
-        let (records, each) = (recorder.scanned, recorder.scanned as f64 / scans.0.len() as f64);
+        let records = recorder.scanned;
+        let each = recorder.scanned as f64 / scans.0.len() as f64;
         lines.push(format!("scans read {records} records, {each:.1} per scan"));
     }
     let misses = report
@@ -104,7 +110,8 @@ fn text(report: &Report) -> String {
     if let Some(first) = &report.first_error {
         lines.push(format!("first error: {first}"));
     }
-    let (cpu, each) = (report.cpu.as_secs_f64(), report.cpu_micros_per_operation());
+    let cpu = report.cpu.as_secs_f64();
+    let each = report.cpu_micros_per_operation();
     lines.push(format!(
         "cpu of this process: {cpu:.2} s, {each:.2} us per operation"
     ));
@@ -125,7 +132,8 @@ fn latency_table(report: &Report) -> String {
 }
 
 fn json(report: &Report) -> Value {
-    let (plan, recorder) = (&report.plan, &report.recorder);
+    let plan = &report.plan;
+    let recorder = &report.recorder;
     let latency =
         |(name, latencies): (&'static str, &Latencies)| (name.to_string(), latencies_json(latencies));
     json!({
@@ -163,7 +171,8 @@ fn json(report: &Report) -> Value {
 
 fn latencies_json(latencies: &Latencies) -> Value {
     let [p50, p90, p99, p999, max] = latencies.quantiles();
-    let (count, mean) = (latencies.0.len(), rounded(latencies.0.mean()));
+    let count = latencies.0.len();
+    let mean = rounded(latencies.0.mean());
     json!({ "count": count, "mean": mean, "p50": p50, "p90": p90, "p99": p99, "p999": p999, "max": max })
 }
 
@@ -235,7 +244,9 @@ mod tests {
         };
         let load_alone = super::load(&load, Format::Json);
         let mut report = recorder.into_report(&plan, 3);
-        (report.measured, report.inserted, report.load) = (Duration::from_millis(500), 1, Some(load));
+        report.measured = Duration::from_millis(500);
+        report.inserted = 1;
+        report.load = Some(load);
         assert_eq!((report.answered(), report.missing_records()), (101, 1));
         let texts = [
             super::report(&report, Format::Table),

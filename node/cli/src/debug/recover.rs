@@ -200,7 +200,8 @@ fn read<T: Document>(kind: &str, path: &Path) -> Result<T, Failure> {
 
 /// Returns the contents of a file or a pipe, or `None` if they are longer than `most` bytes.
 fn read_at_most(path: &Path, most: u64) -> std::io::Result<Option<Vec<u8>>> {
-    let (file, mut text) = (File::open(path)?, Vec::new());
+    let file = File::open(path)?;
+    let mut text = Vec::new();
     if file.metadata()?.len() > most {
         return Ok(None);
     }

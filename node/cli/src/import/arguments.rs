@@ -166,9 +166,10 @@ impl ImportArguments {
 }
 
 fn open(path: &Path) -> Result<Input, Failure> {
-    let (name, file) = match path == Path::new("-") {
-        true => ("standard input".to_owned(), copy_to_file(io::stdin().lock())),
-        false => (path.display().to_string(), open_file(path)),
+    let (name, file) = if path == Path::new("-") {
+        ("standard input".to_owned(), copy_to_file(io::stdin().lock()))
+    } else {
+        (path.display().to_string(), open_file(path))
     };
     let file = file.map_err(|error| {
         let is_missing = error.kind() == ErrorKind::NotFound;

@@ -30,7 +30,8 @@ pub(super) async fn run(
         survey(&server, format)?;
     }
     let mut follower = import(arguments, Some(server), spool.clone(), format).await?;
-    let (mut late, seconds) = (LateWrites::default(), LATE_WRITES_TIME.as_secs());
+    let mut late = LateWrites::default();
+    let seconds = LATE_WRITES_TIME.as_secs();
     show_step(
         format,
         &format!("clients can use the keys now; watching the source for late writes for {seconds} s"),
@@ -66,11 +67,10 @@ async fn import(
     spool: Spool,
     format: Format,
 ) -> Result<Follower, Failure> {
-    let (cluster, progress) = (connect_cluster(&arguments.connection).await?, Progress::default());
-    let (settings, has_source) = (
-        arguments.settings(&cluster, server.as_ref()).await?,
-        server.is_some(),
-    );
+    let cluster = connect_cluster(&arguments.connection).await?;
+    let progress = Progress::default();
+    let settings = arguments.settings(&cluster, server.as_ref()).await?;
+    let has_source = server.is_some();
     let options = FollowerOptions {
         cluster,
         server,
@@ -151,7 +151,8 @@ pub(super) async fn status(arguments: &ImportArguments, format: Format) -> Resul
 }
 
 pub(super) async fn finish(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
-    let (spool, progress) = (find_spool(arguments).await?, Progress::default());
+    let spool = find_spool(arguments).await?;
+    let progress = Progress::default();
     if arguments.force && spool.status().map_err(backup_failure)?.checkpoint.phase != Phase::Finished {
         import(arguments, None, spool.clone(), format).await?;
     } else {
@@ -175,10 +176,8 @@ fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
         skipped_writes,
         ..
     } = *checkpoint;
-    let (phase, is_finished) = (
-        format!("{:?}", checkpoint.phase).to_lowercase(),
-        checkpoint.phase == Phase::Finished,
-    );
+    let phase = format!("{:?}", checkpoint.phase).to_lowercase();
+    let is_finished = checkpoint.phase == Phase::Finished;
     let problem = link.problem.as_ref().filter(|_| !is_finished);
     if format == Format::Json {
         let item = json!({
@@ -195,10 +194,8 @@ fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
         });
         return Ok(json_list("ImportStatus", vec![item]));
     }
-    let (keys, writes) = (
-        counted(snapshot_keys as usize, "key"),
-        counted(applied_writes as usize, "write"),
-    );
+    let keys = counted(snapshot_keys as usize, "key");
+    let writes = counted(applied_writes as usize, "write");
     // The lag says nothing about writes that the follower has not received.
     let phase = if is_finished || (*is_running && problem.is_none()) {
         phase

@@ -27,7 +27,8 @@ enum Finding {
 /// Returns whether this command has founded the cluster, and the arguments that connect to one of its
 /// members. Other endpoints may not have joined yet.
 pub(super) async fn init(connection: &ConnectArguments) -> Result<(bool, ConnectArguments), Failure> {
-    let (options, deadline) = (connection.resolve()?, Instant::now() + connection.timeout);
+    let options = connection.resolve()?;
+    let deadline = Instant::now() + connection.timeout;
     let only = |address: SocketAddr| {
         let mut connection = connection.clone();
         connection.endpoints = vec![address.to_string()];
@@ -80,7 +81,8 @@ async fn ask_all(options: &ClientOptions) -> Finding {
             )
         });
     }
-    let (mut first, mut silent) = (None, Vec::new());
+    let mut first = None;
+    let mut silent = Vec::new();
     while let Some(answer) = asked.join_next().await {
         match answer.expect("the task that asks an endpoint does not panic") {
             (_, member @ Finding::Member(_), _) => return member,
@@ -105,7 +107,8 @@ async fn ask_endpoint(endpoint: &str, options: ClientOptions) -> Finding {
     };
     unanswered.sort();
     unanswered.dedup();
-    let (addresses, mut why) = (unanswered.clone(), "the name has no address".to_owned());
+    let addresses = unanswered.clone();
+    let mut why = "the name has no address".to_owned();
     let mut asked: JoinSet<_> = addresses
         .iter()
         .map(|address| ask_address(*address, options.clone()))

@@ -74,7 +74,8 @@ impl Plan {
             plan = plan
                 .with(verb, &operands.collect::<Vec<_>>())
                 .map_err(|why| invalid(number, &why))?;
-            (words, number) = (&rest[count..], number + 1);
+            words = &rest[count..];
+            number += 1;
         }
         Ok(plan)
     }
@@ -282,7 +283,8 @@ mod tests {
         let plan = parse("if-absent a if-version b 3 get a get b incr c 1").unwrap();
         let mut outcome = TransactionOutcome::default();
         let value = "two\nlines".into();
-        (outcome.reads, outcome.sums) = (vec![None, Some(Found { value, version: 3 })], vec![8]);
+        outcome.reads = vec![None, Some(Found { value, version: 3 })];
+        outcome.sums = vec![8];
         let texts = [
             plan.render(&outcome, KeyFormat::Escaped, Format::Table),
             plan.render(&outcome, KeyFormat::Escaped, Format::Json),

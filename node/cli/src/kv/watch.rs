@@ -48,7 +48,8 @@ pub(crate) struct WatchArguments {
 }
 
 pub(super) fn run(arguments: &WatchArguments, format: Format) -> Result<(), Failure> {
-    let (prefix, start) = (arguments.shared.key(&arguments.prefix)?, arguments.start()?);
+    let prefix = arguments.shared.key(&arguments.prefix)?;
+    let start = arguments.start()?;
     let runtime = runtime()?;
     let result = runtime.block_on(async {
         let client = connect(&arguments.shared.connection).await?;
@@ -281,7 +282,8 @@ impl Follower<'_> {
             Some(error) => output::remark(&format!("some changes are delayed: {error}; retrying")),
             None => output::remark("all ranges respond again"),
         }
-        (self.checked, self.was_obstructed, self.is_waiting) =
-            (Instant::now(), obstacle.is_some(), is_waiting);
+        self.checked = Instant::now();
+        self.was_obstructed = obstacle.is_some();
+        self.is_waiting = is_waiting;
     }
 }

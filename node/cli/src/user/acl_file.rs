@@ -114,7 +114,8 @@ impl AclFile {
         let name = name
             .filter(|name| is_name(name))
             .ok_or("a name without spaces must follow `user`")?;
-        let (mut user, mut acl_rules) = (User::default(), Vec::new());
+        let mut user = User::default();
+        let mut acl_rules = Vec::new();
         for word in &words[2..] {
             let text = std::str::from_utf8(word).unwrap_or_default();
             if let Some(role) = text.strip_prefix(ROLE) {
@@ -164,16 +165,18 @@ fn reply_item(line: &[u8]) -> Result<Option<Vec<u8>>, String> {
     };
     let mut text = Vec::new();
     unquote(&mut rest, b'"', &mut text)?;
-    match rest.is_empty() {
-        true => Ok(Some(text)),
-        false => Err("unexpected text after the closing quote".to_owned()),
+    if rest.is_empty() {
+        Ok(Some(text))
+    } else {
+        Err("unexpected text after the closing quote".to_owned())
     }
 }
 
 /// Splits a line into words. An ACL file of Redis has no quoting, so a quote within a word is a part of it unless
 /// `is_config` is set.
 fn split(mut line: &[u8], is_config: bool) -> Result<Vec<Vec<u8>>, String> {
-    let (mut words, mut word) = (Vec::new(), Vec::new());
+    let mut words = Vec::new();
+    let mut word = Vec::new();
     while let Some(&byte) = line.split_off_first() {
         match byte {
             b' ' | b'\t' => words.push(std::mem::take(&mut word)),
@@ -245,9 +248,10 @@ pub(super) fn line(name: &str, user: &User) -> String {
 
 /// Quotes a word if the reader would otherwise reject it, or take a part of it for quoting.
 fn quote(word: String) -> String {
-    match word.contains(['"', '\'']) || check_characters(word.as_bytes()).is_err() {
-        true => format!("\"{}\"", word.as_bytes().escape_ascii()),
-        false => word,
+    if word.contains(['"', '\'']) || check_characters(word.as_bytes()).is_err() {
+        format!("\"{}\"", word.as_bytes().escape_ascii())
+    } else {
+        word
     }
 }
 
@@ -331,7 +335,8 @@ mod tests {
     #[test]
     fn a_written_line_is_read_back() {
         let mut written = user(&["on", ">a", ">b", "%R~\"x\\*", "&it's", "db=1,2", "+@all", "-keys"]);
-        (written.role, written.certificate) = (Some(Role::Backup), Some("night".to_owned()));
+        written.role = Some(Role::Backup);
+        written.certificate = Some("night".to_owned());
         for is_config in [false, true] {
             let file = parse(line("'odd", &written).as_bytes(), is_config).unwrap();
             assert_eq!(file.users["'odd"].1, written);

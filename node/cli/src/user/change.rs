@@ -90,9 +90,10 @@ pub(crate) struct RotateArguments {
 
 /// Rejects a path, because the other flags for certificates take files, and this name would never match.
 fn certificate_name(text: &str) -> Result<String, &'static str> {
-    match text.contains('/') || [".crt", ".pem"].iter().any(|ending| text.ends_with(ending)) {
-        true => Err("expected the name that was given to `flotilla cert client --name`, not a file"),
-        false => Ok(text.to_owned()),
+    if text.contains('/') || [".crt", ".pem"].iter().any(|ending| text.ends_with(ending)) {
+        Err("expected the name that was given to `flotilla cert client --name`, not a file")
+    } else {
+        Ok(text.to_owned())
     }
 }
 
@@ -225,7 +226,8 @@ pub(super) fn set(arguments: &SetArguments, format: Format) -> Result<(), Failur
 }
 
 pub(super) fn rotate(arguments: &RotateArguments, format: Format) -> Result<(), Failure> {
-    let (name, file) = (&arguments.name, arguments.password_file.as_deref());
+    let name = &arguments.name;
+    let file = arguments.password_file.as_deref();
     let password = (!arguments.finish).then(|| Password::new(file)).transpose()?;
     let change = UserChange {
         name: name.clone(),

@@ -33,7 +33,8 @@ pub(crate) struct ImportArguments {
 }
 
 pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Failure> {
-    let (name, is_dry) = (small_file::name(&arguments.file), arguments.dry_run);
+    let name = small_file::name(&arguments.file);
+    let is_dry = arguments.dry_run;
     let file = read(arguments, &name)?;
     with_client(&arguments.connection, async |client| {
         let plan = Plan::prepare(&client, file, &name, arguments.replace).await?;
@@ -108,17 +109,16 @@ impl Plan {
     /// Revokes the keys, and then changes all users in one edit, unless this is a dry run. In the other order, a
     /// stolen key would have its user back for a while.
     pub(crate) async fn apply(&self, client: &Client, is_dry: bool) -> Result<Applied, Failure> {
-        match is_dry {
-            true => Ok(Applied {
+        if is_dry {
+            Ok(Applied {
                 version: self.version,
                 ..Applied::default()
-            }),
-            false => {
-                for key in &self.revoked {
-                    edit(client, Edit::Revoke(*key, "imported".to_owned())).await?;
-                }
-                edit(client, Edit::SetUsers(self.changes.clone())).await
+            })
+        } else {
+            for key in &self.revoked {
+                edit(client, Edit::Revoke(*key, "imported".to_owned())).await?;
             }
+            edit(client, Edit::SetUsers(self.changes.clone())).await
         }
     }
 
@@ -191,9 +191,10 @@ impl Plan {
     }
 
     pub(crate) fn text(&self, is_dry: bool) -> String {
-        let [added, replaced, kept] = match is_dry {
-            true => ["would add", "would replace", "would keep"],
-            false => ["added", "replaced", "kept"],
+        let [added, replaced, kept] = if is_dry {
+            ["would add", "would replace", "would keep"]
+        } else {
+            ["added", "replaced", "kept"]
         };
         let groups = [
             (added, "user", self.names(Existence::Absent)),

@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn direction_marks_are_escaped_except_in_json() {
-        let (name, mut user) = ("a\u{202e}b", User::default());
+        let name = "a\u{202e}b";
+        let mut user = User::default();
         rules::apply(&mut user, &["~\u{202e}*"]).unwrap();
         let table = Table {
             users: [(name.to_owned(), user.into())].into(),
@@ -142,13 +143,15 @@ mod tests {
 
     #[test]
     fn output_matches_the_golden_file() {
-        let (mut app, mut oncall) = (User::default(), User::default());
+        let mut app = User::default();
+        let mut oncall = User::default();
         rules::apply(
             &mut app,
             &["on", ">old", ">new", "~app:*", "+@all", "-@dangerous"],
         )
         .unwrap();
-        (oncall.role, oncall.certificate) = (Some(Role::Operator), Some("oncall".to_owned()));
+        oncall.role = Some(Role::Operator);
+        oncall.certificate = Some("oncall".to_owned());
         let table = Table {
             users: [
                 ("app".to_owned(), app.into()),

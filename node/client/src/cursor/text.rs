@@ -87,7 +87,8 @@ fn sightings_in(span: &KeySpan) -> Option<Sightings> {
 pub(crate) fn encode_body(cursor: &Cursor) -> Vec<u8> {
     const INFALLIBLE: &str = "a vector accepts any number of bytes";
     let mut body = postcard::to_stdvec(&cursor.cluster).expect(INFALLIBLE);
-    let (key, mut previous_end) = (key_of_sightings(cursor), None);
+    let key = key_of_sightings(cursor);
+    let mut previous_end = None;
     for (span, version) in spans(cursor) {
         let mut start = Some(Slice(&span.start)).filter(|start| Some(*start) != previous_end);
         let border = key.as_deref().filter(|key| span.contains(key));
@@ -106,8 +107,11 @@ pub(crate) fn encode_body(cursor: &Cursor) -> Vec<u8> {
 
 pub(crate) fn decode_body(body: &[u8]) -> Result<Cursor, CursorError> {
     let (cluster, mut rest) = postcard::take_from_bytes(body).or(Err(CursorError::Damaged))?;
-    let (mut positions, mut unlisted, mut previous_end) = (Vec::new(), Vec::new(), None);
-    let (mut sightings, mut candidate) = (Sightings::default(), None);
+    let mut positions = Vec::new();
+    let mut unlisted = Vec::new();
+    let mut previous_end = None;
+    let mut sightings = Sightings::default();
+    let mut candidate = None;
     while !rest.is_empty() {
         let entry: Entry<'_>;
         (entry, rest) = postcard::take_from_bytes(rest).or(Err(CursorError::Damaged))?;

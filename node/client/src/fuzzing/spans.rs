@@ -264,7 +264,8 @@ fn with_starts() -> bytes::Bytes {
         process: 3,
         record: 4,
     }];
-    let (node, record) = (1, 5);
+    let node = 1;
+    let record = 5;
     let report = StartReport {
         nodes: vec![NodeStarts { node, record, starts }],
         lost: vec![6],

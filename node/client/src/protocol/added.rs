@@ -15,9 +15,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 ///
 /// Returns any error from the serializer.
 pub fn serialize<T: Serialize, S: Serializer>(field: &T, serializer: S) -> Result<S::Ok, S::Error> {
-    match serializer.is_human_readable() {
-        true => field.serialize(serializer),
-        false => serializer.serialize_unit(),
+    if serializer.is_human_readable() {
+        field.serialize(serializer)
+    } else {
+        serializer.serialize_unit()
     }
 }
 
@@ -27,8 +28,9 @@ pub fn serialize<T: Serialize, S: Serializer>(field: &T, serializer: S) -> Resul
 ///
 /// Returns any error from the deserializer.
 pub fn deserialize<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
-    match from.is_human_readable() {
-        true => T::deserialize(from),
-        false => Ok(T::default()),
+    if from.is_human_readable() {
+        T::deserialize(from)
+    } else {
+        Ok(T::default())
     }
 }

@@ -145,14 +145,17 @@ mod tests {
 
     #[test]
     fn a_page_is_readable_with_and_without_its_count() {
-        let (key, value) = (Slice(b"a"), Some(Slice(b"b")));
-        let (rows, next) = (vec![Row { key, value }], Some(Slice(b"c")));
+        let key = Slice(b"a");
+        let value = Some(Slice(b"b"));
+        let rows = vec![Row { key, value }];
+        let next = Some(Slice(b"c"));
         let counted = CountedPage {
             rows: rows.clone(),
             next,
             omitted: 7,
         };
-        let (plain, encoded) = (Response::Page { rows, next }, counted.encode());
+        let plain = Response::Page { rows, next };
+        let encoded = counted.encode();
         assert_eq!(Response::read(&encoded).as_ref(), Ok(&plain));
         assert_eq!(CountedPage::read(&encoded).as_ref(), Some(&counted));
         let uncounted = CountedPage {

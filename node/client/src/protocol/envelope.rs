@@ -202,7 +202,8 @@ mod tests {
         for version in [Version::One, Version::Two] {
             let plain = encoded(version, 0, None, DELETE);
             assert_eq!(Call::read(&plain).map(|call| call.request), Ok(DELETE));
-            let (marked, write) = (encoded(version, 0, Some(MARK), DELETE), DELETE.encode_in(version));
+            let marked = encoded(version, 0, Some(MARK), DELETE);
+            let write = DELETE.encode_in(version);
             let once = Request::Once {
                 mark: MARK,
                 write: Slice(&write),

@@ -109,9 +109,10 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
-        match self.flag()? {
-            true => visitor.visit_some(self),
-            false => visitor.visit_none(),
+        if self.flag()? {
+            visitor.visit_some(self)
+        } else {
+            visitor.visit_none()
         }
     }
 
@@ -160,7 +161,8 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         known: &[&str],
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
-        let (number, record): (u32, _) = (self.number()?, self.record()?);
+        let number: u32 = self.number()?;
+        let record = self.record()?;
         if number as usize >= known.len() {
             return Err(Unreadable::Newer { of, number });
         }

@@ -48,7 +48,8 @@ impl Record<'_> {
     }
 
     fn finish(self) -> Result<(), Error> {
-        let (start, end) = (self.start, self.out.len());
+        let start = self.start;
+        let end = self.out.len();
         let more = ((end - start) | 1).ilog2() as usize / 7;
         if more > 0 {
             self.out.put_bytes(0, more);

@@ -88,7 +88,8 @@ fn event(key: &'static str, effect: Effect) -> KeyEvent {
 }
 
 fn put(key: &'static str) -> KeyEvent {
-    let (value, deadline) = (key.into(), None);
+    let value = key.into();
+    let deadline = None;
     event(key, Effect::Put { value, deadline })
 }
 

@@ -121,7 +121,9 @@ impl Lanes {
         let Some(lane) = self.lanes.get_mut(&turn.lane) else {
             return false;
         };
-        (lane.delay, lane.responded, lane.error) = (Duration::ZERO, Some(now), None);
+        lane.delay = Duration::ZERO;
+        lane.responded = Some(now);
+        lane.error = None;
         match progress {
             Progress::Listed { is_last } => {
                 self.is_listing = !is_last;
@@ -140,9 +142,10 @@ impl Lanes {
                     lane.span.end = end;
                     self.add(rest);
                 }
-                match is_current {
-                    true => self.current.push_back((turn.lane, turn.began)),
-                    false => self.behind.push_back(turn.lane),
+                if is_current {
+                    self.current.push_back((turn.lane, turn.began));
+                } else {
+                    self.behind.push_back(turn.lane);
                 }
             }
         }
@@ -154,10 +157,12 @@ impl Lanes {
         *self.in_flight(turn) -= 1;
         if let Some(lane) = self.lanes.get_mut(&turn.lane) {
             lane.delay = (lane.delay * 2).clamp(DELAY_MIN, DELAY_MAX);
-            (lane.responded, lane.error) = (Some(now), Some(error));
-            match self.is_listing {
-                true => self.behind.push_front(turn.lane),
-                false => self.behind.push_back(turn.lane),
+            lane.responded = Some(now);
+            lane.error = Some(error);
+            if self.is_listing {
+                self.behind.push_front(turn.lane);
+            } else {
+                self.behind.push_back(turn.lane);
             }
         }
     }
@@ -171,7 +176,8 @@ impl Lanes {
         for group in lanes.chunk_by(|left, right| left.1.touches(&right.1) && !is_border(&right.1.start)) {
             if let [(_, first), .., (_, last)] = group {
                 group.iter().for_each(|(id, _)| _ = self.lanes.remove(id));
-                let (start, end) = (first.start.clone(), last.end.clone());
+                let start = first.start.clone();
+                let end = last.end.clone();
                 self.add(KeySpan { start, end });
             }
         }
@@ -209,9 +215,10 @@ impl Lanes {
 
     /// Returns the counter of the requests in flight that `turn` belongs to.
     fn in_flight(&mut self, turn: &Turn) -> &mut usize {
-        match turn.wait.is_zero() {
-            true => &mut self.pages_in_flight,
-            false => &mut self.polls_in_flight,
+        if turn.wait.is_zero() {
+            &mut self.pages_in_flight
+        } else {
+            &mut self.polls_in_flight
         }
     }
 }
@@ -248,8 +255,10 @@ mod tests {
 
     #[test]
     fn ten_thousand_ranges_take_turns_with_few_requests_in_flight() {
-        let (mut lanes, now) = (lanes(10_000, false), Instant::now());
-        let (mut in_flight, mut polled) = (VecDeque::new(), BTreeSet::new());
+        let mut lanes = lanes(10_000, false);
+        let now = Instant::now();
+        let mut in_flight = VecDeque::new();
+        let mut polled = BTreeSet::new();
         for _ in 0..30_000 {
             in_flight.extend(turns(&mut lanes, now));
             assert!(in_flight.len() <= WATCH_PAGES_MAX + WATCH_POLLS_MAX);
@@ -266,7 +275,8 @@ mod tests {
     fn a_reader_that_has_paused_requests_few_pages_at_once() {
         let now = Instant::now();
         for (pause, expected) in [(Duration::ZERO, 100), (CURRENT_FOR, WATCH_PAGES_MAX)] {
-            let (mut lanes, mut polls) = (lanes(100, false), Vec::new());
+            let mut lanes = lanes(100, false);
+            let mut polls = Vec::new();
             while let Some((turn, span)) = lanes.next_turn(now) {
                 match turn.wait {
                     WAIT => polls.push((turn, span)),
@@ -280,7 +290,8 @@ mod tests {
 
     #[test]
     fn a_lane_divides_at_a_split_and_joins_after_a_merge() {
-        let (mut lanes, now) = (Lanes::new(vec![span(0, 9), span(10, 11)], false), Instant::now());
+        let mut lanes = Lanes::new(vec![span(0, 9), span(10, 11)], false);
+        let now = Instant::now();
         let (first, _) = lanes.next_turn(now).unwrap();
         catch_up(&mut lanes, &first, &span(0, 4));
         let old = turns(&mut lanes, now);
@@ -300,7 +311,8 @@ mod tests {
 
     #[test]
     fn a_list_has_one_request_in_flight_and_failures_back_off() {
-        let (mut lanes, now) = (lanes(3, true), Instant::now());
+        let mut lanes = lanes(3, true);
+        let now = Instant::now();
         let only = |lanes: &mut Lanes| <[_; 1]>::try_from(turns(lanes, now)).unwrap()[0].0;
         for delay_ms in [0, 10, 20, 40, 80, 160, 320, 500, 500] {
             let turn = only(&mut lanes);
@@ -318,7 +330,8 @@ mod tests {
 
     #[test]
     fn a_long_poll_that_returns_at_once_without_news_is_not_repeated_at_once() {
-        let (mut lanes, mut now) = (lanes(1, false), Instant::now());
+        let mut lanes = lanes(1, false);
+        let mut now = Instant::now();
         let mut delays = Vec::new();
         for took in [Duration::ZERO, Duration::ZERO, WAIT, WAIT] {
             let (turn, span) = lanes.next_turn(now).unwrap();

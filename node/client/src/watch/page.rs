@@ -50,7 +50,8 @@ impl Page {
     }
 
     fn advance(&self, taken: &[WatchEvent], cursor: &mut Cursor) {
-        let (start, end) = (&self.span.start, self.span.end.as_deref());
+        let start = &self.span.start;
+        let end = self.span.end.as_deref();
         match (taken.last(), self.events.front()) {
             (_, None) => cursor.advance(start, end, self.version),
             (Some(WatchEvent::Listed(last)), _) => {
@@ -121,7 +122,8 @@ mod tests {
             let events: Vec<KeyEvent> = changes.iter().cloned().map(event).collect();
             let response = Changes { end: None, version: 9, is_current: true, events: events.clone() };
             let mut page = Page::of_changes(span(), response);
-            let (mut cursor, mut taken) = (Cursor::default(), Vec::new());
+            let mut cursor = Cursor::default();
+            let mut taken = Vec::new();
             cursor.advance(&span().start, span().end.as_deref(), 0);
             while !page.is_empty() {
                 page.take(limit, &mut cursor, &mut taken);

@@ -55,7 +55,8 @@ pub(super) async fn divide(client: &Client, spans: &[KeySpan]) -> Result<Vec<Key
 
 /// Returns the positions that follow the latest changes in `span`.
 async fn current_positions(via: &Via, witness: &Witness, span: KeySpan) -> Result<Vec<Position>, SpanError> {
-    let (mut positions, mut rest) = (Vec::new(), Some(span));
+    let mut positions = Vec::new();
+    let mut rest = Some(span);
     while let Some(part) = rest {
         let ask = || async {
             let client = via.client(&part.start).with_witness(witness);
@@ -64,7 +65,8 @@ async fn current_positions(via: &Via, witness: &Witness, span: KeySpan) -> Resul
         let SpanResponse::Changes(changes) = retry(via.timeout, ask).await? else {
             return Err(wrong_response());
         };
-        let (span, version) = (part.covered(changes.end)?, changes.version);
+        let span = part.covered(changes.end)?;
+        let version = changes.version;
         rest = part.after(span.end.clone());
         positions.push(Position { span, version });
     }

@@ -73,7 +73,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #[test]
     fn a_reader_continues_through_any_restarts(rounds in vec((steps(), 0..3usize), 1..6)) {
-        let (process, mut witness) = (&mut 0, Witness::default());
+        let process = &mut 0;
+        let mut witness = Witness::default();
         let mut disks = Disks::found(process);
         for (steps, responder) in rounds {
             disks.run(&steps, process);
@@ -91,11 +92,13 @@ proptest! {
         (before, lost, after) in (steps(), steps(), steps()),
         (first, second) in (0..3usize, 0..3usize),
     ) {
-        let (process, witness) = (&mut 0, Witness::default());
+        let process = &mut 0;
+        let witness = Witness::default();
         let mut disks = Disks::found(process);
         disks.run(&before, process);
         ask(&witness, &disks.report(first));
-        let (mut copy, earlier) = (disks.clone(), saved(&witness));
+        let mut copy = disks.clone();
+        let earlier = saved(&witness);
         for (disks, steps) in [(&mut disks, lost), (&mut copy, after)] {
             disks.restart(0b111, process);
             disks.run(&steps, process);
@@ -110,7 +113,8 @@ proptest! {
 
 /// Returns a new cluster, and a witness that has seen it through its first node.
 fn witnessed(process: &mut u32) -> (Disks, Witness) {
-    let (disks, witness) = (Disks::found(process), Witness::default());
+    let disks = Disks::found(process);
+    let witness = Witness::default();
     assert_eq!(ask(&witness, &disks.report(0)), Continued);
     (disks, witness)
 }
@@ -172,7 +176,8 @@ fn a_new_cluster_a_recovery_and_forgotten_starts_are_rejected() {
 fn a_late_response_of_an_earlier_process_is_requested_again() {
     let process = &mut 0;
     let (mut disks, witness) = witnessed(process);
-    let (at_request, late) = (witness.sightings(), disks.report(0));
+    let at_request = witness.sightings();
+    let late = disks.report(0);
     disks.restart(0b011, process);
     assert_eq!(ask(&witness, &disks.report(1)), Continued);
     assert_eq!(witness.check(&at_request, &late), Undecided);

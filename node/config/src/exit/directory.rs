@@ -53,10 +53,8 @@ fn is_lacking(error: &io::Error) -> bool {
 
 /// Returns the type of the file system that holds `directory`, as listed in `/proc/self/mounts`.
 fn type_of(directory: &Path) -> Option<String> {
-    let (path, mounts) = (
-        directory.canonicalize().ok()?,
-        std::fs::read_to_string("/proc/self/mounts").ok()?,
-    );
+    let path = directory.canonicalize().ok()?;
+    let mounts = std::fs::read_to_string("/proc/self/mounts").ok()?;
     let fields = mounts.lines().map(|mount| mount.split(' ').skip(1));
     let found = fields.filter_map(|mut fields| Some((Path::new(fields.next()?), fields.next()?)));
     // If several file systems have the same mount point, the last one is visible, and `max_by_key` returns

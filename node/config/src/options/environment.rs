@@ -42,9 +42,12 @@ pub fn unknown_variables(variables: impl Iterator<Item = (OsString, OsString)>) 
 }
 
 fn is_known(name: &str) -> bool {
-    let is_of_tests = |known: &str| match known.ends_with('_') {
-        true => name.starts_with(known),
-        false => name == known,
+    let is_of_tests = |known: &str| {
+        if known.ends_with('_') {
+            name.starts_with(known)
+        } else {
+            name == known
+        }
     };
     OF_COMMANDS.contains(&name)
         || OF_TESTS.iter().any(|known| is_of_tests(known))

@@ -131,9 +131,10 @@ fn shown(bytes: u64) -> String {
 
 fn node_id(options: &mut NodeOptions, text: &str) -> Result<(), String> {
     options.has_auto_id = text.trim().eq_ignore_ascii_case("auto");
-    options.node_id = match options.has_auto_id {
-        true => SHARED_NODE_ID,
-        false => NodeId(values::count(text, 1, u64::MAX)?),
+    options.node_id = if options.has_auto_id {
+        SHARED_NODE_ID
+    } else {
+        NodeId(values::count(text, 1, u64::MAX)?)
     };
     Ok(())
 }

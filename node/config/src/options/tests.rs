@@ -407,10 +407,8 @@ fn the_examples_of_the_complete_configuration_file_are_taken() {
 #[test]
 fn an_automatic_id_uses_the_shared_certificate_and_yields_to_a_later_number() {
     let resolved = |given: &[(&str, &str)]| {
-        let (file, flags) = (
-            Some(("f.toml", "node_id = \"auto\"\nadvertise = \"a:7400\"")),
-            flags(given),
-        );
+        let file = Some(("f.toml", "node_id = \"auto\"\nadvertise = \"a:7400\""));
+        let flags = flags(given);
         resolve(Layers {
             file,
             env: &|_| None,

@@ -82,9 +82,10 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
 
 /// Parses an address to listen on, or `none` for a port that stays closed.
 pub fn address_or_none(text: &str) -> Result<Option<SocketAddr>, String> {
-    match text.trim().eq_ignore_ascii_case("none") {
-        true => Ok(None),
-        false => address(text).map(Some),
+    if text.trim().eq_ignore_ascii_case("none") {
+        Ok(None)
+    } else {
+        address(text).map(Some)
     }
 }
 
@@ -141,13 +142,14 @@ pub fn event_classes(text: &str) -> Result<String, String> {
 
 /// Parses a comma-separated list of service names.
 pub fn services(text: &str) -> Result<Vec<String>, String> {
-    let check = |name: &str| match (1..=128).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_graphic())
-    {
-        true => Ok(name.to_owned()),
-        false => Err(format!(
-            "`{name}` is not a service name: use 1 to 128 ASCII characters without spaces"
-        )),
+    let check = |name: &str| {
+        if (1..=128).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            Ok(name.to_owned())
+        } else {
+            Err(format!(
+                "`{name}` is not a service name: use 1 to 128 ASCII characters without spaces"
+            ))
+        }
     };
     text.split(',').map(str::trim).map(check).collect()
 }

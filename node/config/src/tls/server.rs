@@ -76,10 +76,8 @@ impl ServerConfigs {
 /// for the issuer, and only the errors of that first step count.
 fn check_usable(certificate: &CertificateDer<'_>, path: &Path) -> Result<(), TlsError> {
     use CertificateError as E;
-    let (no_roots, algorithms) = (
-        RootCertStore::empty(),
-        provider().signature_verification_algorithms.all,
-    );
+    let no_roots = RootCertStore::empty();
+    let algorithms = provider().signature_verification_algorithms.all;
     let verified = ParsedCertificate::try_from(certificate).and_then(|parsed| {
         verify_server_cert_signed_by_trust_anchor(&parsed, &no_roots, &[], UnixTime::now(), algorithms)
     });

@@ -15,7 +15,8 @@ const COMMON_NAME: [u8; 3] = [0x55, 0x04, 0x03];
 pub fn common_name(certificate: &[u8]) -> Option<&str> {
     let mut fields = from_validity(certificate)?;
     element(&mut fields, SEQUENCE)?;
-    let (mut subject, mut found) = (element(&mut fields, SEQUENCE)?, None);
+    let mut subject = element(&mut fields, SEQUENCE)?;
+    let mut found = None;
     while !subject.is_empty() {
         let mut attributes = element(&mut subject, SET)?;
         while !attributes.is_empty() {
@@ -52,7 +53,8 @@ mod tests {
 
     #[test]
     fn only_a_single_common_name_counts() {
-        let (organization, name) = ((DnType::OrganizationName, "org"), (DnType::CommonName, "app"));
+        let organization = (DnType::OrganizationName, "org");
+        let name = (DnType::CommonName, "app");
         assert_eq!(name_in(&[organization.clone(), name.clone()]).unwrap(), "app");
         assert_eq!(name_in(&[organization]), None);
         assert_eq!(

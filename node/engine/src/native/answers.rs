@@ -64,11 +64,10 @@ pub(super) fn encode_page(page: Response<'_>, values: bool, version: Version) ->
 
 /// Replaces `payload` with a rejection if it exceeds the client's size limit.
 fn within_limit(payload: Bytes, version: Version) -> Bytes {
-    match payload.len() > RESPONSE_BYTES_MAX {
-        true => {
-            Response::Rejected(Rejection::BadRequest(Failure::AnswerTooLong.to_string())).encode_in(version)
-        }
-        false => payload,
+    if payload.len() > RESPONSE_BYTES_MAX {
+        Response::Rejected(Rejection::BadRequest(Failure::AnswerTooLong.to_string())).encode_in(version)
+    } else {
+        payload
     }
 }
 

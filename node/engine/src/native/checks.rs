@@ -209,12 +209,13 @@ fn named_span(span: &KeySpan, name: &str) -> CheckResult {
             "a span must end after its start, and its bounds may have at most {BOUND_BYTES_MAX} bytes"
         )));
     }
-    match (1..=NAME_BYTES_MAX).contains(&name.len()) {
-        true => Ok(()),
-        false => Err(bad_request(format!(
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        Ok(())
+    } else {
+        Err(bad_request(format!(
             "a name must have between 1 and {NAME_BYTES_MAX} bytes, but has {}",
             name.len()
-        ))),
+        )))
     }
 }
 
@@ -317,7 +318,8 @@ impl KeyChecks<'_> {
                 "more than {BATCH_OPERATIONS_MAX} keys in one request"
             )));
         }
-        let (mut first, mut are_together) = (None, true);
+        let mut first = None;
+        let mut are_together = true;
         for (key, value) in pairs {
             self.pair(key, value)?;
             are_together &= kv::tag::together(first.get_or_insert(key).0, key.0);
@@ -342,9 +344,10 @@ impl KeyChecks<'_> {
 
     fn length(&self, key: &[u8]) -> CheckResult {
         let most = self.limits.key_bytes_max;
-        match key.len() > most {
-            true => Err(Rejection::KeyTooLarge(most as u64)),
-            false => Ok(()),
+        if key.len() > most {
+            Err(Rejection::KeyTooLarge(most as u64))
+        } else {
+            Ok(())
         }
     }
 }

@@ -92,7 +92,8 @@ pub(super) fn scan((start, end): &Bounds, limit: u32, values: bool) -> Bytes {
 fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
     let (command, asked) = match *request {
         Request::Put { key, value } => {
-            let (key, value) = (to_kv(key), to_kv(value));
+            let key = to_kv(key);
+            let value = to_kv(value);
             (
                 Command::String(StringCommand::Put { key, value }),
                 RequestKind::Put,
@@ -127,7 +128,9 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
             )
         }
         Request::Expire { key, ttl_ms } => {
-            let (key, lifetime, condition) = (to_kv(key), lifetime(ttl_ms), ExpireCondition::default());
+            let key = to_kv(key);
+            let lifetime = lifetime(ttl_ms);
+            let condition = ExpireCondition::default();
             (
                 Command::Key(KeyCommand::Expire {
                     key,

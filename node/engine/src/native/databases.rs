@@ -85,9 +85,10 @@ impl ScanWindow {
             return Some((ScanWindow::Prefixed(stored(b"")), bounds));
         }
         let resume = Some(last_start).filter(|resume| end.is_none_or(|end| *end > resume[..]));
-        let start = match database::is_reserved(start) {
-            true => resume.clone()?,
-            false => stored(start),
+        let start = if database::is_reserved(start) {
+            resume.clone()?
+        } else {
+            stored(start)
         };
         // The end is not moved to the start of the reserved span, because that would cost every complete scan
         // another request. Instead, one page may read rows that `response` then drops.
@@ -97,7 +98,8 @@ impl ScanWindow {
     /// Returns the response for a page of stored keys.
     pub(super) fn response<'a>(&'a self, page: &'a kv::answer::Page) -> Response<'a> {
         let rows = page.rows.iter().filter_map(|(key, value)| {
-            let (key, value) = (self.named(key)?, value.as_deref().map(Slice));
+            let key = self.named(key)?;
+            let value = value.as_deref().map(Slice);
             Some(Row { key, value })
         });
         let next = page.next.as_deref().and_then(|next| match self {

@@ -71,7 +71,8 @@ impl LimitedScan {
             let next = next.as_deref().map(Slice);
             return answers::encode_page(Response::Page { rows, next }, self.values, version);
         }
-        let (rows, next) = (Vec::new(), None);
+        let rows = Vec::new();
+        let next = None;
         Response::Page { rows, next }.encode_in(version)
     }
 
@@ -82,9 +83,12 @@ impl LimitedScan {
     /// Returns the first key of the scan that has the literal prefix of one of the user's patterns.
     fn first_candidate(&self) -> Option<Vec<u8>> {
         let prefixes = self.user.rights.readable_prefixes().into_iter();
-        let candidates = prefixes.filter_map(|(prefix, _)| match self.start.starts_with(&prefix) {
-            true => Some(self.start.clone()),
-            false => Some(prefix).filter(|prefix| *prefix > self.start),
+        let candidates = prefixes.filter_map(|(prefix, _)| {
+            if self.start.starts_with(&prefix) {
+                Some(self.start.clone())
+            } else {
+                Some(prefix).filter(|prefix| *prefix > self.start)
+            }
         });
         candidates
             .min()

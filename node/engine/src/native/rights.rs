@@ -135,9 +135,12 @@ fn check_keys(rights: &Rights, envelope: &Envelope<'_>) -> Result<(), (&'static 
     if !u16::try_from(envelope.database).is_ok_and(|database| rights.allows_database(database)) {
         return Err(("select", format!("may not use database {}", envelope.database)));
     }
-    let command = |name: &'static str| match allows(rights, name) {
-        true => Ok(()),
-        false => Err((name, format!("needs the rule +{name}"))),
+    let command = |name: &'static str| {
+        if allows(rights, name) {
+            Ok(())
+        } else {
+            Err((name, format!("needs the rule +{name}")))
+        }
     };
     let check = |name: &'static str, key: &Slice<'_>, access| {
         command(name)?;

@@ -97,7 +97,8 @@ impl Session {
     /// Waits until the connection must be closed, and returns the reason. A revoked certificate ends it at once, and
     /// any other refusal after `REFUSED_TIMEOUT`.
     pub(super) async fn refused(&self) -> Refusal {
-        let (mut changes, mut deadline) = (self.guard.changes(), None);
+        let mut changes = self.guard.changes();
+        let mut deadline = None;
         loop {
             let refusal = self.principal().refusal();
             deadline = refusal.map(|_| deadline.unwrap_or_else(|| Instant::now() + REFUSED_TIMEOUT));
@@ -172,9 +173,10 @@ impl Principal {
     ///
     /// Returns the rejection for the client, and records the denial in the security log.
     pub fn require(&self, right: Right, action: &str) -> Result<(), Rejection> {
-        match self.has(right) {
-            true => Ok(()),
-            false => Err(self.deny(action, &format!("needs the role {} to {action}", right.roles()))),
+        if self.has(right) {
+            Ok(())
+        } else {
+            Err(self.deny(action, &format!("needs the role {} to {action}", right.roles())))
         }
     }
 

@@ -193,7 +193,8 @@ pub fn malformed() -> Rejection {
 
 /// Returns a span in the form that ranges use.
 pub fn owned(span: &KeySpan) -> kv::spans::KeySpan {
-    let (start, end) = (span.start.to_vec(), span.end.as_deref().map(<[u8]>::to_vec));
+    let start = span.start.to_vec();
+    let end = span.end.as_deref().map(<[u8]>::to_vec);
     kv::spans::KeySpan { start, end }
 }
 

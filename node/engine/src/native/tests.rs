@@ -48,7 +48,8 @@ impl Service for TwoRanges {
             Target::Keys(_) => (b"", None),
             Target::Group(group) | Target::Batch { group, .. } => panic!("no test addresses {group:?}"),
         };
-        let (span, state) = (kv::Span { start, end }, &mut *self.rows.lock().expect("sound"));
+        let span = kv::Span { start, end };
+        let state = &mut *self.rows.lock().expect("sound");
         let answer = match request.kind {
             Kind::Write => {
                 let mut applier = kv::Applier::begin_within(state, span);
@@ -214,7 +215,8 @@ impl Gateway {
             value_bytes_max: 16,
             ..RequestLimits::default()
         };
-        let (service, admin) = (Arc::new(service), Arc::new(StubAdmin::default()));
+        let service = Arc::new(service);
+        let admin = Arc::new(StubAdmin::default());
         let guard = Arc::new(Guard::standalone(DefaultUser::Open));
         Gateway {
             session: session(&guard, "app"),
@@ -237,8 +239,10 @@ impl Gateway {
 
     /// Sends an action for a database, and returns the payload of the response.
     fn send(&self, database: u32, mark: Option<Mark>, action: Action<'_>) -> Bytes {
-        let (mut envelope, mut frame) = (Envelope::new(1000, action), bytes::BytesMut::new());
-        (envelope.database, envelope.mark) = (database, mark);
+        let mut envelope = Envelope::new(1000, action);
+        let mut frame = bytes::BytesMut::new();
+        envelope.database = database;
+        envelope.mark = mark;
         envelope.encode_frame_in(Version::Two, 1, &mut frame);
         self.raw(&frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..))
     }
@@ -370,7 +374,8 @@ fn compare_and_set_returns_the_version() {
 #[test]
 fn a_write_that_is_sent_again_takes_effect_once() {
     let gateway = Gateway::new();
-    let (key, value) = (Slice(b"k"), Slice(b"1"));
+    let key = Slice(b"k");
+    let value = Slice(b"1");
     let create = Request::Cas {
         key,
         expect: Expect::Absent,
@@ -598,7 +603,8 @@ fn once(number: u64, write: &[u8]) -> Request<'_> {
 
 #[test]
 fn a_counter_keeps_the_time_that_it_was_made_with_and_counts_a_repetition_once() {
-    let (gateway, key) = (Gateway::new(), Slice(b"k"));
+    let gateway = Gateway::new();
+    let key = Slice(b"k");
     let add = |by, ttl_ms| Request::Increment { key, by, ttl_ms }.encode_in(Version::Two);
     assert_eq!(gateway.ask(once(1, &add(5, Some(70)))), "Integer(5)");
     assert_eq!(gateway.ask(once(1, &add(5, Some(70)))), "Integer(5)");
@@ -618,7 +624,9 @@ fn a_counter_keeps_the_time_that_it_was_made_with_and_counts_a_repetition_once()
 
 #[test]
 fn newer_requests_are_checked_before_the_service() {
-    let (gateway, key, value) = (Gateway::new(), Slice(b"k"), Slice(b"v"));
+    let gateway = Gateway::new();
+    let key = Slice(b"k");
+    let value = Slice(b"v");
     for ttl_ms in [0, TTL_MS_MAX + 1, u64::MAX] {
         let add = Request::Increment {
             key,

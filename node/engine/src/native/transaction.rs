@@ -111,7 +111,8 @@ impl Layout {
         }
         let writes = answers.get(self.conditions..)?;
         if let Some(Answer::Failed(failure)) = writes.last() {
-            let (index, reason) = (index_of_last(writes)?, failure.to_string());
+            let index = index_of_last(writes)?;
+            let reason = failure.to_string();
             return Some(Verdict::WriteFailed { index, reason });
         }
         let sums = writes.iter().zip(&self.increments).filter_map(|step| match step {

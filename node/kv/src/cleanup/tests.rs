@@ -79,7 +79,8 @@ fn a_cleanup_purges_during_a_recount_and_does_not_advance_it() {
 
 #[test]
 fn cleanups_continue_until_an_expired_collection_is_swept() {
-    let (mut rows, key) = (Rows::new(), Slice(b"list"));
+    let mut rows = Rows::new();
+    let key = Slice(b"list");
     let operation = ListOperation::Push(End::Right, vec![key; 1000]).into();
     let push = Command::Typed(Typed {
         keys: vec![key],
@@ -89,7 +90,8 @@ fn cleanups_continue_until_an_expired_collection_is_swept() {
     for _ in 0..=SWEPT_MEMBERS_MAX / 1000 {
         assert_eq!(apply(&mut rows, 1, &push).1, 1000);
     }
-    let (lifetime, condition) = (Lifetime::Until(100), ExpireCondition::default());
+    let lifetime = Lifetime::Until(100);
+    let condition = ExpireCondition::default();
     assert_eq!(
         apply(
             &mut rows,

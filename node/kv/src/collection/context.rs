@@ -216,7 +216,8 @@ impl<'c> Context<'c> {
     /// Saves the changes of `collection`. If it has none, its key keeps its version.
     pub(crate) fn save(&self, collection: Collection<'_>) {
         if collection.is_changed {
-            let (key, deadline) = (RowKey::from_slice(&collection.key), collection.deadline);
+            let key = RowKey::from_slice(&collection.key);
+            let deadline = collection.deadline;
             let saved = collection
                 .into_stored()
                 .map_or(SavedState::Deleted, SavedState::Collection);

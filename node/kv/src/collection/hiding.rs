@@ -60,7 +60,8 @@ impl Collection<'_> {
             self.set_stored(&part, older.as_ref().map(|row| &row.1), Some(value));
         }
         self.hidden.add(start, end);
-        (self.length, self.is_changed) = (self.length.saturating_sub(count), true);
+        self.length = self.length.saturating_sub(count);
+        self.is_changed = true;
         // Later scans would otherwise pass the tombstones of the reaped rows.
         for direction in [Direction::Forward, Direction::Backward] {
             self.shrink_extent(interval.start[0], direction);
@@ -99,7 +100,8 @@ impl Collection<'_> {
         for (shadow, value) in shadows {
             self.set_stored(&flip(&shadow), None, Some(value));
         }
-        (self.hidden.0[0].start, self.is_changed) = (end, true);
+        self.hidden.0[0].start = end;
+        self.is_changed = true;
         self.hidden.0.retain(|interval| interval.start < interval.end);
         rows
     }
@@ -107,7 +109,8 @@ impl Collection<'_> {
     /// Returns as many rows from `start` on as one entry reaps, whether they are hidden or not. Lowers `end`
     /// if more may follow.
     pub(crate) fn stored_page(&self, start: &[u8], end: &mut Vec<u8>) -> Vec<(Bytes, Bytes)> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         self.scan_stored(
             (start, &end.clone()),
             Direction::Forward,
@@ -128,10 +131,8 @@ impl Collection<'_> {
     /// Returns the piece of `interval` that lies within its family's extent, if there is one.
     fn within_extent(&self, interval: &Interval) -> Option<Interval> {
         let (low, high) = self.extent(interval.start[0])?;
-        let (start, end) = (
-            interval.start.clone().max(low.to_vec()),
-            interval.end.clone().min(Interval::after(&high)),
-        );
+        let start = interval.start.clone().max(low.to_vec());
+        let end = interval.end.clone().min(Interval::after(&high));
         (start < end).then_some(Interval { start, end })
     }
 
@@ -158,7 +159,8 @@ impl Collection<'_> {
 
     /// Returns a bound below which `rank` parts of `family` lie. The family must have `length` parts.
     pub(crate) fn bound_at(&self, family: u8, rank: u64) -> Vec<u8> {
-        let (mut rest, behind) = (Interval::prefixed(&[family]), self.length.saturating_sub(rank));
+        let mut rest = Interval::prefixed(&[family]);
+        let behind = self.length.saturating_sub(rank);
         if rank <= behind {
             self.walk(&mut rest, Direction::Forward, rank);
             return rest.start;
@@ -169,7 +171,8 @@ impl Collection<'_> {
 
     /// Counts parts as [`Self::count`] does, but charges nothing. It may stop once it has found `enough`.
     pub(crate) fn count_far(&self, interval: &Interval, enough: u64) -> u64 {
-        let (all, mut inside) = (Interval::prefixed(&interval.start[..1]), interval.clone());
+        let all = Interval::prefixed(&interval.start[..1]);
+        let mut inside = interval.clone();
         let mut below = Interval {
             start: all.start,
             end: interval.start.clone(),

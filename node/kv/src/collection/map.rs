@@ -129,7 +129,9 @@ impl<'c> Collection<'c> {
         let summary = Summary::decode(head).expect("rows are checked when they are read");
         let mut body = BodyReader::of(head);
         let share = |slice: Slice<'_>| head.slice_ref(slice.0);
-        (self.exists, self.length, self.meta) = (true, summary.length, share(body.field()));
+        self.exists = true;
+        self.length = summary.length;
+        self.meta = share(body.field());
         self.prefix = (!summary.is_packed()).then(|| members::prefix_key(&self.key, summary.generation));
         self.member_bytes = summary.member_bytes;
         for (Slice(low), Slice(high)) in body.pairs() {
@@ -181,7 +183,8 @@ impl<'c> Collection<'c> {
 
     /// Replaces the data type's own fields of the head, which must be short.
     pub(crate) fn set_meta(&mut self, meta: impl Into<Bytes>) {
-        (self.meta, self.is_changed) = (meta.into(), true);
+        self.meta = meta.into();
+        self.is_changed = true;
     }
 
     /// Returns the value of `part`.
@@ -213,7 +216,8 @@ impl<'c> Collection<'c> {
         if part.len() > PART_BYTES_MAX {
             return Err(Failure::TooLong);
         }
-        let (old, value) = (self.get(part)?, value.into());
+        let old = self.get(part)?;
+        let value = value.into();
         // Each member row repeats the key.
         self.budget.spend(0, self.key.len() + part.len() + value.len())?;
         self.set(part, old.as_ref(), Some(value));
@@ -323,22 +327,23 @@ impl<'c> Collection<'c> {
             return Ok(Vec::new());
         };
         let after_high = Interval::after(&high);
-        let (start, end) = (
-            interval.start.as_slice().max(&low[..]),
-            interval.end.as_slice().min(&after_high[..]),
-        );
-        let (mut found, mut spent) = (Vec::new(), Ok(()));
+        let start = interval.start.as_slice().max(&low[..]);
+        let end = interval.end.as_slice().min(&after_high[..]);
+        let mut found = Vec::new();
+        let mut spent = Ok(());
         self.scan((start, end), direction, false, &mut |part, value| {
             spent = self.budget.spend(1, part.len() + value.len());
             found.push((Bytes::copy_from_slice(part), value.clone()));
-            match spent.is_ok() && found.len() < count {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if spent.is_ok() && found.len() < count {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         });
         spent?;
         // A scan from the edge of the extent has found the family's first or last part.
-        let (is_from_low, is_from_high) = (*start == low[..], *end == after_high[..]);
+        let is_from_low = *start == low[..];
+        let is_from_high = *end == after_high[..];
         let mut extents = self.extents.borrow_mut();
         match (found.first(), extents.get_mut(&family), direction) {
             (Some((part, _)), Some(extent), Direction::Forward) if is_from_low => {
@@ -364,7 +369,8 @@ impl<'c> Collection<'c> {
         if self.hidden.is_empty() {
             return self.scan_stored((start, end), direction, is_passing, visit);
         }
-        let (mut stretches, mut flow) = (self.hidden.stretches(start, end), ControlFlow::Continue(()));
+        let mut stretches = self.hidden.stretches(start, end);
+        let mut flow = ControlFlow::Continue(());
         if direction == Direction::Backward {
             stretches.reverse();
         }
@@ -434,13 +440,16 @@ impl<'c> Collection<'c> {
             return Ok(0);
         };
         let after_high = join(&high, &[0]);
-        let (start, end, mut passed) = (start.max(&low), end.min(&after_high), 0);
+        let start = start.max(&low);
+        let end = end.min(&after_high);
+        let mut passed = 0;
         self.scan((start, end), Direction::Forward, false, &mut |part, _| {
             visit(passed, part);
             passed += 1;
-            match passed < count {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if passed < count {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         });
         self.budget.spend(1 + passed as usize / PASSED_PER_PART, 0)?;
@@ -454,7 +463,9 @@ impl<'c> Collection<'c> {
         interval: Interval,
         direction: Direction,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), Failure>> + use<'_, 'c> {
-        let (mut rest, mut page, mut count) = (Some(interval), Vec::new().into_iter(), PAGE_PARTS.0);
+        let mut rest = Some(interval);
+        let mut page = Vec::new().into_iter();
+        let mut count = PAGE_PARTS.0;
         std::iter::from_fn(move || {
             if page.len() == 0 {
                 let mut interval = rest.take()?;
@@ -466,7 +477,8 @@ impl<'c> Collection<'c> {
                     interval.pass(last, direction);
                     rest = Some(interval).filter(|interval| interval.start < interval.end);
                 }
-                (page, count) = (next.into_iter(), PAGE_PARTS.1.min(2 * count));
+                page = next.into_iter();
+                count = PAGE_PARTS.1.min(2 * count);
             }
             page.next().map(Ok)
         })
@@ -507,9 +519,10 @@ impl<'c> Collection<'c> {
             length: self.length,
             due: self.due(),
         };
-        let (packed, members) = match is_packed {
-            true => (self.changes, PartChanges::new()),
-            false => (PartChanges::new(), self.changes),
+        let (packed, members) = if is_packed {
+            (self.changes, PartChanges::new())
+        } else {
+            (PartChanges::new(), self.changes)
         };
         Some(StoredCollection {
             summary,

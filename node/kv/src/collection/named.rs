@@ -26,19 +26,21 @@ pub(crate) type Member = (Bytes, Bytes);
 /// Returns `prefix` followed by the form that `name` has in a part. A long name is replaced by its beginning and its
 /// SHA-256, so the value of its part must be made with [`value_with`].
 pub(crate) fn part_with(prefix: &[u8], name: &[u8]) -> RowKey {
-    match name.len() <= SHORT_BYTES_MAX {
-        true => join(prefix, name),
-        false => [prefix, &name[..SHORT_BYTES_MAX], digest(&SHA256, name).as_ref()]
+    if name.len() <= SHORT_BYTES_MAX {
+        join(prefix, name)
+    } else {
+        [prefix, &name[..SHORT_BYTES_MAX], digest(&SHA256, name).as_ref()]
             .concat()
-            .into(),
+            .into()
     }
 }
 
 /// Returns the stored form of `value`, which includes the name if that is long.
 pub(crate) fn value_with(name: &[u8], value: &[u8]) -> Bytes {
-    match name.len() <= SHORT_BYTES_MAX {
-        true => Bytes::copy_from_slice(value),
-        false => [&(name.len() as u32).to_be_bytes(), name, value].concat().into(),
+    if name.len() <= SHORT_BYTES_MAX {
+        Bytes::copy_from_slice(value)
+    } else {
+        [&(name.len() as u32).to_be_bytes(), name, value].concat().into()
     }
 }
 
@@ -53,9 +55,10 @@ pub(crate) fn member_of(prefix_bytes: usize, (part, stored): (Bytes, Bytes)) -> 
 
 /// Returns the value in the stored form that [`value_with`] has made for `name`.
 fn value_in(name: &[u8], stored: Bytes) -> Bytes {
-    match name.len() <= SHORT_BYTES_MAX {
-        true => stored,
-        false => split_long(stored).1,
+    if name.len() <= SHORT_BYTES_MAX {
+        stored
+    } else {
+        split_long(stored).1
     }
 }
 
@@ -198,7 +201,8 @@ impl Collection<'_> {
         pattern: Option<Slice<'_>>,
         count: u64,
     ) -> Result<(u64, Vec<Member>), Failure> {
-        let (mut found, mut last) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut last = None;
         let start = if self.is_packed() { 0 } else { cursor };
         let pattern = pattern.filter(|pattern| pattern.0 != b"*");
         for (examined, stored) in (0..).zip(self.iter(from_hash(start), Direction::Forward)) {

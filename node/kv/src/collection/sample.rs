@@ -30,9 +30,10 @@ impl Context<'_> {
     }
 
     fn sample_distinct(&self, collection: &Collection<'_>, count: usize) -> Result<Vec<Member>, Failure> {
-        let pool_size = match collection.length <= PACKED_PARTS_MAX as u64 {
-            true => PACKED_PARTS_MAX,
-            false => count.saturating_add(SAMPLE_SPARE_MEMBERS),
+        let pool_size = if collection.length <= PACKED_PARTS_MAX as u64 {
+            PACKED_PARTS_MAX
+        } else {
+            count.saturating_add(SAMPLE_SPARE_MEMBERS)
         };
         let mut pool = collection.named_from(self.draw(), pool_size)?;
         for at in 0..count.min(pool.len()) {

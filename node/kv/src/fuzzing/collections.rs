@@ -94,7 +94,9 @@ fn install<'a>(change: &CollectionChange<'a>, version: Option<u64>) -> Command<'
 
 /// Encodes an operation on `keys`, as a command or as a query.
 fn encode<'a>(keys: &[Slice<'a>], operation: impl Into<TypedOperation<'a>>) -> Bytes {
-    let (keys, seed, operation) = (keys.to_vec(), 0, operation.into());
+    let keys = keys.to_vec();
+    let seed = 0;
+    let operation = operation.into();
     let typed = Typed {
         keys,
         seed,
@@ -108,13 +110,11 @@ fn encode<'a>(keys: &[Slice<'a>], operation: impl Into<TypedOperation<'a>>) -> B
 
 /// Returns the operations that add a member to a collection, and that remove it again. `number` must increase.
 fn add_and_remove(kind: Kind, name: Slice<'_>, number: u32) -> [TypedOperation<'_>; 2] {
-    let (names, id) = (
-        vec![name],
-        Id {
-            ms: number.into(),
-            sequence: 1,
-        },
-    );
+    let names = vec![name];
+    let id = Id {
+        ms: number.into(),
+        sequence: 1,
+    };
     match kind {
         Kind::Hash => [
             HashOperation::Set(vec![(name, name)]).into(),
@@ -169,7 +169,8 @@ fn consume() -> [TypedOperation<'static>; 2] {
 
 /// Returns an encoded collection with three members. It stays large once it has had a long member.
 fn sample(kind: Kind, is_large: bool, has_deadlines: bool) -> Vec<u8> {
-    let (mut rows, long) = (Rows::new(), vec![7; PACKED_BYTES_MAX]);
+    let mut rows = Rows::new();
+    let long = vec![7; PACKED_BYTES_MAX];
     let mut operations = Vec::new();
     for (number, name) in (1..).zip(NAMES) {
         operations.extend(add_and_remove(kind, name, number).into_iter().take(1));
@@ -241,7 +242,8 @@ fn operation(kind: Kind, numbers: [u8; 2]) -> Bytes {
 
 /// Returns seed inputs with the requests of programs and with every operation, on packed and on large collections.
 pub fn collection_seeds() -> Vec<Vec<u8>> {
-    let ([key, to], list) = (KEYS, sample(Kind::List, true, false));
+    let [key, to] = KEYS;
+    let list = sample(Kind::List, true, false);
     let members = Members {
         key,
         version: 1,
@@ -307,15 +309,15 @@ pub(crate) fn collection_cases() -> Vec<(Rows, Vec<u8>)> {
     let mut cases = Vec::new();
     for (number, (kind, count)) in (0..).zip(OPERATIONS) {
         for sample in [true, false].map(|is_large| sample(kind, is_large, number >= FIELDS)) {
-            let (mut rows, change) = (
-                Rows::new(),
-                CollectionChange::decode(&sample).expect("it is valid"),
-            );
+            let mut rows = Rows::new();
+            let change = CollectionChange::decode(&sample).expect("it is valid");
             apply(&mut rows, &install(&change, None).encode());
             let operations = (0..count).map(|variant| operation(kind, [number, variant]));
             let writes =
                 operations.filter(|encoded| matches!(Command::decode(encoded), Ok(Command::Typed(_))));
-            let (key, to, absent) = (KEYS[0], Slice(b"new"), false);
+            let key = KEYS[0];
+            let to = Slice(b"new");
+            let absent = false;
             let writes = writes.chain([KeyCommand::Rename { key, to, absent }.encode()]);
             cases.extend(writes.map(|write| (rows.clone(), write.to_vec())));
         }

@@ -30,7 +30,8 @@ const ONCE: Once<'_> = Once {
 /// Decodes `data` as a message and as a reply, and checks their round trips. Applies it twice to a range that
 /// has an intent, and checks the answers and that the range's rows still describe its locks.
 pub fn transaction(data: &[u8]) -> bool {
-    let (message, reply) = (Message::decode(data), Reply::decode(data));
+    let message = Message::decode(data);
+    let reply = Reply::decode(data);
     if let Some(message) = &message {
         assert_eq!(Message::decode(&message.encode()).as_ref(), Some(message));
     }
@@ -38,7 +39,8 @@ pub fn transaction(data: &[u8]) -> bool {
         assert_eq!(Reply::decode(&reply.encode()).as_ref(), Some(reply));
     }
     if message.is_some() {
-        let (mut rows, mut locks) = (BTreeMap::<Bytes, Bytes>::new(), Locks::default());
+        let mut rows = BTreeMap::<Bytes, Bytes>::new();
+        let mut locks = Locks::default();
         for payload in [&lock(KEY).encode(), data, data] {
             let mut applier = Applier::begin(&mut rows);
             let answer = applier.command_with(&mut locks, PLACE, Stamp(1000), payload);
@@ -71,7 +73,8 @@ fn lock(key: Slice<'_>) -> Message<'_> {
 
 /// Returns an encoding of each message and of each kind of reply that has fields.
 pub fn transaction_seeds() -> Vec<Vec<u8>> {
-    let (attempt, value) = (ATTEMPT, Slice(b"value"));
+    let attempt = ATTEMPT;
+    let value = Slice(b"value");
     let changes = vec![Change {
         key: KEY,
         content: crate::Content::String(value),

@@ -114,7 +114,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
         let (start, end) = deadline_rows();
         let clock = self.counters.clock;
-        let (mut due, mut next) = (Vec::new(), u64::MAX);
+        let mut due = Vec::new();
+        let mut next = u64::MAX;
         self.state.scan(start, end, &mut |row, mark| {
             let (deadline, _) = read_deadline_row(row).expect("only index rows lie between the bounds");
             if deadline > clock || due.len() == most {
@@ -209,9 +210,10 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     /// Writes a value with the given deadline, or deletes the key if that deadline has already passed.
     pub(crate) fn write_until(&mut self, found: &KeyLookup, deadline: Option<u64>, value: &[u8]) {
-        match self.is_too_late(found.key(), deadline) {
-            true => self.remove(found),
-            false => self.write(found, deadline, &[value]),
+        if self.is_too_late(found.key(), deadline) {
+            self.remove(found);
+        } else {
+            self.write(found, deadline, &[value]);
         }
     }
 
@@ -398,9 +400,10 @@ impl KeyLookup {
 
     /// Returns the lookup result, or fails if the key holds a collection.
     pub(crate) fn into_string(self) -> Result<KeyLookup, Failure> {
-        match self.live.as_ref().is_some_and(|live| live.is_collection) {
-            true => Err(Failure::WrongType),
-            false => Ok(self),
+        if self.live.as_ref().is_some_and(|live| live.is_collection) {
+            Err(Failure::WrongType)
+        } else {
+            Ok(self)
         }
     }
 

@@ -111,9 +111,10 @@ impl Budget {
     pub(crate) fn exhaust(&self) -> Failure {
         self.parts.set(0);
         self.bytes.set(0);
-        match self.is_program {
-            true => Failure::TooManyMembers,
-            false => Failure::NeedsProgram,
+        if self.is_program {
+            Failure::TooManyMembers
+        } else {
+            Failure::NeedsProgram
         }
     }
 }

@@ -95,11 +95,10 @@ impl<'a> CollectionChange<'a> {
         let Some((summary, body)) = decode_head(self.head.0) else {
             return false;
         };
-        let has_one_form = match summary.is_packed() {
-            true => {
-                self.is_new && self.members.is_empty() && summary.member_bytes == 0 && body.hidden.is_empty()
-            }
-            false => body.packed.is_empty() && body.hidden.is_valid(),
+        let has_one_form = if summary.is_packed() {
+            self.is_new && self.members.is_empty() && summary.member_bytes == 0 && body.hidden.is_empty()
+        } else {
+            body.packed.is_empty() && body.hidden.is_valid()
         };
         has_one_form
             && summary.member_bytes.max(summary.length) <= MEMBER_BYTES_MAX

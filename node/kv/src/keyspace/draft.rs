@@ -62,7 +62,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn with_draft<T>(&mut self, run: impl FnOnce(&mut Applier<'_, Draft<'_>>) -> (bool, T)) -> T {
         let mut state = &mut *self.state;
         let mut draft = Draft::over(&mut state);
-        let (changed_before, noticed) = (self.changed_collections.len(), self.notices.mark());
+        let changed_before = self.changed_collections.len();
+        let noticed = self.notices.mark();
         let mut drafted = Applier {
             state: &mut draft,
             loaded: self.counters.clone(),
@@ -79,10 +80,13 @@ impl<S: State + ?Sized> Applier<'_, S> {
             notices: std::mem::take(&mut self.notices),
         };
         let (is_kept, result) = run(&mut drafted);
-        (self.changed_collections, self.notices) = (drafted.changed_collections, drafted.notices);
+        self.changed_collections = drafted.changed_collections;
+        self.notices = drafted.notices;
         if is_kept {
-            (self.counters, self.spans) = (drafted.counters, drafted.spans);
-            (self.steps, self.largest_change) = (drafted.steps, drafted.largest_change);
+            self.counters = drafted.counters;
+            self.spans = drafted.spans;
+            self.steps = drafted.steps;
+            self.largest_change = drafted.largest_change;
             self.recorded.extend(drafted.recorded);
             draft.keep();
         } else {
@@ -257,7 +261,9 @@ mod tests {
 
     /// Returns up to `most` rows between `start` and `end`.
     fn seen(state: &dyn State, start: u8, end: u8, most: usize) -> Vec<(Bytes, Bytes)> {
-        let (start, end, mut seen) = ([start], [end], Vec::new());
+        let start = [start];
+        let end = [end];
+        let mut seen = Vec::new();
         state.scan(
             Bound::Included(&start),
             Bound::Excluded(&end),
@@ -295,7 +301,8 @@ mod tests {
             (start, end, most) in (0..21u8, 0..21u8, 1..20usize),
         ) {
             let before: Rows = below.into_iter().map(|(key, value)| (row(key), row(value))).collect();
-            let (mut rows, mut wanted) = (before.clone(), before.clone());
+            let mut rows = before.clone();
+            let mut wanted = before.clone();
             let mut draft = Draft::over(&mut rows);
             for (key, value, replaces) in changes {
                 let key = row(key);

@@ -65,7 +65,9 @@ pub(crate) fn read<S: State + ?Sized>(
     span: Span<'_>,
     counters: &Counters,
 ) -> (Vec<DueKey>, Option<u64>) {
-    let (mut keys, mut next, mut bytes) = (Vec::new(), None, 0);
+    let mut keys = Vec::new();
+    let mut next = None;
+    let mut bytes = 0;
     let start = row(counters.first_due.unwrap_or(u64::MAX), &[]);
     state.scan(
         Bound::Included(&start),
@@ -86,7 +88,8 @@ pub(crate) fn read<S: State + ?Sized>(
             ControlFlow::Continue(())
         },
     );
-    let (mut hidden, mut expired) = (0, 0);
+    let mut hidden = 0;
+    let mut expired = 0;
     keys.retain_mut(|due| {
         let elements = if due.time == 0 { &mut hidden } else { &mut expired };
         if *elements >= DUE_ELEMENTS_SOFT {

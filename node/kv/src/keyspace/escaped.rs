@@ -43,7 +43,8 @@ fn prefix(family: u8, key: &[u8]) -> RowKey {
 
 /// Returns the user key and the suffix of a row key, or `None` if it has no terminator.
 pub(crate) fn split(row: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let (mut key, mut rest) = (Vec::new(), row.get(1..)?);
+    let mut key = Vec::new();
+    let mut rest = row.get(1..)?;
     while !rest.starts_with(&TERMINATOR) {
         let byte = *rest.first()?;
         key.push(byte);

@@ -14,7 +14,8 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 /// Matches as [`matches`] does, and subtracts the number of examined bytes of the pattern from `steps`. Returns `None` if
 /// that would take more steps than there are.
 pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut usize) -> Option<bool> {
-    let (mut p, mut t) = (0, 0);
+    let mut p = 0;
+    let mut t = 0;
     // The pattern and text positions after the last `*`. On a mismatch, that `*` consumes one more byte and
     // matching resumes.
     let mut retry: Option<(usize, usize)> = None;
@@ -39,7 +40,8 @@ pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut usize) -> Option<
             }
             (false, Some((after_star, from))) if *from < text.len() => {
                 *from += 1;
-                (p, t) = (*after_star, *from);
+                p = *after_star;
+                t = *from;
             }
             _ => return Some(false),
         }
@@ -61,7 +63,8 @@ pub fn literal_prefix(mut pattern: &[u8]) -> impl Iterator<Item = u8> {
 /// Returns a pattern that matches the same texts of up to `text_bytes_max` bytes as `pattern` does. It has no adjacent
 /// `*`, and no class of over 200 bytes. The time is proportional to the length of `pattern`.
 pub fn simplify(mut pattern: &[u8], text_bytes_max: usize) -> Vec<u8> {
-    let (mut simple, mut elements) = (Vec::new(), 0);
+    let mut simple = Vec::new();
+    let mut elements = 0;
     while !pattern.is_empty() {
         let stars = pattern.iter().take_while(|byte| **byte == b'*').count();
         if stars > 0 {
@@ -116,7 +119,8 @@ fn rewrite_class(class: &[u8]) -> Vec<u8> {
 pub fn worst_steps(pattern: &[u8], text_bytes_max: usize) -> usize {
     // `costs[n]` is the greatest length of the first `n + 1` elements after a `*`.
     let mut costs: Vec<usize> = Vec::new();
-    let (mut at, mut since_star) = (0, None);
+    let mut at = 0;
+    let mut since_star = None;
     while at < pattern.len() {
         let length = element(&pattern[at..], 0).1;
         if pattern[at] == b'*' {
@@ -133,7 +137,8 @@ pub fn worst_steps(pattern: &[u8], text_bytes_max: usize) -> usize {
     }
     // At most one attempt fails at each position of the text, and it examines no more elements than bytes are left.
     costs.truncate(text_bytes_max);
-    let (mut steps, mut highest) = (pattern.len() + text_bytes_max + 1, 0);
+    let mut steps = pattern.len() + text_bytes_max + 1;
+    let mut highest = 0;
     for cost in &costs {
         highest = highest.max(*cost);
         steps = steps.saturating_add(highest);
@@ -207,7 +212,8 @@ mod tests {
     fn a_simplified_pattern_matches_the_same_texts_within_the_worst_steps() {
         let texts = strings(b"a*\\", 3);
         for pattern in strings(b"a*?[]\\", 5) {
-            let (simple, worst) = (simplify(&pattern, 3), worst_steps(&pattern, 3));
+            let simple = simplify(&pattern, 3);
+            let worst = worst_steps(&pattern, 3);
             for text in &texts {
                 assert_eq!(
                     Some(matches(&simple, text)),
@@ -242,7 +248,8 @@ mod tests {
             let simple = simplify(&pattern, 1);
             assert!(simple.len() <= 200, "{}", pattern.escape_ascii());
             for byte in 0..=u8::MAX {
-                let (expected, shown) = (matches(&pattern, &[byte]), pattern.escape_ascii());
+                let expected = matches(&pattern, &[byte]);
+                let shown = pattern.escape_ascii();
                 assert_eq!(matches(&simple, &[byte]), expected, "{shown} on {byte}");
             }
         }
@@ -254,7 +261,8 @@ mod tests {
 
     #[test]
     fn the_worst_steps_are_close_to_those_of_the_worst_text() {
-        let (pattern, mut steps) = (format!("*{}b", "a".repeat(200)), usize::MAX);
+        let pattern = format!("*{}b", "a".repeat(200));
+        let mut steps = usize::MAX;
         assert_eq!(
             matches_within(pattern.as_bytes(), &[b'a'; 300], &mut steps),
             Some(false)

@@ -68,7 +68,8 @@ impl Summary {
     /// Decodes the start of a head. Returns `None` if it is malformed.
     pub fn decode(mut head: &[u8]) -> Option<Summary> {
         let kind = head.try_get_u8().ok()?;
-        let (generation, flagged) = (head.try_get_u64().ok()?, head.try_get_u64().ok()?);
+        let generation = head.try_get_u64().ok()?;
+        let flagged = head.try_get_u64().ok()?;
         Some(Summary {
             kind: Kind::ALL.into_iter().find(|known| *known as u8 == kind)?,
             generation,

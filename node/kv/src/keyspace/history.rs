@@ -120,7 +120,8 @@ pub(crate) fn history_row(key: &[u8], version: u64) -> Bytes {
 
 /// Decodes the history row of the change that `indexed` describes.
 pub(crate) fn event<'a>(indexed: &'a IndexEntry, mut row: &'a [u8]) -> Event<'a> {
-    let (kind, time_ms) = (row.get_u8(), row.get_u64());
+    let kind = row.get_u8();
+    let time_ms = row.get_u64();
     let deadline = matches!(kind, PUT_WITH_DEADLINE | COLLECTION_WITH_DEADLINE).then(|| row.get_u64());
     Event {
         key: Slice(&indexed.key),
@@ -153,7 +154,8 @@ pub(crate) fn scan_index<S: State + ?Sized>(
         Bound::Included(&start),
         Bound::Excluded(&[INDEX + 1]),
         &mut |row, value| {
-            let (mut row, mut value) = (&row[1..], &value[..]);
+            let mut row = &row[1..];
+            let mut value = &value[..];
             visit(IndexEntry {
                 version: row.get_u64(),
                 key: Bytes::copy_from_slice(row),
@@ -187,7 +189,9 @@ impl Spans {
 
     fn next_trimmed<S: State + ?Sized>(&self, state: &S, clock: u64) -> Step {
         let (keep_ms, bytes_max) = self.retention(clock);
-        let (mut trimmed, mut bytes, mut oldest_ms) = (Vec::new(), self.bytes, 0);
+        let mut trimmed = Vec::new();
+        let mut bytes = self.bytes;
+        let mut oldest_ms = 0;
         scan_index(state, 0, |change| {
             let segment = self.feed_position(&change.key).map(|at| &self.segments[at]);
             let is_served = segment.is_some_and(|segment| change.version > segment.floor);
@@ -197,9 +201,10 @@ impl Spans {
             }
             bytes = bytes.saturating_sub(change.size);
             trimmed.push(change);
-            match trimmed.len() < HISTORY_STEP_ROWS {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if trimmed.len() < HISTORY_STEP_ROWS {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         });
         Step::Trim(trimmed, oldest_ms)
@@ -208,7 +213,8 @@ impl Spans {
 
 fn next_unindexed<S: State + ?Sized>(state: &S, span: Span<'_>, from: &[u8]) -> Step {
     let (start, end) = history_rows(span);
-    let (mut found, mut next) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut next = None;
     state.scan_heads(
         Bound::Included(from.max(&start)),
         Bound::Excluded(&end),

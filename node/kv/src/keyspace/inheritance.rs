@@ -72,8 +72,10 @@ pub(crate) fn divide<S: State + ?Sized>(
     };
     if is_child {
         let has_history = parent.bytes > 0 || parent.unindexed.is_some();
-        let (from, version) = (Vec::new(), counters.last_change());
-        (spans.bytes, spans.unindexed) = (0, has_history.then_some(Unindexed { from, version }));
+        let from = Vec::new();
+        let version = counters.last_change();
+        spans.bytes = 0;
+        spans.unindexed = has_history.then_some(Unindexed { from, version });
     }
     store(&spans, state, counters);
 }
@@ -84,10 +86,8 @@ pub(crate) fn absorb<S: State + ?Sized>(state: &mut S, counters: &mut Counters, 
         return;
     };
     state.delete(INCOMING);
-    let (mut right, mut spans) = (
-        Spans::decode(&right),
-        Spans::load(state, counters).unwrap_or_default(),
-    );
+    let mut right = Spans::decode(&right);
+    let mut spans = Spans::load(state, counters).unwrap_or_default();
     // Each merge adds a segment. If too many are left, some readers get `Compacted` although they missed nothing.
     let is_too_long = spans.segments.len() >= FLOORS_MAX;
     spans.join(|first, second| is_too_long || (second.seam > 0 && first.shares_versions_with(second)));
@@ -102,7 +102,8 @@ pub(crate) fn absorb<S: State + ?Sized>(state: &mut S, counters: &mut Counters, 
             .unindexed
             .map_or(from.clone(), |unindexed| unindexed.from.min(from));
         let version = counters.version;
-        (spans.unindexed, spans.merged_ms) = (Some(Unindexed { from, version }), counters.clock);
+        spans.unindexed = Some(Unindexed { from, version });
+        spans.merged_ms = counters.clock;
         counters.spans.get_or_insert_default().last_change = version;
     }
     store(&spans, state, counters);

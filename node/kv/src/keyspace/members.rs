@@ -101,7 +101,8 @@ impl Sweep {
         clock: u64,
         is_locked: impl Fn(&S, &[u8]) -> bool,
     ) -> Sweep {
-        let (mut sweep, (start, end)) = (Sweep::default(), garbage_rows(span));
+        let mut sweep = Sweep::default();
+        let (start, end) = garbage_rows(span);
         let mut start = Bound::Included(start);
         while sweep.unfinished.is_none() {
             let mut first = None;
@@ -132,7 +133,8 @@ impl Sweep {
             return;
         }
         let prefix = [&[MEMBER], &garbage[1..]].concat();
-        let (start, end) = ([&prefix[..], from].concat(), end_of(&prefix));
+        let start = [&prefix[..], from].concat();
+        let end = end_of(&prefix);
         state.scan_heads(
             Bound::Included(&start),
             Bound::Excluded(&end),
@@ -155,9 +157,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// Gives a key its new state. The change must be valid.
     pub(crate) fn install(&mut self, change: &Change<'_>) {
         // Only the whole value shows whether the change is `News::Rewritten`.
-        let found = match self.notices.is_on && change.deadline.is_some() {
-            true => self.find(change.key.0),
-            false => self.find_head(change.key.0),
+        let found = if self.notices.is_on && change.deadline.is_some() {
+            self.find(change.key.0)
+        } else {
+            self.find_head(change.key.0)
         };
         match &change.content {
             Content::Deleted => self.remove(&found),

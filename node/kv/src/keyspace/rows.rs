@@ -37,7 +37,8 @@ pub(crate) fn heads_with_lengths<S: State + ?Sized>(
     most: usize,
     mut visit: impl FnMut(&[u8], &Bytes, usize),
 ) {
-    let ([(start, end), _], mut left) = (rows_of(span), most);
+    let [(start, end), _] = rows_of(span);
+    let mut left = most;
     state.scan_heads(
         Bound::Included(&start),
         Bound::Excluded(&end),

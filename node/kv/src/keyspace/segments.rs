@@ -23,14 +23,16 @@ pub struct KeySpan {
 impl KeySpan {
     /// Returns the span in its borrowed form.
     pub fn as_span(&self) -> Span<'_> {
-        let (start, end) = (&self.start[..], self.end.as_deref());
+        let start = &self.start[..];
+        let end = self.end.as_deref();
         Span { start, end }
     }
 }
 
 impl From<Span<'_>> for KeySpan {
     fn from(span: Span<'_>) -> KeySpan {
-        let (start, end) = (span.start.to_vec(), span.end.map(<[u8]>::to_vec));
+        let start = span.start.to_vec();
+        let end = span.end.map(<[u8]>::to_vec);
         KeySpan { start, end }
     }
 }
@@ -341,7 +343,8 @@ impl Spans {
         self.segments.dedup_by(|next, last| {
             let joins = last.is_continued_by(next) && may_join(last, next);
             if joins {
-                (last.span.end, last.floor) = (next.span.end.take(), last.floor.max(next.floor));
+                last.span.end = next.span.end.take();
+                last.floor = last.floor.max(next.floor);
             }
             joins
         });

@@ -139,7 +139,8 @@ mod tests {
             changes in prop::collection::vec((any::<[u8; 1]>(), prop::option::weighted(0.8, 0..9u8)), 0..600),
             (start, end) in any::<(Bound<[u8; 1]>, Bound<[u8; 1]>)>(),
         ) {
-            let (mut map, mut wanted) = (SmallMap::new(), BTreeMap::new());
+            let mut map = SmallMap::new();
+            let mut wanted = BTreeMap::new();
             for (key, value) in changes {
                 prop_assert_eq!(map.get(&key), wanted.get(&key));
                 prop_assert_eq!(map.get_mut(&key), wanted.get_mut(&key));

@@ -80,14 +80,16 @@ pub(crate) fn left_to_count<S: State + ?Sized>(
     let Some(from) = &counters.uncounted else {
         return Some(0);
     };
-    let (start, mut keys) = (user_row(from), 0);
+    let start = user_row(from);
+    let mut keys = 0;
     // Stop at the range's end, because later rows may belong to a neighbour that is being merged in.
     let [(_, end), _] = rows_of(span);
     state.scan_heads(Bound::Included(&start), Bound::Excluded(&end), &mut |_, _, _| {
         keys += 1;
-        match keys > most {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
+        if keys > most {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
         }
     });
     (keys <= most).then_some(keys as u64)
@@ -123,8 +125,12 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let Some(from) = self.counters.uncounted.take() else {
             return;
         };
-        let (mut keys, mut size, mut deadlines, mut due_times) = (0, 0, Vec::new(), Vec::new());
-        let (mut next, start) = (None, user_row(&from));
+        let mut keys = 0;
+        let mut size = 0;
+        let mut deadlines = Vec::new();
+        let mut due_times = Vec::new();
+        let mut next = None;
+        let start = user_row(&from);
         // Stop at the range's end, because later rows may belong to a neighbour that is being merged in.
         let end = self.span.end.map(user_row);
         let end = end

@@ -56,7 +56,8 @@ impl Stage<'_> {
         let row = garbage_row(self.key.0, generation);
         let mut until = applier.counters.clock.saturating_add(self.keep_ms.into());
         if self.generation.is_none() {
-            (applier.counters.version, applier.counters.has_garbage) = (generation, Some(true));
+            applier.counters.version = generation;
+            applier.counters.has_garbage = Some(true);
         } else if let Some(promised) = applier.state.get(&row).and_then(|mark| staged_until(&mark)) {
             until = until.max(promised);
         } else {

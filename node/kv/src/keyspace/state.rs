@@ -471,7 +471,8 @@ impl Counters {
 
     fn decode_without_spans(row: &Bytes) -> Counters {
         let format = row.first().copied().unwrap_or_default();
-        let (is_old, is_counting) = (format < COUNTERS_FORMAT, format % 2 == 0);
+        let is_old = format < COUNTERS_FORMAT;
+        let is_counting = format % 2 == 0;
         let length = 1 + 8 * (4 + usize::from(format.saturating_sub(1) / 2));
         assert!(
             COUNTERS_FORMATS.contains(&format) && row.len() >= length && (is_counting || row.len() == length),

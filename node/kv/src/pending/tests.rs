@@ -51,10 +51,15 @@ fn exec(steps: &[Step<'_>]) -> Bytes {
 
 #[test]
 fn a_command_blocks_the_keys_that_it_may_change_or_all_keys() {
-    let (key, to, absent, replace) = (A, B, false, true);
-    let (put_b, flush) = (put(B), KeyCommand::Flush.encode());
+    let key = A;
+    let to = B;
+    let absent = false;
+    let replace = true;
+    let put_b = put(B);
+    let flush = KeyCommand::Flush.encode();
     let get_a = Query::Get { key }.encode();
-    let (pairs, keys) = (vec![(A, C), (B, C)], vec![A]);
+    let pairs = vec![(A, C), (B, C)];
+    let keys = vec![A];
     let operations = vec![Operation::Put(A, C), Operation::Delete(B)];
     let operation = BitOperation::Not;
     let steps = [Step::Read(Slice(&get_a)), Step::Write(Slice(&put_b))];

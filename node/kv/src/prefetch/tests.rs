@@ -138,7 +138,11 @@ fn filled() -> RecordingState {
 
 #[test]
 fn every_command_is_prefetched() {
-    let (key, to, value, bytes_max, lifetime) = (A, B, ONE, 100, Lifetime::After(5));
+    let key = A;
+    let to = B;
+    let value = ONE;
+    let bytes_max = 100;
+    let lifetime = Lifetime::After(5);
     let swap = |expect| {
         Command::String(StringCommand::CompareAndSet {
             key,
@@ -229,7 +233,8 @@ fn steps_and_kept_answers_are_prefetched() {
         values: true,
         ..Scan::default()
     };
-    let (length, scan) = (Query::Length { key: A }.encode(), Query::Scan(scan).encode());
+    let length = Query::Length { key: A }.encode();
+    let scan = Query::Scan(scan).encode();
     let steps = vec![
         Step::Write(Slice(&take)),
         Step::Read(Slice(&length)),
@@ -251,12 +256,10 @@ fn steps_and_kept_answers_are_prefetched() {
 
 #[test]
 fn purges_and_recounts_are_prefetched() {
-    let (mut rows, count) = (
-        filled(),
-        Command::String(StringCommand::Batch {
-            operations: Vec::new(),
-        }),
-    );
+    let mut rows = filled();
+    let count = Command::String(StringCommand::Batch {
+        operations: Vec::new(),
+    });
     assert_eq!(rows.compare(1000, &count).len(), 1);
     assert_eq!(rows.compare(2000, &count).len(), 3);
     assert_eq!(rows.compare(3000, &count).len(), 4);

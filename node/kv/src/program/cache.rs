@@ -216,7 +216,8 @@ impl<'s> Cache<'s> {
         is_passing: bool,
         visit: Visit<'_>,
     ) {
-        let (mut start, mut end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+        let mut start = Bytes::copy_from_slice(start);
+        let mut end = Bytes::copy_from_slice(end);
         while start < end {
             let edge = if direction == Direction::Forward {
                 &start
@@ -233,7 +234,8 @@ impl<'s> Cache<'s> {
             else {
                 return;
             };
-            let (low, high) = (low.max(start.clone()), high.min(end.clone()));
+            let low = low.max(start.clone());
+            let high = high.min(end.clone());
             let mut rows = self.members.range(low.clone()..high.clone());
             let flow = match direction {
                 _ if !passing.is_empty() => passing.iter().try_for_each(|(row, value)| visit(row, value)),
@@ -276,7 +278,8 @@ impl<'s> Cache<'s> {
             }
         }
         // Stop at the nearest known interval, so that the intervals stay disjoint.
-        let (mut start, mut end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+        let mut start = Bytes::copy_from_slice(start);
+        let mut end = Bytes::copy_from_slice(end);
         match direction {
             Direction::Forward => {
                 let next = self.known.range(start.clone()..).next();

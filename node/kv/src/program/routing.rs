@@ -145,10 +145,8 @@ mod tests {
             seed: 0,
             operation: HashOperation::GetAll.into(),
         };
-        let (read, write) = (
-            Query::Typed(typed.clone()).encode(),
-            Command::Typed(typed).encode(),
-        );
+        let read = Query::Typed(typed.clone()).encode();
+        let write = Command::Typed(typed).encode();
         assert_eq!(involvement(Step::Read(Slice(&read))), Involvement::Reads);
         let of_write = |payload: &[u8]| involvement(Step::Write(Slice(payload)));
         let exec = |step| {

@@ -35,7 +35,10 @@ pub(super) fn stage(
     // The first piece is empty, because each retry of it begins another generation.
     let (generation, _) = send(None, &[])?;
     let prefix = members::prefix(key, Summary::decode(head)?.generation);
-    let (mut piece, mut bytes, mut sent_bytes, mut flow) = (Vec::new(), 0, 0, ControlFlow::Continue(()));
+    let mut piece = Vec::new();
+    let mut bytes = 0;
+    let mut sent_bytes = 0;
+    let mut flow = ControlFlow::Continue(());
     rows.pass(
         (&prefix, &members::end_of(&prefix)),
         Direction::Forward,
@@ -58,7 +61,8 @@ pub(super) fn stage(
     let (_, until) = send(Some(generation), &piece)?;
     Some((
         with_summary(head, |summary| {
-            (summary.generation, summary.member_bytes) = (generation, bytes as u64)
+            summary.generation = generation;
+            summary.member_bytes = bytes as u64;
         }),
         until,
     ))

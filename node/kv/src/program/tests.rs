@@ -127,11 +127,10 @@ impl TestRange {
         let Some(record) = self.record(KEY.0) else {
             return Vec::new();
         };
-        let (summary, mut reader) = (
-            Summary::of(&record).unwrap(),
-            ElementReader::new(&record.value).unwrap(),
-        );
-        let (prefix, rows) = (members::prefix(KEY.0, summary.generation), self.rows.borrow());
+        let summary = Summary::of(&record).unwrap();
+        let mut reader = ElementReader::new(&record.value).unwrap();
+        let prefix = members::prefix(KEY.0, summary.generation);
+        let rows = self.rows.borrow();
         let rows = rows.range(prefix.clone()..members::end_of(&prefix));
         assert_eq!(
             summary.member_bytes,
@@ -199,8 +198,10 @@ type Draw = fn(&dyn Fn(i64) -> i64, &[Slice<'_>]) -> Vec<Bytes>;
 
 /// Runs the same random programs on two ranges.
 fn compare(draw: Draw) {
-    let (plain, bulk, counter, mut hidden) =
-        (TestRange::default(), TestRange::with_bulk(), Cell::new(0_u64), 0);
+    let plain = TestRange::default();
+    let bulk = TestRange::with_bulk();
+    let counter = Cell::new(0_u64);
+    let mut hidden = 0;
     let below =
         |end: i64| (xxh3_64(&counter.replace(counter.get() + 1).to_le_bytes()) >> 1).cast_signed() % end;
     for round in 0..60 {
@@ -276,7 +277,8 @@ fn a_list_behaves_as_if_its_hidden_rows_were_gone() {
 fn a_sorted_set_behaves_as_if_its_hidden_rows_were_gone() {
     use SortedSetOperation::*;
     compare(|below, names| {
-        let (low, rank) = (below(12) - 2, below(2000));
+        let low = below(12) - 2;
+        let rank = below(2000);
         let bound = |score: i64| ScoreBound {
             score: (score as f64).into(),
             is_exclusive: below(2) == 0,
@@ -362,7 +364,8 @@ fn staged_rows_are_kept_for_their_time_and_a_later_install_changes_nothing() {
 
 #[test]
 fn lookups_in_a_very_large_collection_fetch_few_neighbours() {
-    let (range, value) = (TestRange::default(), vec![0; 100_000]);
+    let range = TestRange::default();
+    let value = vec![0; 100_000];
     let names: Vec<_> = (0..1400_u32).map(u32::to_be_bytes).collect();
     for name in &names {
         range.apply(&typed(HashOperation::Set(vec![(Slice(name), Slice(&value))])));
@@ -451,10 +454,8 @@ fn many_collections_with_hidden_rows_do_not_delay_the_expiry_of_a_field() {
 
 #[test]
 fn a_program_does_not_read_across_the_former_deadlines_of_fields() {
-    let (range, names) = (
-        TestRange::default(),
-        (0..200_u32).map(u32::to_be_bytes).collect::<Vec<_>>(),
-    );
+    let range = TestRange::default();
+    let names = (0..200_u32).map(u32::to_be_bytes).collect::<Vec<_>>();
     let set = |deadline| {
         range.run(&[typed(FieldOperation {
             action: FieldAction::Set(Condition::Always, vec![KEY; names.len()]),
@@ -465,7 +466,8 @@ fn a_program_does_not_read_across_the_former_deadlines_of_fields() {
     };
     set(5000);
     set(9000);
-    let (intervals, former) = (set(1000), [&[TIMED_FAMILY][..], &5000_u64.to_be_bytes()].concat());
+    let intervals = set(1000);
+    let former = [&[TIMED_FAMILY][..], &5000_u64.to_be_bytes()].concat();
     assert!(!intervals.is_empty() && intervals.iter().all(|interval| !interval.contains(&former)));
     let summary = Summary::of(&range.record(KEY.0).unwrap()).unwrap();
     assert_eq!(summary.first_field_deadline(), Some(1000));

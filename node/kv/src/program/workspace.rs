@@ -123,7 +123,8 @@ impl<'s> Workspace<'s> {
         applier.counters = Counters::of_copies(self.source.time(), self.version);
         applier.notices = std::mem::take(&mut self.notices);
         let answer = applier.step(&decoded);
-        (self.version, self.notices) = (applier.counters.version, applier.notices);
+        self.version = applier.counters.version;
+        self.notices = applier.notices;
         if self.rows.shared.len() > copies {
             // A transaction that fails returns its versions, but the generation of a copy must not be used
             // again.
@@ -242,7 +243,8 @@ impl<'s> Workspace<'s> {
     /// Returns the encoded `Command::Install` with all changes, or `None` if no key has changed.
     pub fn install(&self) -> Option<Bytes> {
         let cache = self.rows.cache.borrow();
-        let (mut changed, mut growth) = (Vec::new(), 0);
+        let mut changed = Vec::new();
+        let mut growth = 0;
         for (row, value) in self.rows.changes.range::<[u8], _>(user_rows()) {
             let key = user_key(row).expect("only user rows lie between the bounds");
             let fetched = cache
@@ -340,10 +342,8 @@ impl<'s> Workspace<'s> {
                 let is_kept = fetched
                     .summary()
                     .is_some_and(|old| old.generation == summary.generation);
-                let (prefix, is_new) = (
-                    members::prefix(key, summary.generation),
-                    summary.is_packed() || !is_kept,
-                );
+                let prefix = members::prefix(key, summary.generation);
+                let is_new = summary.is_packed() || !is_kept;
                 let rows = self.rows.changes.range(prefix.clone()..members::end_of(&prefix));
                 let rows = rows.filter(|(_, value)| !is_new || value.is_some());
                 let members =

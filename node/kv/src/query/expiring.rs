@@ -65,7 +65,10 @@ impl<S: State + ?Sized> Reader<'_, S> {
             unreachable!("the rows have a beginning")
         };
         let start = [first, expiring.from.0].concat();
-        let (mut looked_at, mut keys, mut left, mut next) = (0, 0, 0_u64, None);
+        let mut looked_at = 0;
+        let mut keys = 0;
+        let mut left = 0_u64;
+        let mut next = None;
         let mut visit = |row: &[u8], _: &Bytes| {
             if looked_at == SCAN_EXAMINED_MAX {
                 next = Some(Bytes::copy_from_slice(&row[first.len()..]));
@@ -101,7 +104,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     fn ask(rows: &BTreeMap<Bytes, Bytes>, from: &[u8], span: Span<'_>) -> (u64, u64, Option<Bytes>) {
-        let (key, from) = (Slice(span.start), Slice(from));
+        let key = Slice(span.start);
+        let from = Slice(from);
         let Queried::Answer(answer) = evaluate_within(
             rows,
             &Expiring {

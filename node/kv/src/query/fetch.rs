@@ -73,7 +73,8 @@ pub struct Members<'a> {
 
 impl<S: State + ?Sized> Reader<'_, S> {
     pub(super) fn heads(&self, keys: &[Slice<'_>]) -> Result<Bytes, AdvanceClock> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for key in keys {
             if bytes >= LOOK_BYTES_MAX {
                 break;
@@ -107,7 +108,8 @@ impl Members<'_> {
     pub(crate) fn page<S: State + ?Sized>(&self, state: &S, generation: u64) -> Page {
         let prefix = members::prefix(self.key.0, generation);
         let [start, end] = [self.start, self.end].map(|part| [&prefix[..], part.0].concat());
-        let (mut page, mut bytes) = (Page::default(), 0);
+        let mut page = Page::default();
+        let mut bytes = 0;
         let visit: Visit<'_> = &mut |row, value| {
             let part = Bytes::copy_from_slice(&row[prefix.len()..]);
             bytes += part.len() + value.len();

@@ -107,15 +107,18 @@ pub fn may_be_partial(age: Duration, elapsed: Duration) -> bool {
 
 impl<S: State + ?Sized> Reader<'_, S> {
     pub(crate) fn multi_get(&self, multi_get: &MultiGet<'_>) -> Result<Bytes, AdvanceClock> {
-        let (mut found, mut bytes, mut looked) = (Vec::new(), 0, 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let mut looked = 0;
         let keys = multi_get.keys.iter().take(LOOKED_KEYS_MAX);
         for key in keys.take_while(|key| self.span.contains(key.0)) {
             if bytes >= LOOK_BYTES_MAX || looked >= LOOKED_BYTES_MAX {
                 break;
             }
-            let one = match multi_get.values {
-                true => self.row_looking(key.0, &mut looked)?,
-                false => self.head(key.0, &mut looked)?.map(|(head, _)| version(&head)),
+            let one = if multi_get.values {
+                self.row_looking(key.0, &mut looked)?
+            } else {
+                self.head(key.0, &mut looked)?.map(|(head, _)| version(&head))
             };
             bytes += one.as_ref().map_or(0, Bytes::len);
             found.push(one);

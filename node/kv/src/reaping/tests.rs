@@ -38,10 +38,8 @@ fn set(fields: Vec<Slice<'_>>, deadline: i64) -> FieldOperation<'_> {
 impl Rows {
     /// Returns a hash with `count` fields that expire at the time 100, and one that expires at 200.
     fn with_fields(count: usize) -> Rows {
-        let (mut rows, names) = (
-            Rows::default(),
-            (0..count as u64).map(u64::to_be_bytes).collect::<Vec<_>>(),
-        );
+        let mut rows = Rows::default();
+        let names = (0..count as u64).map(u64::to_be_bytes).collect::<Vec<_>>();
         rows.run(1, set(names.iter().map(|name| Slice(name)).collect(), 100));
         rows.run(1, set(vec![KEY], 200));
         rows
@@ -160,7 +158,8 @@ fn fields_keep_their_remaining_time_in_a_repair_of_the_clock() {
 
 #[test]
 fn a_fenced_hash_is_reaped_after_its_fence_is_gone() {
-    let (mut rows, later) = (Rows::with_fields(1), 200 + POSTPONED_EXPIRY_MS);
+    let mut rows = Rows::with_fields(1);
+    let later = 200 + POSTPONED_EXPIRY_MS;
     let write = |action| {
         Write {
             span: Span::ALL.into(),

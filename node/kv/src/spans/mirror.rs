@@ -87,7 +87,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
 /// Evaluates a `Read::Rows` in a range with these `bounds`.
 pub(super) fn read_rows<S: State + ?Sized>(state: &S, bounds: Span<'_>, wanted: &[WantedRows]) -> Bytes {
-    let (mut answers, mut rows, mut bytes) = (Vec::new(), 0, 0);
+    let mut answers = Vec::new();
+    let mut rows = 0;
+    let mut bytes = 0;
     for wanted in wanted.iter().take_while(|wanted| bounds.contains(&wanted.key)) {
         let answer = read(state, wanted);
         rows += wanted
@@ -100,9 +102,10 @@ pub(super) fn read_rows<S: State + ?Sized>(state: &S, bounds: Span<'_>, wanted: 
             break;
         }
     }
-    match answers.is_empty() {
-        true => answer::failed(Failure::WrongRange),
-        false => Body::Rows(answers.iter().map(|answer| Slice(answer)).collect()).until(bounds.end),
+    if answers.is_empty() {
+        answer::failed(Failure::WrongRange)
+    } else {
+        Body::Rows(answers.iter().map(|answer| Slice(answer)).collect()).until(bounds.end)
     }
 }
 
@@ -111,7 +114,8 @@ fn read<S: State + ?Sized>(state: &S, WantedRows { key, parts }: &WantedRows) ->
     let Some(parts) = parts else {
         return state.get(&row).unwrap_or_else(answer::nil);
     };
-    let (head, mut page) = (state.head(&row), Page::default());
+    let head = state.head(&row);
+    let mut page = Page::default();
     match (KeyLookup::new(row, head, 0).generation(), &parts.end) {
         (None, _) => {}
         (Some(generation), None) => {

@@ -19,7 +19,8 @@ use bytes::Bytes;
 /// backups and exports.
 pub fn portable_head(head: &[u8]) -> Bytes {
     with_summary(head, |summary| {
-        (summary.generation, summary.member_bytes) = (u64::from(!summary.is_packed()), 0)
+        summary.generation = u64::from(!summary.is_packed());
+        summary.member_bytes = 0;
     })
 }
 
@@ -39,7 +40,8 @@ impl Piece<'_> {
     }
 
     fn is_valid(&self, span: Span<'_>) -> bool {
-        let (key, members) = (self.key.0, &self.change.members);
+        let key = self.key.0;
+        let members = &self.change.members;
         let is_only_key = span.start == key && span.end.and_then(|end| end.strip_prefix(key)) == Some(&[0]);
         // The sweeper would not find a part of the family `ff`.
         let is_member = |(part, value): &(Slice<'_>, Option<Slice<'_>>)| {

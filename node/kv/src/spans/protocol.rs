@@ -238,9 +238,10 @@ fn decode_body<'a, T: Deserialize<'a>>(payload: &'a [u8]) -> Option<T> {
 impl<'a> Write<'a> {
     /// Returns the payload of a log entry that holds this write.
     pub fn encode(&self) -> Bytes {
-        match self.loads_due_times() {
-            true => encode_as(FORMAT, &(self, true)),
-            false => encode_as(FORMAT, self),
+        if self.loads_due_times() {
+            encode_as(FORMAT, &(self, true))
+        } else {
+            encode_as(FORMAT, self)
         }
     }
 

@@ -35,7 +35,8 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, bounds
     };
     let counters = Counters::load(state);
     let spans = Spans::load(state, &counters).unwrap_or_default();
-    let (version, history_bytes) = (counters.version, spans.bytes);
+    let version = counters.version;
+    let history_bytes = spans.bytes;
     let refused = |refusal| Body::Refused(refusal).until(span.end);
     match (read, spans.fenced(span)) {
         (Read::Describe(_), _) => Body::Segments {
@@ -104,7 +105,9 @@ fn extent(read: &Read) -> Option<Span<'_>> {
 /// Lists the first keys of `span` that exist at `time`.
 fn list<S: State + ?Sized>(state: &S, span: Span<'_>, version: u64, time: u64) -> Bytes {
     let [(start, end), _] = rows_of(span);
-    let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    let mut next = None;
     state.scan(
         Bound::Included(&start),
         Bound::Excluded(&end),
@@ -132,15 +135,16 @@ fn list<S: State + ?Sized>(state: &S, span: Span<'_>, version: u64, time: u64) -
         deadline: record.deadline,
     });
     let are_collections = || found.iter().map(|(_, record)| record.is_collection);
-    let body = match are_collections().any(|is_collection| is_collection) {
-        true => Body::MixedListing {
+    let body = if are_collections().any(|is_collection| is_collection) {
+        Body::MixedListing {
             version,
             rows: rows.zip(are_collections()).collect(),
-        },
-        false => Body::Listing {
+        }
+    } else {
+        Body::Listing {
             version,
             rows: rows.collect(),
-        },
+        }
     };
     body.until(next.as_deref().or(span.end))
 }
@@ -217,7 +221,8 @@ impl Page {
             self.bytes + change.size > SCAN_BYTES_MAX as u64 || self.wanted.len() == PAGE_CHANGES_MAX;
         match self.wanted.first().filter(|_| is_wanted && is_too_long) {
             Some(first) if first.version == change.version => {
-                (self.version, self.end) = (Some(change.version), Some(change.key));
+                self.version = Some(change.version);
+                self.end = Some(change.key);
             }
             Some(_) => {
                 self.wanted.retain(|other| other.version < change.version);
@@ -227,7 +232,8 @@ impl Page {
                 self.version = Some(self.last_version);
             }
             None => {
-                (self.examined, self.last_version) = (self.examined + 1, change.version);
+                self.examined += 1;
+                self.last_version = change.version;
                 self.bytes += u64::from(is_wanted) * change.size;
                 self.wanted.extend(is_wanted.then_some(change));
                 return ControlFlow::Continue(());

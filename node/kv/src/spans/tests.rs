@@ -56,7 +56,8 @@ fn seen(changes: &[(&str, &str)]) -> Vec<ObservedChange> {
 }
 
 fn feed(name: &str, bytes_max: u64) -> Action<'static> {
-    let (name, prefix) = (name.to_owned(), Vec::new());
+    let name = name.to_owned();
+    let prefix = Vec::new();
     Action::AddFeed(Feed {
         name,
         database: None,
@@ -119,14 +120,12 @@ fn upkeep() -> Bytes {
 }
 
 fn lock(key: &str) -> Bytes {
-    let (key, attempt) = (
-        Slice(key.as_bytes()),
-        Attempt {
-            node: 1,
-            incarnation: 1,
-            number: 1,
-        },
-    );
+    let key = Slice(key.as_bytes());
+    let attempt = Attempt {
+        node: 1,
+        incarnation: 1,
+        number: 1,
+    };
     let keys = vec![(key, false)];
     Message::Lock(Lock {
         attempt,
@@ -361,7 +360,8 @@ fn a_key_that_is_overwritten_before_its_purge_expires_first() {
     for key in (0..=PURGE_KEYS_MAX).map(|number| format!("{number:03}")) {
         range.apply_all(&[put(&key, "old"), expire(&key, 5)]);
     }
-    let (start, last) = (range.version(), format!("{PURGE_KEYS_MAX:03}"));
+    let start = range.version();
+    let last = format!("{PURGE_KEYS_MAX:03}");
     range.time += 5;
     range.apply(put(&last, "new"));
     assert!(
@@ -375,7 +375,8 @@ fn a_key_that_is_overwritten_before_its_purge_expires_first() {
 #[test]
 fn a_transaction_records_its_changes_only_if_it_takes_effect() {
     let mut range = Range::with_feed(1 << 20);
-    let (write, read) = (put("a", "12345678"), Query::Get { key: Slice(b"a") }.encode());
+    let write = put("a", "12345678");
+    let read = Query::Get { key: Slice(b"a") }.encode();
     for (bytes_max, expected) in [(10, vec![]), (1000, seen(&[("a", "12345678")]))] {
         let steps = vec![Step::Write(Slice(&write)), Step::Read(Slice(&read))];
         range.apply(
@@ -426,7 +427,8 @@ fn a_merge_keeps_the_floors_of_both_ranges() {
     let mut left = Range::with_feed(1 << 20);
     let mut right = left.split("m");
     left.apply_all(&vec![put("a", "old"); 100]);
-    (left.time, right.time) = (3 * KEEP_MS, 3 * KEEP_MS);
+    left.time = 3 * KEEP_MS;
+    right.time = 3 * KEEP_MS;
     left.keep_up();
     right.apply(put("x", "unread"));
     left.absorb(right);
@@ -546,13 +548,11 @@ fn a_page_never_ends_between_changes_of_one_version() {
 fn a_repair_of_the_clock_invalidates_every_position() {
     let mut range = Range::with_feed(1 << 20);
     range.apply_all(&[put("a", "1"), expire("a", 5000)]);
-    let (before, repair) = (
-        range.version(),
-        Repair {
-            shift_ms: 9000,
-            time: 10_000,
-        },
-    );
+    let before = range.version();
+    let repair = Repair {
+        shift_ms: 9000,
+        time: 10_000,
+    };
     Repairs::default()
         .begin((&mut range.rows, range.bounds.as_span()), Stamp(1000), repair)
         .unwrap();
@@ -705,7 +705,8 @@ proptest! {
         let mut ranges = vec![Range::with_feed(1 << 20)];
         let ends = KEYS.iter().skip(1).chain([&""]);
         let mut cursor: Vec<_> = KEYS.iter().zip(ends).map(|(start, end)| (span(start, end), 0)).collect();
-        let (mut written, mut read) = (Vec::new(), Vec::new());
+        let mut written = Vec::new();
+        let mut read = Vec::new();
         let reads = (0..KEYS.len()).map(|key| (7, key));
         for (number, (kind, key)) in steps.into_iter().chain(reads).enumerate() {
             let at = ranges.iter().position(|range| range.bounds.as_span().contains(KEYS[key].as_bytes())).unwrap();
@@ -777,7 +778,8 @@ fn piece(number: usize) -> Piece<'static> {
 
 impl Range {
     fn load_piece(&mut self, number: usize) -> Result<(), Refusal> {
-        let (rows, pieces) = (Vec::new(), vec![piece(number)]);
+        let rows = Vec::new();
+        let pieces = vec![piece(number)];
         self.write(
             span("h", "h\0"),
             Action::LoadCollections {
@@ -835,7 +837,9 @@ fn an_import_respects_locks_and_fences_and_rejects_malformed_pieces() {
         }
         .encode()
     };
-    let (mut range, mut locked, mut fenced) = (Range::default(), Range::default(), Range::default());
+    let mut range = Range::default();
+    let mut locked = Range::default();
+    let mut fenced = Range::default();
     locked.apply(lock("h"));
     assert_eq!(locked.apply(import(piece(0))), failed(Failure::Locked));
     fenced.write(span("", ""), fence("r", false)).unwrap();

@@ -37,7 +37,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
             .ok_or(Failure::Undecodable)?;
         let span = self.span.clip(write.span.as_span()).ok_or(Failure::WrongRange)?;
         let mut spans = self.spans.as_deref().cloned().unwrap_or_default();
-        let (mut end, mut version) = (span.end.map(<[u8]>::to_vec), 0);
+        let mut end = span.end.map(<[u8]>::to_vec);
+        let mut version = 0;
         let outcome = match write.action {
             Action::AddFeed(feed) => add_feed(&mut spans, span, &feed, self.counters.version),
             Action::RemoveFeed(name) => remove_feed(&mut spans, span, name),

@@ -91,14 +91,12 @@ impl State for LimitedCache {
 }
 
 fn marked(number: u64, command: &[u8]) -> Bytes {
-    let (mark, command) = (
-        Mark {
-            client: 1,
-            number,
-            expires: 9_000,
-        },
-        Slice(command),
-    );
+    let mark = Mark {
+        client: 1,
+        number,
+        expires: 9_000,
+    };
+    let command = Slice(command);
     Command::Once { mark, command }.encode()
 }
 
@@ -146,7 +144,8 @@ fn cases() -> Vec<(Rows, Vec<u8>)> {
 }
 
 fn with_feed(mut rows: Rows) -> Rows {
-    let (name, prefix) = ("feed".to_owned(), Vec::new());
+    let name = "feed".to_owned();
+    let prefix = Vec::new();
     let action = Action::AddFeed(Feed {
         name,
         database: None,

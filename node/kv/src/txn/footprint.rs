@@ -139,9 +139,10 @@ impl Footprint {
 
     /// Returns `true` if this footprint contains one of the keys that `other` names.
     pub fn overlaps(&self, other: &Footprint) -> bool {
-        match !self.has_spans() && self.keys.len() < other.keys.len() {
-            true => self.keys().any(|key| other.keys.contains_key(key)),
-            false => other.keys().any(|key| self.contains(key)),
+        if !self.has_spans() && self.keys.len() < other.keys.len() {
+            self.keys().any(|key| other.keys.contains_key(key))
+        } else {
+            other.keys().any(|key| self.contains(key))
         }
     }
 

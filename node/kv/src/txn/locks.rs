@@ -175,9 +175,10 @@ impl Locks {
                 )
             }
         };
-        match is_blocked {
-            true => Queried::Answer(answer::failed(Failure::Locked)),
-            false => evaluate_within(state, query, stamp, Span { end, ..span }),
+        if is_blocked {
+            Queried::Answer(answer::failed(Failure::Locked))
+        } else {
+            evaluate_within(state, query, stamp, Span { end, ..span })
         }
     }
 

@@ -103,7 +103,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// to continue, or `None` if none is left.
     fn sweep_from(&mut self, from: &[u8]) -> Option<Bytes> {
         let clock = self.counters.clock;
-        let (mut looked, mut expired, mut next) = (0, Vec::new(), None);
+        let mut looked = 0;
+        let mut expired = Vec::new();
+        let mut next = None;
         let bounds = (Bound::Included(from), Bound::Excluded(BEHIND));
         self.state.scan_heads(bounds.0, bounds.1, &mut |row, kept, _| {
             if looked == SWEPT_MAX {

@@ -27,9 +27,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// encoded answer. If the entry is rejected, only its timestamp takes effect.
     pub fn command_with(&mut self, locks: &mut Locks, place: Place, stamp: Stamp, payload: &[u8]) -> Bytes {
         self.stamp(stamp);
-        let outcome = match is_message(payload) {
-            true => self.message(locks, place, payload),
-            false => self.plain_command(locks, payload),
+        let outcome = if is_message(payload) {
+            self.message(locks, place, payload)
+        } else {
+            self.plain_command(locks, payload)
         };
         self.store_history();
         outcome.unwrap_or_else(answer::failed)
@@ -82,7 +83,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         let found = self.read_locked(lock)?;
         self.counters.version += 1;
-        let (number, clock) = (self.counters.version, self.counters.clock);
+        let number = self.counters.version;
+        let clock = self.counters.clock;
         self.state
             .put(intent_row(number), Bytes::copy_from_slice(payload));
         locks.update(Update::Locked(Intent::new(number, lock)));
@@ -123,13 +125,15 @@ impl<S: State + ?Sized> Applier<'_, S> {
             let Some(mut record) = found.live else {
                 return Ok(None);
             };
-            match needs_value {
-                true => bytes += length,
-                false => record.value.clear(),
+            if needs_value {
+                bytes += length;
+            } else {
+                record.value.clear();
             }
-            match bytes as u64 > lock.values_max.min(EXEC_ROWS_BYTES_MAX as u64) {
-                true => Err(Failure::TooMuch),
-                false => Ok(Some((record, length))),
+            if bytes as u64 > lock.values_max.min(EXEC_ROWS_BYTES_MAX as u64) {
+                Err(Failure::TooMuch)
+            } else {
+                Ok(Some((record, length)))
             }
         };
         lock.keys.iter().map(read).collect()

@@ -125,10 +125,8 @@ fn resolve<'a>(number: u64, key: &'a str, intent: u64, value: &'a str) -> Resolv
 }
 
 fn commit(number: u64, intent: u64) -> Message<'static> {
-    let (home, others) = (
-        resolve(number, "home", intent, "new"),
-        vec![resolve(number, "other", 7, "new")],
-    );
+    let home = resolve(number, "home", intent, "new");
+    let others = vec![resolve(number, "other", 7, "new")];
     Message::Commit(Commit {
         home,
         others,
@@ -144,7 +142,9 @@ fn abort(number: u64) -> Message<'static> {
 }
 
 fn set(key: &str, value: &str, lifetime: Lifetime) -> Bytes {
-    let (key, value, condition) = (slice(key), slice(value), Condition::Always);
+    let key = slice(key);
+    let value = slice(value);
+    let condition = Condition::Always;
     StringCommand::Set {
         key,
         value,

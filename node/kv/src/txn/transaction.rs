@@ -35,9 +35,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
             .map(|step| {
                 let given = self.step(step);
                 bytes += given.len();
-                match bytes > GET_MANY_BYTES_MAX {
-                    true => answer::failed(Failure::AnswerTooLong),
-                    false => given,
+                if bytes > GET_MANY_BYTES_MAX {
+                    answer::failed(Failure::AnswerTooLong)
+                } else {
+                    given
                 }
             })
             .collect();
@@ -116,7 +117,8 @@ impl Applier<'_, Draft<'_>> {
         bytes_max: usize,
         aborts: fn(&[u8]) -> bool,
     ) -> Result<DraftOutcome, Failure> {
-        let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
+        let mut answers = Vec::with_capacity(steps.len());
+        let mut bytes = 0;
         for step in steps {
             let answer = self.step(step);
             if answer::needs_program(&answer) {

@@ -71,10 +71,8 @@ pub(crate) fn earlier_answer<S: State + ?Sized>(
 /// Returns the answer to store instead of a long `answer`, if `write` is an `Exec` on strings that also reads. A retry of a
 /// pipeline then gets `Expired` for each read, and a retry of a transaction gets it as its whole answer.
 pub(crate) fn without_reads(write: &DecodedWrite<'_>, answer: &Bytes) -> Option<Bytes> {
-    let (steps, expired) = (
-        write.steps.as_ref().ok().filter(|_| write.reads_strings())?,
-        answer::failed(Failure::Expired),
-    );
+    let steps = write.steps.as_ref().ok().filter(|_| write.reads_strings())?;
+    let expired = answer::failed(Failure::Expired);
     if write.command.pipelined().is_none() {
         return Some(expired);
     }

@@ -117,9 +117,10 @@ impl Field {
     /// Returns the value that the field has if it holds the low bits of `number`.
     fn wrap(self, number: u64) -> i64 {
         let unused = 64 - self.width;
-        match self.is_signed {
-            true => (number << unused).cast_signed() >> unused,
-            false => (number << unused >> unused).cast_signed(),
+        if self.is_signed {
+            (number << unused).cast_signed() >> unused
+        } else {
+            (number << unused >> unused).cast_signed()
         }
     }
 
@@ -146,7 +147,8 @@ impl Field {
     /// Stores `number` in `value`, which must be long enough.
     fn write(self, value: &mut [u8], number: i64) {
         for (place, at) in self.bits().rev().enumerate() {
-            let (byte, shift) = (&mut value[(at / 8) as usize], 7 - at % 8);
+            let byte = &mut value[(at / 8) as usize];
+            let shift = 7 - at % 8;
             *byte = *byte & !(1 << shift) | ((number >> place & 1) as u8) << shift;
         }
     }

@@ -115,9 +115,10 @@ fn dump(context: &Context<'_>, key: &[u8]) -> Outcome {
         writer.begin(&Key::default(), 1, false);
         writer.add(Element::Item(record.value));
     }
-    match writer.end() {
-        true => Ok(Tree::Bulk(writer.finish().into())),
-        false => Err("ERR the key has another number of elements than its length states".into()),
+    if writer.end() {
+        Ok(Tree::Bulk(writer.finish().into()))
+    } else {
+        Err("ERR the key has another number of elements than its length states".into())
     }
 }
 

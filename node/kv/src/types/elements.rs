@@ -46,7 +46,8 @@ pub fn build(
         .into_iter()
         .find(|own| own.name() == kind.name())
         .ok_or("a string is not a collection")?;
-    let (no_rows, budget) = (BTreeMap::new(), Budget::unlimited());
+    let no_rows = BTreeMap::new();
+    let budget = Budget::unlimited();
     let context = Context::new(&no_rows, &budget, &[], (&Counters::of_copies(0, 0), 0), 0);
     let mut collection = context.resume(key, kind, head);
     let built = match kind {

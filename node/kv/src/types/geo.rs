@@ -58,7 +58,8 @@ impl Point {
     /// Returns the centre of the cell that `score` names.
     fn of(score: f64) -> Point {
         Point([0, 1].map(|axis| {
-            let (bits, limit) = (score as u64 >> (1 - axis), LIMITS[axis]);
+            let bits = score as u64 >> (1 - axis);
+            let limit = LIMITS[axis];
             let cell: u64 = (0..u32::BITS).map(|bit| (bits >> (2 * bit) & 1) << bit).sum();
             let edge = |cell: u64| cell as f64 / f64::from(1 << BITS) * (2.0 * limit) - limit;
             edge(cell).midpoint(edge(cell + 1)).clamp(-limit, limit)
@@ -69,17 +70,17 @@ impl Point {
     fn distance(self, other: Point) -> f64 {
         let [[east, north], [other_east, other_north]] =
             [self, other].map(|point| point.0.map(f64::to_radians));
-        let (across, along) = (sin((other_east - east) / 2.0), sin((other_north - north) / 2.0));
-        match across == 0.0 {
-            true => EARTH_RADIUS * (other_north - north).abs(),
-            false => {
-                2.0 * EARTH_RADIUS
-                    * asin(
-                        (along * along + cos(north) * cos(other_north) * across * across)
-                            .sqrt()
-                            .min(1.0),
-                    )
-            }
+        let across = sin((other_east - east) / 2.0);
+        let along = sin((other_north - north) / 2.0);
+        if across == 0.0 {
+            EARTH_RADIUS * (other_north - north).abs()
+        } else {
+            2.0 * EARTH_RADIUS
+                * asin(
+                    (along * along + cos(north) * cos(other_north) * across * across)
+                        .sqrt()
+                        .min(1.0),
+                )
         }
     }
 
@@ -125,7 +126,8 @@ impl Area {
     }
 
     fn contains(self, centre: Point, point: Point) -> bool {
-        let ([east, north], corner) = (self.reach(), Point([centre.0[0], point.0[1]]));
+        let [east, north] = self.reach();
+        let corner = Point([centre.0[0], point.0[1]]);
         match self {
             Area::Circle(_) => centre.distance(point) <= east,
             Area::Box(_) => centre.distance(corner) <= north && point.distance(corner) <= east,

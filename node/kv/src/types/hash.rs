@@ -155,9 +155,10 @@ impl Operate for HashOperation<'_> {
             Self::RandomField => Tree::optional(context.sample(&hash, 1)?.pop().map(|(field, _)| field)),
             Self::RandomFields { count, with_values } => {
                 let pairs = context.sample(&hash, *count)?.into_iter().map(trees);
-                match with_values {
-                    true => Tree::Pairs(pairs.collect()),
-                    false => Tree::Array(pairs.map(|(field, _)| field).collect()),
+                if with_values {
+                    Tree::Pairs(pairs.collect())
+                } else {
+                    Tree::Array(pairs.map(|(field, _)| field).collect())
                 }
             }
             Self::Scan(scan) => scan.run(&hash, |page| {
@@ -200,10 +201,8 @@ fn all(
     context: &Context<'_>,
     hash: &Collection<'_>,
 ) -> Result<impl Iterator<Item = (Tree, Tree)> + use<>, Stop> {
-    let (expired, mut fields) = (
-        deadlines::expired(context, hash)?,
-        hash.all_named().collect::<Result<Vec<_>, _>>()?,
-    );
+    let expired = deadlines::expired(context, hash)?;
+    let mut fields = hash.all_named().collect::<Result<Vec<_>, _>>()?;
     fields.retain(|(field, _)| !expired.contains(field));
     Ok(ordered(hash, fields))
 }

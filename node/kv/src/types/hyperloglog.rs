@@ -125,7 +125,9 @@ impl Sketch {
 
     /// Returns `None` unless the runs cover exactly all registers.
     fn decode_sparse(runs: &[u8]) -> Option<Sketch> {
-        let (mut sketch, mut start, mut bytes) = (Sketch::empty(), 0, runs.iter().copied());
+        let mut sketch = Sketch::empty();
+        let mut start = 0;
+        let mut bytes = runs.iter().copied();
         while let Some(byte) = bytes.next() {
             let (value, more) = match byte >> 6 {
                 0 => (0, usize::from(byte)),
@@ -145,7 +147,8 @@ impl Sketch {
 
     /// Raises a register to `value`. Returns `true` if it was lower.
     fn raise(&mut self, index: usize, value: u32) -> bool {
-        let (bytes, shift) = (&mut self.0[index / 4 * 3..][..3], index % 4 * REGISTER_BITS);
+        let bytes = &mut self.0[index / 4 * 3..][..3];
+        let shift = index % 4 * REGISTER_BITS;
         let group = group_of([bytes[0], bytes[1], bytes[2]]);
         let is_lower = group >> shift & REGISTER_MASK < value;
         if is_lower {
@@ -166,7 +169,8 @@ impl Sketch {
     fn merge(&mut self, other: &Sketch) -> bool {
         let mut is_changed = false;
         for (ours, theirs) in self.0.as_chunks_mut().0.iter_mut().zip(other.0.as_chunks().0) {
-            let (old, other) = (group_of(*ours), group_of(*theirs));
+            let old = group_of(*ours);
+            let other = group_of(*theirs);
             let masks = (0..4).map(|place| REGISTER_MASK << (place * REGISTER_BITS));
             let new: u32 = masks.map(|mask| (old & mask).max(other & mask)).sum();
             ours.copy_from_slice(&new.to_le_bytes()[..3]);

@@ -221,12 +221,14 @@ impl<S: State + ?Sized> Applier<'_, S> {
         {
             return Ok(None);
         }
-        let (new_prefix, mut bytes) = (members::prefix_key(to, 0).len(), 0);
+        let new_prefix = members::prefix_key(to, 0).len();
+        let mut bytes = 0;
         let is_too_long = |summary: Summary| summary.length > PROGRAM_CHANGED_ROWS_MAX as u64;
         if self.replayed_at.is_none() && Summary::of(record).is_some_and(is_too_long) {
             return Err(self.budget.exhaust());
         }
-        let (mut rows, mut spent) = (Vec::new(), self.budget.spend(record.is_collection.into(), 0));
+        let mut rows = Vec::new();
+        let mut spent = self.budget.spend(record.is_collection.into(), 0);
         if let Some(prefix) = found
             .generation()
             .map(|generation| members::prefix(found.key(), generation))
@@ -241,9 +243,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
                         .spend(1, to.len() + row.len() - prefix.len() + value.len());
                     rows.push((Bytes::copy_from_slice(&row[prefix.len()..]), value.clone()));
                     bytes += (new_prefix + row.len() - prefix.len() + value.len()) as u64;
-                    match spent.is_err() || is_staged(rows.len() as u64, bytes) {
-                        true => ControlFlow::Break(()),
-                        false => ControlFlow::Continue(()),
+                    if spent.is_err() || is_staged(rows.len() as u64, bytes) {
+                        ControlFlow::Break(())
+                    } else {
+                        ControlFlow::Continue(())
                     }
                 },
             );
@@ -294,7 +297,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// Deletes up to `FLUSH_KEYS_MAX` keys of the range. Answers with the number of remaining keys, or with
     /// at least 1 if a recount leaves that number unknown.
     fn flush_some(&mut self) -> Bytes {
-        let (start, end) = (user_row(self.span.start), self.span.end.map(user_row));
+        let start = user_row(self.span.start);
+        let end = self.span.end.map(user_row);
         let end = end
             .as_ref()
             .map_or(user_rows().1, |end| Bound::Excluded(&end[..]));
@@ -307,7 +311,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 
     fn flush_span(&mut self, start: &[u8], end: Option<&[u8]>) -> Bytes {
-        let (start, end) = (user_row(start), end.map(user_row));
+        let start = user_row(start);
+        let end = end.map(user_row);
         let end = end
             .as_ref()
             .map_or(user_rows().1, |end| Bound::Excluded(&end[..]));

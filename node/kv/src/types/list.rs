@@ -138,7 +138,8 @@ impl Operate for ListOperation<'_> {
                     let Some(next) = others.next() else {
                         return Ok(Tree::NilArray);
                     };
-                    (key, list) = (next.0, context.open(next.0, Kind::List)?);
+                    key = next.0;
+                    list = context.open(next.0, Kind::List)?;
                 }
                 Tree::Array(vec![
                     Tree::Key(Bytes::copy_from_slice(key)),
@@ -302,7 +303,8 @@ fn move_element(context: &Context<'_>, source: &mut Collection<'_>, from: End, t
 }
 
 fn insert(list: &mut Collection<'_>, side: End, pivot: &[u8], element: &[u8]) -> Result<Tree, Failure> {
-    let (mut previous, mut found) = (None, None);
+    let mut previous = None;
+    let mut found = None;
     for row in list.iter(all(), Direction::Forward) {
         let (part, value) = row?;
         if value == pivot {
@@ -325,7 +327,9 @@ fn insert(list: &mut Collection<'_>, side: End, pivot: &[u8], element: &[u8]) ->
 /// If no position is free there, the following elements are spread out evenly. Their number doubles until their new
 /// distance is at least that number, so moving many elements makes room for many further insertions.
 fn insert_after(list: &mut Collection<'_>, left: &[u8], element: Bytes) -> Result<(), Failure> {
-    let (base, mut following, mut moved) = (position_of(left), all(), 0);
+    let base = position_of(left);
+    let mut following = all();
+    let mut moved = 0;
     following.pass(left, Direction::Forward);
     loop {
         let mut rows = list.take(&following, Direction::Forward, moved + 1)?;
@@ -355,7 +359,8 @@ fn remove(list: &mut Collection<'_>, from: End, count: u64, element: &[u8]) -> R
 }
 
 fn find(list: &Collection<'_>, search: &Search<'_>) -> Result<Tree, Failure> {
-    let (mut indexes, mut skipped) = (Vec::new(), 0);
+    let mut indexes = Vec::new();
+    let mut skipped = 0;
     for (walked, row) in (0..search.compared_max).zip(list.iter(all(), search.from.inwards())) {
         if row?.1 != search.element.0 {
             continue;

@@ -30,8 +30,10 @@ impl Collection<'_> {
     /// inside and outside in turn, so its cost depends only on the smaller of the two numbers.
     pub(super) fn count(&self, interval: Interval) -> Result<u64, Failure> {
         let all = || Interval::prefixed(&interval.start[..1]);
-        let (start, end) = (interval.end.clone(), interval.start.clone());
-        let (below, above) = (Interval { end, ..all() }, Interval { start, ..all() });
+        let start = interval.end.clone();
+        let end = interval.start.clone();
+        let below = Interval { end, ..all() };
+        let above = Interval { start, ..all() };
         let mut outside = self
             .iter(below, Direction::Forward)
             .chain(self.iter(above, Direction::Backward));
@@ -77,10 +79,8 @@ impl Collection<'_> {
         ranks: Range<u64>,
         direction: Direction,
     ) -> Result<Vec<Row>, Failure> {
-        let (all, count) = (
-            Interval::prefixed(&[family]),
-            ranks.end.saturating_sub(ranks.start),
-        );
+        let all = Interval::prefixed(&[family]);
+        let count = ranks.end.saturating_sub(ranks.start);
         let behind = self.length.saturating_sub(ranks.end);
         if ranks.start <= behind {
             return self.page(all, direction, ranks.start, count);

@@ -165,9 +165,10 @@ fn pop(context: &Context<'_>, mut set: Collection<'_>, count: i64) -> Result<Vec
     }
     let is_emptied = set.length == 0;
     context.save(set);
-    Ok(match is_emptied {
-        true => listed(members),
-        false => members.into_iter().map(Tree::Bulk).collect(),
+    Ok(if is_emptied {
+        listed(members)
+    } else {
+        members.into_iter().map(Tree::Bulk).collect()
     })
 }
 
@@ -236,9 +237,10 @@ fn take_common(members: &mut BTreeSet<Bytes>, set: &Collection<'_>) -> Result<BT
         return Ok(common);
     }
     for member in std::mem::take(members) {
-        match contains(set, &member)? {
-            true => common.insert(member),
-            false => members.insert(member),
+        if contains(set, &member)? {
+            common.insert(member);
+        } else {
+            members.insert(member);
         };
     }
     Ok(common)

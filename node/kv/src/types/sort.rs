@@ -74,7 +74,8 @@ impl Operate for SortOperation<'_> {
         if !self.stores {
             return Ok(Tree::Array(values.into_iter().map(Tree::optional).collect()));
         }
-        let (mut stored, length) = (context.create(context.key(1)?, Kind::List), values.len());
+        let mut stored = context.create(context.key(1)?, Kind::List);
+        let length = values.len();
         for value in values {
             list::push(&mut stored, End::Right, value.unwrap_or_default())?;
         }
@@ -100,15 +101,16 @@ impl SortOperation<'_> {
                 Weights::Elements | Weights::None => Some(element.clone()),
             };
             // Equal numbers are ordered by their elements.
-            weighted.push(match self.is_alphabetic || self.weights == Weights::None {
-                true => ((0.0, weight), element),
-                false => (
+            weighted.push(if self.is_alphabetic || self.weights == Weights::None {
+                ((0.0, weight), element)
+            } else {
+                (
                     (
                         number(weight.as_deref().unwrap_or_default())?,
                         Some(element.clone()),
                     ),
                     element,
-                ),
+                )
             });
         }
         weighted.sort_by(|(a, _), (b, _)| {
@@ -174,24 +176,21 @@ fn look_up(
         Some(arrow) if arrow + 2 < rest.len() => (&rest[..arrow], Some(&rest[arrow + 2..])),
         _ => (rest, None),
     };
-    let (name, (number, _)) = (
-        [&pattern[..star], element, suffix].concat(),
-        database::split(context.key(0)?),
-    );
+    let name = [&pattern[..star], element, suffix].concat();
+    let (number, _) = database::split(context.key(0)?);
     if number == 0 && database::is_reserved(&name) {
         return Ok(None);
     }
     let key = database::key(number, &name);
     let found = match field {
         None => context.string(&key),
-        Some(field) => {
-            context
-                .open(&key, Kind::Hash)
-                .and_then(|hash| match has_expired(context, &hash, field)? {
-                    true => Ok(None),
-                    false => Ok(hash.get_named(field)?),
-                })
-        }
+        Some(field) => context.open(&key, Kind::Hash).and_then(|hash| {
+            if has_expired(context, &hash, field)? {
+                Ok(None)
+            } else {
+                Ok(hash.get_named(field)?)
+            }
+        }),
     };
     let value = match found {
         Err(Stop::Failed(Failure::WrongType)) => None,

@@ -213,9 +213,10 @@ fn pair((name, score): ScoredMember) -> [Tree; 2] {
 }
 
 fn members_answer(members: impl IntoIterator<Item = ScoredMember>, with_scores: bool) -> Tree {
-    match with_scores {
-        true => Tree::Pairs(members.into_iter().map(|member| pair(member).into()).collect()),
-        false => Tree::Array(members.into_iter().map(|(name, _)| name.into()).collect()),
+    if with_scores {
+        Tree::Pairs(members.into_iter().map(|member| pair(member).into()).collect())
+    } else {
+        Tree::Array(members.into_iter().map(|(name, _)| name.into()).collect())
     }
 }
 
@@ -233,9 +234,11 @@ fn scores_answer(set: &Collection<'_>, names: &[Slice<'_>]) -> Outcome {
 }
 
 fn add(set: &mut Collection<'_>, options: AddOptions, members: &[(Score, Slice<'_>)]) -> Outcome {
-    let (mut counted, mut last) = (0_u64, Tree::Nil);
+    let mut counted = 0_u64;
+    let mut last = Tree::Nil;
     for (score, name) in members {
-        let (old, mut new) = (order::score(set, name.0)?, score.get());
+        let old = order::score(set, name.0)?;
+        let mut new = score.get();
         match old {
             None if options.only_existing => continue,
             Some(_) if options.only_new => continue,

@@ -129,7 +129,8 @@ impl<'a> Typed<'a> {
 
     /// Runs the operation, and installs its changes if it succeeds.
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
-        let (state, counters) = (ReadOnly(&*applier.state), &applier.counters);
+        let state = ReadOnly(&*applier.state);
+        let counters = &applier.counters;
         let seed = counters.version << 16 | u64::from(self.seed);
         let context = Context::new(
             &state,

@@ -92,7 +92,8 @@ impl Progress {
         let membership = &self.membership;
         let home = |id: &ReplicaId| membership.nodes.get(id).map(|node| node.0);
         let homes = |ids: &BTreeSet<ReplicaId>| ids.iter().filter_map(home).collect::<BTreeSet<u64>>();
-        let (voters, outgoing) = (homes(&membership.voters), homes(&membership.outgoing));
+        let voters = homes(&membership.voters);
+        let outgoing = homes(&membership.outgoing);
         let learners = &(&homes(&membership.learners) - &voters) - &outgoing;
         // A node has two replicas while one replaces the other. The one that votes then stands for the node.
         let votes = |id: &ReplicaId| membership.voters.contains(id) || membership.outgoing.contains(id);

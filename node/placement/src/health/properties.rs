@@ -133,7 +133,8 @@ proptest! {
 
     #[test]
     fn with_all_links_up_a_node_may_stop_whenever_that_does_no_harm(mut cluster in cluster()) {
-        (cluster.cuts, cluster.down) = (BTreeSet::new(), BTreeSet::new());
+        cluster.cuts = BTreeSet::new();
+        cluster.down = BTreeSet::new();
         let verdict = cluster.verdict();
         let are_led = cluster.ranges.values().all(|(leader, _)| leader.is_some());
         for node in 1..=NODES {

@@ -73,7 +73,8 @@ impl RangeHealth {
             .chain(&replicas.outgoing)
             .chain(&replicas.learners);
         let mut range = RangeHealth::new(homes.map(|node| (*node, state(*node))).collect());
-        (range.voters, range.outgoing) = (replicas.voters.clone(), replicas.outgoing.clone());
+        range.voters = replicas.voters.clone();
+        range.outgoing = replicas.outgoing.clone();
         range.leader = Some(leader);
         let is_present = |state| matches!(state, ReplicaState::Current | ReplicaState::Unreported);
         let is_linked = |state| {
@@ -193,9 +194,10 @@ impl RangeHealth {
         let left: BTreeSet<u64> = left.collect();
         // Every voter in `reliable` has a link to the leader. So if the leader keeps running, the links
         // between the other voters do not matter.
-        match self.leader.is_some_and(|leader| left.contains(&leader)) {
-            true => self.is_majority(&left),
-            false => self.has_connected_majority(facts, &left),
+        if self.leader.is_some_and(|leader| left.contains(&leader)) {
+            self.is_majority(&left)
+        } else {
+            self.has_connected_majority(facts, &left)
         }
     }
 

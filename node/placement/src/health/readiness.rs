@@ -63,17 +63,19 @@ impl Readiness {
                 || (stage == Stage::Connecting && range.votes(observer) && is_unseen(range))
         });
         Readiness {
-            member: match has_left {
-                true => Err("this node has left the cluster".to_owned()),
-                false => Ok(()),
+            member: if has_left {
+                Err("this node has left the cluster".to_owned())
+            } else {
+                Ok(())
             },
             leaders: leaders(verdict, stage),
-            caught_up: match behind.is_empty() || is_full || stage == Stage::Running {
-                true => Ok(()),
-                false => Err(format!(
+            caught_up: if behind.is_empty() || is_full || stage == Stage::Running {
+                Ok(())
+            } else {
+                Err(format!(
                     "this node has not caught up with {}",
                     named("range", &behind)
-                )),
+                ))
             },
         }
     }
@@ -121,11 +123,12 @@ fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
         Stage::Starting => out_of_reach + electing,
         Stage::Running => out_of_reach,
     };
-    match held_against * 100 <= all * UNSERVED_PERCENT {
-        true => Ok(()),
-        false => Err(format!(
+    if held_against * 100 <= all * UNSERVED_PERCENT {
+        Ok(())
+    } else {
+        Err(format!(
             "this node reaches no leader for {unserved} of {}",
             counted(all, "group")
-        )),
+        ))
     }
 }

@@ -187,8 +187,9 @@ mod tests {
             "a learner does not count for a majority"
         );
         let replicas = cluster.replicas(2);
-        (replicas.voters, replicas.outgoing, replicas.learners) =
-            ([1, 2, 4].into(), [1, 2, 3].into(), [].into());
+        replicas.voters = [1, 2, 4].into();
+        replicas.outgoing = [1, 2, 3].into();
+        replicas.learners = [].into();
         assert_eq!(waits(&cluster), missing, "the old voters still need a majority");
         cluster.replicas(2).outgoing.clear();
         assert_eq!(waits(&cluster), "");

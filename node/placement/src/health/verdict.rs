@@ -308,13 +308,14 @@ impl Verdict {
         let mut zones: BTreeMap<&str, Vec<u64>> = zone_of.values().map(|zone| (*zone, Vec::new())).collect();
         for range in self.ranges.iter().filter(|_| !zone_of.is_empty()) {
             // If the range serves while all nodes run, only a zone that has one of its replicas can stop it.
-            let suspects: BTreeSet<&str> = match range.survives(&self.facts, |_| false) {
-                true => range
+            let suspects: BTreeSet<&str> = if range.survives(&self.facts, |_| false) {
+                range
                     .states
                     .keys()
                     .filter_map(|node| zone_of.get(node).copied())
-                    .collect(),
-                false => zones.keys().copied().collect(),
+                    .collect()
+            } else {
+                zones.keys().copied().collect()
             };
             for zone in suspects {
                 if !range.survives(&self.facts, |node| zone_of.get(&node) == Some(&zone)) {

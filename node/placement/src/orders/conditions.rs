@@ -17,7 +17,8 @@ pub fn condition_for(cluster_state: &ClusterState, command: &Command) -> Conditi
         names.cloned().collect()
     };
     let mut labels: BTreeSet<String> = cluster_state.settings.require.keys().cloned().collect();
-    let (mut idle_ranges, mut majorities) = (Vec::new(), None);
+    let mut idle_ranges = Vec::new();
+    let mut majorities = None;
     match command {
         Command::Configure(settings) => labels.extend(placed_by(settings)),
         Command::Begin(planned) => {

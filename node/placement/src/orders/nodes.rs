@@ -240,7 +240,8 @@ fn check_operations(cluster_state: &ClusterState, id: u64, action: NodeAction) -
         // A range's only replica can still be moved off a node that leaves.
         let can_move = action != NodeAction::Drain && homes == [id];
         if homes.contains(&id) && !can_move && !is_majority(others.count() - absent.len(), homes.len()) {
-            let (number, kind) = (operation.id, planned.kind);
+            let number = operation.id;
+            let kind = planned.kind;
             let why = format!(
                 "range {} would have no majority without node {id} after operation {number} ({kind})",
                 planned.group.0
@@ -289,11 +290,12 @@ fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -
         "{} would have no majority without node {id}",
         named("range", &ranges)
     );
-    let mut hint = match absent.is_empty() {
-        true => "there are too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla \
+    let mut hint = if absent.is_empty() {
+        "there are too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla \
                  balance rules --replicas`"
-            .to_owned(),
-        false => verdict.remedies(id).join("; "),
+            .to_owned()
+    } else {
+        verdict.remedies(id).join("; ")
     };
     // Suggest a recovery only if the node that is to leave is down as well.
     if action != NodeAction::Drain && !is_up(cluster_state, id) && !absent.is_empty() {
@@ -314,7 +316,8 @@ fn shared_with_drained(cluster_state: &ClusterState, id: u64) -> Vec<u64> {
     };
     let is_idle = |range: u64| cluster_state.running.iter().all(|it| it.planned.group.0 != range);
     let shared = cluster_state.ranges.iter().filter(|(number, range)| {
-        let (voters, stopping) = (range.voters().count(), range.voters().filter(may_stop).count());
+        let voters = range.voters().count();
+        let stopping = range.voters().filter(may_stop).count();
         let is_shared = stopping > 1 && range.voters().any(|home| home == id);
         is_shared && !is_majority(voters - stopping, voters) && is_idle(**number)
     });

@@ -58,7 +58,8 @@ impl Meta {
             ],
         });
         for id in 1..=5_u64 {
-            let (file, member) = (id.into(), member(id));
+            let file = id.into();
+            let member = member(id);
             assert_eq!(meta.apply(&Command::Join { file, member }), Answer::Done);
         }
         meta
@@ -77,7 +78,8 @@ impl Meta {
     }
 
     fn cluster_state(&self) -> ClusterState {
-        let (from, limit) = (Vec::new(), 100);
+        let from = Vec::new();
+        let limit = 100;
         let queries = [
             Query::Overview { journal: 0 },
             Query::Ranges { from, limit },
@@ -118,8 +120,10 @@ impl Meta {
     }
 
     fn report(&self, group: u64, generation: u64, homes: &[u64]) {
-        let (range, term) = (descriptor(group, generation, homes), generation);
-        let (node, ranges) = (NodeId(homes[0]), vec![Reported { range, term }]);
+        let range = descriptor(group, generation, homes);
+        let term = generation;
+        let node = NodeId(homes[0]);
+        let ranges = vec![Reported { range, term }];
         let answer = self.apply(&Command::Report { node, ranges });
         assert!(
             matches!(answer, Answer::Reported { accepted: 1, .. }),
@@ -232,7 +236,8 @@ fn orders() -> Vec<AdminRequest> {
 /// Returns the pairs of requests whose result differs between running concurrently and running one after the
 /// other.
 fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)> {
-    let (orders, mut found) = (orders(), Vec::new());
+    let orders = orders();
+    let mut found = Vec::new();
     let pairs = orders
         .iter()
         .flat_map(|first| orders.iter().map(move |second| (first, second)));
@@ -240,7 +245,8 @@ fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)
     // they count as having run first.
     let has_effect = |order| weigh(&start.cluster_state(), order).is_ok_and(|it| it.command.is_some());
     for (winner, loser) in pairs.filter(|(_, loser)| has_effect(loser)) {
-        let (serial, racing) = (start.clone(), start.clone());
+        let serial = start.clone();
+        let racing = start.clone();
         let _ = serial.submit_order(winner);
         let expected = serial.submit_order(loser).map(|it| it.operation);
         let between = |attempt| {

@@ -49,7 +49,8 @@ pub(super) fn weigh(
 
 impl TargetRange<'_> {
     fn add(&self, to: Option<u64>) -> Result<Decision, AdminError> {
-        let (id, wanted) = (self.id, wanted(self.cluster_state, self.id));
+        let id = self.id;
+        let wanted = wanted(self.cluster_state, self.id);
         if self.range.homes.len() >= wanted {
             let why = format!("range {id} already has its {}", counted(wanted, "replica"));
             let hint = format!("to move a replica, use `flotilla range move-replica {id} --from NODE`");
@@ -92,12 +93,13 @@ impl TargetRange<'_> {
             )));
         }
         let wanted = wanted(self.cluster_state, id);
-        let then = match others.len() < wanted {
-            true => format!(
+        let then = if others.len() < wanted {
+            format!(
                 ". It then has {} of {wanted} replicas, and gets a new one automatically",
                 others.len()
-            ),
-            false => String::new(),
+            )
+        } else {
+            String::new()
         };
         let says = format!("range {id} loses its replica on node {from}{then}");
         Ok(self.plan(OperationKind::RemoveReplica, from, says))
@@ -131,7 +133,8 @@ impl TargetRange<'_> {
     }
 
     fn merge(&self) -> Result<Decision, AdminError> {
-        let (id, cluster_state) = (self.id, self.cluster_state);
+        let id = self.id;
+        let cluster_state = self.cluster_state;
         let next = self
             .range
             .next
@@ -147,7 +150,8 @@ impl TargetRange<'_> {
         };
         right.check_ready(None)?;
         if range.bytes > MERGED_BYTES_MAX {
-            let (holds, most) = (range.bytes >> 20, MERGED_BYTES_MAX >> 20);
+            let holds = range.bytes >> 20;
+            let most = MERGED_BYTES_MAX >> 20;
             let why = format!("range {next} holds {holds} MiB, but the limit for a merge is {most} MiB");
             return Err(conflict(why).hint("its keys would be unavailable for too long during the merge"));
         }
@@ -173,7 +177,8 @@ impl TargetRange<'_> {
     /// operator specified.
     fn check_ready(&self, generation: Option<u64>) -> Result<(), AdminError> {
         check_view(self.cluster_state)?;
-        let (id, now) = (self.id, self.range.generation);
+        let id = self.id;
+        let now = self.range.generation;
         if let Some(then) = generation.filter(|then| *then != now) {
             let why = format!("range {id} is at generation {now}, not {then}");
             return Err(
@@ -191,13 +196,15 @@ impl TargetRange<'_> {
                 other.id, other.id
             )));
         }
-        let (down, voters) = (self.down(), self.range.voters());
+        let down = self.down();
+        let voters = self.range.voters();
         let there = voters
             .clone()
             .filter(|home| answers(self.cluster_state, self.range, *home));
-        match is_majority(there.count(), voters.count()) {
-            true => Ok(()),
-            false => Err(AdminError::new(
+        if is_majority(there.count(), voters.count()) {
+            Ok(())
+        } else {
+            Err(AdminError::new(
                 ErrorKind::NotHealthy,
                 format!("range {id} has no majority, and cannot change{}", aside(&down)),
             )
@@ -205,7 +212,7 @@ impl TargetRange<'_> {
                 self.cluster_state,
                 &[id],
                 "start those nodes again",
-            ))),
+            )))
         }
     }
 
@@ -215,9 +222,12 @@ impl TargetRange<'_> {
             .homes
             .iter()
             .filter(|home| !answers(self.cluster_state, self.range, **home));
-        let why = |home: &u64| match is_up(self.cluster_state, *home) {
-            true => format!("the replica on node {home} is quarantined"),
-            false => format!("node {home} is down"),
+        let why = |home: &u64| {
+            if is_up(self.cluster_state, *home) {
+                format!("the replica on node {home} is quarantined")
+            } else {
+                format!("node {home} is down")
+            }
         };
         down.map(why).collect()
     }
@@ -245,17 +255,19 @@ impl TargetRange<'_> {
     /// widely than they are now, and less widely than with another target. The scheduler would undo such a
     /// move.
     fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), AdminError> {
-        let (cluster_state, crowd) = (self.cluster_state, self.crowding(node, leaving));
+        let cluster_state = self.cluster_state;
+        let crowd = self.crowding(node, leaving);
         let old = leaving.and_then(|from| cluster_state.nodes.get(&from));
         if old.is_some_and(|old| crowd <= self.crowding(old, leaving)) {
             return Ok(());
         }
-        let can_have = |(other, node): &(&u64, &Node)| match Some(**other) == leaving {
-            true => {
+        let can_have = |(other, node): &(&u64, &Node)| {
+            if Some(**other) == leaving {
                 obstacle(&cluster_state.settings, **other, node).is_none()
                     && !self.range.barred.contains(other)
+            } else {
+                self.unfit_to_host(**other, node).is_none()
             }
-            false => self.unfit_to_host(**other, node).is_none(),
         };
         let others = cluster_state.nodes.iter().filter(can_have);
         let best = others

@@ -24,7 +24,8 @@ pub struct Rules {
 }
 
 pub(super) fn weigh(cluster_state: &ClusterState, rules: &Rules) -> Result<Decision, AdminError> {
-    let (now, rules) = (&cluster_state.settings, rules.clone());
+    let now = &cluster_state.settings;
+    let rules = rules.clone();
     let settings = Settings {
         replicas: rules.replicas.unwrap_or(now.replicas),
         spread: rules.spread.unwrap_or_else(|| now.spread.clone()),

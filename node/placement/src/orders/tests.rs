@@ -595,7 +595,8 @@ fn taking_out_the_last_node_of_a_third_zone_warns() {
             node.labels.insert("zone".to_owned(), zone.to_string());
         }
         for range in cluster_state.ranges.values_mut() {
-            (range.homes, range.leader) = (homes.to_vec(), Some(homes[0]));
+            range.homes = homes.to_vec();
+            range.leader = Some(homes[0]);
         }
         cluster_state
     };

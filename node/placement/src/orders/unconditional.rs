@@ -71,7 +71,8 @@ impl Baseline {
 /// Returns the admin request that starts exactly the operation `planned`. The request names the target node
 /// that the client chose, because the client reports that node to its user.
 fn range_order(planned: &Planned) -> Option<AdminRequest> {
-    let (node, to) = (planned.node.0, Some(planned.node.0));
+    let node = planned.node.0;
+    let to = Some(planned.node.0);
     let change = match planned.kind {
         OperationKind::AddReplica => Change::Add { to },
         OperationKind::RemoveReplica => Change::Remove { from: node },

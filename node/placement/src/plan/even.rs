@@ -28,10 +28,8 @@ pub(crate) fn replicas(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     // A node with a full disk is unfit to lead, but it must still be able to give replicas away.
     let gives =
         |site: &Site<'_>| site.may_lead || (site.is_live && site.flaw.is_none() && site.node.is_full());
-    let (mut held, mut done) = (
-        None,
-        planning.nodes.iter().map(|site| !gives(site)).collect::<Vec<_>>(),
-    );
+    let mut held = None;
+    let mut done = planning.nodes.iter().map(|site| !gives(site)).collect::<Vec<_>>();
     while planning.moves < MOVES_MAX {
         let takers = takers(planning);
         let Some(least) = takers.iter().map(|takers| takers.least).reduce(Weight::least) else {
@@ -41,9 +39,10 @@ pub(crate) fn replicas(planning: &mut PlanningState<'_>, plan: &mut Plan) {
             break;
         };
         let held = &held.get_or_insert_with(|| whole(planning))[from];
-        let best = match planning.nodes[from].can_send() {
-            true => best_move(planning, from, held, &takers, (&least, &average), &mut stuck),
-            false => None,
+        let best = if planning.nodes[from].can_send() {
+            best_move(planning, from, held, &takers, (&least, &average), &mut stuck)
+        } else {
+            None
         };
         let Some((_, at, to)) = best else {
             done[from] = true;
@@ -66,14 +65,12 @@ pub(crate) fn leaders(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     let average = planning.average(|node| node.may_lead, load);
     let nodes = 0..planning.nodes.len();
     let nodes: Vec<usize> = nodes.filter(|node| planning.nodes[*node].may_lead).collect();
-    let (mut led, mut done) = (
-        None,
-        planning
-            .nodes
-            .iter()
-            .map(|site| !site.may_lead)
-            .collect::<Vec<_>>(),
-    );
+    let mut led = None;
+    let mut done = planning
+        .nodes
+        .iter()
+        .map(|site| !site.may_lead)
+        .collect::<Vec<_>>();
     while planning.transfers < TRANSFERS_MAX {
         let least = least(planning, nodes.iter(), load);
         let Some(from) = next(planning, &done, (&least, &average), load) else {
@@ -244,13 +241,14 @@ fn other_successors(planning: &PlanningState<'_>, at: usize, named: [usize; 2]) 
         .filter(|home| !named.contains(home));
     words::alternatives(others.map(|home| {
         let site = &planning.nodes[*home];
-        match can_lead(planning, at, *home) {
-            true => format!(
+        if can_lead(planning, at, *home) {
+            format!(
                 "node {} leads {}",
                 site.id,
                 words::count(site.leaders.count, "range")
-            ),
-            false => format!("node {} cannot lead the range now", site.id),
+            )
+        } else {
+            format!("node {} cannot lead the range now", site.id)
         }
     }))
 }
@@ -269,8 +267,10 @@ fn describe(
     average: &Weight,
 ) -> (String, String) {
     let range = planning.ranges[at].range;
-    let (from, to) = (&planning.nodes[from], &planning.nodes[to]);
-    let (giver, taker) = (load(from).weight, load(to).weight);
+    let from = &planning.nodes[from];
+    let to = &planning.nodes[to];
+    let giver = load(from).weight;
+    let taker = load(to).weight;
     let ahead = |part: &usize| giver.parts[*part] - taker.parts[*part];
     let part = (0..PARTS.len()).max_by_key(ahead).unwrap_or_default();
     let beside = |weight: &Weight| words::beside(weight.parts[part], average.parts[part], PARTS[part]);
@@ -279,7 +279,8 @@ fn describe(
         words::size(range.bytes),
         words::count(range.requests as usize, "request")
     );
-    let (giver_id, taker_id) = (from.id, to.id);
+    let giver_id = from.id;
+    let taker_id = to.id;
     let reason = match part {
         0 => format!(
             "{what}: node {giver_id} has {}, node {taker_id} has {}",

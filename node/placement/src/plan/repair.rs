@@ -67,7 +67,8 @@ pub(crate) fn repair(planning: &mut PlanningState<'_>, plan: &mut Plan) -> bool 
 /// is blocked.
 pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Need>, String> {
     let placed = &planning.ranges[at];
-    let (count, live) = (placed.homes.len(), planning.live(at));
+    let count = placed.homes.len();
+    let live = planning.live(at);
     if placed.is_busy || count == 0 {
         return Ok(None);
     }
@@ -89,16 +90,18 @@ pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Nee
         // While another replica is unavailable, do not remove an available one. The range may need it until
         // it is clear whether the unavailable replica comes back.
         let is_lost = cause != Cause::Surplus && !planning.answers(at, from);
-        return match live < count && !is_lost {
-            true => Err(unsure(planning, at, from)),
-            false => Ok(Some(of(cause, from, true))),
+        return if live < count && !is_lost {
+            Err(unsure(planning, at, from))
+        } else {
+            Ok(Some(of(cause, from, true)))
         };
     }
     match worst {
         Some((flaw, from)) if planning.free(at).next().is_none() => {
-            match is_dispensable(planning, at, from) {
-                true => Ok(Some(of(Cause::Flaw(flaw), from, true))),
-                false => Err(describe_unplaceable(planning, from, flaw)),
+            if is_dispensable(planning, at, from) {
+                Ok(Some(of(Cause::Flaw(flaw), from, true)))
+            } else {
+                Err(describe_unplaceable(planning, from, flaw))
             }
         }
         Some((flaw, from)) => Ok(Some(of(Cause::Flaw(flaw), from, false))),
@@ -339,11 +342,10 @@ fn enough(planning: &PlanningState<'_>, at: usize) -> String {
 fn lost(planning: &PlanningState<'_>, at: usize, live: usize) -> String {
     let homes = &planning.ranges[at].homes;
     let down = homes.iter().filter(|home| !planning.answers(at, **home));
-    let sure = match live * 2 == homes.len() {
-        true => {
-            "may not be a majority: in that case it accepts no writes, and its replicas cannot be changed"
-        }
-        false => "is not a majority: it accepts no writes, and its replicas cannot be changed",
+    let sure = if live * 2 == homes.len() {
+        "may not be a majority: in that case it accepts no writes, and its replicas cannot be changed"
+    } else {
+        "is not a majority: it accepts no writes, and its replicas cannot be changed"
     };
     let sites = homes.iter().map(|home| &planning.nodes[*home]);
     let advice = crate::lost::advice(sites.map(|site| (site.id, site.node))).unwrap_or_else(|| {

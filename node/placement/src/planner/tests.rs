@@ -12,11 +12,13 @@ fn four(ranges: usize) -> ClusterState {
 
 #[test]
 fn a_move_to_a_node_that_is_full_or_leaves_is_given_up() {
-    let (mut cluster_state, from) = (four(1), NodeId(3));
+    let mut cluster_state = four(1);
+    let from = NodeId(3);
     let operation = running(OperationKind::MoveReplica { from }, 2, 4);
     let mut is_given_up = |state, unfit: &str| {
         let node = cluster_state.nodes.get_mut(&4).unwrap();
-        (node.state, node.unfit) = (state, unfit.to_owned());
+        node.state = state;
+        node.unfit = unfit.to_owned();
         abort_reason(&cluster_state, &operation, Duration::ZERO).is_some()
     };
     assert!(!is_given_up(NodeState::Joined, "its disk is slow"));
@@ -41,13 +43,15 @@ impl MetaGroup for EndedOperations {
 
 #[test]
 fn an_operation_fails_after_ten_monotonic_minutes_without_a_report() {
-    let (mut memory, start) = (PlannerMemory::default(), Instant::now());
+    let mut memory = PlannerMemory::default();
+    let start = Instant::now();
     let mut is_ended = |changed: u64, minutes: u64, wall: u64| {
         let mut cluster_state = four(1);
         let operation = running(OperationKind::MoveReplica { from: NodeId(3) }, 2, 4);
         cluster_state.running.push(Operation { changed, ..operation });
         let client = EndedOperations::default();
-        let (planner, now) = (Planner { client }, start + Duration::from_secs(60 * minutes));
+        let planner = Planner { client };
+        let now = start + Duration::from_secs(60 * minutes);
         let round = pin!(planner.run_round(cluster_state, &mut memory, (now, wall)));
         let result = round.poll(&mut Context::from_waker(Waker::noop()));
         assert!(matches!(result, Poll::Ready(Ok(()))));
@@ -62,7 +66,9 @@ fn an_operation_fails_after_ten_monotonic_minutes_without_a_report() {
 
 #[test]
 fn ranges_in_backoff_do_not_count_against_the_limits() {
-    let (mut cluster_state, mut begun, now) = (four(12), PlannerMemory::default(), Instant::now());
+    let mut cluster_state = four(12);
+    let mut begun = PlannerMemory::default();
+    let now = Instant::now();
     let first = plan(&cluster_state).steps;
     let first = &first[..4];
     begun.last.extend(first.iter().map(|step| (step.group.0, now)));
@@ -74,7 +80,8 @@ fn ranges_in_backoff_do_not_count_against_the_limits() {
 #[test]
 fn a_repair_that_fails_again_and_again_waits_longer_each_time() {
     let waits = |count| {
-        let (mut begun, start) = (PlannerMemory::default(), Instant::now());
+        let mut begun = PlannerMemory::default();
+        let start = Instant::now();
         begun.failures.insert(2, (count, start));
         (0..100).find(|seconds| {
             let mut cluster_state = four(1);
@@ -88,7 +95,8 @@ fn a_repair_that_fails_again_and_again_waits_longer_each_time() {
 
 #[test]
 fn repairs_that_succeed_hold_up_no_other() {
-    let (mut cluster_state, mut begun) = (four(1), PlannerMemory::default());
+    let mut cluster_state = four(1);
+    let mut begun = PlannerMemory::default();
     cluster_state.nodes.get_mut(&3).unwrap().health = Health::Dead;
     let repair = plan(&cluster_state).steps.remove(0);
     let (_, healed, _) = crate::forecast(&cluster_state, 1);
@@ -104,7 +112,8 @@ fn repairs_that_succeed_hold_up_no_other() {
 
 #[test]
 fn blocked_ranges_are_journaled_once() {
-    let (mut cluster_state, mut begun) = (with_equal(cluster(&["a"; 3]), 100), PlannerMemory::default());
+    let mut cluster_state = with_equal(cluster(&["a"; 3]), 100);
+    let mut begun = PlannerMemory::default();
     cluster_state.nodes.get_mut(&3).unwrap().health = Health::Dead;
     let mut entries = || begun.newly_blocked(&plan(&cluster_state).blocked, Instant::now());
     let first = entries();
@@ -114,7 +123,9 @@ fn blocked_ranges_are_journaled_once() {
 
 #[test]
 fn a_reachable_node_has_left_once_it_reports_no_replicas() {
-    let (mut cluster_state, mut begun, now) = (four(1), PlannerMemory::default(), Instant::now());
+    let mut cluster_state = four(1);
+    let mut begun = PlannerMemory::default();
+    let now = Instant::now();
     cluster_state.nodes.get_mut(&4).unwrap().state = NodeState::Leaving;
     cluster_state.held.insert(4, 1);
     assert_eq!(begun.gone(&cluster_state, now), []);
@@ -129,7 +140,8 @@ fn a_reachable_node_has_left_once_it_reports_no_replicas() {
 
 #[test]
 fn a_node_has_not_left_while_a_replica_is_on_its_way_there() {
-    let (mut cluster_state, from) = (four(1), NodeId(3));
+    let mut cluster_state = four(1);
+    let from = NodeId(3);
     assert!(is_empty(&cluster_state, 4) && !is_empty(&cluster_state, 3));
     cluster_state
         .running

@@ -52,9 +52,11 @@ impl TestNode {
 
     /// Runs a complete audit, with commands from `between` interleaved between its pieces.
     fn audit(&mut self, between: &mut impl Iterator<Item = Bytes>) {
-        let (mut audit, mut from) = (0, Vec::new());
+        let mut audit = 0;
+        let mut from = Vec::new();
         loop {
-            let (bytes, start) = (PIECE_BYTES, from.clone());
+            let bytes = PIECE_BYTES;
+            let start = from.clone();
             let from_slice = Slice(&start);
             let answer = self.step(Step::Sum {
                 audit,
@@ -66,7 +68,10 @@ impl TestNode {
                     audit: id,
                     next: Some(next),
                     ..
-                } => (audit, from) = (id, next),
+                } => {
+                    audit = id;
+                    from = next;
+                }
                 Answer::Summed { next: None, .. } => return,
                 other => panic!("{other:?}"),
             }
@@ -100,9 +105,10 @@ impl TestNode {
     fn apply_next(&mut self, most: usize) {
         let (_, born) = self.apply_some(most);
         for child in born {
-            match self.restored.1.contains(&child.group) {
-                true => self.open(&child),
-                false => self.create_child(&child),
+            if self.restored.1.contains(&child.group) {
+                self.open(&child);
+            } else {
+                self.create_child(&child);
             }
         }
     }

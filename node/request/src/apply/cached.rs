@@ -184,7 +184,8 @@ impl LocalGroup {
         }
         let span = self.range.span();
         let mut keys = Prefetch::begin(rows, span);
-        let (mut reads_own_rows, mut repairs) = (false, self.repairs.is_unfinished());
+        let mut reads_own_rows = false;
+        let mut repairs = self.repairs.is_unfinished();
         let serves = self.serves_keys();
         for entry in entries {
             let (Payload::Command(stamp, _) | Payload::Noop(stamp)) = entry.payload else {
@@ -200,7 +201,8 @@ impl LocalGroup {
                     rows.prefetch(from.0, None, bytes as usize);
                 }
             } else if Repair::decode(payload).is_some() {
-                (reads_own_rows, repairs) = (true, true);
+                reads_own_rows = true;
+                repairs = true;
             } else if serves {
                 keys.command(payload);
             }

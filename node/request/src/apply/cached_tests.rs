@@ -32,7 +32,8 @@ pub(super) fn name(number: usize) -> String {
 }
 
 pub(super) fn put(key: &str, bytes: usize) -> Bytes {
-    let (key, value) = (Slice(key.as_bytes()), Slice(&vec![7; bytes]));
+    let key = Slice(key.as_bytes());
+    let value = Slice(&vec![7; bytes]);
     StringCommand::Put { key, value }.encode()
 }
 
@@ -68,7 +69,10 @@ impl UncachedGroup {
         };
         let puts = (0..KEYS).map(|number| put(&name(number), 500));
         let log = entries(1, puts.chain([put("large", LARGE_BYTES)]));
-        let (group, replica, life, applied) = (GROUP, ReplicaId(1), Life(1), log[KEYS].id);
+        let group = GROUP;
+        let replica = ReplicaId(1);
+        let life = Life(1);
+        let applied = log[KEYS].id;
         let write = GroupWrite {
             group,
             replica,
@@ -151,7 +155,8 @@ fn entries_are_applied_without_preparing_them_up_to_the_first_one_that_misses_th
     cold.apply([put("key 000", 1)]);
     let take = StringCommand::Take { key: Slice(b"large") }.encode();
     let entries = entries(KEYS as u64 + 3, [put("key 000", 2), take, put("key 000", 3)]);
-    let (mut answers, cached_bytes) = (Vec::new(), cold.store.run_stats().cache_bytes);
+    let mut answers = Vec::new();
+    let cached_bytes = cold.store.run_stats().cache_bytes;
     cold.machine.try_apply(GROUP, &entries, &mut answers);
     assert_eq!(
         (answers.len(), cold.store.run_stats().cache_bytes),
@@ -267,7 +272,8 @@ fn a_read_that_overtakes_entries_gets_the_answer_that_it_would_get_after_them() 
     cold.apply([set.encode()]);
     let mut pending = entries(KEYS as u64 + 3, [put("key 199", 1), put("new", 1)]);
     pending[1].payload = Payload::Noop(Stamp(2000));
-    let (keys, values) = (vec![hot, absent], true);
+    let keys = vec![hot, absent];
+    let values = true;
     let overtaking = [
         Query::Get { key: hot }.encode(),
         Query::Get { key: absent }.encode(),

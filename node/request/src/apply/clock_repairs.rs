@@ -46,12 +46,13 @@ impl Machine {
     ) {
         while let Some(first) = entries.first() {
             let repairs = &self.groups[&group].repairs;
-            let ordinary = match repairs.is_unfinished() {
-                true => usize::from(!matches!(first.payload, Payload::Command(..))),
-                false => entries
+            let ordinary = if repairs.is_unfinished() {
+                usize::from(!matches!(first.payload, Payload::Command(..)))
+            } else {
+                entries
                     .iter()
                     .take_while(|entry| ordered(entry).is_none())
-                    .count(),
+                    .count()
             };
             let (run, rest) = entries.split_at(ordinary.max(1));
             if ordinary == 0 {
@@ -98,9 +99,10 @@ impl Machine {
         self.state.mark_applied(group, entry.id);
         local.applied_term = entry.id.term;
         self.watch.metrics.raft.applied_entries.inc();
-        match must_drain {
-            true => kv::answer::failed(kv::Failure::Locked),
-            false => Repair::answer(is_accepted),
+        if must_drain {
+            kv::answer::failed(kv::Failure::Locked)
+        } else {
+            Repair::answer(is_accepted)
         }
     }
 }

@@ -119,7 +119,8 @@ impl Leases {
 
 impl PublishedLease {
     fn read(&self, group: GroupId, key: &[u8], clock: &dyn Fn() -> Instant) -> Option<LeasedRead> {
-        let (start, end) = (&self.start[..], self.end.as_deref());
+        let start = &self.start[..];
+        let end = self.end.as_deref();
         if !(Span { start, end }).contains(key) || self.expiries.wall.is_unconfirmed() {
             return None;
         }

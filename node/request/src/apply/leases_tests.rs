@@ -29,7 +29,8 @@ struct Leader {
 
 impl Leader {
     fn new() -> Leader {
-        let (group, (sender, inbox)) = (UncachedGroup::new(), channel());
+        let group = UncachedGroup::new();
+        let (sender, inbox) = channel();
         let watch = &group.machine.watch;
         let requests = Requests::unattended(Wiring {
             node: NodeId(1),
@@ -90,8 +91,10 @@ impl Leader {
         let client = runtime
             .block_on(TcpStream::connect(listener.local_addr().unwrap()))
             .unwrap();
-        let (handshake, (stop, stopped)) = (None, tokio::sync::watch::channel(false));
-        let (ports, service) = (vec![Port { listener, handshake }], self.service.clone());
+        let handshake = None;
+        let (stop, stopped) = tokio::sync::watch::channel(false);
+        let ports = vec![Port { listener, handshake }];
+        let service = self.service.clone();
         runtime.spawn(flotilla_resp::serve(
             ports,
             service,
@@ -117,7 +120,8 @@ fn a_pipelined_get_allocates_at_most_once_and_wakes_no_worker() {
     const DEPTH: usize = 16;
     const ROUNDS: usize = 100;
     let mut leader = Leader::new();
-    let (key, value) = (Slice(&flotilla_kv::database::key(1, b"other")), Slice(&[7; 500]));
+    let key = Slice(&flotilla_kv::database::key(1, b"other"));
+    let value = Slice(&[7; 500]);
     leader.apply(StringCommand::Put { key, value }.encode());
     leader.query(&name(0));
     // The gateway and its client both run on this thread, whose allocations are counted.
@@ -224,7 +228,8 @@ fn a_key_stays_expired_if_a_later_entry_has_an_earlier_timestamp() {
     // The two entries below purge too few keys to reach the last one.
     let keys = Vec::from_iter((0..=2 * kv::limits::PURGE_KEYS_MAX).map(name));
     for key in &keys {
-        let (key, lifetime) = (Slice(key.as_bytes()), Lifetime::After(100));
+        let key = Slice(key.as_bytes());
+        let lifetime = Lifetime::After(100);
         leader.apply(StringCommand::Touch { key, lifetime }.encode());
     }
     let last = keys.last().unwrap();

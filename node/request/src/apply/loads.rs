@@ -30,7 +30,8 @@ pub(super) struct RangeCounters {
 impl RangeCounters {
     /// Records an encoded read, or each query of a batch.
     pub(super) fn read(&self, read: &Bytes) {
-        let (batch, single) = (read_batch::decode(read), [Slice(read)]);
+        let batch = read_batch::decode(read);
+        let single = [Slice(read)];
         let queries = batch.as_deref().unwrap_or(&single);
         self.reads.fetch_add(queries.len() as u64, Ordering::Relaxed);
         if self.samples.is_wanted() {
@@ -43,7 +44,8 @@ impl RangeCounters {
     pub(super) fn read_key(&self, key: &[u8]) {
         self.reads.fetch_add(1, Ordering::Relaxed);
         if self.samples.is_wanted() {
-            let (end, extent) = (None, None);
+            let end = None;
+            let extent = None;
             self.samples.offer(std::iter::once(&key), |first, _| {
                 Some(TouchedKeys { first, end, extent })
             });
@@ -207,7 +209,8 @@ impl Rates {
             };
             self.rates = totals.iter().map(follow).collect();
         }
-        (self.at, self.totals) = (Some(now), totals);
+        self.at = Some(now);
+        self.totals = totals;
     }
 }
 
@@ -221,7 +224,9 @@ mod tests {
 
     #[test]
     fn rates_converge_and_decay() {
-        let (loads, group, start) = (Loads::default(), GroupId(2), Instant::now());
+        let loads = Loads::default();
+        let group = GroupId(2);
+        let start = Instant::now();
         let counted = loads.of(group);
         loads.sample(start);
         assert_eq!(

@@ -18,7 +18,8 @@ const ATTEMPT: Attempt = Attempt {
 
 /// Returns the `Lock`, the `Commit` and the `Forget` of a transaction that writes `key`.
 fn transaction(key: &str) -> [Bytes; 3] {
-    let (key, attempt) = (Slice(key.as_bytes()), ATTEMPT);
+    let key = Slice(key.as_bytes());
+    let attempt = ATTEMPT;
     let lock = Lock {
         attempt,
         home: key,

@@ -35,8 +35,10 @@ impl LocalGroup {
         if self.frozen.is_none() {
             self.pass(stamp, state);
         }
-        let (group, rows) = (self.range.group, &mut self.rows(state));
-        let (generation, range) = (self.range.generation, &mut self.range);
+        let group = self.range.group;
+        let rows = &mut self.rows(state);
+        let generation = self.range.generation;
+        let range = &mut self.range;
         let done = match group {
             GroupId::META => Err(Refused::Undecodable),
             _ => MergeContext { rows, range }.apply(entry.id.index.0, stamp, payload),
@@ -131,7 +133,9 @@ impl LocalGroup {
         };
         let decided = (Bytes::from_static(DECIDED), Bytes::from_static(BEHIND));
         let windows = (Bytes::from_static(WINDOWS), Bytes::from_static(WINDOWS_END));
-        let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let mut next = None;
         // The first page begins with the feeds and fences, so that the receiver is marked before any history row.
         let spans = from.is_empty().then(|| inheritance::export(rows)).flatten();
         found.extend(spans.map(|spans| (INCOMING.to_vec(), spans.to_vec())));

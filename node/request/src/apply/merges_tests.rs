@@ -51,7 +51,8 @@ fn parent(played: &mut TestNode, step: &Merge<'_>) -> Answer {
 }
 
 fn exported(played: &mut TestNode) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let (mut all, mut from) = (Vec::new(), Some(Vec::new()));
+    let mut all = Vec::new();
+    let mut from = Some(Vec::new());
     while let Some(start) = from {
         let query = Export { from: Slice(&start) }.encode();
         let Queried::Answer(answer) = played.machine.query(CHILD, &query, Stamp(0)) else {
@@ -256,7 +257,8 @@ fn a_crash_in_the_middle_of_a_merge_loses_nothing() {
                 .iter()
                 .map(|(key, value)| (Slice(key), Slice(value)))
                 .collect();
-            let (attempt, number) = (5, parts);
+            let attempt = 5;
+            let number = parts;
             played.write([Merge::Rows {
                 attempt,
                 number,
@@ -321,7 +323,8 @@ fn the_leader_of_a_frozen_range_is_found_after_its_members_have_changed() {
     let (mut played, _) = split();
     let mut child = Child(1, 3000);
     freeze(&mut child, &mut played, 2);
-    let (replica, node) = (ReplicaId(90), NodeId(4));
+    let replica = ReplicaId(90);
+    let node = NodeId(4);
     played.run_child(Entry {
         id: EntryId::new(2, child.0 + 1),
         payload: Payload::Membership(Box::new(Membership::of_voters([(replica, node)]))),
@@ -385,21 +388,26 @@ fn a_crash_after_a_merge_and_a_split_loses_nothing() {
     let mut played = TestNode::new();
     played.write([set(1, Lifetime::Forever), set(2, Lifetime::Forever)]);
     played.apply();
-    let (state, group) = (&mut played.machine.state, PARENT);
-    let (start, row) = (key(2), kv::state::user_row(key(2).as_bytes()));
+    let state = &mut played.machine.state;
+    let group = PARENT;
+    let start = key(2);
+    let row = kv::state::user_row(key(2).as_bytes());
     let value = state.get(group, &row).expect("it was just set");
     let totals = Totals::of(&Rows { state, group });
     let part = Part {
         start: Slice(start.as_bytes()),
         group: 90,
     };
-    let (generation, parts) = (1, vec![part]);
+    let generation = 1;
+    let parts = vec![part];
     played.write([Split { generation, parts }.encode()]);
     let (answers, _) = played.apply();
     let Some(split::Answer::Done(ranges)) = split::Answer::decode(&answers[0]) else {
         panic!("not split")
     };
-    let (attempt, number, parts) = (5, 0, 1);
+    let attempt = 5;
+    let number = 0;
+    let parts = 1;
     let rows = vec![(Slice(&row), Slice(&value))];
     played.write([
         begin(&ranges[1], 1, attempt, totals).encode(),
@@ -427,7 +435,8 @@ fn a_merge_that_has_begun_needs_no_space_to_end() {
     let (mut played, _) = split();
     let (frozen, right, totals) = freeze(&mut Child(1, 3000), &mut played, 2);
     let grows = |step: Merge<'_>| played.machine.growth(&step.encode()) > 0;
-    let (into, decline) = (PARENT.0, right.group.0);
+    let into = PARENT.0;
+    let decline = right.group.0;
     assert!(grows(Merge::Freeze { generation: 2, into }) && grows(begin(&right, frozen, 5, totals)));
     assert!(!grows(Merge::Freeze { generation: 0, into }));
     assert!(!grows(Merge::Thaw { frozen }));
@@ -442,7 +451,8 @@ fn a_part_is_no_larger_than_a_write_of_the_largest_value() {
     let value = vec![7; (1 << 20) - 100_000];
     for at in [KEYS, KEYS + 1] {
         let key = key(at);
-        let (key, value) = (Slice(key.as_bytes()), Slice(&value));
+        let key = Slice(key.as_bytes());
+        let value = Slice(&value);
         child.run(&mut played, kv::StringCommand::Put { key, value }.encode());
     }
     freeze(&mut child, &mut played, 2);

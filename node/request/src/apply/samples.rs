@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn early_and_late_requests_have_the_same_chance() {
-        let (samples, now) = (Samples::default(), Instant::now());
+        let samples = Samples::default();
+        let now = Instant::now();
         samples.want(now);
         let keys: Vec<[u8; 4]> = (0..20_000_u32).map(u32::to_be_bytes).collect();
         for part in keys.chunks(7) {

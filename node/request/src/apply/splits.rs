@@ -44,9 +44,10 @@ pub(super) fn save_roles(rows: &mut Rows<'_>, membership: &Membership) {
         learners: of(&membership.learners),
     };
     let bytes = postcard::to_allocvec(&roles).expect("plain data always has a byte form");
-    match membership.voters.len() == membership.nodes.len() && !membership.is_joint() {
-        true => rows.delete(ROLES),
-        false => rows.put(Bytes::from_static(ROLES), bytes.into()),
+    if membership.voters.len() == membership.nodes.len() && !membership.is_joint() {
+        rows.delete(ROLES);
+    } else {
+        rows.put(Bytes::from_static(ROLES), bytes.into());
     }
 }
 
@@ -76,7 +77,8 @@ impl LocalGroup {
         let (stamp, payload) = ordered(entry).expect("the caller looked");
         let group = self.range.group;
         if self.frozen.is_some() {
-            let (why, range) = (Refused::Changing, Described(self.range.clone()));
+            let why = Refused::Changing;
+            let range = Described(self.range.clone());
             return (Answer::Refused { why, range }.encode(), Vec::new());
         }
         self.pass(stamp, state);
@@ -106,7 +108,8 @@ impl LocalGroup {
         });
         let born = born.collect();
         self.publish(kv::range_stats(&Rows { state, group }));
-        (self.range, self.reshaped) = (stays, entry.id.index);
+        self.range = stays;
+        self.reshaped = entry.id.index;
         (answer.encode(), born)
     }
 }

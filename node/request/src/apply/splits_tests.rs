@@ -37,7 +37,8 @@ pub(super) fn count() -> Bytes {
 }
 
 pub(super) fn split_at(at: usize, generation: u64) -> Bytes {
-    let (start, group) = (key(at), CHILD.0);
+    let start = key(at);
+    let group = CHILD.0;
     let parts = vec![Part {
         start: Slice(start.as_bytes()),
         group,
@@ -70,7 +71,8 @@ impl TestNode {
         };
         file.submit(birth(PARENT, range.encode()));
         machine.open(PARENT, &range.encode(), EntryId::ZERO);
-        let (log, applied) = (Vec::new(), 0);
+        let log = Vec::new();
+        let applied = 0;
         TestNode {
             file,
             machine,
@@ -270,7 +272,8 @@ fn filled() -> TestNode {
 
 fn assert_split(played: &mut TestNode) {
     let get = |at: usize| key(at);
-    let (left, right) = (get(10), get(KEYS - 1));
+    let left = get(10);
+    let right = get(KEYS - 1);
     let exists = |key: &str| {
         Query::Exists {
             keys: vec![Slice(key.as_bytes())],
@@ -296,12 +299,14 @@ fn assert_split(played: &mut TestNode) {
 fn reading_the_head_of_a_row_does_not_load_its_value() {
     const BYTES: usize = 1 << 20;
     let mut played = TestNode::new();
-    let (key, value) = (Slice(b"long"), vec![0; BYTES]);
+    let key = Slice(b"long");
+    let value = vec![0; BYTES];
     let value = Slice(&value);
     played.write([StringCommand::Put { key, value }.encode()]);
     played.apply();
     played.checkpoint();
-    let (state, group) = (&mut played.machine.state, PARENT);
+    let state = &mut played.machine.state;
+    let group = PARENT;
     let rows = Rows { state, group };
     let row = kv::state::user_row(b"long");
     let mut heads: Vec<_> = kv::State::head(&rows, &row).into_iter().collect();

@@ -102,8 +102,10 @@ impl MachineHarness for NodeFile {
     }
 
     fn command(&self, number: u64) -> Bytes {
-        let (key, value) = (format!("key {}", number % 5), format!("value {number}"));
-        let (key, value) = (Slice(key.as_bytes()), Slice(value.as_bytes()));
+        let key = format!("key {}", number % 5);
+        let value = format!("value {number}");
+        let key = Slice(key.as_bytes());
+        let value = Slice(value.as_bytes());
         let set = |lifetime| {
             Command::String(StringCommand::Set {
                 key,
@@ -298,7 +300,9 @@ fn meta_log() -> Vec<Entry> {
 #[test]
 fn meta_rows_survive_a_checkpoint_and_later_entries_are_replayed() {
     let mut node = NodeFile::new();
-    let (group, descriptor, log) = (GroupId::META, meta_group().encode(), meta_log());
+    let group = GroupId::META;
+    let descriptor = meta_group().encode();
+    let log = meta_log();
     let (mut machine, _) = node.start();
     let write = GroupWrite {
         group,

@@ -37,8 +37,10 @@ impl ChunkedResponses {
         }
         // The ID is random so that a fetch from before a restart cannot get another request's response.
         let number = RandomState::new().hash_one(shelf.bytes);
-        let (length, first) = (answer.len() as u64, piece_of(answer, 0)?);
-        let (answer, until) = (answer.clone(), now + PARCEL_KEPT);
+        let length = answer.len() as u64;
+        let first = piece_of(answer, 0)?;
+        let answer = answer.clone();
+        let until = now + PARCEL_KEPT;
         shelf.bytes += answer.len();
         let before = shelf.chunked.insert(number, Parcel { answer, until });
         assert!(before.is_none(), "random numbers of 64 bits differ");
@@ -134,10 +136,12 @@ mod tests {
 
     #[test]
     fn an_answer_is_fetched_in_pieces_and_forgotten_with_the_last_one() {
-        let (chunked, now) = (ChunkedResponses::default(), Instant::now());
+        let chunked = ChunkedResponses::default();
+        let now = Instant::now();
         let answer: Bytes = (0..=255).cycle().take(2 * PIECE_BYTES_MAX + 7).collect();
         let begun = chunked.post(&answer, now).unwrap();
-        let (number, mut arriving) = (begun.number, IncomingResponse::begin(&begun).unwrap());
+        let number = begun.number;
+        let mut arriving = IncomingResponse::begin(&begun).unwrap();
         while let Some(start) = arriving.next() {
             assert!(arriving.take(&chunked.piece(number, start, now).unwrap()));
         }
@@ -147,7 +151,8 @@ mod tests {
 
     #[test]
     fn unfetched_responses_expire_and_their_total_size_is_bounded() {
-        let (chunked, now) = (ChunkedResponses::default(), Instant::now());
+        let chunked = ChunkedResponses::default();
+        let now = Instant::now();
         let large = Bytes::from(vec![0; PARCELS_BYTES_MAX / 4]);
         let posted: Vec<_> = (0..5).filter_map(|_| chunked.post(&large, now)).collect();
         assert_eq!(posted.len(), 4);

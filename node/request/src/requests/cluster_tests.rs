@@ -74,7 +74,10 @@ fn start_node(id: u64, incarnation: u64, wires: &Handle) -> Requests {
     };
     let view = View::default();
     view.learn(&[range(GroupId::META, Some(Bytes::new())), range(GROUP, None)]);
-    let (inbox, links, clock, start) = (wires.clone(), wires.clone(), wires.clone(), Instant::now());
+    let inbox = wires.clone();
+    let links = wires.clone();
+    let clock = wires.clone();
+    let start = Instant::now();
     Requests::unattended(Wiring {
         node: NodeId(id),
         incarnation,
@@ -128,7 +131,8 @@ impl Cluster {
             payload,
             timeout: TIMEOUT,
         };
-        let (sink, number) = (Arc::new(self.wires.clone()), self.submitted);
+        let sink = Arc::new(self.wires.clone());
+        let number = self.submitted;
         self.nodes[&node]
             .service(Api::Resp)
             .submit(request, Ticket { sink, number });
@@ -221,7 +225,8 @@ impl Cluster {
     }
 
     fn elect(&mut self, leader: u64) {
-        (self.leader, self.term) = (leader, Term(self.term.0 + 1));
+        self.leader = leader;
+        self.term = Term(self.term.0 + 1);
     }
 
     /// Holds all messages from and to `node`, as if its process had stopped.

@@ -127,10 +127,12 @@ fn by_span(
 
 /// Submits the parts of a request. The original request is answered once all parts have completed.
 pub(super) fn submit(shared: &Shared, open: OpenRequest, parts: Parts) {
-    let (kind, timeout) = (open.request.kind, open.request.timeout);
+    let kind = open.request.kind;
+    let timeout = open.request.timeout;
     let like = (open.api, open.submitted, open.deadline, open.moves + 1);
     let (api, submitted, deadline, moves) = like;
-    let (source, dispatched) = (open.source.clone(), (shared.now)());
+    let source = open.source.clone();
+    let dispatched = (shared.now)();
     let places = parts.parts.iter().map(|part| part.places.clone()).collect();
     let gathering = PartOutcomes {
         left: parts.parts.len(),

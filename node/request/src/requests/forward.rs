@@ -93,7 +93,8 @@ impl ForwardedRequest {
             shared: self.shared.clone(),
             ..*self
         };
-        let (sink, request) = (Arc::new(waiting), (self.group, self.kind, self.payload.clone()));
+        let sink = Arc::new(waiting);
+        let request = (self.group, self.kind, self.payload.clone());
         self.shared
             .wait_for_lock(request, Ticket { sink, number: 0 }, None);
     }
@@ -103,7 +104,8 @@ impl ForwardedRequest {
     fn encode(&self, outcome: &Outcome) -> Bytes {
         match outcome {
             Outcome::Answered(answer) if self.group != GroupId::META && is_wrong_range(answer) => {
-                let (view, routes) = (&self.shared.view, self.shared.view.routes());
+                let view = &self.shared.view;
+                let routes = self.shared.view.routes();
                 // A range that was merged away has left the routes, so name the one that holds its first key now.
                 let holder = view
                     .of(self.group)
@@ -157,9 +159,10 @@ impl AnswerSink for ForwardedRequest {
             None => self.encode(&outcome),
         };
         let reply = self.take_reply();
-        match self.shared.hold.is_active() && self.group != GroupId::META {
-            true => self.shared.hold.deliver(move || reply(response)),
-            false => reply(response),
+        if self.shared.hold.is_active() && self.group != GroupId::META {
+            self.shared.hold.deliver(move || reply(response));
+        } else {
+            reply(response);
         }
     }
 

@@ -54,7 +54,8 @@ impl Shared {
 
     /// Returns the answer to a request of another node, if a leased read can give it.
     pub(super) fn try_forwarded(&self, item: &Item) -> Option<Bytes> {
-        let (command, client) = ("read", None);
+        let command = "read";
+        let client = None;
         match item.kind {
             Kind::Read => self.try_encoded(Api::Peer, &Source { command, client }, item.group, &item.payload),
             Kind::Write => None,
@@ -67,10 +68,12 @@ impl Shared {
         let Some(queries) = read_batch::decode(read) else {
             return self.read_leased(api, source, group, point_read::key_of(read)?);
         };
-        let (mut took, mut count) = (Duration::ZERO, 0);
+        let mut took = Duration::ZERO;
+        let mut count = 0;
         let answer = read_batch::answer(&queries, |query| {
             let read = self.read_key(group, point_read::key_of(query)?)?;
-            (took, count) = (took + read.took, count + 1);
+            took += read.took;
+            count += 1;
             Some(read.answer)
         })?;
         let commands = if api == Api::Peer { 1 } else { count };

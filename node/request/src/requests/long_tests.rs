@@ -58,7 +58,8 @@ fn forwarded(kind: Kind, length: usize, lost: Option<usize>) -> (Outcome, Reques
         other => panic!("{other:?}"),
     });
     let leader = requests(2, push, Arc::new(|_, _, _| panic!("it forwards nothing")));
-    let (there, calls) = (leader.clone(), AtomicUsize::new(0));
+    let there = leader.clone();
+    let calls = AtomicUsize::new(0);
     let call: Call = Arc::new(move |_, request, done| {
         if wire::is_ping(&request) {
             return done(Ok(wire::encode_pong(0)));

@@ -170,7 +170,8 @@ impl Table {
 
     /// Removes the requests whose deadline has passed. Returns them and the number of requests that remain.
     pub(super) fn take_expired(&self, now: Instant) -> (Vec<OpenRequest>, usize) {
-        let (mut expired, mut left) = (Vec::new(), 0);
+        let mut expired = Vec::new();
+        let mut left = 0;
         for shard in 0..SHARDS {
             left += self
                 .shard(shard)

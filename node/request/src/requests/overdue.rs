@@ -55,7 +55,8 @@ impl Shared {
         }
         overdue.next_check = Some(now + SWEEP_INTERVAL);
         drop(overdue);
-        let (mut paths, mut groups) = (BTreeMap::new(), BTreeMap::new());
+        let mut paths = BTreeMap::new();
+        let mut groups = BTreeMap::new();
         self.table.visit_away(|open| {
             let Some(path) = open.path().filter(|_| open.dispatched + PING_AFTER <= now) else {
                 return;

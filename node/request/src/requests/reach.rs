@@ -107,9 +107,11 @@ impl Reach {
         relays_max: u8,
         now: Instant,
     ) -> Vec<Path> {
-        let (peer, mut pings) = (self.peers.entry(to).or_default(), Vec::new());
+        let peer = self.peers.entry(to).or_default();
+        let mut pings = Vec::new();
         if !peer.is_ping_in_flight && is_older(peer.pinged.max(peer.heard), PING_AFTER, now) {
-            (peer.pinged, peer.is_ping_in_flight) = (Some(now), true);
+            peer.pinged = Some(now);
+            peer.is_ping_in_flight = true;
             pings.push(Path::direct(to));
         }
         if relays_max == 0 || !peer.is_silent(now) {
@@ -145,7 +147,8 @@ impl Reach {
     /// Records a response that arrived over the direct link to `node`.
     pub(super) fn on_response(&mut self, node: NodeId, now: Instant) {
         let peer = self.peers.entry(node).or_default();
-        (peer.heard, peer.is_down) = (Some(now), false);
+        peer.heard = Some(now);
+        peer.is_down = false;
     }
 
     /// Records that there is no link to `node`.

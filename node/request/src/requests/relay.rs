@@ -32,7 +32,8 @@ impl Shared {
 
     /// Sends the pings that are due for `to`, and returns the path that is currently known to work.
     pub(super) fn probe(&self, to: NodeId, group: GroupId, relays_max: u8) -> Option<Path> {
-        let (routes, now) = (self.view.routes(), (self.now)());
+        let routes = self.view.routes();
+        let now = (self.now)();
         let candidates = (routes.nodes(group), routes.nodes(GroupId::META));
         let pings = self.reach().pings(to, candidates, relays_max, now);
         for path in pings {
@@ -86,7 +87,8 @@ impl Shared {
                 request,
             }),
         };
-        let (shared, next) = (self.arc(), path.via.unwrap_or(path.to));
+        let shared = self.arc();
+        let next = path.via.unwrap_or(path.to);
         let done: CallCallback = Box::new(move |response| {
             match response {
                 Ok(_) => shared.reach().on_response(next, (shared.now)()),

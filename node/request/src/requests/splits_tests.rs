@@ -171,9 +171,11 @@ fn take_from(rows: &mut Rows, at: &[u8]) -> Rows {
         unreachable!("scans answer with pages")
     };
     let mut taken = Rows::new();
-    let (mut from, mut to) = (Applier::begin(rows), Applier::begin(&mut taken));
+    let mut from = Applier::begin(rows);
+    let mut to = Applier::begin(&mut taken);
     for (key, value) in &found {
-        let (key, value) = (Slice(key), Slice(value.as_deref().unwrap()));
+        let key = Slice(key);
+        let value = Slice(value.as_deref().unwrap());
         to.command(Stamp(1), &StringCommand::Put { key, value }.encode());
         from.command(Stamp(1), &KeyCommand::Delete { keys: vec![key] }.encode());
     }
@@ -296,7 +298,8 @@ fn counts_and_flushes_reach_the_children() {
     [&b"a"[..], b"h", b"n", b"y"]
         .iter()
         .for_each(|key| put(&node, key));
-    let (start, end) = (Slice(b""), None);
+    let start = Slice(b"");
+    let end = None;
     cluster.split_before_each_request(&[b"m", b"g"]);
     assert_eq!(read(&node, &Query::CountSpan { start, end }), Answer::Integer(4));
     cluster.split_before_each_request(&[b"p", b"b"]);
@@ -312,7 +315,8 @@ fn a_request_without_new_routes_retries_and_fails_definitely_at_its_deadline() {
     let cluster = Cluster::new(false);
     let node = cluster.node();
     cluster.split(b"m");
-    let (key, value) = (Slice(b"x"), Slice(b"v"));
+    let key = Slice(b"x");
+    let value = Slice(b"v");
     let payload = StringCommand::Put { key, value }.encode();
     let timeout = Duration::from_millis(400);
     let outcome = ask(&node, by_key(b"x"), Kind::Write, payload.clone(), timeout);
@@ -337,7 +341,8 @@ fn the_map_is_read_if_a_range_rejects_a_key_and_names_no_other_range() {
         let cluster = Cluster::new(tells);
         let node = cluster.node();
         cluster.split(b"m");
-        let (key, value) = (Slice(b"x"), Slice(b"v"));
+        let key = Slice(b"x");
+        let value = Slice(b"v");
         let payload = StringCommand::Put { key, value }.encode();
         ask(
             &node,
@@ -371,7 +376,8 @@ fn the_leader_of_a_frozen_range_rejects_a_write_without_proposing_it() {
         ..Turn::default()
     });
     view.freeze(frozen.group, Some(GroupId(3)));
-    let (key, value) = (Slice(b"x"), Slice(b"v"));
+    let key = Slice(b"x");
+    let value = Slice(b"v");
     let payload = StringCommand::Put { key, value }.encode();
     let outcome = ask(&node, Target::Group(frozen.group), Kind::Write, payload, WAIT);
     assert_eq!(outcome, Outcome::Answered(failed(Failure::WrongRange)));
@@ -395,7 +401,8 @@ fn a_forwarded_request_for_a_moved_key_gets_the_known_descriptors() {
         cluster: "c".into(),
         node: 1,
     };
-    let (left, right) = (range(2, 2, b"", Some(b"m")), range(3, 2, b"m", None));
+    let left = range(2, 2, b"", Some(b"m"));
+    let right = range(3, 2, b"m", None);
     let view = View::default();
     view.learn(&[left.clone(), right.clone()]);
     let node = Requests::start(Wiring {
@@ -420,7 +427,8 @@ fn a_forwarded_request_for_a_moved_key_gets_the_known_descriptors() {
         worker_of: Arc::new(|_| 0),
         now: Arc::new(Instant::now),
     });
-    let (key, value) = (Slice(b"x"), Slice(b"v"));
+    let key = Slice(b"x");
+    let value = Slice(b"v");
     let item = Item {
         kind: Kind::Write,
         group: GroupId(2),
@@ -533,7 +541,8 @@ fn walks_see_every_key_once_while_ranges_are_split_under_them() {
 
 /// Returns all keys from `start` onwards, using `FLOTILLA.SCAN`.
 fn walk(redis: &mut Redis, start: &str, limit: usize) -> Vec<String> {
-    let (mut keys, mut next) = (Vec::new(), format!("\"{start}\""));
+    let mut keys = Vec::new();
+    let mut next = format!("\"{start}\"");
     while next != "nil" {
         let page = redis.ask(&format!("FLOTILLA.SCAN {next} \"\" LIMIT {limit}"));
         let (at, found) = page[1..page.len() - 2].split_once(" [").unwrap();
@@ -545,7 +554,8 @@ fn walk(redis: &mut Redis, start: &str, limit: usize) -> Vec<String> {
 
 /// Returns all keys, using `SCAN`.
 fn cursor_walk(redis: &mut Redis) -> Vec<String> {
-    let (mut keys, mut cursor) = (Vec::new(), "0".to_owned());
+    let mut keys = Vec::new();
+    let mut cursor = "0".to_owned();
     loop {
         let page = redis.ask(&format!("SCAN {cursor} COUNT 5"));
         let (next, found) = page[1..page.len() - 2].split_once(" [").unwrap();

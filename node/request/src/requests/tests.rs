@@ -31,7 +31,8 @@ struct Node {
 }
 
 fn view() -> View {
-    let (view, nodes) = (View::default(), [1, 2, 3]);
+    let view = View::default();
+    let nodes = [1, 2, 3];
     view.note(&RangeDescriptor {
         group: GROUP,
         start: Bytes::new(),

@@ -32,16 +32,18 @@ impl RequestPath<'_> {
     /// Returns the label of `outcome`. A client's request that timed out behind a lock counts as overloaded,
     /// because the client is told to try again.
     fn code(&self, outcome: &Outcome) -> Code {
-        match self.api != Api::Internal && met_lock(self.group, outcome) {
-            true => Code::Overloaded,
-            false => code_of(outcome),
+        if self.api != Api::Internal && met_lock(self.group, outcome) {
+            Code::Overloaded
+        } else {
+            code_of(outcome)
         }
     }
 }
 
 impl Shared {
     pub(super) fn note_end(&self, way: &RequestPath<'_>, outcome: &Outcome) {
-        let (took, metrics) = ((self.now)() - way.submitted, &self.metrics);
+        let took = (self.now)() - way.submitted;
+        let metrics = &self.metrics;
         metrics
             .requests
             .finished_many(way.commands, way.api, op_of(way.kind), way.code(outcome), took);
@@ -79,7 +81,8 @@ impl Shared {
         if way.api == Api::Internal || is_foreign {
             return None;
         }
-        let (client, stages) = (way.source.client.as_ref(), self.stages_of(way, outcome, took));
+        let client = way.source.client.as_ref();
+        let stages = self.stages_of(way, outcome, took);
         let stages = stages
             .into_iter()
             .map(|(name, took)| (name.to_owned(), took.as_micros() as u64));
@@ -108,10 +111,8 @@ impl Shared {
         took: Duration,
     ) -> Vec<(&'static str, Duration)> {
         if let Some(LockWait { since, until }) = way.lock_wait {
-            let (before, locked) = (
-                since - way.submitted,
-                until.map_or(took, |until| until - way.submitted),
-            );
+            let before = since - way.submitted;
+            let locked = until.map_or(took, |until| until - way.submitted);
             let stages = [
                 ("route", before),
                 ("lock", locked.saturating_sub(before)),
@@ -126,7 +127,8 @@ impl Shared {
             (Place::At(_), _) => vec![("forward", rest)],
             (Place::Here, Kind::Read) => vec![("read", rest)],
             (Place::Here, Kind::Write) => {
-                let (trace, is_answered) = (self.trace(way.group), matches!(outcome, Outcome::Answered(_)));
+                let trace = self.trace(way.group);
+                let is_answered = matches!(outcome, Outcome::Answered(_));
                 match &trace.stages((way.group, way.payload), way.dispatched, is_answered)[..] {
                     [] => vec![("write", rest)],
                     stages => stages.iter().map(|(stage, took)| (stage.name(), *took)).collect(),

@@ -137,7 +137,8 @@ impl Shared {
 
     /// Deletes the record of `commit`, all of whose branches must have confirmed their `Resolve`.
     async fn forget(&self, commit: &Commit<'_>, timeout: Duration) {
-        let (attempt, home) = (commit.home.attempt, commit.home.key);
+        let attempt = commit.home.attempt;
+        let home = commit.home.key;
         self.send_message(&Message::Forget { attempt, home }, timeout)
             .outcome()
             .await;

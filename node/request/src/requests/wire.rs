@@ -164,7 +164,8 @@ pub(super) fn decode_relayed(bytes: &Bytes) -> Option<RelayedRequest> {
         return None;
     }
     let (_, to, mut request) = decode(bytes.clone()).ok()?;
-    let (group, relays_left) = (take_u64(&mut request).ok()?, request.try_get_u8().ok()?);
+    let group = take_u64(&mut request).ok()?;
+    let relays_left = request.try_get_u8().ok()?;
     let is_request = matches!(request[..], [FORMAT, kind, ..] if kind != RELAYED);
     (is_request && relays_left < RELAYS_MAX).then_some(RelayedRequest {
         to: NodeId(to),
@@ -268,7 +269,8 @@ pub(super) fn decode_inquiry(bytes: &Bytes) -> Option<Attempt> {
         return None;
     }
     let (_, node, mut body) = split_head(bytes.clone()).ok()?;
-    let (incarnation, number) = (take_u64(&mut body).ok()?, take_u64(&mut body).ok()?);
+    let incarnation = take_u64(&mut body).ok()?;
+    let number = take_u64(&mut body).ok()?;
     Some(Attempt {
         node,
         incarnation,
@@ -415,15 +417,17 @@ fn split_head(mut bytes: Bytes) -> Result<(u8, u64, Bytes), Malformed> {
     if bytes.len() < HEAD || bytes.get_u8() != FORMAT {
         return Err(Malformed);
     }
-    let (code, id) = (bytes.get_u8(), bytes.get_u64_le());
+    let code = bytes.get_u8();
+    let id = bytes.get_u64_le();
     Ok((code, id, bytes))
 }
 
 /// Copies a small body, because a slice would pin its network buffer for as long as the log keeps the entry.
 fn unpinned(body: Bytes) -> Bytes {
-    match body.len() < SLICE_BYTES_MIN {
-        true => Bytes::copy_from_slice(&body),
-        false => body,
+    if body.len() < SLICE_BYTES_MIN {
+        Bytes::copy_from_slice(&body)
+    } else {
+        body
     }
 }
 

@@ -70,7 +70,8 @@ impl Pins {
         let mut cuts = self.lock();
         let has_room = cuts.len() < CUTS_MAX;
         if has_room {
-            let (ranges, description) = (BTreeMap::new(), None);
+            let ranges = BTreeMap::new();
+            let description = None;
             cuts.insert(
                 cut,
                 PinnedCut {
@@ -171,7 +172,8 @@ impl Pins {
             version: range.version,
             records: Vec::new(),
         };
-        let (mut bytes, mut outcome) = (0, Ok(()));
+        let mut bytes = 0;
+        let mut outcome = Ok(());
         let scanned = range.keys.scan(&start, Some(&end), &mut |row, value| {
             let key = Bytes::copy_from_slice(user_key(row).expect("only user rows lie between the bounds"));
             bytes += RECORD_BYTES + row.len() + value.len();
@@ -226,7 +228,8 @@ impl PinnedRange {
             from: Bytes::copy_from_slice(from),
             ..Piece::default()
         };
-        let (start, end) = ([prefix, from].concat(), members::end_of(prefix));
+        let start = [prefix, from].concat();
+        let end = members::end_of(prefix);
         let scanned = self.members.scan(&start, Some(&end), &mut |row, value| {
             let part = Bytes::copy_from_slice(&row[prefix.len()..]);
             *bytes += RECORD_BYTES + part.len() + value.len();

@@ -181,7 +181,8 @@ impl Routes {
 
     /// Adds `descriptors` to the table. Returns `true` if anything changed.
     fn merge(&mut self, descriptors: &[RangeDescriptor]) -> bool {
-        let (mut changed, layout) = (false, self.layout);
+        let mut changed = false;
+        let layout = self.layout;
         for range in descriptors.iter().filter(|range| !range.span().is_empty()) {
             changed |= self.merge_keys(range);
         }
@@ -215,9 +216,10 @@ impl Routes {
             end: range.end.clone(),
             about: about.clone(),
         };
-        let learned = match self.groups.contains_key(&range.group) {
-            true => self.ranges.learn(piece),
-            false => self.ranges.learn_new(piece),
+        let learned = if self.groups.contains_key(&range.group) {
+            self.ranges.learn(piece)
+        } else {
+            self.ranges.learn_new(piece)
         };
         self.layout += u64::from(learned == Learned::Layout);
         if learned == Learned::Nothing {

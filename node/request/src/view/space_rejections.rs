@@ -51,8 +51,10 @@ mod tests {
 
     #[test]
     fn rejections_expire_and_warnings_are_limited() {
-        let (rejections, start) = (SpaceRejections::default(), Instant::now());
-        let (group, at) = (GroupId(2), |second| start + Duration::from_secs(second));
+        let rejections = SpaceRejections::default();
+        let start = Instant::now();
+        let group = GroupId(2);
+        let at = |second| start + Duration::from_secs(second);
         assert_eq!(rejections.record(group, ReplicaId(4), at(0)), Some(1));
         assert_eq!(rejections.record(group, ReplicaId(5), at(30)), None);
         assert!(rejections.contains(group, ReplicaId(4), at(59)));

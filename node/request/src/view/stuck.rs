@@ -44,7 +44,8 @@ impl View {
     pub fn frozen_ranges(&self) -> Vec<FrozenRange> {
         let routes = self.routes();
         let frozen = self.collect(|known| {
-            let ((into, since), range) = (known.frozen?, known.range.as_ref()?);
+            let (into, since) = known.frozen?;
+            let range = known.range.as_ref()?;
             let is_current = routes.descriptor(range.group)?.generation == range.generation;
             is_current.then(|| FrozenRange {
                 range: range.group.0,

@@ -168,7 +168,8 @@ fn listeners_receive_existing_ranges_and_later_changes() {
     let view = View::default();
     view.note(&on(&[(11, 1)]));
     let heard = Arc::new(Mutex::new(Vec::new()));
-    let (hears, looks) = (heard.clone(), view.clone());
+    let hears = heard.clone();
+    let looks = view.clone();
     view.subscribe(move |group, leader| {
         let range = looks.of(group).unwrap();
         assert_eq!(looks.routes().leader(group), leader, "requests go there already");
@@ -252,8 +253,10 @@ fn leaders_of_remote_ranges_come_from_responses_and_local_ones_from_replicas() {
 
 #[test]
 fn within_one_generation_the_routes_have_the_members_of_the_local_replica() {
-    let (view, group) = (View::default(), GroupId(2));
-    let (before, after) = (on(&[(11, 1)]), on(&[(14, 4), (15, 5)]));
+    let view = View::default();
+    let group = GroupId(2);
+    let before = on(&[(11, 1)]);
+    let after = on(&[(14, 4), (15, 5)]);
     view.learn(std::slice::from_ref(&before));
     let layout = view.routes().layout();
     // The local replica has new members in the same generation, as after a snapshot of a frozen range or a
@@ -273,7 +276,8 @@ fn within_one_generation_the_routes_have_the_members_of_the_local_replica() {
 
 #[test]
 fn listeners_are_notified_of_a_freeze_and_of_a_thaw() {
-    let (view, calls) = (View::default(), Arc::new(AtomicU64::new(0)));
+    let view = View::default();
+    let calls = Arc::new(AtomicU64::new(0));
     view.note(&range(3, 1));
     let counted = calls.clone();
     view.subscribe(move |_, _| {
@@ -306,7 +310,9 @@ fn a_frozen_replica_is_reported_until_its_range_is_known_to_be_thawed_or_merged_
 
 #[test]
 fn a_replica_that_a_newer_descriptor_lacks_is_removed_and_asks_the_new_hosts() {
-    let (view, group, node) = (View::default(), GroupId(2), NodeId(3));
+    let view = View::default();
+    let group = GroupId(2);
+    let node = NodeId(3);
     view.note(&on(&[(11, 1), (13, 3)]));
     let learn = |generation, homes: &[(u64, u64)]| {
         view.learn(&[RangeDescriptor {

@@ -76,7 +76,8 @@ impl Operation {
             Answer::Tree(Tree::Array(fields)) => fields.into_iter().next(),
             _ => None,
         };
-        let (mut typed, wanted) = (self.typed(), Tree::from(wanted));
+        let mut typed = self.typed();
+        let wanted = Tree::from(wanted);
         if self.is_first {
             let exists = typed.keys.iter().any(|key| type_of(key).is_some());
             return exists.then(|| self.request.clone());

@@ -147,7 +147,8 @@ impl Outbox {
             link.failed = Some(now);
             return;
         };
-        (link.next, link.failed) = (flight.first + flight.length as u64, None);
+        link.next = flight.first + flight.length as u64;
+        link.failed = None;
         for (number, count) in (flight.first..).zip(counts) {
             if let Some(at) = self.index(number) {
                 self.entries[at].receivers += i64::from(count);
@@ -306,7 +307,8 @@ mod tests {
 
     #[test]
     fn the_queue_and_its_batches_are_bounded() {
-        let (now, payload) = (Instant::now(), Bytes::from(vec![0; BUS_BATCH_BYTES_SOFT]));
+        let now = Instant::now();
+        let payload = Bytes::from(vec![0; BUS_BATCH_BYTES_SOFT]);
         let mut outbox = outbox(&vec![payload; OUTBOX_BYTES_MAX / BUS_BATCH_BYTES_SOFT], now);
         assert_eq!(receivers(&mut outbox, now), [0]);
         assert!(outbox.is_full());

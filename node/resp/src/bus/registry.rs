@@ -116,7 +116,9 @@ impl Registry {
 
     /// Returns the subscribed names of this kind that match `pattern`, unless they are too long or too costly to match.
     pub(super) fn list(&self, kind: Kind, pattern: &[u8]) -> Response {
-        let (mut names, mut bytes, mut steps) = (Vec::new(), 0, 0);
+        let mut names = Vec::new();
+        let mut bytes = 0;
+        let mut steps = 0;
         for name in self.names[kind as usize].keys() {
             if pattern == b"*" || matches(pattern, name, &mut steps) == Some(true) {
                 bytes += size_of::<u32>() + name.len();
@@ -160,19 +162,21 @@ impl Registry {
         if batch.first > expected {
             self.on_gap(batch.sender, batch.previous_age, now);
         }
-        let (seen, mut steps) = (expected.saturating_sub(batch.first), 0);
+        let seen = expected.saturating_sub(batch.first);
+        let mut steps = 0;
         while steps < DELIVERY_STEPS_SOFT
             && let Some((age, message)) = batch.messages.get(counts.len())
         {
             // A delayed message skips younger subscriptions, because their clients may have received it on
             // another node.
-            let count = match (counts.len() as u64) < seen {
-                true => 0,
-                false => self.deliver(
+            let count = if (counts.len() as u64) < seen {
+                0
+            } else {
+                self.deliver(
                     message,
                     &|subscription| subscription.existed(*age, now),
                     &mut steps,
-                ),
+                )
             };
             counts.push(count);
         }
@@ -310,10 +314,12 @@ impl Registry {
             return Some(0);
         }
         let receivers = groups.iter().map(|(_, subscriptions)| subscriptions.len()).sum();
-        let (shared, mut delivered) = (SharedMessage::new(message.clone(), receivers, &self.queued), 0);
+        let shared = SharedMessage::new(message.clone(), receivers, &self.queued);
+        let mut delivered = 0;
         for (pattern, subscriptions) in groups {
             for Subscription { subscriber, .. } in subscriptions.values().filter(|it| is_meant(it)) {
-                let (shared, pattern) = (shared.clone(), pattern.cloned());
+                let shared = shared.clone();
+                let pattern = pattern.cloned();
                 if subscriber.offer(Push { shared, pattern }) {
                     delivered += 1;
                 } else if subscriber.disconnect() {
@@ -436,7 +442,9 @@ mod tests {
             previous_age: Duration::ZERO,
             messages: vec![(Duration::ZERO, message); 500],
         };
-        let (now, mut counts, mut repeated) = (Instant::now(), Vec::new(), Vec::new());
+        let now = Instant::now();
+        let mut counts = Vec::new();
+        let mut repeated = Vec::new();
         assert!(!registry.receive(&batch, now, &mut counts));
         assert!(!registry.receive(&batch, now, &mut repeated));
         while !registry.receive(&batch, now, &mut counts) {}

@@ -19,7 +19,8 @@ pub(super) struct SharedMessage {
 
 impl SharedMessage {
     pub(super) fn new(message: Message, receivers: usize, total: &Arc<AtomicUsize>) -> Arc<SharedMessage> {
-        let (bytes, total) = (message.bytes() + receivers * size_of::<Push>(), total.clone());
+        let bytes = message.bytes() + receivers * size_of::<Push>();
+        let total = total.clone();
         total.fetch_add(bytes, Ordering::Relaxed);
         Arc::new(SharedMessage {
             message,

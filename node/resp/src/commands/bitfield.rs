@@ -33,7 +33,9 @@ pub(crate) fn only_reads(arguments: Arguments<'_>) -> bool {
 
 fn accesses(arguments: Arguments<'_>) -> Result<Vec<(Field, FieldAccess)>, Refused> {
     let words: Vec<&[u8]> = arguments.iter().skip(2).collect();
-    let (mut rest, mut overflow, mut accesses) = (&words[..], Overflow::Wrap, Vec::new());
+    let mut rest = &words[..];
+    let mut overflow = Overflow::Wrap;
+    let mut accesses = Vec::new();
     let integer = |text: &[u8]| number::parse(text).ok_or(NOT_AN_INTEGER);
     while let [name, operands @ ..] = rest {
         rest = match (&name.to_ascii_lowercase()[..], operands) {

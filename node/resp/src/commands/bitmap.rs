@@ -29,7 +29,8 @@ fn offset(call: &Call<'_>) -> Result<i64, Refused> {
 }
 
 fn getbit(call: &mut Call<'_>) -> Outcome {
-    let (key, offset) = (Slice(call.argument(1)), offset(call)?);
+    let key = Slice(call.argument(1));
+    let offset = offset(call)?;
     let at = offset / 8;
     let query = Query::Range {
         key,
@@ -40,7 +41,8 @@ fn getbit(call: &mut Call<'_>) -> Outcome {
 }
 
 fn setbit(call: &mut Call<'_>) -> Outcome {
-    let (key, offset) = (Slice(call.argument(1)), offset(call)?.cast_unsigned());
+    let key = Slice(call.argument(1));
+    let offset = offset(call)?.cast_unsigned();
     let bit = match call.argument(3) {
         b"0" => false,
         b"1" => true,
@@ -82,7 +84,8 @@ fn bitop(call: &mut Call<'_>) -> Outcome {
 /// Parses the range arguments of BITCOUNT or BITPOS, which start at index `first`. If several arguments are
 /// invalid, returns the error that Redis would report.
 fn bits_from(call: &Call<'_>, first: usize) -> Result<Bits, Refused> {
-    let (count, is_count) = (call.arguments.len() - first, call.spec.name == "bitcount");
+    let count = call.arguments.len() - first;
+    let is_count = call.spec.name == "bitcount";
     if count > 3 || (is_count && count == 1) {
         return Err(SYNTAX.into());
     }
@@ -94,9 +97,10 @@ fn bits_from(call: &Call<'_>, first: usize) -> Result<Bits, Refused> {
     }
     let end = (count > 1).then(|| call.integer(first + 1)).transpose()?;
     let bits = Bits { start, end, in_bits };
-    match is_unit || bits.is_reversed() {
-        true => Ok(bits),
-        false => Err(SYNTAX.into()),
+    if is_unit || bits.is_reversed() {
+        Ok(bits)
+    } else {
+        Err(SYNTAX.into())
     }
 }
 

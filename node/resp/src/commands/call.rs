@@ -142,9 +142,10 @@ impl<'a> Call<'a> {
     /// inside its payload instead.
     pub(crate) fn check_values(&self) -> Result<(), Refused> {
         let longest = self.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
-        match longest <= self.node.options.value_bytes_max || self.spec.name == "restore" {
-            true => Ok(()),
-            false => Err(self.refuse_value("argument", longest)),
+        if longest <= self.node.options.value_bytes_max || self.spec.name == "restore" {
+            Ok(())
+        } else {
+            Err(self.refuse_value("argument", longest))
         }
     }
 
@@ -152,11 +153,9 @@ impl<'a> Call<'a> {
     /// the libraries of caches hide such errors.
     #[cold]
     pub(crate) fn refuse_value(&self, what: &str, length: usize) -> Refused {
-        let (limit, command, client) = (
-            self.node.options.value_bytes_max,
-            self.spec.name,
-            self.session.client.address,
-        );
+        let limit = self.node.options.value_bytes_max;
+        let command = self.spec.name;
+        let client = self.session.client.address;
         if self.node.long_value_log.admits() {
             tracing::warn!(%client, command, length, limit, "refused a value that is too long for limits.value_bytes_max");
         }
@@ -222,7 +221,8 @@ impl<'a> Call<'a> {
 
     /// Returns the request for a read that names at least one key.
     pub(crate) fn read_part(&self, query: &Query<'_>) -> Result<Part, Refused> {
-        let (growth, cost) = (0, cost::of_query(query));
+        let growth = 0;
+        let cost = cost::of_query(query);
         self.described_part(
             query.info(),
             Kind::Read,
@@ -354,7 +354,8 @@ impl<'a> Call<'a> {
             Ok(Ok(number)) if number < self.node.options.databases => Ok(Database(number)),
             Ok(_) => Err("ERR DB index is out of range".into()),
             Err(_) => {
-                let (least, most) = (i32::MIN, i32::MAX);
+                let least = i32::MIN;
+                let most = i32::MAX;
                 Err(format!("ERR value is out of range, value must between {least} and {most}").into())
             }
         }
@@ -371,7 +372,8 @@ impl<'a> Call<'a> {
             return self.run_sampled(handler);
         }
         // The stored keys follow the original arguments. A short command allocates only its keys.
-        let (mut bytes, mut ranges) = (SmallVec::<[u8; 512]>::new(), SmallVec::<[Range<usize>; 8]>::new());
+        let mut bytes = SmallVec::<[u8; 512]>::new();
+        let mut ranges = SmallVec::<[Range<usize>; 8]>::new();
         let mut append = |argument: &[u8]| {
             bytes.extend_from_slice(argument);
             bytes.len() - argument.len()..bytes.len()
@@ -394,7 +396,8 @@ impl<'a> Call<'a> {
 
     /// Notes the keys that a client with a cache is about to read or to write.
     fn track(&self, mode: Mode) {
-        let (trackers, id) = (&self.node.notifier.trackers, self.session.client.id);
+        let trackers = &self.node.notifier.trackers;
+        let id = self.session.client.id;
         let is_cached = match mode {
             Mode::Reads => true,
             Mode::OptIn => self.session.has_opted,
@@ -653,7 +656,8 @@ impl QueuedCommand {
         handler: &'static Handler,
         arguments: impl Iterator<Item = &'a [u8]>,
     ) -> QueuedCommand {
-        let (mut bytes, mut ranges) = (Vec::new(), Vec::with_capacity(arguments.size_hint().0));
+        let mut bytes = Vec::new();
+        let mut ranges = Vec::with_capacity(arguments.size_hint().0);
         for argument in arguments {
             let start = bytes.len();
             bytes.extend_from_slice(argument);

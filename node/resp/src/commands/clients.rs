@@ -57,7 +57,8 @@ pub(super) fn kill(call: &mut Call<'_>) -> Outcome {
 }
 
 fn kill_filters(call: &Call<'_>) -> Result<Vec<Filter>, Refused> {
-    let (mut filters, mut skips_caller) = (Vec::new(), true);
+    let mut filters = Vec::new();
+    let mut skips_caller = true;
     for at in (2..call.arguments.len()).step_by(2) {
         let filter = match &call.argument(at).to_ascii_lowercase()[..] {
             _ if at + 1 == call.arguments.len() => return Err(SYNTAX.into()),
@@ -142,13 +143,12 @@ fn run(
         write(&mut call.reply(), findings);
         return None;
     }
-    let (protocol, bytes) = (
-        call.session.protocol,
-        call.arguments
-            .iter()
-            .map(|argument| size_of::<u64>() + argument.len())
-            .sum(),
-    );
+    let protocol = call.session.protocol;
+    let bytes = call
+        .arguments
+        .iter()
+        .map(|argument| size_of::<u64>() + argument.len())
+        .sum();
     Some(Work::Task(Task::new(Class::Alone, bytes, move |node, ticket| {
         let node = node.clone();
         tokio::spawn(async move {

@@ -95,10 +95,8 @@ const NO_PASSWORD_CONFIGURED: &str = "ERR AUTH <password> called without any pas
 
 fn authenticate(call: &mut Call<'_>, name: &[u8], password_at: usize) -> Result<(), Refused> {
     // No user has an empty name.
-    let (name, password) = (
-        std::str::from_utf8(name).unwrap_or_default(),
-        call.argument(password_at),
-    );
+    let name = std::str::from_utf8(name).unwrap_or_default();
+    let password = call.argument(password_at);
     if call.session.login.authenticate(name, password) {
         return Ok(());
     }
@@ -114,10 +112,11 @@ fn authenticate(call: &mut Call<'_>, name: &[u8], password_at: usize) -> Result<
         .record(EventKind::LoginFailed, actor, "auth", result);
     // The delays add up, because one transaction can contain many logins.
     *call.session.delayed_until.get_or_insert_with(Instant::now) += options.failed_login_delay;
-    Err(match call.session.login.is_synchronized() {
-        true => "WRONGPASS invalid username-password pair or user is disabled.".into(),
+    Err(if call.session.login.is_synchronized() {
+        "WRONGPASS invalid username-password pair or user is disabled.".into()
+    } else {
         // The password may be newer than this node's table, so the client should try again.
-        false => UNSYNCHRONIZED.into(),
+        UNSYNCHRONIZED.into()
     })
 }
 
@@ -155,7 +154,8 @@ fn hello_options(call: &mut Call<'_>) -> Result<Option<usize>, Refused> {
         .iter()
         .filter(|word| word.eq_ignore_ascii_case(b"auth"));
     check_count("logins", logins.count(), LISTED_ACTIONS_MAX)?;
-    let (mut at, mut name_at) = (2, None);
+    let mut at = 2;
+    let mut name_at = None;
     while at < call.arguments.len() {
         let left = call.arguments.len() - 1 - at;
         if call.is(at, "auth") && left >= 2 {
@@ -234,9 +234,10 @@ fn client(call: &mut Call<'_>) -> Outcome {
 
 fn client_getname(call: &mut Call<'_>) {
     let name = call.session.client.facts().name.clone();
-    match name.is_empty() {
-        true => call.reply().null(),
-        false => call.reply().bulk(name.as_bytes()),
+    if name.is_empty() {
+        call.reply().null();
+    } else {
+        call.reply().bulk(name.as_bytes());
     }
 }
 

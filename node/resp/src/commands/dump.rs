@@ -51,7 +51,10 @@ fn restore(call: &mut Call<'_>) -> Outcome {
 /// Returns whether REPLACE and ABSTTL are given. IDLETIME and FREQ only matter for eviction, so they are
 /// ignored.
 fn restore_options(call: &Call<'_>) -> Result<(bool, bool), Refused> {
-    let (mut replaces, mut is_absolute, mut has_usage, mut at) = (false, false, false, 4);
+    let mut replaces = false;
+    let mut is_absolute = false;
+    let mut has_usage = false;
+    let mut at = 4;
     while at < call.arguments.len() {
         if call.is(at, "replace") {
             replaces = true;
@@ -64,7 +67,10 @@ fn restore_options(call: &Call<'_>) -> Result<(bool, bool), Refused> {
             match (call.is(at, "freq"), call.integer(at + 1)?) {
                 (false, ..0) => return Err("ERR Invalid IDLETIME value, must be >= 0".into()),
                 (true, ..0 | 256..) => return Err("ERR Invalid FREQ value, must be >= 0 and <= 255".into()),
-                _ => (has_usage, at) = (true, at + 1),
+                _ => {
+                    has_usage = true;
+                    at += 1;
+                }
             }
         } else {
             return Err(SYNTAX.into());
@@ -99,17 +105,22 @@ fn parse(call: &Call<'_>, key: &[u8], payload: &[u8]) -> Result<ParsedValue, Ref
     if !flotilla_rdb::has_valid_footer(payload) {
         return Err("ERR DUMP payload version or checksum are wrong".into());
     }
-    let (mut kind, mut elements, mut checked) = (Kind::String, Vec::new(), Ok(()));
-    let (mut items, mut bytes) = (0, 0);
+    let mut kind = Kind::String;
+    let mut elements = Vec::new();
+    let mut checked = Ok(());
+    let mut items = 0;
+    let mut bytes = 0;
     let read = flotilla_rdb::read_payload(payload, &mut |event| {
         match event {
             Event::Begin(key) => kind = key.kind,
             Event::Element(element) => {
                 let (total, longest) = element.sizes();
-                (items, bytes) = (items + element.items(), bytes + total);
-                checked = match longest <= call.node.options.value_bytes_max {
-                    true => check_size(items, bytes),
-                    false => Err(call.refuse_value("value", longest)),
+                items += element.items();
+                bytes += total;
+                checked = if longest <= call.node.options.value_bytes_max {
+                    check_size(items, bytes)
+                } else {
+                    Err(call.refuse_value("value", longest))
                 };
                 elements.push(element);
             }

@@ -49,16 +49,19 @@ pub(crate) fn task(
     let owned = |watched: &Watched<'_>| (Bytes::copy_from_slice(watched.key.0), watched.version);
     let watched: Vec<_> = watched.iter().map(owned).collect();
     let mut keys: Vec<Bytes> = watched.iter().map(|(key, _)| key.clone()).collect();
-    let (mut bytes, mut is_read) = (0, true);
+    let mut bytes = 0;
+    let mut is_read = true;
     for action in &actions {
         match action {
             Action::Request(part) => {
                 keys.extend(keys_of(part.kind, &part.payload));
-                (bytes, is_read) = (bytes + part.payload.len(), is_read && part.kind == Kind::Read);
+                bytes += part.payload.len();
+                is_read = is_read && part.kind == Kind::Read;
             }
             Action::Routine(_, routine) => {
                 keys.extend(routine.keys.iter().cloned());
-                (bytes, is_read) = (bytes + routine.bytes, is_read && routine.is_read);
+                bytes += routine.bytes;
+                is_read = is_read && routine.is_read;
             }
             Action::Publish(_, message) => bytes += message.bytes(),
         }
@@ -129,7 +132,8 @@ impl Program for ExecProgram {
         if !self.are_watched_keys_unchanged(environment)? {
             return Ok(());
         }
-        let (mut results, mut bytes) = (Results::default(), self.pending.exec().kept());
+        let mut results = Results::default();
+        let mut bytes = self.pending.exec().kept();
         for action in &mut self.actions {
             match action {
                 Action::Request(part) => {
@@ -216,7 +220,8 @@ impl Drop for PendingReply {
         // The node may stop before the transaction has run, or before its messages have arrived.
         let reply = self.exec.take().filter(Exec::is_decided).map(|mut exec| {
             exec.next_stage();
-            let (mut out, protocol) = (BytesMut::new(), self.protocol);
+            let mut out = BytesMut::new();
+            let protocol = self.protocol;
             exec.write(&mut Reply {
                 out: &mut out,
                 protocol,

@@ -25,7 +25,9 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
 };
 
 fn geoadd(call: &mut Call<'_>) -> Outcome {
-    let (mut options, mut first, end) = (AddOptions::default(), 2, call.arguments.len());
+    let mut options = AddOptions::default();
+    let mut first = 2;
+    let end = call.arguments.len();
     while first < end
         && let Ok(flag) = call.one_of(
             first,
@@ -36,7 +38,8 @@ fn geoadd(call: &mut Call<'_>) -> Outcome {
             ],
         )
     {
-        (*flag, first) = (true, first + 1);
+        *flag = true;
+        first += 1;
     }
     if first == end || !(end - first).is_multiple_of(3) || (options.only_new && options.only_existing) {
         return Err(SYNTAX.into());
@@ -90,9 +93,10 @@ fn unit(call: &Call<'_>, at: usize) -> Result<f64, Refused> {
 /// Parses the sizes of a box or a circle and their unit from the index `at` on.
 fn area(call: &Call<'_>, at: usize, is_box: bool) -> Result<(Area, f64), Refused> {
     let size = |at, name| parse_score(call.argument(at)).ok_or_else(|| format!("ERR need numeric {name}"));
-    let (sizes, names) = match is_box {
-        true => ([size(at, "width")?, size(at + 1, "height")?], "height or width"),
-        false => ([size(at, "radius")?; 2], "radius"),
+    let (sizes, names) = if is_box {
+        ([size(at, "width")?, size(at + 1, "height")?], "height or width")
+    } else {
+        ([size(at, "radius")?; 2], "radius")
     };
     if sizes.iter().any(|size| *size < 0.0) {
         return Err(format!("ERR {names} cannot be negative").into());
@@ -125,10 +129,8 @@ struct SearchOptions<'a> {
 impl<'a> SearchOptions<'a> {
     /// Parses the option at index `at`, and returns the number of its values.
     fn parse(&mut self, call: &Call<'a>, at: usize) -> Result<usize, Refused> {
-        let (name, is_radius) = (
-            call.argument(at).to_ascii_lowercase(),
-            call.spec.name.starts_with("georadius"),
-        );
+        let name = call.argument(at).to_ascii_lowercase();
+        let is_radius = call.spec.name.starts_with("georadius");
         let values = match &name[..] {
             b"bybox" => 3,
             b"fromlonlat" | b"byradius" => 2,

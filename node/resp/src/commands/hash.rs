@@ -107,7 +107,8 @@ fn pairs<'a>(call: &Call<'a>) -> Result<Vec<(Slice<'a>, Slice<'a>)>, Refused> {
 }
 
 fn hincrbyfloat(call: &mut Call<'_>) -> Outcome {
-    let (field, increment) = (call.argument(2), call.argument(3));
+    let field = call.argument(2);
+    let increment = call.argument(3);
     match float::add(b"0", increment) {
         Ok(_) => call.operate(HashOperation::IncrementFloat(Slice(field), Slice(increment))),
         Err(float::Error::NotFloat) => Err("ERR value is not a valid float".into()),

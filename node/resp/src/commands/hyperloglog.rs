@@ -11,7 +11,8 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
 };
 
 fn pfadd(call: &mut Call<'_>) -> Outcome {
-    let (elements, bytes_max) = (call.rest(2), call.node.options.value_bytes_max as u64);
+    let elements = call.rest(2);
+    let bytes_max = call.node.options.value_bytes_max as u64;
     call.operate(HyperLogLogOperation::Add { elements, bytes_max })
 }
 

@@ -94,7 +94,8 @@ fn server(call: &Call<'_>) -> String {
 fn clients(call: &Call<'_>) -> String {
     let options = &call.node.options;
     let open = options.counters.connections_open.load(Ordering::Relaxed);
-    let (most, (trackers, _)) = (options.clients_max, call.node.notifier.trackers.counts());
+    let most = options.clients_max;
+    let (trackers, _) = call.node.notifier.trackers.counts();
     let blocked = call
         .node
         .clients()

@@ -84,12 +84,15 @@ fn renamenx(call: &mut Call<'_>) -> Outcome {
 }
 
 fn rename_to(call: &Call<'_>, absent: bool, shape: Shape) -> Outcome {
-    let (key, to) = (Slice(call.argument(1)), Slice(call.argument(2)));
+    let key = Slice(call.argument(1));
+    let to = Slice(call.argument(2));
     call.write_atomically(KeyCommand::Rename { key, to, absent }, shape)
 }
 
 fn copy(call: &mut Call<'_>) -> Outcome {
-    let (mut replace, mut database, mut at) = (false, call.database(), 3);
+    let mut replace = false;
+    let mut database = call.database();
+    let mut at = 3;
     while at < call.arguments.len() {
         if call.is(at, "replace") {
             replace = true;
@@ -102,7 +105,8 @@ fn copy(call: &mut Call<'_>) -> Outcome {
         }
     }
     let to = destination(call, database, 2)?;
-    let (key, to) = (Slice(call.argument(1)), Slice(&to));
+    let key = Slice(call.argument(1));
+    let to = Slice(&to);
     let part = call.write_part(KeyCommand::Copy { key, to, replace })?;
     Ok(Some(Work::One(
         call.atomic(part, [key.0, to.0].into_iter()),
@@ -112,7 +116,9 @@ fn copy(call: &mut Call<'_>) -> Outcome {
 
 fn move_key(call: &mut Call<'_>) -> Outcome {
     let to = destination(call, call.database_at(2)?, 1)?;
-    let (key, to, absent) = (Slice(call.argument(1)), Slice(&to), true);
+    let key = Slice(call.argument(1));
+    let to = Slice(&to);
+    let absent = true;
     let part = call.write_part(KeyCommand::Rename { key, to, absent })?;
     Ok(Some(Work::One(
         call.atomic(part, [key.0, to.0].into_iter()),
@@ -124,9 +130,10 @@ fn move_key(call: &mut Call<'_>) -> Outcome {
 /// is the source key of COPY or MOVE.
 fn destination<'a>(call: &Call<'a>, database: Database, at: usize) -> Result<Cow<'a, [u8]>, Refused> {
     let to = database.key(user_key(call.argument(at)))?;
-    match *to == *call.argument(1) {
-        true => Err("ERR source and destination objects are the same".into()),
-        false => Ok(to),
+    if *to == *call.argument(1) {
+        Err("ERR source and destination objects are the same".into())
+    } else {
+        Ok(to)
     }
 }
 
@@ -320,7 +327,9 @@ fn keys(call: &mut Call<'_>) -> Outcome {
 
 fn scan(call: &mut Call<'_>) -> Outcome {
     let cursor = call.cursor(1)?;
-    let (mut pattern_at, mut examine, mut type_at) = (None, SCAN_COUNT_DEFAULT, None);
+    let mut pattern_at = None;
+    let mut examine = SCAN_COUNT_DEFAULT;
+    let mut type_at = None;
     for at in (2..call.arguments.len()).step_by(2) {
         let has_value = at + 1 < call.arguments.len();
         match () {
@@ -373,8 +382,11 @@ fn empty_scan(call: &mut Call<'_>) -> Outcome {
 /// Executes `FLOTILLA.SCAN start end [LIMIT n] [VALUES]`, which lists keys in order across all ranges. An
 /// empty `end` means the end of the key space.
 fn walk(call: &mut Call<'_>) -> Outcome {
-    let (start, end) = (call.argument(1), call.argument(2));
-    let (mut limit, mut values, mut at) = (WALK_KEYS_DEFAULT, false, 3);
+    let start = call.argument(1);
+    let end = call.argument(2);
+    let mut limit = WALK_KEYS_DEFAULT;
+    let mut values = false;
+    let mut at = 3;
     while at < call.arguments.len() {
         if call.is(at, "values") {
             values = true;
@@ -390,12 +402,14 @@ fn walk(call: &mut Call<'_>) -> Outcome {
         // The position after a key is that key followed by a NUL byte.
         call.check_key(key.strip_suffix(&[0]).unwrap_or(key))?;
     }
-    let (service, database) = (&*call.node.service, call.database());
+    let service = &*call.node.service;
+    let database = call.database();
     let walk = Walk {
         visibility: call.visibility(),
-        end: match end.is_empty() {
-            true => database.end(),
-            false => Some(Bytes::copy_from_slice(&database.position(end))),
+        end: if end.is_empty() {
+            database.end()
+        } else {
+            Some(Bytes::copy_from_slice(&database.position(end)))
         },
         limit,
         values,

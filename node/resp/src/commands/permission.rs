@@ -77,14 +77,16 @@ impl Denial<'_> {
 #[inline]
 pub(crate) fn check(call: &Call<'_>, id: CommandId) -> Result<(), Refused> {
     let login = &call.session.login;
-    match login.is_unrestricted() && login.is_synchronized() {
-        true => Ok(()),
-        false => check_restricted(call, id),
+    if login.is_unrestricted() && login.is_synchronized() {
+        Ok(())
+    } else {
+        check_restricted(call, id)
     }
 }
 
 fn check_restricted(call: &Call<'_>, id: CommandId) -> Result<(), Refused> {
-    let (spec, login) = (call.spec, &call.session.login);
+    let spec = call.spec;
+    let login = &call.session.login;
     if !login.is_synchronized() && (spec.is_about_data() || spec.name == "acl" || spec.group == "pubsub") {
         return Err(UNSYNCHRONIZED.into());
     }

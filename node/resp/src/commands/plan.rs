@@ -105,7 +105,8 @@ impl Plan {
     /// Runs the handler of the next command, and adds its requests. Returns an error if the transaction cannot
     /// be executed.
     pub(crate) fn add(&mut self, call: &mut Call<'_>, queued: &QueuedCommand) -> Result<(), Refused> {
-        let (spec, mut out) = (&queued.handler.spec, BytesMut::new());
+        let spec = &queued.handler.spec;
+        let mut out = BytesMut::new();
         let mut step = queued.call(call, &mut out);
         // The rights or the database may have changed since the command was queued.
         if !step.session.login.is_unrestricted() {
@@ -226,7 +227,8 @@ impl Plan {
 /// keyspace section, and INFO is valid at any place of a transaction.
 fn info_without_counts(call: &Call<'_>, spec: &Spec, mut gather: Gather) -> StepReply {
     gather.take(0, Outcome::Refused(Refusal::Stopping), &*call.node.service);
-    let (mut out, protocol) = (BytesMut::new(), call.session.protocol);
+    let mut out = BytesMut::new();
+    let protocol = call.session.protocol;
     gather.write(
         &mut Reply {
             out: &mut out,

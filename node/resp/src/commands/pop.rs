@@ -44,12 +44,13 @@ impl Call<'_> {
         let keys = self.at_least(at, 1, "ERR numkeys should be greater than 0")?;
         let end_at = usize::try_from(keys).unwrap_or(usize::MAX).saturating_add(at + 1);
         let end = self.one_of(end_at, ends)?;
-        let (count, used) = match end_at + 2 < self.arguments.len() && self.is(end_at + 1, "count") {
-            true => (
+        let (count, used) = if end_at + 2 < self.arguments.len() && self.is(end_at + 1, "count") {
+            (
                 self.at_least(end_at + 2, 1, "ERR count should be greater than 0")?,
                 end_at + 3,
-            ),
-            false => (1, end_at + 1),
+            )
+        } else {
+            (1, end_at + 1)
         };
         (used == self.arguments.len())
             .then_some((end, count))
@@ -63,7 +64,8 @@ impl Call<'_> {
         operation: impl Into<TypedOperation<'o>>,
         timeout_at: usize,
     ) -> Outcome {
-        let (keys, timeout) = (self.keys().count(), self.timeout(timeout_at)?);
+        let keys = self.keys().count();
+        let timeout = self.timeout(timeout_at)?;
         self.blocking(operation, Shape::Plain, Wait { keys, timeout })
     }
 }

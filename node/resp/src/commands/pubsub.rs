@@ -76,19 +76,21 @@ fn check(call: &Call<'_>) -> Result<(), Refused> {
 }
 
 fn check_not_queued(call: &Call<'_>) -> Result<(), Refused> {
-    match call.is_queued {
-        true => Err(format!(
+    if call.is_queued {
+        Err(format!(
             "ERR {} is not allowed in a transaction or script",
             call.spec.name.to_uppercase()
         )
-        .into()),
-        false => Ok(()),
+        .into())
+    } else {
+        Ok(())
     }
 }
 
 fn publish(call: &mut Call<'_>) -> Outcome {
     check(call)?;
-    let (channel, payload) = (call.argument(1), call.argument(2));
+    let channel = call.argument(1);
+    let payload = call.argument(2);
     check_length("message", payload.len(), MESSAGE_BYTES_MAX)?;
     // Clients would connect to any address in such a message, and send their password there.
     if channel == SWITCH_CHANNEL.as_bytes() {
@@ -134,11 +136,9 @@ fn subscribe(call: &mut Call<'_>) -> Outcome {
     check_not_queued(call)?;
     check_count(call)?;
     check(call)?;
-    let (kind, names, subscriptions) = (
-        kind_of(call.spec),
-        call.arguments.from(1),
-        &call.session.subscriptions,
-    );
+    let kind = kind_of(call.spec);
+    let names = call.arguments.from(1);
+    let subscriptions = &call.session.subscriptions;
     let new = || {
         names
             .iter()
@@ -200,7 +200,8 @@ fn write_messages(call: &mut Call<'_>) {
 }
 
 fn confirm(call: &mut Call<'_>, name: Option<&[u8]>) {
-    let (spec, count) = (call.spec, call.session.subscriptions.reported(kind_of(call.spec)));
+    let spec = call.spec;
+    let count = call.session.subscriptions.reported(kind_of(call.spec));
     let mut reply = call.reply();
     reply.push(3);
     reply.bulk(spec.name.as_bytes());

@@ -48,9 +48,10 @@ pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
         bytes: invocation.command.bytes.len(),
         run: Box::new(move |environment, publications| invocation.reply(environment, publications)),
     };
-    Ok(Some(match call.is_queued {
-        true => Work::Routine(routine),
-        false => Work::Task(routine.into_task(call.session.client.id, call.spec, call.session.protocol)),
+    Ok(Some(if call.is_queued {
+        Work::Routine(routine)
+    } else {
+        Work::Task(routine.into_task(call.session.client.id, call.spec, call.session.protocol))
     }))
 }
 
@@ -73,14 +74,18 @@ impl Invocation {
 
     fn script(&mut self, node: &Node) -> Result<Arc<Script>, Vec<u8>> {
         let given = self.command.arguments().get(1);
-        let find = || match self.command.handler.spec.name.starts_with("evalsha") {
-            true => node.scripts.find(given, None).ok_or_else(|| NOSCRIPT.to_vec()),
-            false => node.scripts.compile(given, self.session.client.id),
+        let find = || {
+            if self.command.handler.spec.name.starts_with("evalsha") {
+                node.scripts.find(given, None).ok_or_else(|| NOSCRIPT.to_vec())
+            } else {
+                node.scripts.compile(given, self.session.client.id)
+            }
         };
         let script = self.script.get_or_insert_with(find).clone()?;
-        match self.is_read_only() && script.has_shebang() && !script.has_no_writes() {
-            true => Err(b"ERR Can not execute a script with write flag using *_ro command.".to_vec()),
-            false => Ok(script),
+        if self.is_read_only() && script.has_shebang() && !script.has_no_writes() {
+            Err(b"ERR Can not execute a script with write flag using *_ro command.".to_vec())
+        } else {
+            Ok(script)
         }
     }
 
@@ -90,11 +95,13 @@ impl Invocation {
         publications: &mut Publications,
     ) -> Result<Bytes, Limit> {
         // The script changes these settings only for itself.
-        let (protocol, database) = (self.session.protocol, self.session.database);
+        let protocol = self.session.protocol;
+        let database = self.session.database;
         // The budget also covers the reply, so it is kept until that is encoded.
         let budget = environment.script_budget();
         let value = self.run(environment, publications, &budget);
-        (self.session.protocol, self.session.database) = (protocol, database);
+        self.session.protocol = protocol;
+        self.session.database = database;
         let mut out = BytesMut::new();
         write_value(
             &mut Reply {
@@ -201,7 +208,8 @@ fn check_flush_mode(call: &Call<'_>) -> Result<(), Refused> {
 
 /// Runs `work` on a thread that may block, and replies with its result.
 fn chore(call: &Call<'_>, work: impl FnOnce(&Node) -> Value + Send + 'static) -> Outcome {
-    let (client, protocol) = (call.session.client.id, call.session.protocol);
+    let client = call.session.client.id;
+    let protocol = call.session.protocol;
     let bytes = call.arguments.iter().map(<[u8]>::len).sum();
     let encode = move |node: &Node| {
         let mut out = BytesMut::new();
@@ -216,7 +224,9 @@ fn chore(call: &Call<'_>, work: impl FnOnce(&Node) -> Value + Send + 'static) ->
     };
     if call.is_queued {
         // The cache is no part of the transaction, so the work is done once even if the transaction runs again.
-        let (node, mut encode, mut reply) = (call.session.login.node().clone(), Some(encode), Bytes::new());
+        let node = call.session.login.node().clone();
+        let mut encode = Some(encode);
+        let mut reply = Bytes::new();
         let run = Box::new(move |_: &mut Environment<'_, '_>, _: &mut Publications| {
             encode.take().into_iter().for_each(|encode| reply = encode(&node));
             Ok(reply.clone())
@@ -232,7 +242,8 @@ fn chore(call: &Call<'_>, work: impl FnOnce(&Node) -> Value + Send + 'static) ->
         Class::Alone,
         bytes,
         move |node, ticket| {
-            let (timeout, owner) = (node.options.request_timeout, node.clone());
+            let timeout = node.options.request_timeout;
+            let owner = node.clone();
             node.runner.submit(Job::chore(client, timeout, move |result| {
                 ticket.answer(
                     result

@@ -55,12 +55,13 @@ fn sentinel(call: &mut Call<'_>) -> Outcome {
 }
 
 fn service_name(name: &[u8]) -> Result<String, Refused> {
-    match (1..=NAME_BYTES_MAX).contains(&name.len()) && name.iter().all(u8::is_ascii_graphic) {
-        true => Ok(String::from_utf8_lossy(name).into_owned()),
-        false => Err(format!(
-            "ERR a service name must have 1 to {NAME_BYTES_MAX} ASCII characters, and no spaces"
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.iter().all(u8::is_ascii_graphic) {
+        Ok(String::from_utf8_lossy(name).into_owned())
+    } else {
+        Err(
+            format!("ERR a service name must have 1 to {NAME_BYTES_MAX} ASCII characters, and no spaces")
+                .into(),
         )
-        .into()),
     }
 }
 
@@ -81,13 +82,17 @@ impl Question {
     }
 
     fn answer(&self, node: &Node, reply: &mut Reply<'_>) {
-        let (roster, own, is_tls) = (node.sentinel.roster(), node.service.node(), self.client.is_tls);
-        let candidates = match node.is_cut_off() {
-            false => &roster.candidates,
+        let roster = node.sentinel.roster();
+        let own = node.service.node();
+        let is_tls = self.client.is_tls;
+        let candidates = if !node.is_cut_off() {
+            &roster.candidates
+        } else if self.client.facts().library.starts_with("Lettuce") {
             // Lettuce asks the next Sentinel only if it cannot connect, so a guess serves it better than an
             // error.
-            true if self.client.facts().library.starts_with("Lettuce") => &roster.guess(),
-            true => return reply.error(NO_NODE),
+            &roster.guess()
+        } else {
+            return reply.error(NO_NODE);
         };
         let Some(chosen) = candidates.choose(&self.name, is_tls) else {
             return reply.error(NO_NODE);
@@ -143,7 +148,8 @@ fn write_master(reply: &mut Reply<'_>, name: &str, node: (NodeId, &Address), pee
 }
 
 fn write_node(reply: &mut Reply<'_>, name: &str, (node, address): (NodeId, &Address), more: &[(&str, &str)]) {
-    let (port, id) = (address.port.to_string(), run_id(node));
+    let port = address.port.to_string();
+    let id = run_id(node);
     let fields = [
         ("name", name),
         ("ip", &address.host),

@@ -60,7 +60,8 @@ fn flush(call: &Call<'_>, ranges: Vec<RangeRoute>) -> Outcome {
         let name = call.spec.name.to_uppercase();
         // Rails hides the error, and keeps the old entries of its cache.
         if call.node.flush_log.admits() {
-            let (client, database) = (call.session.client.address, call.database().0);
+            let client = call.session.client.address;
+            let database = call.database().0;
             tracing::warn!(%client, database, "refused {name}, so its keys remain; set resp.allow_flush to allow it");
         }
         return Err(
@@ -110,7 +111,9 @@ fn config(call: &mut Call<'_>) -> Outcome {
 fn asked_settings<'n>(call: &Call<'_>, settings: &[(&'n str, String)]) -> Option<Vec<&'n str>> {
     let mut others: Vec<&str> = settings.iter().map(|(name, _)| *name).collect();
     let longest = others.iter().map(|name| name.len()).max().unwrap_or(0);
-    let (mut asked, mut steps, mut previous) = (Vec::new(), PATTERN_STEPS_MAX, None);
+    let mut asked = Vec::new();
+    let mut steps = PATTERN_STEPS_MAX;
+    let mut previous = None;
     for pattern in call.arguments.iter().skip(2) {
         if others.is_empty() || previous == Some(pattern) {
             continue;
@@ -138,7 +141,8 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
     let failed = |name: &str, why: &str| -> Refused {
         format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
     };
-    let (mut seen, mut events) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut events = None;
     for at in (2..call.arguments.len()).step_by(2) {
         let Some((name, value)) = settings.iter().find(|(name, _)| call.is(at, name)) else {
             let before = "ERR Unknown option or number of arguments for CONFIG SET - '";

@@ -36,7 +36,10 @@ fn sort(call: &mut Call<'_>) -> Outcome {
                 sort.count = call.integer(at + 2)?.try_into().unwrap_or(u64::MAX);
                 at += 2;
             }
-            b"store" if values >= 1 && call.spec.name == "sort" => (sort.stores, at) = (true, at + 1),
+            b"store" if values >= 1 && call.spec.name == "sort" => {
+                sort.stores = true;
+                at += 1;
+            }
             b"by" if values >= 1 => {
                 at += 1;
                 if call.argument(at).contains(&b'*') {
@@ -68,15 +71,14 @@ fn sort(call: &mut Call<'_>) -> Outcome {
 
 /// Returns an error unless the user may read all keys, because the pattern of `option` can name any key.
 fn check_reads_all_keys(call: &Call<'_>, option: &str) -> Result<(), Refused> {
-    match call
+    if call
         .session
         .login
         .user()
         .is_some_and(|user| user.rights.allows_all_keys(KeyAccess::Read))
     {
-        true => Ok(()),
-        false => {
-            Err(format!("ERR {option} option of SORT denied due to insufficient ACL permissions.").into())
-        }
+        Ok(())
+    } else {
+        Err(format!("ERR {option} option of SORT denied due to insufficient ACL permissions.").into())
     }
 }

@@ -75,7 +75,9 @@ fn zincrby(call: &mut Call<'_>) -> Outcome {
 }
 
 fn add(call: &Call<'_>, increments: bool) -> Outcome {
-    let (mut options, mut first, end) = (AddOptions::default(), 2, call.arguments.len());
+    let mut options = AddOptions::default();
+    let mut first = 2;
+    let end = call.arguments.len();
     options.increments = increments;
     while first < end {
         let flags = [
@@ -89,7 +91,8 @@ fn add(call: &Call<'_>, increments: bool) -> Outcome {
         let Some((_, flag)) = flags.into_iter().find(|(word, _)| call.is(first, word)) else {
             break;
         };
-        (*flag, first) = (true, first + 1);
+        *flag = true;
+        first += 1;
     }
     if first == end || !(end - first).is_multiple_of(2) {
         return Err(SYNTAX.into());
@@ -246,13 +249,19 @@ fn zrevrangebylex(call: &mut Call<'_>) -> Outcome {
 
 /// Runs a variant of ZRANGE. `implied` holds the options that the command's name determines.
 fn range(call: &Call<'_>, implied: Option<(Bounds, Direction)>, stores: bool) -> Outcome {
-    let ((mut bounds, mut direction), first) = (implied.unzip(), 2 + usize::from(stores));
-    let (mut with_scores, mut offset, mut count, mut at) = (false, 0, -1, first + 2);
+    let (mut bounds, mut direction) = implied.unzip();
+    let first = 2 + usize::from(stores);
+    let mut with_scores = false;
+    let mut offset = 0;
+    let mut count = -1;
+    let mut at = first + 2;
     while at < call.arguments.len() {
         if !stores && call.is(at, "withscores") {
             with_scores = true;
         } else if at + 2 < call.arguments.len() && call.is(at, "limit") {
-            (offset, count, at) = (call.integer(at + 1)?, call.integer(at + 2)?, at + 2);
+            offset = call.integer(at + 1)?;
+            count = call.integer(at + 2)?;
+            at += 2;
         } else if direction.is_none() && call.is(at, "rev") {
             direction = Some(Backward);
         } else if bounds.is_none() {
@@ -262,7 +271,8 @@ fn range(call: &Call<'_>, implied: Option<(Bounds, Direction)>, stores: bool) ->
         }
         at += 1;
     }
-    let (bounds, direction) = (bounds.unwrap_or(Bounds::Ranks), direction.unwrap_or(Forward));
+    let bounds = bounds.unwrap_or(Bounds::Ranks);
+    let direction = direction.unwrap_or(Forward);
     if count != -1 && bounds == Bounds::Ranks {
         return Err(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX".into(),
@@ -271,9 +281,10 @@ fn range(call: &Call<'_>, implied: Option<(Bounds, Direction)>, stores: bool) ->
         return Err("ERR syntax error, WITHSCORES not supported in combination with BYLEX".into());
     }
     let selection = Selection {
-        window: match direction == Backward && bounds != Bounds::Ranks {
-            true => window(call, bounds, first + 1, first)?,
-            false => window(call, bounds, first, first + 1)?,
+        window: if direction == Backward && bounds != Bounds::Ranks {
+            window(call, bounds, first + 1, first)?
+        } else {
+            window(call, bounds, first, first + 1)?
         },
         direction,
         // A negative offset skips all members, and a negative count is no limit.
@@ -289,7 +300,8 @@ fn range(call: &Call<'_>, implied: Option<(Bounds, Direction)>, stores: bool) ->
 
 /// Parses the arguments at the indexes `min` and `max` as the bounds of a window.
 fn window<'a>(call: &Call<'a>, bounds: Bounds, min: usize, max: usize) -> Result<Window<'a>, Refused> {
-    let (low, high) = (call.argument(min), call.argument(max));
+    let low = call.argument(min);
+    let high = call.argument(max);
     Ok(match bounds {
         Bounds::Ranks => Window::Ranks(call.integer(min)?, call.integer(max)?),
         Bounds::Scores => Window::Scores(score_bound(low)?, score_bound(high)?),

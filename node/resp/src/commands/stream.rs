@@ -89,19 +89,24 @@ impl TrimOptions {
 }
 
 fn xadd(call: &mut Call<'_>) -> Outcome {
-    let (mut options, mut creates, mut id, mut at) = (TrimOptions::default(), true, None, 2);
+    let mut options = TrimOptions::default();
+    let mut creates = true;
+    let mut id = None;
+    let mut at = 2;
     while id.is_none() && at < call.arguments.len() {
         if let Some(next) = options.parse(call, at)? {
             at = next;
             continue;
         }
-        match call.is(at, "nomkstream") {
-            true => creates = false,
-            false => id = Some(new_id(call.argument(at))?),
+        if call.is(at, "nomkstream") {
+            creates = false;
+        } else {
+            id = Some(new_id(call.argument(at))?);
         }
         at += 1;
     }
-    let (trim, fields) = (options.finish(false)?, call.rest(at));
+    let trim = options.finish(false)?;
+    let fields = call.rest(at);
     match id.filter(|_| !fields.is_empty() && fields.len().is_multiple_of(2)) {
         None => Err(wrong_arity(call.spec.name)),
         Some(NewId::Exactly(Id::MIN)) => Err("ERR The ID specified in XADD must be greater than 0-0".into()),
@@ -153,7 +158,9 @@ fn xrange(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xsetid(call: &mut Call<'_>) -> Outcome {
-    let (last, mut added, mut max_deleted) = (strict_id(call.argument(2))?, None, Id::MIN);
+    let last = strict_id(call.argument(2))?;
+    let mut added = None;
+    let mut max_deleted = Id::MIN;
     for at in (3..call.arguments.len()).step_by(2) {
         let has_value = at + 1 < call.arguments.len();
         if has_value && call.is(at, "entriesadded") {
@@ -178,7 +185,8 @@ fn xsetid(call: &mut Call<'_>) -> Outcome {
 }
 
 fn xtrim(call: &mut Call<'_>) -> Outcome {
-    let (mut options, mut at) = (TrimOptions::default(), 2);
+    let mut options = TrimOptions::default();
+    let mut at = 2;
     while at < call.arguments.len() {
         at = options.parse(call, at)?.ok_or(SYNTAX)?;
     }

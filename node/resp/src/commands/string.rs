@@ -42,7 +42,8 @@ fn get(call: &mut Call<'_>) -> Outcome {
 }
 
 fn set(call: &mut Call<'_>) -> Outcome {
-    let (key, value) = (call.argument(1), call.argument(2));
+    let key = call.argument(1);
+    let value = call.argument(2);
     if call.arguments.len() == 3 {
         return call.write(
             StringCommand::Put {
@@ -58,7 +59,8 @@ fn set(call: &mut Call<'_>) -> Outcome {
 }
 
 fn setnx(call: &mut Call<'_>) -> Outcome {
-    let (key, value) = (Slice(call.argument(1)), Slice(call.argument(2)));
+    let key = Slice(call.argument(1));
+    let value = Slice(call.argument(2));
     let condition = Condition::Absent;
     let command = StringCommand::Set {
         key,
@@ -122,14 +124,16 @@ fn mget(call: &mut Call<'_>) -> Outcome {
 /// of keys that exist.
 pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
     let value_bytes_max = call.node.options.value_bytes_max.min(RESERVED_VALUE_BYTES_MAX);
-    let (is_atomic, layout) = (call.is_atomic(), call.node.service.layout());
-    let groups = match is_atomic {
-        true => [(
+    let is_atomic = call.is_atomic();
+    let layout = call.node.service.layout();
+    let groups = if is_atomic {
+        [(
             call.node.service.group_of(call.argument(1)),
             (1..call.arguments.len()).collect(),
         )]
-        .into(),
-        false => call.keys_by_group(),
+        .into()
+    } else {
+        call.keys_by_group()
     };
     let reading = MultiKeyRead::new(&call.arguments, groups, layout, values, value_bytes_max);
     let part = |(key, query)| match call.encoded_part(key, Kind::Read, query)? {
@@ -188,12 +192,14 @@ fn add(call: &Call<'_>, delta: i64) -> Outcome {
 }
 
 fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
-    let (key, delta) = (Slice(call.argument(1)), Slice(call.argument(2)));
+    let key = Slice(call.argument(1));
+    let delta = Slice(call.argument(2));
     call.write(StringCommand::AddFloat { key, delta }, Shape::Plain)
 }
 
 fn append(call: &mut Call<'_>) -> Outcome {
-    let (key, value) = (Slice(call.argument(1)), Slice(call.argument(2)));
+    let key = Slice(call.argument(1));
+    let value = Slice(call.argument(2));
     let bytes_max = call.node.options.value_bytes_max as u64;
     call.write(
         StringCommand::Append {
@@ -211,12 +217,15 @@ fn strlen(call: &mut Call<'_>) -> Outcome {
 }
 
 fn getrange(call: &mut Call<'_>) -> Outcome {
-    let (key, start, end) = (Slice(call.argument(1)), call.integer(2)?, call.integer(3)?);
+    let key = Slice(call.argument(1));
+    let start = call.integer(2)?;
+    let end = call.integer(3)?;
     call.read(&Query::Range { key, start, end }, Shape::Plain)
 }
 
 fn setrange(call: &mut Call<'_>) -> Outcome {
-    let (key, value) = (Slice(call.argument(1)), Slice(call.argument(3)));
+    let key = Slice(call.argument(1));
+    let value = Slice(call.argument(3));
     let offset = u64::try_from(call.integer(2)?).map_err(|_| Refused::from("ERR offset is out of range"))?;
     let bytes_max = call.node.options.value_bytes_max as u64;
     call.write(

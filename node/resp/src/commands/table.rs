@@ -130,7 +130,8 @@ fn named_commands(call: &Call<'_>) -> Result<Vec<Option<usize>>, Refused> {
 
 /// Returns the bytes that `write` produces in the protocol of the connection.
 fn encoded(call: &Call<'_>, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
-    let (out, protocol) = (&mut BytesMut::new(), call.session.protocol);
+    let out = &mut BytesMut::new();
+    let protocol = call.session.protocol;
     write(&mut Reply { out, protocol });
     out.to_vec()
 }
@@ -252,7 +253,8 @@ fn acl_cat(call: &mut Call<'_>) -> Outcome {
 
 /// Executes ACL DRYRUN, which checks a command as if the user ran it in the caller's database.
 fn acl_dryrun(call: &mut Call<'_>) -> Outcome {
-    let (policy, arguments) = (call.node.options.guard.policy(), call.arguments.from(3));
+    let policy = call.node.options.guard.policy();
+    let arguments = call.arguments.from(3);
     let user = users::text_at(call, 2).and_then(|name| policy.user(name));
     let user = user.ok_or_else(|| Refused::quoting("ERR User '", call.argument(2), "' not found"))?;
     let unknown = || Refused::quoting("ERR Command '", arguments.get(0), "' not found");

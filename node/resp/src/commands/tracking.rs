@@ -22,7 +22,8 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
         call.reply().ok();
         return Ok(None);
     }
-    let (notifier, client) = (&call.node.notifier, &call.session.client);
+    let notifier = &call.node.notifier;
+    let client = &call.session.client;
     if call.session.tracking.is_some_and(|mode| mode != options.mode) {
         return Err("ERR You can't switch the mode before disabling tracking for this client".into());
     } else if options.mode != Mode::Broadcast && !options.prefixes.is_empty() {
@@ -43,7 +44,8 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
 }
 
 fn parse(call: &Call<'_>) -> Result<TrackingOptions, Refused> {
-    let (mut options, mut places) = (TrackingOptions::default(), 3..call.arguments.len());
+    let mut options = TrackingOptions::default();
+    let mut places = 3..call.arguments.len();
     check_count("arguments", places.len(), 4 * TRACKED_PREFIXES_MAX)?;
     while let Some(at) = places.next() {
         if call.is(at, "redirect") {
@@ -80,7 +82,8 @@ pub(super) fn stop(call: &mut Call<'_>) {
 /// Replies OK once the nodes record the notices that the command has asked for. A transaction does not wait
 /// for that.
 pub(super) fn reply_when_settled(call: &mut Call<'_>) -> Option<Work> {
-    let (id, protocol) = (call.session.client.id, call.session.protocol);
+    let id = call.session.client.id;
+    let protocol = call.session.protocol;
     // Only tests and fuzz targets run a session without a runtime.
     if call.is_queued || tokio::runtime::Handle::try_current().is_err() {
         call.node.notifier.trackers.confirm(id);
@@ -134,7 +137,8 @@ pub(super) fn getredir(call: &mut Call<'_>) {
 
 pub(super) fn info(call: &mut Call<'_>) {
     let options = call.node.notifier.trackers.options(call.session.client.id);
-    let (redirect, options) = (redirect_id(options.as_ref()), options.unwrap_or_default());
+    let redirect = redirect_id(options.as_ref());
+    let options = options.unwrap_or_default();
     let flags = [
         Some(if redirect < 0 { "off" } else { "on" }),
         MODES

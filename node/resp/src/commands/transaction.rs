@@ -83,7 +83,8 @@ fn watch(call: &mut Call<'_>) -> Outcome {
             format!("ERR too many watched keys: the limit is {WATCHED_MAX}; run UNWATCH first").into(),
         );
     }
-    let (mut watches, mut parts) = (Vec::new(), Vec::new());
+    let mut watches = Vec::new();
+    let mut parts = Vec::new();
     for places in call.keys_by_group().values() {
         let keys = call.slices(places);
         watches.push(Arc::new(Watch::new(&keys)));
@@ -194,7 +195,8 @@ fn prepare<'w>(
         if exec.has_separate() {
             return Err(MIXED.into());
         }
-        let (client, protocol) = (call.session.client.id, call.session.protocol);
+        let client = call.session.client.id;
+        let protocol = call.session.protocol;
         return Ok((
             exec,
             Some(move |exec| exec_program::task(exec, actions, &watched, client, protocol)),

@@ -111,7 +111,8 @@ fn delete_users(call: &mut Call<'_>) -> Result<(), Refused> {
 /// `edit_error`.
 fn start_edit(call: &mut Call<'_>, edit: Edit, write_success: fn(&mut Reply<'_>, &Applied)) {
     let result = Arc::new(OnceLock::new());
-    let (shared, wake) = (result.clone(), call.session.client.wake.clone());
+    let shared = result.clone();
+    let wake = call.session.client.wake.clone();
     let done = Box::new(move |outcome| {
         shared.get_or_init(|| outcome);
         wake.notify_one();

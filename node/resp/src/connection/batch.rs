@@ -19,9 +19,11 @@ use multiraft::{Outcome, Refusal};
 
 /// Returns how many of the first `requests` fit into one batch. `usual` is the expected size of one answer in bytes.
 pub(super) fn length(requests: &[QueuedRequest], usual: usize) -> usize {
-    let (mut bytes, mut typed_reads) = (0_usize, 0);
+    let mut bytes = 0_usize;
+    let mut typed_reads = 0;
     let fits = |next: &&QueuedRequest| {
-        let (claim, first) = (&next.claim, &requests[0].claim);
+        let claim = &next.claim;
+        let first = &requests[0].claim;
         let is_alike = (claim.group, claim.kind) == (first.group, first.kind);
         if !is_alike || !next.joins || !matches!(claim.keys, Keys::One(_)) {
             return false;
@@ -46,7 +48,8 @@ pub(super) fn request(members: &[QueuedRequest]) -> Request {
         }
         Kind::Write => joined_command(members),
     };
-    let (group, commands) = (members[0].claim.group, members.len() as u64);
+    let group = members[0].claim.group;
+    let commands = members.len() as u64;
     Request {
         target: Target::Batch { group, commands },
         kind,

@@ -290,7 +290,8 @@ impl GroupOrder {
         for read in self.reads.iter_mut().skip_while(|read| read.number != number) {
             if matches!(read.progress, Progress::Parked(_)) {
                 read.progress = Progress::Early;
-                (self.parked, self.early) = (self.parked - 1, self.early + 1);
+                self.parked -= 1;
+                self.early += 1;
                 bytes += read.answer_bytes;
             }
         }
@@ -368,12 +369,11 @@ impl GroupOrder {
                 .min(JOINED_ANSWER_BYTES_MAX / (usual + ANSWER_FRAME_BYTES)),
         );
         if joined > 1 {
-            return match self.is_idle() {
-                true => {
-                    self.several = true;
-                    ReadyRequests::Joined(self.waiting.drain(..joined).collect())
-                }
-                false => ReadyRequests::Single(Vec::new()),
+            return if self.is_idle() {
+                self.several = true;
+                ReadyRequests::Joined(self.waiting.drain(..joined).collect())
+            } else {
+                ReadyRequests::Single(Vec::new())
             };
         }
         let mut ready = Vec::new();
@@ -388,7 +388,9 @@ impl GroupOrder {
     /// Returns how many requests at the front of the queue can be combined into one command. Returns 0 if
     /// they are all reads, because reads can be sent concurrently and need no log entry.
     fn joinable(&self, count_max: usize) -> usize {
-        let (mut count, mut bytes, mut writes) = (0, 0, false);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut writes = false;
         for next in self.waiting.iter().take(count_max) {
             bytes = usize::saturating_add(bytes, next.claim.weight);
             if !next.joins || bytes > JOINED_BYTES_MAX {
@@ -436,7 +438,8 @@ impl JoinLimit {
 
     /// Halves the limit, because `members` were too much for one request. Returns them for the next attempt.
     fn on_excess(&mut self, members: Vec<QueuedRequest>) -> Vec<QueuedRequest> {
-        (self.count, self.pending) = ((members.len() / 2).max(2), FITTING_JOINS_MIN);
+        self.count = (members.len() / 2).max(2);
+        self.pending = FITTING_JOINS_MIN;
         match members.len() {
             ..=2 => separated(members),
             _ => members,
@@ -488,7 +491,8 @@ impl JoinedRequests {
     /// one of the keys has moved to another group, the whole request has no effect, and its members are then
     /// routed individually. The service therefore never divides it, even if a member must be atomic.
     pub(crate) fn request(&self) -> Request {
-        let (group, commands) = (self.claim.group, self.members.len() as u64);
+        let group = self.claim.group;
+        let commands = self.members.len() as u64;
         Request {
             target: match self.recalled {
                 0 => Target::Group(group),
@@ -559,13 +563,13 @@ impl JoinedRequests {
         let last_write = self.members.iter().rposition(|member| !is_read(member));
         let mut members = self.members;
         let again = members.split_off(last_write.map_or(0, |at| at + 1));
-        let answered = members
-            .into_iter()
-            .zip(outcomes)
-            .map(|(member, outcome)| match is_read(&member) {
-                true => (member, Outcome::Refused(Refusal::NotLeader(None))),
-                false => (member, outcome),
-            });
+        let answered = members.into_iter().zip(outcomes).map(|(member, outcome)| {
+            if is_read(&member) {
+                (member, Outcome::Refused(Refusal::NotLeader(None)))
+            } else {
+                (member, outcome)
+            }
+        });
         (answered.collect(), separated(again))
     }
 }

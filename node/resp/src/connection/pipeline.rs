@@ -259,9 +259,10 @@ impl Pipeline {
     /// Requests in flight are counted at the size of recent answers. Few answers reach their maximum size, so
     /// counting the maximum would make other connections wait needlessly. Only the first requests count in full.
     pub(crate) fn settle(&mut self, input: usize, output: usize) {
-        let coming = match self.has_usual {
-            true => self.expected.min(self.under_way * self.usual),
-            false => self.expected,
+        let coming = if self.has_usual {
+            self.expected.min(self.under_way * self.usual)
+        } else {
+            self.expected
         };
         let parked: usize = self.orders.values().map(GroupOrder::parked_bytes).sum();
         let held = self.kept + parked + output;
@@ -388,7 +389,8 @@ impl Pipeline {
 
     /// Returns the task that runs `part` as a program.
     fn program(&self, format: ReplyFormat, part: Part) -> Task {
-        let (origin, request) = (self.origin(format, true), self.request(part));
+        let origin = self.origin(format, true);
+        let request = self.request(part);
         Task::new(Class::Program, request.payload.len(), move |node, ticket| {
             node.runner.submit(dispatch::job(&origin, request, ticket));
         })
@@ -424,7 +426,8 @@ impl Pipeline {
     }
 
     fn start(&mut self, held: HeldCommand, lane: Lane) {
-        (self.layout, self.lane) = (held.layout, lane);
+        self.layout = held.layout;
+        self.lane = lane;
         match held.start {
             Start::Request(part) => self.send(held.number, part),
             Start::Requests(parts) => self.send_all(held.number, parts),
@@ -432,7 +435,8 @@ impl Pipeline {
                 self.tasks += 1;
                 self.task_class = task.class;
                 self.under_way += 1;
-                let (sink, number) = (self.sink.clone(), held.number);
+                let sink = self.sink.clone();
+                let number = held.number;
                 (task.start)(&self.node, Ticket { sink, number });
             }
         }
@@ -521,7 +525,8 @@ impl Pipeline {
                 None => self.leave(number, &claim),
                 Some(_) if !self.slots[at].is_complete() => self.order(claim.group).linger(number),
                 Some((reading, claims)) => {
-                    let (is_repeated, claims) = (reading.is_repeated(), claims.to_vec());
+                    let is_repeated = reading.is_repeated();
+                    let claims = claims.to_vec();
                     self.leave_all(first_of(number), &claims, is_repeated);
                 }
             },
@@ -727,7 +732,8 @@ impl Pipeline {
             ReadyRequests::Joined(members) => {
                 let number = members[0].number;
                 let joined = JoinedRequests::new(members, recalled);
-                let (request, claim) = (joined.request(), joined.claim);
+                let request = joined.request();
+                let claim = joined.claim;
                 self.joined.insert(number, joined);
                 self.submit(QueuedRequest {
                     number,

@@ -188,9 +188,10 @@ impl Session {
             + watched.map(|key| key.len() + WATCHED_KEY_BYTES).sum::<usize>()
             + self.pipeline.request_bytes();
         self.pipeline.settle(held, self.out_sent + self.out.len());
-        self.memory = match held >= CONNECTION_BYTES_MIN && self.node.room.input.is_full() {
-            true => CommandMemory::Exhausted,
-            false => CommandMemory::Available,
+        self.memory = if held >= CONNECTION_BYTES_MIN && self.node.room.input.is_full() {
+            CommandMemory::Exhausted
+        } else {
+            CommandMemory::Available
         };
         let continues_transaction = self.turn.is_some() && self.transaction_bytes() >= CONNECTION_BYTES_MIN;
         if self.memory == CommandMemory::Exhausted && (continues_transaction || self.needs_turn()) {
@@ -299,9 +300,10 @@ impl Session {
         }
         let length = self.input.len();
         // A client can announce a long argument without sending it, so its length is believed only up to a limit.
-        let wanted = match is_node_full && self.turn.is_none() {
-            true => READ_BYTES,
-            false => READ_BYTES + self.decoder.wanted(length).min(CONNECTION_BYTES_MIN),
+        let wanted = if is_node_full && self.turn.is_none() {
+            READ_BYTES
+        } else {
+            READ_BYTES + self.decoder.wanted(length).min(CONNECTION_BYTES_MIN)
         };
         if !self.input.try_reclaim(READ_BYTES) {
             self.move_input(length + wanted.max(length / 2));
@@ -322,7 +324,8 @@ impl Session {
     fn move_input(&mut self, capacity: usize) {
         let mut input = BytesMut::with_capacity(capacity);
         input.extend_from_slice(&self.input);
-        (self.input, self.input_allocated) = (input, capacity);
+        self.input = input;
+        self.input_allocated = capacity;
     }
 
     /// Passes the outcome of request `number` to the pipeline.
@@ -483,7 +486,8 @@ impl Session {
         self.out_sent += bytes;
         self.pipeline.note_read(bytes);
         if self.out_sent + self.out.capacity() > KEPT_OUTPUT_BYTES && self.out.len() <= self.out_sent / 4 {
-            (self.out, self.out_sent) = (BytesMut::from(&self.out[..]), 0);
+            self.out = BytesMut::from(&self.out[..]);
+            self.out_sent = 0;
         } else if self.out.is_empty() {
             self.out_sent = 0;
         }
@@ -629,9 +633,10 @@ fn find_command(name: &[u8], previous: Option<usize>) -> Option<usize> {
 
 /// Takes the reply out of `scratch`, which keeps its allocation only if that is small.
 fn take_reply(scratch: &mut BytesMut) -> Bytes {
-    match scratch.capacity() > KEPT_BUFFER_BYTES {
-        true => Bytes::copy_from_slice(&std::mem::take(scratch)),
-        false => scratch.split().freeze(),
+    if scratch.capacity() > KEPT_BUFFER_BYTES {
+        Bytes::copy_from_slice(&std::mem::take(scratch))
+    } else {
+        scratch.split().freeze()
     }
 }
 
@@ -665,20 +670,24 @@ fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId
     let checked = check(call, id);
     // As in Redis, a malformed command aborts the transaction even if it would not have been queued.
     let spoils = is_queued || checked.is_err();
-    let outcome = checked.and_then(|()| match is_queued && id.is_some() {
-        true => queue(call, handler),
-        false => call.run(handler),
+    let outcome = checked.and_then(|()| {
+        if is_queued && id.is_some() {
+            queue(call, handler)
+        } else {
+            call.run(handler)
+        }
     });
     // A change of subscriptions has one short reply for each name.
     let is_too_long =
         call.out.len() - start > GATHERED_BYTES_MAX && !pubsub::changes_subscriptions(call.spec);
-    let outcome = match is_too_long {
-        true => Err(format!(
+    let outcome = if is_too_long {
+        Err(format!(
             "ERR the reply would be too long: the limit is {} MiB",
             GATHERED_BYTES_MAX >> 20
         )
-        .into()),
-        false => outcome,
+        .into())
+    } else {
+        outcome
     };
     outcome.unwrap_or_else(|refused| {
         call.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
@@ -748,7 +757,8 @@ fn unknown_command(call: &mut Call<'_>) -> call::Outcome {
 /// Performs the checks that apply to every command: arity, the user's rights, the selected database, and the
 /// lengths of keys and values.
 fn check(call: &mut Call<'_>, id: Option<CommandId>) -> Result<(), Refused> {
-    let (spec, count) = (call.spec, call.arguments.len());
+    let spec = call.spec;
+    let count = call.arguments.len();
     if !spec.takes(count) {
         return Err(wrong_arity(spec.name));
     }

@@ -143,9 +143,10 @@ fn read_once(socket: &TcpStream, room: usize, read: impl FnOnce() -> io::Result<
     let mut count = 0;
     let result = socket.try_io(Interest::READABLE, || {
         count = read()?;
-        match (1..room).contains(&count) {
-            true => Err(ErrorKind::WouldBlock.into()),
-            false => Ok(count),
+        if (1..room).contains(&count) {
+            Err(ErrorKind::WouldBlock.into())
+        } else {
+            Ok(count)
         }
     });
     if count > 0 { Ok(count) } else { result }

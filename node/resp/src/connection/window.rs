@@ -199,7 +199,8 @@ impl Window {
         };
         let now = now();
         self.measured = Some(now);
-        let (took, most) = (now - round.began, round.weight * GROWTH_MAX);
+        let took = now - round.began;
+        let most = round.weight * GROWTH_MAX;
         if round.trouble == Trouble::Unavailable {
             // The commands for healthy ranges wait behind those that time out, so a small window would make them crawl.
             self.size = self.size.max(most.min(self.unit * UNAVAILABLE_COMMANDS_MAX));
@@ -256,11 +257,15 @@ mod tests {
 
         /// Returns the longest time that a command has waited for its answer, and the duration of the import.
         fn run(self) -> (Duration, Duration) {
-            let (workload, began) = (Arc::new(Workload::default()), Instant::now());
+            let workload = Arc::new(Workload::default());
+            let began = Instant::now();
             let connect = |_| (Windows::new(TIMEOUT, WorkloadShare::new(workload.clone())), 0);
             let mut connections: Vec<(Windows, u64)> = (0..self.connections).map(connect).collect();
-            let (mut now, mut free_at, mut longest) = (began, began, Duration::ZERO);
-            let (mut answers, mut ready) = (VecDeque::new(), 0..self.connections);
+            let mut now = began;
+            let mut free_at = began;
+            let mut longest = Duration::ZERO;
+            let mut answers = VecDeque::new();
+            let mut ready = 0..self.connections;
             loop {
                 for at in ready {
                     let (windows, next) = &mut connections[at];

@@ -291,7 +291,8 @@ impl ScanStep {
     /// Returns the request for the page at `start`. A position outside the database, which comes from a
     /// restart or from another database's cursor, is moved into it. The keys before the pattern's bounds are skipped.
     fn part(&mut self, start: &Bytes, service: &dyn Service) -> Part {
-        let (database, (first, _)) = (self.visibility.database, self.filter.bounds());
+        let database = self.visibility.database;
+        let (first, _) = self.filter.bounds();
         let start = start.max(&first);
         let start = self.visibility.resume(start).or_else(|| database.resume(start));
         let start = start.unwrap_or_else(|| database.start().max(first));

@@ -61,9 +61,10 @@ impl Draw {
             self.keys = page.rows.into_iter().map(|(key, _)| key).collect();
             self.jumps -= 1;
             let is_here = self.range.end.as_ref().is_none_or(|end| start < *end);
-            return match self.jumps > 0 && page.next.is_some() && is_here {
-                true => NextAction::More(scan_part(&self.range, database, &start, &Filter::default(), KEYS)),
-                false => NextAction::Done,
+            return if self.jumps > 0 && page.next.is_some() && is_here {
+                NextAction::More(scan_part(&self.range, database, &start, &Filter::default(), KEYS))
+            } else {
+                NextAction::Done
             };
         }
         let start = match page.next {

@@ -145,9 +145,10 @@ impl Exec {
 
     /// Ends the EXEC because a stage has failed before the atomic part took effect.
     fn reject(&mut self, error: Refused) {
-        self.abort = Some(match self.has_flushed {
-            true => Abort::Unknown(FLUSHED_ONLY.into()),
-            false => Abort::Rejected(error),
+        self.abort = Some(if self.has_flushed {
+            Abort::Unknown(FLUSHED_ONLY.into())
+        } else {
+            Abort::Rejected(error)
         });
     }
 

@@ -72,7 +72,8 @@ impl Flush {
 impl Progress {
     fn begin_step(&mut self) -> Part {
         self.after_delete = None;
-        let (start, end) = (Slice(&self.range.start), self.range.end.as_deref().map(Slice));
+        let start = Slice(&self.range.start);
+        let end = self.range.end.as_deref().map(Slice);
         let Some(next) = &self.next else {
             return self.write(
                 &self.range.start,

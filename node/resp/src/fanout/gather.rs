@@ -187,7 +187,8 @@ impl Gather {
             other => return self.miss(part, other),
         };
         self.heard = Instant::now();
-        let (size, answer) = (bytes.len(), Answer::decode(bytes));
+        let size = bytes.len();
+        let answer = Answer::decode(bytes);
         self.bytes += match (self.join.restriction(), &answer) {
             (Some(visibility), Some(Answer::Page(page))) => {
                 visibility.shown(page).into_iter().map(row_bytes).sum()

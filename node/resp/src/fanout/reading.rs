@@ -381,7 +381,8 @@ impl MultiKeyRead {
         let left = &course.todo[course.done..];
         let first = course.name(left[0]);
         let values = self.values && course.pass != Pass::Check;
-        let (mut bytes, mut keys) = (0, Vec::with_capacity(left.len().min(LOOKED_KEYS_MAX)));
+        let mut bytes = 0;
+        let mut keys = Vec::with_capacity(left.len().min(LOOKED_KEYS_MAX));
         for name in left.iter().take(LOOKED_KEYS_MAX).map(|key| course.name(*key)) {
             if bytes > LOOK_NAMES_BYTES_MAX {
                 break;
@@ -416,7 +417,8 @@ impl MultiKeyRead {
     /// Frees the values read so far.
     pub(crate) fn forget(&mut self) {
         self.courses.iter_mut().for_each(|course| course.keys.clear());
-        (self.kept_bytes, self.reply_bytes) = (0, 0);
+        self.kept_bytes = 0;
+        self.reply_bytes = 0;
     }
 
     /// Returns the number of the command's keys that were not found, and the number that were.
@@ -460,9 +462,10 @@ impl MultiKeyRead {
 /// Returns a query for all `keys` at once. It reads their values if `values` is set, and only their versions
 /// otherwise.
 fn whole(keys: Vec<Slice<'_>>, values: bool) -> Bytes {
-    match values {
-        true => Query::GetMany { keys }.encode(),
-        false => Query::Versions { keys }.encode(),
+    if values {
+        Query::GetMany { keys }.encode()
+    } else {
+        Query::Versions { keys }.encode()
     }
 }
 
@@ -568,7 +571,8 @@ impl FoundValue {
             }),
             Pass::Read if values => {
                 let record = Record::decode(bytes)?;
-                let (version, value) = (record.version, (!record.is_collection).then_some(record.value));
+                let version = record.version;
+                let value = (!record.is_collection).then_some(record.value);
                 Some(FoundValue { version, value })
             }
             _ => {

@@ -21,7 +21,8 @@ pub(crate) struct Setting {
 impl Setting {
     /// Returns `letters` in the form that CONFIG GET shows, or `None` if one is not supported.
     pub(crate) fn normalize(letters: &str) -> Option<String> {
-        let (letters, known) = (letters.replace('A', ALL_CLASSES), format!("{ALL_CLASSES}nKE"));
+        let letters = letters.replace('A', ALL_CLASSES);
+        let known = format!("{ALL_CLASSES}nKE");
         let ordered: String = known.chars().filter(|letter| letters.contains(*letter)).collect();
         letters
             .chars()
@@ -30,14 +31,14 @@ impl Setting {
     }
 
     pub(super) fn topics(&self) -> Topics {
-        match self.letters.contains(['K', 'E']) {
-            true => self
-                .letters
+        if self.letters.contains(['K', 'E']) {
+            self.letters
                 .replace('A', ALL_CLASSES)
                 .chars()
                 .map(Topics::of_class)
-                .fold(Topics::NONE, Topics::with),
-            false => Topics::NONE,
+                .fold(Topics::NONE, Topics::with)
+        } else {
+            Topics::NONE
         }
     }
 }

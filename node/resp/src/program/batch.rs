@@ -310,7 +310,8 @@ impl Batch<'_> {
         let started = Instant::now();
         remote.begin_running();
         for at in 0..self.jobs.len() {
-            let (job, now) = (&mut self.jobs[at].job, Instant::now());
+            let job = &mut self.jobs[at].job;
+            let now = Instant::now();
             let waited = remote.waited.get();
             let is_late = now > started + waited + BATCH_TIME_SOFT || waited > BATCH_WAIT_SOFT;
             if remote.has_failed() {
@@ -406,9 +407,10 @@ impl Batch<'_> {
                     fault => fault,
                 });
         }
-        match is_one_moment || remote.has_versions(&versions) {
-            true => Ok(()),
-            false => Err(remote.fault.take().unwrap_or(Fault::Changed)),
+        if is_one_moment || remote.has_versions(&versions) {
+            Ok(())
+        } else {
+            Err(remote.fault.take().unwrap_or(Fault::Changed))
         }
     }
 
@@ -436,7 +438,8 @@ impl Batch<'_> {
             .filter(|delay| *delay < timeout)
             .map(|delay| now + delay);
         let substitute = wanted_until.map(|_| {
-            let (key, version) = (Slice(&key), Some(u64::MAX));
+            let key = Slice(&key);
+            let version = Some(u64::MAX);
             Install::of_checks(vec![Watched { key, version }])
         });
         let request = Request {

@@ -138,8 +138,10 @@ impl Queue {
         if !self.has_waiting() {
             return None;
         }
-        let (mut jobs, mut claim) = (Vec::new(), Claim::new());
-        let (mut passed, mut passed_claim) = (Vec::new(), Claim::new());
+        let mut jobs = Vec::new();
+        let mut claim = Claim::new();
+        let mut passed = Vec::new();
+        let mut passed_claim = Claim::new();
         while jobs.len() < BATCH_PROGRAMS_MAX && (jobs.is_empty() || passed.len() < PROGRAMS_EXAMINED_MAX) {
             let Some(entry) = self.waiting.pop_front() else {
                 break;

@@ -219,7 +219,8 @@ impl<'s> RemoteRows<'s> {
     }
 
     fn wait_for_read(&self, target: Target, payload: Bytes, yields_after: Duration) -> Option<Outcome> {
-        let (deadline, patience) = (self.deadline(), self.timing.patience);
+        let deadline = self.deadline();
+        let patience = self.timing.patience;
         let sent = Instant::now();
         if self.has_failed() {
             return None;
@@ -289,7 +290,8 @@ impl<'s> RemoteRows<'s> {
 
     /// Ends the attempt if a fetched key has changed. The ranges are read one after the other, so success proves nothing.
     pub(super) fn check_versions(&self, workspace: &Workspace<'_>) {
-        let ((checked, due), reads) = (self.checked.get(), self.head_reads.get());
+        let (checked, due) = self.checked.get();
+        let reads = self.head_reads.get();
         if checked == reads || (reads == 1 && self.reservations.is_none()) {
             return;
         }
@@ -342,7 +344,8 @@ impl<'s> RemoteRows<'s> {
                 waits,
             }
         });
-        let (keys, sent) = (together.map(|key| Slice(key)).collect::<Vec<_>>(), Instant::now());
+        let keys = together.map(|key| Slice(key)).collect::<Vec<_>>();
+        let sent = Instant::now();
         if keys.is_empty() {
             return self.fail(Fault::Changed);
         }
@@ -399,19 +402,18 @@ impl Source for RemoteRows<'_> {
         self.keys.borrow_mut().extend(keys.iter().cloned());
         let named = self.keys.borrow().len();
         if self.scout.skips_fetch() {
-            return match named <= self.scout.keys_max(named).min(TRANSACTION_KEYS_MAX) {
-                true => {
-                    let heads: Vec<_> = keys.iter().map(|key| self.scout.stand_in(key)).collect();
-                    self.count(
-                        heads
-                            .iter()
-                            .flat_map(|head| &head.record)
-                            .map(|record| record.value.len())
-                            .sum(),
-                    )
-                    .map(|()| heads)
-                }
-                false => self.fail(Fault::Scouted),
+            return if named <= self.scout.keys_max(named).min(TRANSACTION_KEYS_MAX) {
+                let heads: Vec<_> = keys.iter().map(|key| self.scout.stand_in(key)).collect();
+                self.count(
+                    heads
+                        .iter()
+                        .flat_map(|head| &head.record)
+                        .map(|record| record.value.len())
+                        .sum(),
+                )
+                .map(|()| heads)
+            } else {
+                self.fail(Fault::Scouted)
             };
         }
         let mut heads = Vec::with_capacity(keys.len());
@@ -440,10 +442,8 @@ impl Source for RemoteRows<'_> {
     }
 
     fn stage(&self, piece: Stage<'_>) -> Option<(u64, u64)> {
-        let (target, payload) = (
-            Target::Key(Bytes::copy_from_slice(piece.key.0)),
-            Command::Stage(piece).encode(),
-        );
+        let target = Target::Key(Bytes::copy_from_slice(piece.key.0));
+        let payload = Command::Stage(piece).encode();
         self.extend_deadline();
         while let Some(timeout) = self
             .deadline()

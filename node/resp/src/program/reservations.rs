@@ -104,7 +104,8 @@ impl<'s> Reservations<'s> {
     }
 
     pub(super) fn release(&self) {
-        let (holder, holding) = (self.holder, self.holders.lock().remove(&self.holder));
+        let holder = self.holder;
+        let holding = self.holders.lock().remove(&self.holder);
         for key in holding.iter().flat_map(|holding| holding.groups.values()) {
             send(
                 self.service,

@@ -31,8 +31,10 @@ impl Bits {
                 at
             }
         };
-        let (start, end) = (self.start.unwrap_or(0), self.end.unwrap_or(-1));
-        let (first, last) = (from_end(start), from_end(end).min(length - 1));
+        let start = self.start.unwrap_or(0);
+        let end = self.end.unwrap_or(-1);
+        let first = from_end(start);
+        let last = from_end(end).min(length - 1);
         if first > last {
             return 0..0;
         }
@@ -43,11 +45,14 @@ impl Bits {
 
 fn count(value: &[u8], bits: Range<usize>) -> u32 {
     let is_in = |at: usize| bits.contains(&at);
-    let ones = |at: usize| match is_in(at * 8) && is_in(at * 8 + 7) {
-        true => value[at].count_ones(),
-        false => (at * 8..at * 8 + 8)
-            .filter(|at| is_in(*at) && bit(value, *at))
-            .count() as u32,
+    let ones = |at: usize| {
+        if is_in(at * 8) && is_in(at * 8 + 7) {
+            value[at].count_ones()
+        } else {
+            (at * 8..at * 8 + 8)
+                .filter(|at| is_in(*at) && bit(value, *at))
+                .count() as u32
+        }
     };
     (bits.start / 8..bits.end.div_ceil(8)).map(ones).sum()
 }
@@ -56,10 +61,12 @@ fn find(value: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
     let without = if wanted { 0x00 } else { 0xff };
     let mut at = bits.start;
     while at < bits.end {
-        match value[at / 8] == without {
-            true => at = (at / 8 + 1) * 8,
-            false if bit(value, at) == wanted => return Some(at),
-            false => at += 1,
+        if value[at / 8] == without {
+            at = (at / 8 + 1) * 8;
+        } else if bit(value, at) == wanted {
+            return Some(at);
+        } else {
+            at += 1;
         }
     }
     None

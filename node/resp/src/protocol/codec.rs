@@ -248,7 +248,8 @@ fn more_of_line(length: usize, error: &'static str) -> Result<bool, ProtocolErro
 /// `None` if the quotes are unbalanced. As in a shell, `"..."` supports escape sequences, and `'...'`
 /// supports only `\'`.
 fn split_words(line: &[u8]) -> Option<(Vec<u8>, Vec<Range<usize>>)> {
-    let (mut text, mut ranges) = (Vec::with_capacity(line.len()), Vec::new());
+    let mut text = Vec::with_capacity(line.len());
+    let mut ranges = Vec::new();
     let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {
         let start = text.len();
@@ -336,7 +337,9 @@ mod tests {
     /// Feeds `pieces` to a decoder. Returns the decoded commands, and the error that stopped the decoding, if
     /// any.
     fn feed(pieces: &[&[u8]], trusted: bool) -> (Commands, Option<String>) {
-        let (mut decoder, mut buffer, mut commands) = (Decoder::default(), Vec::new(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut buffer = Vec::new();
+        let mut commands = Vec::new();
         for piece in pieces {
             buffer.extend_from_slice(piece);
             loop {

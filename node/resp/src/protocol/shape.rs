@@ -207,9 +207,10 @@ pub(crate) fn refusal_text(outcome: &Outcome) -> &'static str {
 /// Returns the error text for an answer that this node cannot decode because a newer version produced it. For
 /// a write, the outcome is reported as unknown.
 pub(crate) fn unreadable_text(spec: &Spec) -> &'static str {
-    match spec.flags.contains(&"write") || spec.name == "exec" {
-        true => refusal_text(&Outcome::Unknown),
-        false => "ERR this node cannot decode the range's answer: check that all nodes run the same version",
+    if spec.flags.contains(&"write") || spec.name == "exec" {
+        refusal_text(&Outcome::Unknown)
+    } else {
+        "ERR this node cannot decode the range's answer: check that all nodes run the same version"
     }
 }
 

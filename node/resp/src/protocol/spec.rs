@@ -46,15 +46,17 @@ impl Spec {
 
     /// Returns the indexes of the keys among `arguments`.
     pub(crate) fn key_places(&self, arguments: &Arguments<'_>) -> impl Iterator<Item = usize> + use<> {
-        let ((first, last, step), count) = (self.keys, arguments.len());
+        let (first, last, step) = self.keys;
+        let count = arguments.len();
         let end = match last {
             0 => 0,
             1.. => last as usize + 1,
             ..0 => (count + 1).saturating_sub(last.unsigned_abs() as usize),
         };
-        let movable = match self.has_movable_keys() {
-            true => self.movable_keys(arguments).unwrap_or_default(),
-            false => 0..0,
+        let movable = if self.has_movable_keys() {
+            self.movable_keys(arguments).unwrap_or_default()
+        } else {
+            0..0
         };
         // A HELP subcommand has no key, so it has fewer arguments than `last` implies.
         (first..end.min(count)).step_by(step.max(1)).chain(movable)

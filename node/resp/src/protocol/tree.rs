@@ -54,9 +54,10 @@ pub(crate) fn double_text(number: f64) -> String {
     let (digits, exponent) = scientific.split_once('e').expect("the format has an exponent");
     let exponent: i32 = exponent.parse().expect("an exponent is an integer");
     let trimmed = |text: &str| text.trim_end_matches('0').trim_end_matches('.').to_owned();
-    match (-4..17).contains(&exponent) {
-        true => trimmed(&format!("{number:.*}", (16 - exponent) as usize)),
-        false => format!("{}e{exponent:+03}", trimmed(digits)),
+    if (-4..17).contains(&exponent) {
+        trimmed(&format!("{number:.*}", (16 - exponent) as usize))
+    } else {
+        format!("{}e{exponent:+03}", trimmed(digits))
     }
 }
 

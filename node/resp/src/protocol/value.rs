@@ -60,7 +60,8 @@ pub(crate) fn read_value(rest: &mut &[u8]) -> Option<Value> {
         b'$' => Value::Bulk(take(rest, length()?)?.to_vec()),
         b'=' => {
             let (format, text) = take(rest, length()?)?.split_at_checked(4)?;
-            let (format, text) = (format[..3].to_vec(), text.to_vec());
+            let format = format[..3].to_vec();
+            let text = text.to_vec();
             Value::Verbatim { format, text }
         }
         b'*' => Value::Array(values(rest)?),

@@ -70,7 +70,8 @@ mod tests {
     #[test]
     fn a_flood_of_new_scripts_spares_one_that_is_in_use() {
         let script = |number: usize| Arc::new(Script::new(format!("return {number}").as_bytes()).unwrap());
-        let (mut cache, used) = (Cache::default(), script(0));
+        let mut cache = Cache::default();
+        let used = script(0);
         cache.insert(used.clone(), true);
         let mut evicted = 0;
         for number in 1..3 * CACHED_SCRIPTS_MAX {

@@ -70,7 +70,8 @@ impl Roster {
     }
 
     pub(super) fn begin_round(&mut self, peers: &[NodeId]) {
-        (self.round, self.members) = (self.round + 1, peers.len() + 1);
+        self.round += 1;
+        self.members = peers.len() + 1;
         self.reports
             .retain(|node, _| *node == self.own || peers.contains(node));
     }

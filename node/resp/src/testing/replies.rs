@@ -15,7 +15,8 @@ pub fn read_reply(from: &mut impl BufRead) -> io::Result<Vec<u8>> {
 
 /// Reads a reply as [`read_reply`] does, but rejects the types that `protocol` lacks.
 pub(crate) fn read_reply_in(from: &mut impl BufRead, protocol: Option<Protocol>) -> io::Result<Vec<u8>> {
-    let (mut reply, mut values) = (Vec::new(), 1_u64);
+    let mut reply = Vec::new();
+    let mut values = 1_u64;
     while values > 0 {
         let start = reply.len();
         from.read_until(b'\n', &mut reply)?;

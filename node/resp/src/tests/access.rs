@@ -44,7 +44,8 @@ impl Site {
     }
 
     fn with(guard: Guard, failed_login_delay: Duration) -> Site {
-        let (service, events) = (Arc::new(MemoryService::new(&[b"m"])), Arc::new(Events::default()));
+        let service = Arc::new(MemoryService::new(&[b"m"]));
+        let events = Arc::new(Events::default());
         guard.set_sink(events.clone());
         let options = RespOptions {
             guard: Arc::new(guard),
@@ -151,9 +152,10 @@ fn try_all(site: &Site, is_allowed: impl Fn(CommandId) -> bool) {
                 "-NOPERM this user has no permissions to run the '{}' command\r\n",
                 id.name()
             );
-            match is_allowed(id) || ["auth", "hello", "quit", "reset"].contains(&spec.name) {
-                true => assert!(!reply.starts_with("-NOPERM"), "{line}{reply}"),
-                false => assert_eq!(reply, denial),
+            if is_allowed(id) || ["auth", "hello", "quit", "reset"].contains(&spec.name) {
+                assert!(!reply.starts_with("-NOPERM"), "{line}{reply}");
+            } else {
+                assert_eq!(reply, denial);
             }
         }
     }
@@ -479,7 +481,8 @@ impl Editor for HeldEdits {
 
 #[test]
 fn an_edit_keeps_its_place_in_the_pipeline() {
-    let (site, edits) = (Site::new(), Arc::new(Mutex::new(Vec::new())));
+    let site = Site::new();
+    let edits = Arc::new(Mutex::new(Vec::new()));
     site.node
         .options
         .guard
@@ -594,7 +597,8 @@ fn listings_show_exactly_the_readable_keys() {
 
 /// Returns the keys of a complete SCAN, and checks that each cursor stands for one of the `visible` keys.
 fn scan(site: &Site, rig: &mut Rig, visible: &[String]) -> Vec<String> {
-    let (mut cursor, mut found) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut found = Vec::new();
     loop {
         let (next, keys) = page(&rig.send(&format!("SCAN {cursor} COUNT 3\n")));
         found.extend(keys);
@@ -611,7 +615,8 @@ fn scan(site: &Site, rig: &mut Rig, visible: &[String]) -> Vec<String> {
 
 /// Returns the keys of a complete FLOTILLA.SCAN, and checks that its positions name only `visible` keys.
 fn walk(rig: &mut Rig, visible: &[String]) -> Vec<String> {
-    let (mut start, mut found) = (String::new(), Vec::new());
+    let mut start = String::new();
+    let mut found = Vec::new();
     loop {
         let reply = rig.send(&format!(
             "*5\r\n$13\r\nFLOTILLA.SCAN\r\n${}\r\n{start}\r\n$0\r\n\r\n$5\r\nLIMIT\r\n$1\r\n2\r\n",
@@ -651,7 +656,8 @@ fn channels_need_rights_and_a_subscriber_that_loses_one_is_disconnected() {
     const NO_CHANNEL: &str =
         "-NOPERM this user has no permissions to access one of the channels used as arguments";
     let site = Site::new();
-    let (mut user, mut admin) = (site.login("+@all &news.*"), site.connect());
+    let mut user = site.login("+@all &news.*");
+    let mut admin = site.connect();
     user.expect(&[
         ("PUBLISH news.a other", ":0"),
         ("SPUBLISH other news.a", NO_CHANNEL),

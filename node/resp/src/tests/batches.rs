@@ -89,9 +89,10 @@ fn writes_whose_answer_is_lost_take_effect_once_even_across_a_split() {
     for (input, replies) in cases {
         for (has_run, splits) in [(false, false), (false, true), (true, false), (true, true)] {
             let mut rig = sent(input);
-            match has_run {
-                true => rig.service.lose_answer(0),
-                false => rig.service.refuse(0, Outcome::Unknown),
+            if has_run {
+                rig.service.lose_answer(0);
+            } else {
+                rig.service.refuse(0, Outcome::Unknown);
             }
             if splits {
                 rig.service.split(b"f");

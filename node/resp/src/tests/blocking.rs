@@ -44,7 +44,8 @@ impl Rig {
 
     /// Sends `input`, and returns the `words` of the next replies.
     async fn ask(&mut self, input: &str) -> String {
-        let (mut reply, deadline) = (self.send(input), Instant::now() + TIMEOUT);
+        let mut reply = self.send(input);
+        let deadline = Instant::now() + TIMEOUT;
         while reply.is_empty() {
             assert!(Instant::now() < deadline, "there is no reply");
             settle().await;

@@ -19,7 +19,8 @@ const MIB: usize = 1 << 20;
 const FORWARDED_MAX: usize = transport_quic::limits::CALL_BYTES_MAX;
 
 fn set(key: &str, value: &str) -> String {
-    let (key_bytes, value_bytes) = (key.len(), value.len());
+    let key_bytes = key.len();
+    let value_bytes = value.len();
     format!("*3\r\n$3\r\nSET\r\n${key_bytes}\r\n{key}\r\n${value_bytes}\r\n{value}\r\n")
 }
 
@@ -310,7 +311,8 @@ fn the_first_writes_of_a_connection_count_at_their_largest_answers() {
 #[test]
 fn pipelined_reads_are_repeated_if_their_answers_find_no_memory() {
     let mut rig = Rig::new(RespOptions::default());
-    let (mut commands, mut replies) = (String::new(), String::new());
+    let mut commands = String::new();
+    let mut replies = String::new();
     for letter in 'a'..='l' {
         let value = letter.to_string().repeat(MIB);
         rig.send(&set(&format!("{letter}"), &value));
@@ -407,7 +409,8 @@ fn gateway(options: RespOptions) -> (Gateway, TcpStream) {
 #[test]
 fn a_client_may_write_a_whole_pipeline_before_it_reads() {
     let (_gateway, mut client) = gateway(RespOptions::default());
-    let (pairs, long) = (6000, "v".repeat(10_000));
+    let pairs = 6000;
+    let long = "v".repeat(10_000);
     let mut all = set("long", &long);
     for _ in 0..pairs {
         all += "GET long\r\n";

@@ -24,9 +24,11 @@ fn connect(other: &Rig, id: u64) -> Rig {
 
 #[test]
 fn a_long_pattern_is_accepted_if_it_is_cheap() {
-    let (mut rig, key) = (Rig::new(RespOptions::default()), "a".repeat(4096));
+    let mut rig = Rig::new(RespOptions::default());
+    let key = "a".repeat(4096);
     assert_eq!(send(&mut rig, "SET", [&key[..], "1"]), "+OK");
-    let (class, stars) = (format!("[{}]", "as".repeat(50_000)), "*".repeat(100_000));
+    let class = format!("[{}]", "as".repeat(50_000));
+    let stars = "*".repeat(100_000);
     for (start, pattern, expected) in [
         ("KEYS", r"\a".repeat(4096) + "*", "*1"),
         ("KEYS", format!("*{}", r"\a".repeat(4096)), "*1"),
@@ -119,7 +121,8 @@ fn the_names_that_the_gateway_looks_up_are_limited() {
 
 #[test]
 fn the_work_of_checking_a_command_against_the_rules_is_limited() {
-    let (mut rig, name) = (Rig::new(RespOptions::default()), "a".repeat(4000));
+    let mut rig = Rig::new(RespOptions::default());
+    let name = "a".repeat(4000);
     let pattern = format!("*{}b", &name[..500]);
     rig.expect(&[
         (
@@ -140,7 +143,8 @@ fn the_work_of_checking_a_command_against_the_rules_is_limited() {
 
 #[test]
 fn a_message_disconnects_the_costliest_subscribers_and_reaches_the_others() {
-    let (mut publisher, channel) = (Rig::new(RespOptions::default()), "a".repeat(4096));
+    let mut publisher = Rig::new(RespOptions::default());
+    let channel = "a".repeat(4096);
     let mut ordinary = connect(&publisher, 1);
     let patterns = (0..20_000).map(|number| format!("news.{number}.*"));
     send(&mut ordinary, "PSUBSCRIBE a* *a", patterns);

@@ -114,7 +114,8 @@ fn replies_of_the_gateway_count_against_the_limit_of_a_transaction() {
 
 #[test]
 fn a_long_argument_is_not_processed_again_for_each_element() {
-    let (mut rig, long) = (rig(), "z".repeat(1_000_000));
+    let mut rig = rig();
+    let long = "z".repeat(1_000_000);
     let members: String = (0..15_000).map(|score| format!(" {score} m{score}")).collect();
     assert_eq!(send(&mut rig, &format!("ZADD a{members}")), ":15000");
     assert_eq!(send(&mut rig, &format!("ZLEXCOUNT a [{long} +")), ":0");

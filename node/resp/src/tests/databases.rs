@@ -67,14 +67,13 @@ fn database_0_continues_behind_the_others() {
     rig.send(&format!("SET {} 0\n", quoted(&[0xff; 13])));
     rig.expect(&[("DBSIZE", ":3")]);
     assert!(rig.send("KEYS *\n").starts_with("*3"));
-    let (mut cursor, mut keys) = ("0".to_owned(), 0);
+    let mut cursor = "0".to_owned();
+    let mut keys = 0;
     while cursor != "0" || keys == 0 {
         let reply = rig.send(&format!("SCAN {cursor} COUNT 1\n"));
         let lines: Vec<&str> = reply.lines().collect();
-        (cursor, keys) = (
-            lines[2].to_owned(),
-            keys + lines[3][1..].parse::<usize>().unwrap(),
-        );
+        cursor = lines[2].to_owned();
+        keys += lines[3][1..].parse::<usize>().unwrap();
     }
     assert_eq!(keys, 3);
     rig.expect(&[("FLUSHDB", "+OK"), ("DBSIZE", ":0")]);
@@ -145,7 +144,8 @@ fn move_and_copy_keep_the_time_to_live() {
 
 #[test]
 fn the_prefix_is_reserved_and_does_not_count_towards_the_length_of_a_key() {
-    let (mut rig, reserved) = (rig(), quoted(&database::key(1, b"a")));
+    let mut rig = rig();
+    let reserved = quoted(&database::key(1, b"a"));
     let error = "-ERR the key begins with the prefix that is reserved for the other databases";
     let longest = "k".repeat(RespOptions::default().key_bytes_max);
     rig.expect(&[

@@ -16,7 +16,8 @@ fn fenced_nodes() -> [Rig; 3] {
 
 /// Runs a complete scan that requests each page from the next node, and returns the keys.
 fn scan_all(rigs: &mut [Rig], options: &str) -> Vec<String> {
-    let (mut cursor, mut found) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut found = Vec::new();
     for turn in 0..100 {
         let (next, keys) = page(&rigs[turn % rigs.len()].send(&format!("SCAN {cursor} {options}\n")));
         found.extend(keys);

@@ -119,10 +119,8 @@ async fn replies(admin: &Rig, protocol: Protocol, commands: &str) -> String {
         .position(|command| *command == "quit")
         .unwrap_or(sent.len())
         + 1;
-    let (count, output) = (
-        count_replies(&output, Some(protocol)),
-        String::from_utf8_lossy(&output),
-    );
+    let count = count_replies(&output, Some(protocol));
+    let output = String::from_utf8_lossy(&output);
     assert_eq!(count, answered, "{commands}: {output}");
     output.into_owned()
 }

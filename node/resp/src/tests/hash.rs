@@ -69,7 +69,8 @@ fn a_scan_of_a_large_hash_returns_every_field_once() {
         (&format!("HSET h {}", pairs.join(" ")), ":300"),
         ("HSCAN h 0 COUNT 0", "-ERR syntax error"),
     ]);
-    let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
+    let mut cursor = "0".to_owned();
+    let mut seen = Vec::new();
     for page in 1..=6 {
         let reply = rig.send(&format!("HSCAN h {cursor} COUNT 50\n"));
         cursor = reply.lines().nth(2).unwrap().to_owned();

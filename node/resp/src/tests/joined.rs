@@ -7,7 +7,8 @@ use crate::limits::JOINED_MAX;
 /// Executes the requests that the test service holds back, one at a time, until none is left. Returns the
 /// replies and the number of requests.
 fn release_all(rig: &mut Rig) -> (String, usize) {
-    let (mut replies, mut requests) = (String::new(), 0);
+    let mut replies = String::new();
+    let mut requests = 0;
     while !rig.service.held().is_empty() {
         replies += &rig.release(0);
         requests += 1;
@@ -59,7 +60,8 @@ fn reads_and_deletes_are_served_without_disk_space() {
     assert_eq!(rig.turn(), "");
     assert_eq!(rig.service.held(), [(LEFT, Kind::Write)], "alone");
     rig.service.refuse(0, Outcome::Refused(Refusal::NoSpace));
-    let (refused, (replies, _)) = (rig.turn(), release_all(&mut rig));
+    let refused = rig.turn();
+    let (replies, _) = release_all(&mut rig);
     assert!(refused.starts_with("-OOM "), "{refused}");
     assert_eq!(replies, "$1\r\n1\r\n:1\r\n$-1\r\n");
 }
@@ -141,7 +143,8 @@ fn joined_commands_get_the_replies_of_separate_ones() {
         let key = |draws: &mut Draws| ["a", "b", "{t}c", "{t}d", "z"][draws.below(5) as usize];
         let mut input = String::new();
         for _ in 0..draws.below(60) + 2 {
-            let (one, other) = (key(&mut draws), key(&mut draws));
+            let one = key(&mut draws);
+            let other = key(&mut draws);
             input += &match draws.below(13) {
                 0 => format!("SET {one} {}\n", draws.below(100)),
                 1 => format!("GET {one}\n"),
@@ -184,7 +187,8 @@ fn pipelined_reads_see_whole_transactions_in_order() {
         let commands: Vec<&str> = (0..8)
             .map(|_| ["GET a\n", "MGET a z\n"][draws.below(2) as usize])
             .collect();
-        let (mut replies, mut counter) = (rig.send(&commands.concat()), 0);
+        let mut replies = rig.send(&commands.concat());
+        let mut counter = 0;
         while !rig.service.held().is_empty() {
             if draws.below(3) == 0 {
                 counter += 1;

@@ -164,7 +164,8 @@ fn a_script_releases_its_keys_while_it_waits_for_all_ranges() {
 /// Starts a script that sets the key `a` for 500 ms, with the clock frozen at the current time. Returns that time when the
 /// script has sent its first read.
 fn locking(keys: &str) -> (Rig, u64) {
-    let (mut rig, start) = (rig(), flotilla_service::once::now_ms());
+    let mut rig = rig();
+    let start = flotilla_service::once::now_ms();
     rig.service.set_clock(start);
     rig.service.hold();
     rig.send(&format!(
@@ -206,7 +207,8 @@ fn a_long_read_finds_a_key_that_is_renamed_back_and_forth() {
     let mut rig = rig();
     let mut writer = Rig::over(rig.service.clone(), RespOptions::default());
     let keys: Vec<String> = (0..2100).map(|number| format!("{{a}}{number:04}")).collect();
-    let (mut from, mut to) = (&keys[2099], &keys[0]);
+    let mut from = &keys[2099];
+    let mut to = &keys[0];
     rig.send(&format!("SET {from} 1\n"));
     rig.service.hold();
     let mut reply = rig.send(&format!("EXISTS {}\n", keys.join(" ")));

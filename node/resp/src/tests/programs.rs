@@ -53,7 +53,8 @@ fn a_large_collection_is_read_renamed_and_measured_across_ranges() {
 
 #[test]
 fn a_short_command_cannot_cause_unbounded_work() {
-    let (mut rig, long) = (rig(), "a".repeat(500_000));
+    let mut rig = rig();
+    let long = "a".repeat(500_000);
     assert_eq!(send(&mut rig, &["SADD", "s", &long]), ":1");
     let pattern = format!("*{}b", &long[..10_000]);
     let many: Vec<&str> = ["SUNION"]
@@ -74,7 +75,8 @@ fn a_short_command_cannot_cause_unbounded_work() {
 
 #[test]
 fn a_subscriber_with_a_pathological_pattern_is_disconnected() {
-    let (mut rig, long) = (rig(), "a".repeat(4000));
+    let mut rig = rig();
+    let long = "a".repeat(4000);
     let mut publisher = Rig::connect(rig.service.clone(), rig.node.clone(), [127, 0, 0, 1].into(), None);
     rig.send(&format!("PSUBSCRIBE *{}b\n", &long[..2000]));
     assert_eq!(send(&mut publisher, &["PUBLISH", &long, "x"]), ":0");

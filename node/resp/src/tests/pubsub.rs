@@ -100,10 +100,12 @@ async fn pubsub_combines_the_subscriptions_of_all_nodes() {
 
 #[test]
 fn a_subscriber_that_falls_too_far_behind_is_disconnected() {
-    let (options, service) = (RespOptions::default(), Arc::new(MemoryService::new(&[])));
+    let options = RespOptions::default();
+    let service = Arc::new(MemoryService::new(&[]));
     let node = Arc::new(Node::new(service.clone(), options.clone()));
     let connect = || Rig::connect(service.clone(), node.clone(), Ipv4Addr::LOCALHOST, None);
-    let (mut subscriber, mut publisher) = (connect(), connect());
+    let mut subscriber = connect();
+    let mut publisher = connect();
     subscriber.send("SUBSCRIBE a\n");
     let payload = "x".repeat(1 << 20);
     let publish = format!(

@@ -142,7 +142,8 @@ fn script_exists_stops_asking_a_silent_node_at_its_deadline() {
     });
     rig.expect(&[("EVAL \"return 1\" 0", ":1")]);
     let unanswered = Arc::new(Mutex::new(Vec::new()));
-    let (silent, kept) = (rig.service.peer(NodeId(2)), unanswered.clone());
+    let silent = rig.service.peer(NodeId(2));
+    let kept = unanswered.clone();
     silent.listen(Box::new(move |_, respond| kept.lock().unwrap().push(respond)));
     let unknown: Vec<String> = (0..20).map(|number| format!("{number:040}")).collect();
     let command = format!("SCRIPT EXISTS {} {ONE}", unknown.join(" "));
@@ -160,10 +161,8 @@ fn the_cache_survives_a_restart_unless_a_file_is_damaged() {
         };
         Rig::over(Arc::new(MemoryService::new(&[])), options)
     };
-    let (exists, file) = (
-        format!("SCRIPT EXISTS {ONE}"),
-        directory.path().join(format!("scripts/{ONE}.lua")),
-    );
+    let exists = format!("SCRIPT EXISTS {ONE}");
+    let file = directory.path().join(format!("scripts/{ONE}.lua"));
     start().expect(&[("EVAL \"return 1\" 0", ":1")]);
     start().expect(&[(&exists, "*1 :1"), ("SCRIPT FLUSH", "+OK")]);
     start().expect(&[(&exists, "*1 :0"), ("EVAL \"return 1\" 0", ":1")]);

@@ -74,7 +74,8 @@ fn combinations_weigh_and_aggregate_scores() {
 
 #[test]
 fn long_names_are_kept_whole() {
-    let (mut rig, name) = (Rig::new(RespOptions::default()), "n".repeat(2000));
+    let mut rig = Rig::new(RespOptions::default());
+    let name = "n".repeat(2000);
     rig.send(&format!("ZADD a 1 {name}1 2 {name}2 3 {name}1\n"));
     assert_eq!(values(&mut rig, "ZPOPMIN a 9"), format!("{name}2 2 {name}1 3"));
 }

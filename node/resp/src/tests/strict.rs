@@ -7,7 +7,8 @@ use crate::testing::replies::read_reply_in;
 /// `protocol` lacks. `None` permits the types of both versions.
 #[track_caller]
 pub(super) fn count_replies(output: &[u8], protocol: Option<Protocol>) -> usize {
-    let (mut rest, mut count) = (output, 0);
+    let mut rest = output;
+    let mut count = 0;
     while !rest.is_empty() {
         let start = &rest[..rest.len().min(500)];
         let is_valid = read_reply_in(&mut rest, protocol).is_ok();

@@ -211,7 +211,9 @@ fn a_read_that_is_too_large_to_repeat_keeps_its_values() {
 fn a_repeated_read_takes_locks_only_if_transactions_keep_disturbing_it() {
     for is_disturbed in [false, true] {
         let mut rig = interrupted("");
-        let (mut reply, mut has_locked, mut value) = (rig.release(0), false, 2);
+        let mut reply = rig.release(0);
+        let mut has_locked = false;
+        let mut value = 2;
         while reply.is_empty() {
             has_locked |= matches!(rig.service.peek(0).0.target, Target::Keys(_));
             if is_disturbed {

@@ -96,7 +96,9 @@ impl Encoder<'_> {
     /// Writes an array if the keys of `table` are exactly 1 to n, and otherwise a map.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         self.context.check_table()?;
-        let (mut count, mut greatest, mut has_only_indexes) = (0u64, 0.0f64, true);
+        let mut count = 0u64;
+        let mut greatest = 0.0f64;
+        let mut has_only_indexes = true;
         table.for_each(|key: Value, _: Value| {
             count += 1;
             match number_of(&key) {

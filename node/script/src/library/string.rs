@@ -65,7 +65,8 @@ fn with_captures(
 }
 
 fn find(call: &Call<'_>) -> Result<MultiValue> {
-    let (subject, pattern) = (call.string(1)?.as_bytes(), call.string(2)?.as_bytes());
+    let subject = call.string(1)?.as_bytes();
+    let pattern = call.string(2)?.as_bytes();
     let from = start_offset(call, subject.len())?;
     if call.is_true(4)
         || !until_nul(&pattern)
@@ -83,7 +84,8 @@ fn find(call: &Call<'_>) -> Result<MultiValue> {
 }
 
 fn first_match(call: &Call<'_>) -> Result<MultiValue> {
-    let (subject, pattern) = (call.string(1)?.as_bytes(), call.string(2)?.as_bytes());
+    let subject = call.string(1)?.as_bytes();
+    let pattern = call.string(2)?.as_bytes();
     let mut matcher = Matcher::new(call.context, &subject, &pattern, true);
     match matcher.search(start_offset(call, subject.len())?)? {
         Some(whole) => with_captures(call, MultiValue::new(), &matcher, &whole, true),
@@ -94,7 +96,8 @@ fn first_match(call: &Call<'_>) -> Result<MultiValue> {
 /// Finds one match for `gmatch` and `gsub` in `sandbox.lua`. Takes the subject, the pattern, an offset, and
 /// whether `^` anchors. Returns the offsets before and after the match, and the captures.
 pub(super) fn search(call: &Call<'_>) -> Result<MultiValue> {
-    let (subject, pattern) = (call.string(1)?.as_bytes(), call.string(2)?.as_bytes());
+    let subject = call.string(1)?.as_bytes();
+    let pattern = call.string(2)?.as_bytes();
     let mut matcher = Matcher::new(call.context, &subject, &pattern, call.is_true(4));
     match matcher.search(call.integer(3)? as usize)? {
         Some(whole) => with_captures(call, numbers(whole.start, whole.end), &matcher, &whole, true),
@@ -104,7 +107,8 @@ pub(super) fn search(call: &Call<'_>) -> Result<MultiValue> {
 
 /// Implements `gsub` with a string as the replacement.
 pub(super) fn replace(call: &Call<'_>) -> Result<(LuaString, i64)> {
-    let (subject, pattern) = (call.string(1)?.as_bytes(), call.string(2)?.as_bytes());
+    let subject = call.string(1)?.as_bytes();
+    let pattern = call.string(2)?.as_bytes();
     let limit = call.integer_or(4, i64::MAX)?;
     let template = call
         .string(3)
@@ -116,7 +120,10 @@ pub(super) fn replace(call: &Call<'_>) -> Result<(LuaString, i64)> {
     } else {
         limit
     };
-    let (mut output, mut count, mut copied, mut offset) = (Vec::new(), 0, 0, 0);
+    let mut output = Vec::new();
+    let mut count = 0;
+    let mut copied = 0;
+    let mut offset = 0;
     while count < limit
         && let Some(whole) = matcher.search(offset)?
     {
@@ -135,7 +142,9 @@ pub(super) fn replace(call: &Call<'_>) -> Result<(LuaString, i64)> {
             rest = rest.get(percent + 2..).unwrap_or_default();
         }
         call.context.append(&mut output, rest)?;
-        (count, copied, offset) = (count + 1, whole.end, whole.end + usize::from(whole.is_empty()));
+        count += 1;
+        copied = whole.end;
+        offset = whole.end + usize::from(whole.is_empty());
     }
     call.context.append(&mut output, &subject[copied..])?;
     Ok((call.lua.create_string(output)?, count))

@@ -142,7 +142,8 @@ impl<'a> Format<'a> {
 fn pack(call: &Call<'_>) -> Result<LuaString> {
     let text = call.string(1)?.as_bytes();
     let mut format = Format::new(call, &text);
-    let (mut output, mut index) = (Vec::new(), 1);
+    let mut output = Vec::new();
+    let mut index = 1;
     while let Some(Field { kind, size, gap }) = format.next_field(output.len())? {
         output.resize(output.len() + gap, 0);
         index += usize::from(kind != Kind::Padding);
@@ -176,7 +177,8 @@ fn pack(call: &Call<'_>) -> Result<LuaString> {
 
 /// Returns the values of a record, and then the position after it.
 fn unpack(call: &Call<'_>) -> Result<MultiValue> {
-    let (text, data) = (call.string(1)?.as_bytes(), call.string(2)?.as_bytes());
+    let text = call.string(1)?.as_bytes();
+    let data = call.string(2)?.as_bytes();
     let mut format = Format::new(call, &text);
     let mut offset = match call.integer_or(3, 1)? {
         position @ 1.. => position as usize - 1,

@@ -171,11 +171,12 @@ fn failed(why: &Failed, may_be_written: bool) -> EditError {
 }
 
 fn unavailable(may_be_written: bool) -> EditError {
-    match may_be_written {
-        true => EditError::new(EditErrorKind::Unknown, "the meta group did not respond in time"),
-        false => EditError::new(
+    if may_be_written {
+        EditError::new(EditErrorKind::Unknown, "the meta group did not respond in time")
+    } else {
+        EditError::new(
             EditErrorKind::Unavailable,
             "the meta group has no majority or did not respond in time, so nothing was changed",
-        ),
+        )
     }
 }

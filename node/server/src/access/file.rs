@@ -164,9 +164,10 @@ fn read(path: &Path, state_file: u128) -> io::Result<Table> {
     // The parser's message is dropped, because it can quote the hash of a password.
     let contents: Contents<Table> =
         serde_json::from_slice(&bytes).map_err(|_| invalid("the file has an unknown format"))?;
-    match u128::from_str_radix(&contents.state_file, 16) == Ok(state_file) {
-        true => Ok(contents.table),
-        false => Err(invalid("the file belongs to another node")),
+    if u128::from_str_radix(&contents.state_file, 16) == Ok(state_file) {
+        Ok(contents.table)
+    } else {
+        Err(invalid("the file belongs to another node"))
     }
 }
 

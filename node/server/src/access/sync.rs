@@ -164,7 +164,8 @@ impl Synchronizer {
         assumed: u64,
         limit: Duration,
     ) -> impl Future<Output = (NodeId, ExchangeResult)> + use<> {
-        let (local, transport) = (self.local.clone(), self.transport.upgrade());
+        let local = self.local.clone();
+        let transport = self.transport.upgrade();
         async move {
             let Some(transport) = transport else {
                 return (peer, ExchangeResult::Failed);
@@ -189,7 +190,8 @@ impl Synchronizer {
     /// Returns when the responses of the peers are sufficient. Each peer is asked separately, so that a link that
     /// hangs does not delay the others.
     async fn first_from_peers(&self) {
-        let (started, mut calls) = (Instant::now(), JoinSet::new());
+        let started = Instant::now();
+        let mut calls = JoinSet::new();
         let mut results: BTreeMap<NodeId, Option<ExchangeResult>> = BTreeMap::new();
         loop {
             while let Some(Ok((peer, exchanged))) = calls.try_join_next() {

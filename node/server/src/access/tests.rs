@@ -61,7 +61,9 @@ impl MetaGroup {
         if let (Command::SetAccess { previous, access, .. }, Some(stored)) = (&mut command, stored) {
             let mut table = Table::decode(&access.table).unwrap();
             table.version = stored + 1;
-            (*previous, access.version, access.table) = (stored, table.version, table.encode());
+            *previous = stored;
+            access.version = table.version;
+            access.table = table.encode();
         }
         let mut applier = Applier::begin(rows);
         let answer = applier.command(Stamp(1), &command.encode());
@@ -162,7 +164,8 @@ async fn add_user(node: Arc<Synchronizer>, id: u64) -> (u64, Option<bool>) {
 
 /// Runs one seed. Returns the reported outcomes, or the ID of an edit whose outcome was reported wrongly.
 async fn simulate(seed: u64, ignores_previous: bool) -> Result<Vec<Option<bool>>, u64> {
-    let (group, mut edits) = (founded(ignores_previous), tokio::task::JoinSet::new());
+    let group = founded(ignores_previous);
+    let mut edits = tokio::task::JoinSet::new();
     for node in 0..NODES {
         let synchronizer = synchronizer(node, &group);
         for id in node * EDITS_PER_NODE..(node + 1) * EDITS_PER_NODE {

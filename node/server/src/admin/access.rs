@@ -60,7 +60,8 @@ impl Overview {
         let read = tokio::time::timeout(ANSWER_TIMEOUT, self.access.read_meta()).await;
         // Judge the client again, because the table that admitted the request may have been older.
         let is_synchronized = self.guard.is_synchronized();
-        let (policy, certificate) = (self.guard.policy(), principal.actor.certificate.as_ref());
+        let policy = self.guard.policy();
+        let certificate = principal.actor.certificate.as_ref();
         let has = |right| certificate.is_some_and(|certificate| policy.judge(certificate).has(right));
         let has_hashes = has(Right::Snapshot) && is_synchronized;
         TableCopy {

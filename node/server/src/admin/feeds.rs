@@ -43,7 +43,8 @@ impl FeedSummary {
         };
         let oldest =
             (self.oldest_change_ms).map(|oldest| format!(", the oldest from {} ago", age(oldest, now)));
-        let (kept, oldest) = (size(self.node_bytes_max), oldest.unwrap_or_default());
+        let kept = size(self.node_bytes_max);
+        let oldest = oldest.unwrap_or_default();
         (!named.is_empty()).then(|| format!("{names} (up to {kept} of changes on a node{oldest})"))
     }
 }

@@ -165,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_column_is_the_average_and_is_shared_out_among_the_parts_of_a_split() {
-        let (mut heat, two) = (Heat::new(10), ranges(2));
+        let mut heat = Heat::new(10);
+        let two = ranges(2);
         heat.add(10_000, &[written(&two[1], 100.0)]);
         heat.add(15_000, &[]);
         assert_eq!(heat.json(&two)["columns"][0]["writes"], json!([0.0, 50.0]));
@@ -179,7 +180,8 @@ mod tests {
 
     #[test]
     fn one_hot_range_among_thousands_stays_in_its_row_and_the_past_is_bounded() {
-        let (mut heat, ranges) = (Heat::new(10), ranges(5000));
+        let mut heat = Heat::new(10);
+        let ranges = ranges(5000);
         let mut spans: Vec<Span> = ranges.iter().map(|range| written(range, 1.0)).collect();
         spans[2000].rates[1] = 9000.0;
         (0..200).for_each(|look| heat.add(look * 5000, &spans));

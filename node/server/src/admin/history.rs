@@ -78,7 +78,8 @@ impl Overview {
     }
 
     async fn each_second(&self) {
-        let (mut interval, mut leaders) = (every(Duration::from_secs(1)), Leaders::default());
+        let mut interval = every(Duration::from_secs(1));
+        let mut leaders = Leaders::default();
         loop {
             interval.tick().await;
             self.top.tick(Instant::now());
@@ -89,7 +90,8 @@ impl Overview {
     }
 
     async fn each_look(self: &Arc<Self>) {
-        let (mut interval, mut lagging) = (every(LOOK), BTreeSet::new());
+        let mut interval = every(LOOK);
+        let mut lagging = BTreeSet::new();
         loop {
             interval.tick().await;
             let mark = self.mark();
@@ -187,7 +189,8 @@ impl Overview {
         let asked: Vec<_> = asked
             .map(|group| (group, self.rafts.of(group).metrics()))
             .collect();
-        let (mut behind, until) = (BTreeMap::new(), Instant::now() + STATUS_TIMEOUT);
+        let mut behind = BTreeMap::new();
+        let until = Instant::now() + STATUS_TIMEOUT;
         for (group, state) in asked {
             for (node, entries) in await_status(Some(state), until).await.iter().flat_map(lacking) {
                 let most: &mut u64 = behind.entry(node).or_default();

@@ -144,7 +144,8 @@ impl Overview {
     ) -> Responses<T> {
         let mut asked = JoinSet::new();
         for member in self.members() {
-            let (answer, node) = (self.clone().ask(member.node, encode(question)), member.node);
+            let answer = self.clone().ask(member.node, encode(question));
+            let node = member.node;
             asked.spawn(async move {
                 let answer = tokio::time::timeout(timeout, answer).await;
                 (node.0, answer.unwrap_or(Err(Silence::NoAnswer)))

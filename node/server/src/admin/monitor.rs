@@ -64,9 +64,10 @@ impl LatestSurvey {
     /// Returns the shortest pause before the next survey. A node that is not ready may survey more often, so that it
     /// becomes ready soon.
     fn least_pause(&self) -> Duration {
-        match self.readiness.is_ready() {
-            true => survey_pause(&self.verdict),
-            false => Duration::ZERO,
+        if self.readiness.is_ready() {
+            survey_pause(&self.verdict)
+        } else {
+            Duration::ZERO
         }
     }
 }
@@ -134,10 +135,12 @@ impl Monitor {
         uptime: Duration,
         excluded: BTreeSet<u64>,
     ) {
-        let stage = match self.latest.borrow().has_been_ready {
-            true => Stage::Running,
-            false if uptime < CONNECTING => Stage::Connecting,
-            false => Stage::Starting,
+        let stage = if self.latest.borrow().has_been_ready {
+            Stage::Running
+        } else if uptime < CONNECTING {
+            Stage::Connecting
+        } else {
+            Stage::Starting
         };
         let readiness = Readiness::of(verdict, stage);
         let circumstances = Circumstances {
@@ -148,13 +151,15 @@ impl Monitor {
             if latest.surveyed.is_none_or(|(other, _)| other < begun) {
                 latest.has_been_ready |= readiness.is_ready();
                 if latest.settled.is_err() {
-                    latest.settled = match readiness.is_ready() {
-                        true => settling::check(verdict, &circumstances),
-                        false => Err(NOT_READY.to_owned()),
+                    latest.settled = if readiness.is_ready() {
+                        settling::check(verdict, &circumstances)
+                    } else {
+                        Err(NOT_READY.to_owned())
                     };
                 }
                 latest.surveyed = Some((begun, Instant::now()));
-                (latest.verdict, latest.readiness) = (verdict.clone(), readiness);
+                latest.verdict = verdict.clone();
+                latest.readiness = readiness;
             }
         });
     }
@@ -212,22 +217,23 @@ impl Overview {
     pub(crate) async fn monitor_health(self: Arc<Self>) {
         let is_ready = || self.monitor.latest.borrow().readiness.is_ready();
         loop {
-            let verdict = match is_ready() {
-                true => self.survey(RECENT, true).await,
+            let verdict = if is_ready() {
+                self.survey(RECENT, true).await
+            } else {
                 // Problems are expected during startup, so do not wait to confirm them or to reach the meta
                 // group.
-                false => self.survey(STARTING_PAUSE, false).await,
+                self.survey(STARTING_PAUSE, false).await
             };
             self.forget_lost_leaders(&verdict);
-            let pause = match is_ready() {
-                true if verdict.is_healthy() => INTERVAL,
-                true => RECENT,
+            let pause = if !is_ready() {
                 // Pause longer if there are many ranges, because frequent surveys would take CPU time from
                 // the first elections of those ranges.
-                false => {
-                    let ranges = u32::try_from(self.view.routes().descriptors().count()).unwrap_or(u32::MAX);
-                    (self.started.elapsed() / 10 + PAUSE_PER_RANGE * ranges).clamp(STARTING_PAUSE, RECENT)
-                }
+                let ranges = u32::try_from(self.view.routes().descriptors().count()).unwrap_or(u32::MAX);
+                (self.started.elapsed() / 10 + PAUSE_PER_RANGE * ranges).clamp(STARTING_PAUSE, RECENT)
+            } else if verdict.is_healthy() {
+                INTERVAL
+            } else {
+                RECENT
             };
             let least = self.monitor.latest.borrow().least_pause();
             let wanted = tokio::time::timeout(pause, self.monitor.wanted.notified());

@@ -114,7 +114,8 @@ impl Overview {
     }
 
     pub(crate) fn heat_json(&self, of_hours: bool) -> Value {
-        let (ranges, history) = (self.known_ranges(), self.history());
+        let ranges = self.known_ranges();
+        let history = self.history();
         (if of_hours {
             &history.hours
         } else {

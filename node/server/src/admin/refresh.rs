@@ -22,7 +22,8 @@ pub(crate) fn parts(metrics: &Metrics, (view, turns): (&View, &Turns), transport
     metrics.tls.note_refusals(&transport.stats().refusals);
     raise(&metrics.log_dropped, flotilla_telemetry::log::dropped());
     metrics.runs.export(&store.run_stats());
-    let (stats, storage) = (store.stats(), &metrics.storage);
+    let stats = store.stats();
+    let storage = &metrics.storage;
     storage.ring_used_bytes.set(stats.ring_used_bytes.cast_signed());
     storage.ring_size_bytes.set(stats.ring_bytes.cast_signed());
     storage.memtable_bytes.set(stats.memtable_bytes.cast_signed());
@@ -45,7 +46,8 @@ pub(crate) fn clients(metrics: &Metrics, transport: &Transport, resp: &RespCount
     let open = |api, count: u64| metrics.clients.connections(api).set(count.cast_signed());
     open(Api::Native, transport.stats().clients);
     open(Api::Resp, resp.connections_open.load(Ordering::Relaxed));
-    let (clients, pubsub) = (&metrics.clients, &resp.pubsub);
+    let clients = &metrics.clients;
+    let pubsub = &resp.pubsub;
     clients
         .subscribers
         .set(pubsub.subscribers.load(Ordering::Relaxed).cast_signed());
@@ -65,7 +67,9 @@ pub(crate) fn clients(metrics: &Metrics, transport: &Transport, resp: &RespCount
 impl Overview {
     /// Updates the metrics of the cluster and of this node's role in it.
     pub(crate) fn refresh(&self) {
-        let (verdict, cluster, own) = (self.monitor.verdict(), &self.metrics.cluster, &self.metrics.own);
+        let verdict = self.monitor.verdict();
+        let cluster = &self.metrics.cluster;
+        let own = &self.metrics.own;
         export_verdict(&self.metrics, &verdict);
         cluster
             .meta_is_leader
@@ -80,7 +84,8 @@ impl Overview {
         self.metrics
             .backups
             .export(self.backups.borrow().as_deref().unwrap_or_default());
-        let (state, faults) = (self.state_of(self.node), self.gatherer.fitness.condition().faults);
+        let state = self.state_of(self.node);
+        let faults = self.gatherer.fitness.condition().faults;
         own.state
             .iter()
             .for_each(|(it, gauge)| gauge.set((state == Some(*it)).into()));
@@ -89,7 +94,8 @@ impl Overview {
             .for_each(|(fault, gauge)| gauge.set((faults & *fault as u8 != 0).into()));
         own.disk_bytes.set(shown(self.history().disk_bytes));
         own.fenced.set(shown(self.view.fenced()));
-        let (feeds, [feed_bytes, feed_age]) = (self.view.feeds().usage(), &own.feeds);
+        let feeds = self.view.feeds().usage();
+        let [feed_bytes, feed_age] = &own.feeds;
         feed_bytes.set(shown(feeds.bytes));
         let age_ms = (feeds.oldest_ms).map_or(0, |oldest| wall_clock().saturating_sub(oldest));
         feed_age.set(shown(age_ms / 1000));
@@ -99,7 +105,8 @@ impl Overview {
     }
 
     fn refresh_led(&self) {
-        let (own, mut led) = (&self.metrics.own, self.used(true));
+        let own = &self.metrics.own;
+        let mut led = self.used(true);
         own.led_bytes
             .set(shown(led.iter().filter_map(|(_, _, bytes)| *bytes).sum()));
         let requests = |[reads, writes, _]: [f32; 3]| f64::from(reads + writes);
@@ -124,7 +131,8 @@ impl Overview {
 }
 
 fn export_verdict(metrics: &Metrics, verdict: &Verdict) {
-    let (cluster, node) = (&metrics.cluster, verdict.facts.observer);
+    let cluster = &metrics.cluster;
+    let node = verdict.facts.observer;
     cluster.healthy.set(verdict.is_healthy().into());
     cluster.ranges.set(shown(verdict.counts().total));
     let unhealthy = cluster.unhealthy.iter().zip(verdict.trouble_counts());

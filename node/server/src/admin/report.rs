@@ -94,7 +94,8 @@ impl Overview {
         let start =
             |(group, status): (GroupId, Status)| Some((group, Progress::start(&status, silence_max)?));
         let mut led: BTreeMap<GroupId, Progress> = statuses.into_iter().filter_map(start).collect();
-        let (begun, mut pause) = (Instant::now(), FIRST_PAUSE);
+        let begun = Instant::now();
+        let mut pause = FIRST_PAUSE;
         let peers = self.transport.upgrade().map(|transport| live_peers(&transport));
         let linked: BTreeSet<u64> = peers
             .into_iter()

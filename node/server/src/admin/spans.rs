@@ -115,10 +115,8 @@ impl Overview {
         payload: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, Rejection> {
-        let (target, timeout) = (
-            Target::Key(key.clone()),
-            deadline.saturating_duration_since(Instant::now()),
-        );
+        let target = Target::Key(key.clone());
+        let timeout = deadline.saturating_duration_since(Instant::now());
         match service::ask(
             &self.requests.service(Api::Native),
             Request {
@@ -158,7 +156,8 @@ impl Overview {
             return Ok(first);
         }
         after.truncate(1);
-        (after[0].span.end, after[0].version) = (changes.end.clone(), changes.version);
+        after[0].span.end = changes.end.clone();
+        after[0].version = changes.version;
         if !self.wait_for_change(&after[0], wait).await {
             return Ok(first);
         }
@@ -178,7 +177,8 @@ impl Overview {
         let failed = |why: &str| SpanResponse::Refused(SpanRefusal::CutFailed(why.to_owned())).encode();
         match taken.await {
             Ok(Ok(cut)) => {
-                let (id, response) = (cut.id, self.encode(&SpanResponse::Cut(cut)));
+                let id = cut.id;
+                let response = self.encode(&SpanResponse::Cut(cut));
                 if response.len() <= RESPONSE_BYTES_MAX {
                     return response;
                 }

@@ -50,7 +50,8 @@ type Contacts = BTreeMap<NodeId, (TrackedValue<u64>, TrackedValue<Option<Instant
 impl Overview {
     /// Keeps the node's standing up to date. Runs until it is dropped.
     pub(crate) async fn keep_standing(self: Arc<Self>) {
-        let (mut contacts, mut had_majority) = (Contacts::new(), true);
+        let mut contacts = Contacts::new();
+        let mut had_majority = true;
         loop {
             // pace: The transport reports no event for a link that has become silent, so its counters are
             // polled.
@@ -72,7 +73,8 @@ impl Overview {
             .upgrade()
             .map(|transport| transport.links())
             .unwrap_or_default();
-        let (heartbeats, mut reached) = (self.gatherer.heartbeats.borrow(), 1);
+        let heartbeats = self.gatherer.heartbeats.borrow();
+        let mut reached = 1;
         for link in &links {
             let (packets, answers) = contacts.entry(link.peer).or_default();
             let silent = packets.ticks(link.received_bytes);
@@ -83,7 +85,8 @@ impl Overview {
     }
 
     fn standing(&self, has_majority: bool) -> Standing {
-        let (readiness, node_list) = (self.monitor.readiness(), self.node_list.borrow());
+        let readiness = self.monitor.readiness();
+        let node_list = self.node_list.borrow();
         let own = node_list
             .news
             .iter()

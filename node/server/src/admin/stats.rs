@@ -110,25 +110,22 @@ impl Overview {
     }
 
     pub(super) fn stats(&self) -> Stats {
-        let (now, tls) = (self.mark(), &self.metrics.tls);
+        let now = self.mark();
+        let tls = &self.metrics.tls;
         let before = self
             .history()
             .marks
             .front()
             .cloned()
             .unwrap_or_else(|| now.clone());
-        let (tally, seconds) = (
-            now.tally.since(&before.tally),
-            (now.at - before.at).as_secs_f64().max(1.0),
-        );
+        let tally = now.tally.since(&before.tally);
+        let seconds = (now.at - before.at).as_secs_f64().max(1.0);
         let store = self.store.upgrade();
         let store = store.map(|store| store.stats()).unwrap_or_default();
         let history = self.history();
-        let (behind, failed_checks, disk_bytes) = (
-            history.behind.clone(),
-            history.failed_checks.clone(),
-            history.disk_bytes,
-        );
+        let behind = history.behind.clone();
+        let failed_checks = history.failed_checks.clone();
+        let disk_bytes = history.disk_bytes;
         drop(history);
         let feeds = self.view.feeds().usage();
         let stats = Stats {

@@ -38,16 +38,16 @@ impl Overview {
     /// The nodes do not answer at the same instant, so a range that is being split or handed over may have no leader in any report. A problem
     /// that the previous verdict did not have is therefore only believed if it persists for about a second.
     pub(super) async fn survey(self: &Arc<Self>, max_age: Duration, confirm: bool) -> Arc<Verdict> {
-        let (begun, previous) = (Instant::now(), self.monitor.verdict());
+        let begun = Instant::now();
+        let previous = self.monitor.verdict();
         let list = || self.listed_ids();
         let collect =
             |listed: BTreeSet<u64>| async move { judged(self.collect(max_age, None, &listed).await).await };
-        let (mut verdict, listed) = match max_age.is_zero() {
-            true => judge_all_listed(list, collect).await,
-            false => {
-                let listed = list();
-                (collect(listed.clone()).await, listed)
-            }
+        let (mut verdict, listed) = if max_age.is_zero() {
+            judge_all_listed(list, collect).await
+        } else {
+            let listed = list();
+            (collect(listed.clone()).await, listed)
         };
         while confirm
             && !verdict.is_healthy()
@@ -77,7 +77,8 @@ impl Overview {
             .borrow()
             .as_ref()
             .map(|it| it.settings.require.clone());
-        let (required, node_list) = (required.unwrap_or_default(), self.node_list.borrow());
+        let required = required.unwrap_or_default();
+        let node_list = self.node_list.borrow();
         let members = node_list
             .news
             .iter()
@@ -113,7 +114,8 @@ impl Overview {
             let response = responses.remove(&id).unwrap_or(Response::Unreachable);
             let mut node = self.node_facts(record, &settings, response);
             if let Some(seconds) = maintenance.get(&id) {
-                (node.maintenance_seconds, node.replaced_in_seconds) = (Some(*seconds), None);
+                node.maintenance_seconds = Some(*seconds);
+                node.replaced_in_seconds = None;
             }
             nodes.insert(id, node);
         }
@@ -270,9 +272,10 @@ async fn judge_all_listed<F: Future<Output = Verdict>>(
     let before = list();
     let verdict = survey(before.clone()).await;
     let after = list();
-    match after.iter().all(|id| verdict.range(*id).is_some()) {
-        true => (verdict, before),
-        false => (survey(after.clone()).await, after),
+    if after.iter().all(|id| verdict.range(*id).is_some()) {
+        (verdict, before)
+    } else {
+        (survey(after.clone()).await, after)
     }
 }
 

@@ -95,7 +95,10 @@ impl Curve {
         let shown = at.saturating_sub((POINTS - 1) * self.period_ms)..=at;
         self.points.retain(|point| shown.contains(&point.at));
         match self.points.back_mut().filter(|point| point.at == at) {
-            Some(point) => (point.samples, point.total) = (point.samples + 1, point.total.combine(sample)),
+            Some(point) => {
+                point.samples += 1;
+                point.total = point.total.combine(sample);
+            }
             None => self.points.push_back(Point {
                 at,
                 samples: 1,

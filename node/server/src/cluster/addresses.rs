@@ -118,7 +118,9 @@ impl UnresolvedName {
 
 /// Returns every address of `names` once, and the names that cannot be resolved.
 pub(super) async fn resolve(names: &[String]) -> (Vec<Endpoint>, Vec<UnresolvedName>) {
-    let (mut endpoints, mut errors, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut endpoints = Vec::new();
+    let mut errors = Vec::new();
+    let mut seen = BTreeSet::new();
     for name in names {
         match tokio::net::lookup_host(name).await {
             Ok(addresses) => {

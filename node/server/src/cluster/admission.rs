@@ -260,7 +260,8 @@ mod tests {
 
     #[test]
     fn a_disk_that_was_rolled_back_is_refused_however_often_it_starts() {
-        let (directory, disk) = (tempfile::tempdir().unwrap(), Disk::new());
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::new();
         let first = admission(directory.path());
         assert_eq!(first.admit(NodeId(2), 1, &disk.start(1, 0)), Ok(()));
         let old = disk.copy();
@@ -282,7 +283,8 @@ mod tests {
 
     #[test]
     fn a_detected_copy_stays_rejected_and_the_original_is_admitted() {
-        let (directory, disk) = (tempfile::tempdir().unwrap(), Disk::new());
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::new();
         let first = admission(directory.path());
         assert_eq!(first.admit(NodeId(2), 1, &disk.start(1, 0)), Ok(()));
         let copy = disk.copy();
@@ -296,7 +298,8 @@ mod tests {
 
     #[test]
     fn a_node_that_was_declared_lost_is_rejected_with_a_hint_to_wipe_its_disk() {
-        let (directory, disk) = (tempfile::tempdir().unwrap(), Disk::new());
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Disk::new();
         let first = admission(directory.path());
         assert_eq!(first.admit(NodeId(2), 1, &disk.start(1, 0)), Ok(()));
         let lost = BTreeSet::from([2, 3]);

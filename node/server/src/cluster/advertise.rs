@@ -52,7 +52,8 @@ impl AdvertisedAddress {
         let ProbeResult::Other(other) = found else {
             return Ok(found);
         };
-        let (node, address) = (self.node.0, &self.address);
+        let node = self.node.0;
+        let address = &self.address;
         let message = format!("node {node} advertises {address}, but node {other} answers at that address");
         let hint = format!("set `advertise` to an address at which other nodes reach node {node}");
         Err(Failure::new(Code::Configuration, message).hint(hint))

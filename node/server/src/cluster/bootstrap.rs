@@ -132,7 +132,8 @@ fn compare(options: &NodeOptions, known: &Founding) -> Result<(), Failure> {
              node, start it with --join and an empty data directory", known.nodes.len()),
         ));
     }
-    let (given, ranges) = (options.boundaries().len() + 1, known.placement.ranges.len());
+    let given = options.boundaries().len() + 1;
+    let ranges = known.placement.ranges.len();
     if given != ranges {
         tracing::info!(
             "--ranges and --split-keys have no effect after the first start (initial ranges: {ranges}, \
@@ -198,7 +199,8 @@ mod tests {
     fn stored_descriptors_override_the_founding_ones() {
         let founding = founding(3, &["40"]);
         let mut split = founding.placement.ranges[0].clone();
-        (split.end, split.generation) = (Some("20".into()), 2);
+        split.end = Some("20".into());
+        split.generation = 2;
         let child = RangeDescriptor {
             group: GroupId(90),
             start: "20".into(),

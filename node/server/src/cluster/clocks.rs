@@ -91,9 +91,10 @@ impl Step {
             self.0 = None;
             return shown;
         };
-        match now < *self.0.get_or_insert(now) + LASTING {
-            true => kept,
-            false => shown,
+        if now < *self.0.get_or_insert(now) + LASTING {
+            kept
+        } else {
+            shown
         }
     }
 }
@@ -161,7 +162,9 @@ impl ClockStatus {
         self.against += 1;
         let changes = self.against >= LOOKS;
         if changes {
-            (self.is_wrong, self.is_unclear, self.against) = (now.0, now.1, 0);
+            self.is_wrong = now.0;
+            self.is_unclear = now.1;
+            self.against = 0;
         }
         changes
     }
@@ -220,7 +223,8 @@ impl Clocks {
     /// Compares the clocks using the latest heartbeats, updates the node's time and the metric, and returns
     /// the result.
     fn check(&self) -> ClockComparison {
-        let (now, shown) = (self.clock.now(), self.clock.stamp());
+        let now = self.clock.now();
+        let shown = self.clock.stamp();
         let wall = &self.expiries.wall;
         let mut clocks = BTreeMap::from([(self.node, shown_ahead(now, shown))]);
         let mut times = BTreeMap::from([(self.node, wall.ahead(now, shown))]);
@@ -264,7 +268,8 @@ impl Clocks {
             .transport
             .upgrade()
             .map_or(0, |transport| live_peers(&transport).len());
-        let (node, compared) = (self.node.0, clocks.len());
+        let node = self.node.0;
+        let compared = clocks.len();
         // A linked peer will soon report its time, so do not fall back to this node's own clock yet.
         let expects_a_clock = linked > 0 && compared == 1;
         let evidence = Evidence {
@@ -358,7 +363,8 @@ mod tests {
     #[test]
     fn a_step_of_most_clocks_is_accepted_once_it_has_lasted() {
         const HOUR: i64 = 3_600_000;
-        let (mut step, begun) = (Step::default(), Instant::now());
+        let mut step = Step::default();
+        let begun = Instant::now();
         assert_eq!(step.accepted_time(HOUR, Some(0), begun), 0);
         assert_eq!(step.accepted_time(7, Some(0), begun + LASTING / 2), 7, "set back");
         assert_eq!(

@@ -168,7 +168,8 @@ impl Notes {
 
     fn declare_lost(&mut self, node: u64) {
         let met = self.met.entry(node).or_insert_with(|| KnownPeer::of(0, 0));
-        (met.incarnation, met.rules) = (LOST, CURRENT_LEVEL);
+        met.incarnation = LOST;
+        met.rules = CURRENT_LEVEL;
         met.starts.clear();
     }
 
@@ -344,7 +345,8 @@ impl ClusterFile {
     /// compare them to detect that the cluster has returned to an earlier state (`node/client/src/witness.rs`).
     pub(crate) fn start_report(&self, record: u64) -> StartReport {
         // Both locks are held, so that no record comes from a later process than the last start in the report.
-        let (heard, notes) = (self.peer_reports(), self.lock());
+        let heard = self.peer_reports();
+        let notes = self.lock();
         let is_member =
             |node: u64| node != self.node.0 && !notes.left.contains(&node) && !notes.is_lost(node);
         let members = notes.met.iter().filter(|(node, _)| is_member(**node));
@@ -395,7 +397,8 @@ impl ClusterFile {
 
     /// Returns `true` if every other node supports the feature level `rules` or is gone.
     fn all_have(&self, rules: u16, uptime: Duration) -> bool {
-        let (heard, notes) = (self.peer_reports(), self.lock());
+        let heard = self.peer_reports();
+        let notes = self.lock();
         let begun = notes.founding.iter().flat_map(|founding| founding.nodes.keys());
         let mut others = begun.chain(notes.met.keys()).filter(|node| **node != self.node.0);
         others.all(|node| {
@@ -1027,7 +1030,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let open = || ClusterFile::open(directory.path(), NodeId(1)).unwrap();
         assert_eq!(open().pledge_max(), Duration::ZERO);
-        let (long, short) = (Duration::from_secs(2), Duration::from_millis(300));
+        let long = Duration::from_secs(2);
+        let short = Duration::from_millis(300);
         assert!(open().allow_pledges(long) && open().allow_pledges(short));
         assert!(open().pledge_max() >= long);
     }

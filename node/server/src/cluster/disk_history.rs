@@ -26,9 +26,10 @@ pub(crate) enum Rejection {
 impl Rejection {
     /// Parses the explanation that another node sent.
     pub(crate) fn parse(explanation: &str) -> Rejection {
-        match explanation.contains(OTHER_FILE) {
-            true => Rejection::OtherFile,
-            false => Rejection::Other,
+        if explanation.contains(OTHER_FILE) {
+            Rejection::OtherFile
+        } else {
+            Rejection::Other
         }
     }
 

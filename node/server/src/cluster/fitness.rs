@@ -35,9 +35,10 @@ impl Fitness {
     /// Sets or clears `fault`. Returns `true` if its state changed.
     pub(crate) fn set(&self, fault: Fault, is_so: bool) -> bool {
         let bit = fault as u8;
-        let before = match is_so {
-            true => self.faults.fetch_or(bit, Ordering::Relaxed),
-            false => self.faults.fetch_and(!bit, Ordering::Relaxed),
+        let before = if is_so {
+            self.faults.fetch_or(bit, Ordering::Relaxed)
+        } else {
+            self.faults.fetch_and(!bit, Ordering::Relaxed)
         };
         (before & bit != 0) != is_so
     }
@@ -69,7 +70,8 @@ mod tests {
 
     #[test]
     fn a_disk_is_too_slow_only_if_its_writes_stay_above_the_limit() {
-        let (fitness, limit) = (Fitness::default(), Duration::from_secs(1));
+        let fitness = Fitness::default();
+        let limit = Duration::from_secs(1);
         fitness.set_log_write(3 * limit);
         assert!(!fitness.condition().is_disk_slower_than(limit));
         fitness.set(Fault::SlowDisk, true);

@@ -280,7 +280,8 @@ mod tests {
             voter.question();
             voter.count(&findings.map(|one| ("a:1".to_owned(), one)))
         };
-        let (node, supports) = (2, Some(1));
+        let node = 2;
+        let supports = Some(1);
         assert_eq!(count([Finding::Unused; 2]), Ok(()));
         assert_eq!(
             count([Finding::Vote(Vote { node, supports }), Finding::Silent]),

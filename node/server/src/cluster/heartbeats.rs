@@ -105,15 +105,17 @@ impl Heartbeater {
     }
 
     fn own_levels(&self) -> LevelReport {
-        let (file, required) = (&self.cluster_file, self.cluster_file.needed_level());
+        let file = &self.cluster_file;
+        let required = self.cluster_file.needed_level();
         let mut peers = self
             .transport
             .upgrade()
             .into_iter()
             .flat_map(|transport| live_peers(&transport));
-        let ready = match file.is_ready_for(CURRENT_LEVEL) && !peers.any(|node| file.is_outdated(node)) {
-            true => CURRENT_LEVEL,
-            false => BASE_LEVEL,
+        let ready = if file.is_ready_for(CURRENT_LEVEL) && !peers.any(|node| file.is_outdated(node)) {
+            CURRENT_LEVEL
+        } else {
+            BASE_LEVEL
         };
         LevelReport { ready, required }
     }
@@ -204,7 +206,8 @@ impl Heartbeater {
             while let Some(answered) = asked.join_next().await {
                 reports.push(answered.ok().flatten().map(|(node, heard)| {
                     self.record(node, heard);
-                    let (ready, required) = (heard.heartbeat.rules, heard.heartbeat.needed);
+                    let ready = heard.heartbeat.rules;
+                    let required = heard.heartbeat.needed;
                     LevelReport { ready, required }
                 }));
             }
@@ -248,7 +251,8 @@ impl Heartbeater {
     }
 
     fn record(&self, node: NodeId, heard: HeartbeatResponse) {
-        let (Heartbeat { clock, rules, .. }, age) = (heard.heartbeat, heard.asked.elapsed());
+        let Heartbeat { clock, rules, .. } = heard.heartbeat;
+        let age = heard.asked.elapsed();
         tracing::trace!(node = node.0, clock, rules, took = ?heard.took, ?age, "received a heartbeat");
         self.note(node, &heard.heartbeat);
         self.heard.send_modify(|heartbeats| {

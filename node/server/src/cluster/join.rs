@@ -263,7 +263,8 @@ impl Joins {
         if Rejection::parse(why) != Rejection::OtherFile {
             return Failure::new(Code::Identity, message);
         }
-        let (node, directory) = (self.advertised.node.0, self.data_dir.display());
+        let node = self.advertised.node.0;
+        let directory = self.data_dir.display();
         let message = format!(
             "the cluster rejected this node: the data directory {directory} of node {node} is empty, but \
              the cluster knows the node with data"
@@ -316,7 +317,8 @@ pub(crate) async fn join(
         let mut certificate_errors = 0;
         let mut asked = JoinSet::new();
         for endpoint in endpoints {
-            let (joins, newcomer) = (joins.clone(), newcomer.clone());
+            let joins = joins.clone();
+            let newcomer = newcomer.clone();
             asked.spawn(async move { (joins.ask(&endpoint, &newcomer, own).await, endpoint) });
         }
         while let Some(Ok((reception, endpoint))) = asked.join_next().await {

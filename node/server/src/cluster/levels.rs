@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn a_level_is_used_only_after_a_majority_and_all_linked_nodes_require_it() {
-        let (old, new) = (CURRENT_LEVEL - 1, CURRENT_LEVEL);
+        let old = CURRENT_LEVEL - 1;
+        let new = CURRENT_LEVEL;
         let [knows_old, ready, has_old_link, requires] = [(old, old), (new, old), (old, new), (new, new)]
             .map(|(ready, required)| Some(LevelReport { ready, required }));
         assert_eq!(next_step(&[ready, knows_old], 3), LevelStep::Wait);

@@ -53,7 +53,8 @@ impl Clocks {
                     .to_owned(),
             );
         }
-        let (now, shown) = (self.clock.now(), self.clock.stamp());
+        let now = self.clock.now();
+        let shown = self.clock.stamp();
         let clock = |group: GroupId| RangeClock {
             range: group.0,
             ahead_ms: self.expiries.range_ahead_ms(group, now, shown),
@@ -79,7 +80,8 @@ impl Clocks {
     /// `ranges/expiry.rs` on the range's leader proposes the remaining entries.
     async fn repair(self: Arc<Self>, RangeClock { range, ahead_ms, .. }: RangeClock) {
         let group = GroupId(range);
-        let (shift_ms, time) = (-ahead_ms, self.time());
+        let shift_ms = -ahead_ms;
+        let time = self.time();
         if !self.propose(group, Repair { shift_ms, time }.encode()).await {
             return;
         }

@@ -64,7 +64,8 @@ async fn look_up(client: &MetaClient, view: &View, keys: Vec<Bytes>) -> Result<(
 
 /// Returns the first key of each span for which the table has no range, in key order.
 fn gaps(routes: &Routes) -> Vec<Bytes> {
-    let (first, mut gaps) = (Bytes::new(), Vec::new());
+    let first = Bytes::new();
+    let mut gaps = Vec::new();
     let mut next = Some(&first);
     for range in routes.descriptors() {
         gaps.extend(next.filter(|next| **next < range.start).cloned());
@@ -141,7 +142,8 @@ mod tests {
     /// Returns the ranges after range 901 was merged into range 900.
     fn merged() -> Vec<RangeDescriptor> {
         let mut ranges = ranges();
-        (ranges[898].end, ranges[898].generation) = (ranges.remove(899).end, 2);
+        ranges[898].end = ranges.remove(899).end;
+        ranges[898].generation = 2;
         ranges
     }
 
@@ -155,7 +157,8 @@ mod tests {
             nodes: vec![Member::expected(NodeId(1), "one:7400")],
             ranges: map.iter().cloned().chain([meta]).map(Described).collect(),
         };
-        let (mut rows, bytes) = (BTreeMap::new(), AtomicUsize::new(0));
+        let mut rows = BTreeMap::new();
+        let bytes = AtomicUsize::new(0);
         let mut applier = Applier::begin(&mut rows);
         applier.command(Stamp(1), &bootstrap.encode());
         applier.finish();
@@ -174,9 +177,11 @@ mod tests {
 
     #[tokio::test]
     async fn gaps_are_filled_without_reading_the_whole_map() {
-        let ((meta, client), mut known) = (meta_group(&ranges()), ranges());
+        let (meta, client) = meta_group(&ranges());
+        let mut known = ranges();
         known.retain(|range| ![2, 500, 501, RANGES].contains(&range.group.0));
-        let (view, mut repair) = (view_of(&known), RouteRepair::default());
+        let view = view_of(&known);
+        let mut repair = RouteRepair::default();
         repair.step(&client, &view).await.unwrap();
         assert!(view.routes().descriptors().eq(&ranges()));
         let read = meta.bytes.swap(0, Ordering::Relaxed);
@@ -188,7 +193,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_merged_range_gets_its_turn_among_many_without_a_leader() {
-        let ((_, client), view) = (meta_group(&merged()), view_of(&ranges()));
+        let (_, client) = meta_group(&merged());
+        let view = view_of(&ranges());
         for group in (10..30).chain([901]) {
             view.routes().learn_leader(GroupId(group), None);
         }
@@ -201,7 +207,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_merged_range_is_dropped_when_it_is_refreshed() {
-        let ((_, client), view) = (meta_group(&merged()), view_of(&ranges()));
+        let (_, client) = meta_group(&merged());
+        let view = view_of(&ranges());
         refresh(&client, &view, &[GroupId(901)]).await.unwrap();
         assert!(view.routes().descriptors().eq(&merged()));
     }

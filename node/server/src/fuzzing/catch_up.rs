@@ -12,6 +12,7 @@ pub fn catch_up(data: &[u8]) -> bool {
 
 /// Returns a valid input for [`catch_up`].
 pub fn catch_up_seeds() -> Vec<Vec<u8>> {
-    let (group, index) = (GroupId(2), Index(700));
+    let group = GroupId(2);
+    let index = Index(700);
     vec![Request { group, index }.encode()]
 }

@@ -22,7 +22,8 @@ const KEY: Slice<'_> = Slice(b"key");
 /// Decodes `data` as each message of feeds and cuts, and checks its round trip. Applies it to a range that has a
 /// feed, a change and a fence, evaluates it as a read there, and checks that the answers can be decoded.
 pub fn span(data: &[u8]) -> bool {
-    let (write, read) = (Write::decode(data), Read::decode(data));
+    let write = Write::decode(data);
+    let read = Read::decode(data);
     if write.is_some() || read.is_some() {
         serve(data);
     }
@@ -90,7 +91,8 @@ fn piece() -> Piece<'static> {
 }
 
 fn writes() -> [Write<'static>; 10] {
-    let (name, restore) = ("feed".to_owned(), "restore");
+    let name = "feed".to_owned();
+    let restore = "restore";
     let feed = Feed {
         name,
         database: Some(0),

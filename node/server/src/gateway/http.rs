@@ -76,9 +76,10 @@ async fn index(headers: HeaderMap) -> Response {
     let accepts = headers
         .get(header::ACCEPT)
         .and_then(|accepts| accepts.to_str().ok());
-    match accepts.is_some_and(|accepts| accepts.starts_with("text/html,")) {
-        true => Redirect::temporary("ui/").into_response(),
-        false => "flotilla: /livez /readyz (add ?verbose for the checks) /metrics /ui/\n".into_response(),
+    if accepts.is_some_and(|accepts| accepts.starts_with("text/html,")) {
+        Redirect::temporary("ui/").into_response()
+    } else {
+        "flotilla: /livez /readyz (add ?verbose for the checks) /metrics /ui/\n".into_response()
     }
 }
 
@@ -96,9 +97,10 @@ async fn readyz(
     RawQuery(query): RawQuery,
 ) -> Response {
     update_verdict(&pages).await;
-    let kind = match has_parameter(query.as_deref(), "settled") {
-        true => Kind::Settled,
-        false => Kind::Ready,
+    let kind = if has_parameter(query.as_deref(), "settled") {
+        Kind::Settled
+    } else {
+        Kind::Ready
     };
     health(pages, kind, detail, query).await
 }

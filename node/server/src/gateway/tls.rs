@@ -151,15 +151,14 @@ async fn handshake(
     socket: TcpStream,
 ) -> io::Result<TlsStream<TcpStream>> {
     let mut first = [0];
-    let (error, socket, response) = match socket.peek(&mut first).await? == 1 && first != [HANDSHAKE_RECORD] {
-        true => {
-            let error = io::Error::new(ErrorKind::InvalidData, "the client does not use TLS");
-            (error, socket, protocol.plain_text_error())
-        }
-        false => match TlsAcceptor::from(config).accept(socket).into_fallible().await {
+    let (error, socket, response) = if socket.peek(&mut first).await? == 1 && first != [HANDSHAKE_RECORD] {
+        let error = io::Error::new(ErrorKind::InvalidData, "the client does not use TLS");
+        (error, socket, protocol.plain_text_error())
+    } else {
+        match TlsAcceptor::from(config).accept(socket).into_fallible().await {
             Ok(stream) => return Ok(stream),
             Err((error, socket)) => (error, socket, ""), // rustls has sent an alert.
-        },
+        }
     };
     // The handshake has failed whether or not the client reads the reason.
     let _ = tokio::time::timeout(REJECTION_TIMEOUT, reject(socket, response)).await;

@@ -134,7 +134,8 @@ impl Auditor {
     /// knows.
     fn due(&self, led: &[GroupId], begun: &BTreeMap<GroupId, Instant>) -> Vec<GroupId> {
         let interval = self.options.interval;
-        let (ended, now) = (self.audits.ended(), wall_clock());
+        let ended = self.audits.ended();
+        let now = wall_clock();
         let is_recent = |group: &GroupId| {
             let ended = ended.get(group);
             ended.is_some_and(|ended| is_within(ended.at, now, interval))
@@ -152,7 +153,8 @@ impl Auditor {
     /// Audits one range, piece by piece. Fails if this node no longer leads the range or has lost track of
     /// the audit, in which case the leader starts a new one.
     async fn audit(&self, group: GroupId) -> Result<(), &'static str> {
-        let (mut audit, mut from) = (0, Vec::new());
+        let mut audit = 0;
+        let mut from = Vec::new();
         loop {
             let step = Step::Sum {
                 audit,
@@ -176,7 +178,10 @@ impl Auditor {
             // pace: This pause keeps the audit within the configured rate of bytes per second.
             tokio::time::sleep(pause).await;
             match next {
-                Some(next) => (audit, from) = (id, next),
+                Some(next) => {
+                    audit = id;
+                    from = next;
+                }
                 None => return Ok(()),
             }
         }
@@ -217,7 +222,8 @@ fn is_within(at: u64, now: u64, interval: Duration) -> bool {
 
 #[test]
 fn an_audit_that_ended_in_an_hour_is_not_recent() {
-    let (now, interval) = (1_700_000_000_000, Duration::from_secs(60));
+    let now = 1_700_000_000_000;
+    let interval = Duration::from_secs(60);
     assert!(is_within(now - 59_000, now, interval) && !is_within(now - 60_000, now, interval));
     assert!(!is_within(now + 3_600_000, now, interval));
 }

@@ -96,7 +96,8 @@ impl Cleaner {
 
     async fn run_cleanup(self: &Arc<Self>) {
         let turns = Arc::new(Semaphore::new(CLEANING_RANGES_MAX));
-        let (mut tasks, mut interval) = (RangeTasks::default(), every(INTERVAL));
+        let mut tasks = RangeTasks::default();
+        let mut interval = every(INTERVAL);
         loop {
             interval.tick().await;
             let due = self.due(needs_cleanup);
@@ -117,7 +118,8 @@ impl Cleaner {
 
     async fn run_reaping(self: &Arc<Self>) {
         let turns = Arc::new(Semaphore::new(CLEANING_RANGES_MAX));
-        let (mut tasks, mut interval) = (RangeTasks::default(), every(REAP_INTERVAL));
+        let mut tasks = RangeTasks::default();
+        let mut interval = every(REAP_INTERVAL);
         loop {
             interval.tick().await;
             if self.expiries.has_due_times.load(Ordering::Relaxed) {
@@ -133,7 +135,8 @@ impl Cleaner {
 
     async fn run_steps(self: &Arc<Self>) {
         let turns = Arc::new(Semaphore::new(STEPPING_RANGES_MAX));
-        let (mut tasks, mut interval) = (RangeTasks::default(), every(INTERVAL));
+        let mut tasks = RangeTasks::default();
+        let mut interval = every(INTERVAL);
         let mut quick_searches = 0;
         loop {
             tokio::select! {
@@ -154,9 +157,10 @@ impl Cleaner {
 
     /// Cleans up a range until it has no backlog. `covered` is its count of cleanable rows at the start.
     async fn clean_up(self: Arc<Self>, group: GroupId, mut covered: u64, turns: Arc<Semaphore>) {
-        let (payload, keys_each, turns_max) = match self.service.allows(Command::CleanUp.info().level) {
-            true => (Command::CleanUp.encode(), CLEANED_KEYS_MAX, usize::MAX),
-            false => (empty_batch(), PURGE_KEYS_MAX, BATCH_TURNS_MAX),
+        let (payload, keys_each, turns_max) = if self.service.allows(Command::CleanUp.info().level) {
+            (Command::CleanUp.encode(), CLEANED_KEYS_MAX, usize::MAX)
+        } else {
+            (empty_batch(), PURGE_KEYS_MAX, BATCH_TURNS_MAX)
         };
         for _ in 0..turns_max {
             let _turn = turns.acquire().await;
@@ -164,11 +168,13 @@ impl Cleaner {
                 return;
             };
             let entries = entries_for(work.cleanable_rows.saturating_sub(covered), keys_each);
-            let entries = match payload == empty_batch() {
+            let entries = if payload != empty_batch() {
+                entries
+            } else if work.is_counting {
                 // Each empty batch would also count keys.
-                true if work.is_counting => 1,
-                true => entries.min(TURN_BATCHES_MAX),
-                false => entries,
+                1
+            } else {
+                entries.min(TURN_BATCHES_MAX)
             };
             let answers = self.propose(group, vec![payload.clone(); entries]).await;
             covered = work.cleanable_rows;

@@ -64,7 +64,8 @@ impl LogTrimmer {
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // `marks` holds the index up to which each group's log is truncated next. It outlives a shortage of
         // space, because a disk near its limit runs short again between checkpoints.
-        let (mut marks, mut awaited_until) = (Marks::default(), Instant::now());
+        let mut marks = Marks::default();
+        let mut awaited_until = Instant::now();
         let mut stalls = Stalls::default();
         loop {
             interval.tick().await;
@@ -102,7 +103,8 @@ impl LogTrimmer {
         let groups = Vec::from_iter(self.view.led_here_with(&full));
         stalls.0.retain(|group, _| groups.binary_search(group).is_ok());
         let Some(store) = self.store.upgrade() else { return };
-        let (loads, checkpoints) = (self.loads.rates(), store.stats().checkpoints);
+        let loads = self.loads.rates();
+        let checkpoints = store.stats().checkpoints;
         self.truncate(&groups, |group, status| {
             let is_full = |peer| {
                 status
@@ -249,7 +251,8 @@ impl Stalls {
         // Wait while the range shrinks quickly, as between the steps of FLUSHALL. A snapshot that is taken then
         // may not fit, and the follower rejects further snapshots for a while after one did not fit.
         let is_shrinking = bytes < stall.bytes / 8 * 7;
-        (stall.bytes, stall.bytes_max) = (bytes, stall.bytes_max.max(bytes));
+        stall.bytes = bytes;
+        stall.bytes_max = stall.bytes_max.max(bytes);
         let has_shrunk = bytes <= stall.bytes_max / 8 * 7;
         let is_stuck = now - stall.since >= if has_shrunk { STUCK_AFTER } else { STUCK_MAX };
         self.0.insert(group, stall);
@@ -274,7 +277,8 @@ mod tests {
 
     #[test]
     fn a_full_follower_needs_a_snapshot_once_it_is_stuck_and_the_range_has_shrunk() {
-        let (mut stalls, start) = (Stalls::default(), Instant::now());
+        let mut stalls = Stalls::default();
+        let start = Instant::now();
         let mut needs = |second, behind: Option<u64>, bytes| {
             let now = start + Duration::from_secs(second);
             stalls.needs_snapshot(GroupId(2), behind.map(Index), Index(20), bytes, now)
@@ -294,12 +298,11 @@ mod tests {
     #[test]
     fn a_trickle_of_entries_does_not_delay_the_snapshot_but_catching_up_does() {
         let first_due = |entries_per_second: u64| {
-            let (mut stalls, start) = (Stalls::default(), Instant::now());
+            let mut stalls = Stalls::default();
+            let start = Instant::now();
             (0..60).find(|second| {
-                let (behind, now) = (
-                    Index(second * entries_per_second),
-                    start + Duration::from_secs(*second),
-                );
+                let behind = Index(second * entries_per_second);
+                let now = start + Duration::from_secs(*second);
                 stalls.needs_snapshot(GroupId(2), Some(behind), Index(6000), 0, now)
             })
         };
@@ -308,7 +311,8 @@ mod tests {
 
     #[test]
     fn the_snapshot_waits_while_the_range_shrinks_quickly() {
-        let (mut stalls, start) = (Stalls::default(), Instant::now());
+        let mut stalls = Stalls::default();
+        let start = Instant::now();
         let due = [(0, 9000), (10, 5000), (11, 800), (12, 0), (13, 0)].map(|(second, bytes)| {
             let now = start + Duration::from_secs(second);
             stalls.needs_snapshot(GroupId(2), Some(Index(7)), Index(20), bytes, now)
@@ -333,7 +337,8 @@ mod tests {
 
     #[test]
     fn entries_are_released_soon_unless_a_full_peer_needs_them_and_the_ring_has_room() {
-        let (mut marks, start) = (Marks::default(), Instant::now());
+        let mut marks = Marks::default();
+        let start = Instant::now();
         let mut advance = |second, applied, grace| {
             let now = start + Duration::from_secs(second);
             marks.advance(GroupId(2), Index(applied), now, grace)

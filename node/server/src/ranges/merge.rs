@@ -123,10 +123,13 @@ impl Merger {
                 Ok(self.end(right, into).await?)
             }
             Err(MergeFailure::Superseded) => Err(MergeFailure::Superseded),
-            Err(why) => match self.abort(right, into, frozen.at).await? {
-                true => Ok(()),
-                false => Err(why),
-            },
+            Err(why) => {
+                if self.abort(right, into, frozen.at).await? {
+                    Ok(())
+                } else {
+                    Err(why)
+                }
+            }
         }
     }
 
@@ -236,7 +239,8 @@ impl Merger {
         if self.taken(into, &begin).await? {
             return Ok(0); // An earlier leader has completed the merge.
         }
-        let (mut parts, mut bytes) = (0, 0);
+        let mut parts = 0;
+        let mut bytes = 0;
         let mut current = self.read_page(right, Some(&[])).await?;
         while let Some(page) = current {
             bytes += page.bytes;
@@ -306,7 +310,8 @@ impl Merger {
     }
 
     async fn submit(&self, group: GroupId, kind: Kind, payload: Bytes) -> Option<Outcome> {
-        let (bytes, began) = (payload.len(), Instant::now());
+        let bytes = payload.len();
+        let began = Instant::now();
         let request = Request {
             target: Target::Group(group),
             kind,
@@ -476,12 +481,13 @@ mod tests {
     async fn a_freeze_is_retried_a_few_times_while_transactions_are_open() {
         let after = |refusals: u64| {
             let attempts = AtomicU64::new(0);
-            merger(
-                move |_| match attempts.fetch_add(1, Ordering::Relaxed) < refusals {
-                    true => Outcome::Refused(Refusal::Overloaded),
-                    false => Outcome::Answered(Answer::Done(range()).encode()),
-                },
-            )
+            merger(move |_| {
+                if attempts.fetch_add(1, Ordering::Relaxed) < refusals {
+                    Outcome::Refused(Refusal::Overloaded)
+                } else {
+                    Outcome::Answered(Answer::Done(range()).encode())
+                }
+            })
         };
         let freeze = Merge::Freeze {
             generation: 1,
@@ -535,7 +541,8 @@ mod tests {
         if request.kind == Kind::Read {
             let from = Export::decode(&request.payload).unwrap().from.0;
             let page = from.first().copied().unwrap_or_default();
-            let (rows, next) = (vec![(vec![page], Vec::new())], (page < 2).then(|| vec![page + 1]));
+            let rows = vec![(vec![page], Vec::new())];
+            let next = (page < 2).then(|| vec![page + 1]);
             return (format!("read {page}"), Answer::Rows { rows, next });
         }
         let step = match Merge::decode(&request.payload).unwrap() {
@@ -551,9 +558,10 @@ mod tests {
     async fn a_copy_that_a_later_leader_has_aborted_does_not_fail_the_operation() {
         for (refusing, why) in [(Kind::Read, Refused::NotFrozen), (Kind::Write, Refused::Declined)] {
             let merger = merger(move |request| {
-                let answer = match request.kind == refusing {
-                    true => Answer::Refused { why, range: range() },
-                    false => Answer::Done(range()),
+                let answer = if request.kind == refusing {
+                    Answer::Refused { why, range: range() }
+                } else {
+                    Answer::Done(range())
                 };
                 Outcome::Answered(answer.encode())
             });
@@ -564,7 +572,8 @@ mod tests {
 
     #[test]
     fn a_page_is_encoded_as_earlier_releases_expect() {
-        let (rows, next) = (vec![(vec![0xff, 1], vec![2])], Some(vec![3]));
+        let rows = vec![(vec![0xff, 1], vec![2])];
+        let next = Some(vec![3]);
         assert_eq!(
             Answer::Rows { rows, next }.encode()[..],
             [0xa3, 2, 1, 2, 0xff, 1, 1, 2, 1, 1, 3]

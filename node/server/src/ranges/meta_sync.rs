@@ -219,12 +219,13 @@ impl MetaSync {
         let is_beginning = self.is_new && self.began.elapsed() < RIVALS_CALL;
         let told = rejection(links, Rejection::OtherFile);
         if let Some(why) = told.filter(|_| !is_linked || is_beginning) {
-            let why = &match self.is_new {
-                true => format!(
+            let why = &if self.is_new {
+                format!(
                     "its data directory was empty, but the cluster knows the node with data. Is `data_dir` the right \
                      path, and is its disk mounted? The other node reports: {why}"
-                ),
-                false => why.to_owned(),
+                )
+            } else {
+                why.to_owned()
             };
             if is_beginning {
                 self.cluster_file.give_up(why);
@@ -482,9 +483,12 @@ fn bootstrap(founding: &Founding) -> Command {
 /// Returns the information that a node with these options reports about itself.
 pub(crate) fn member(options: &NodeOptions) -> Member {
     let host = options.advertise.rsplit_once(':').map_or("", |(host, _)| host);
-    let shown = |listen: SocketAddr| match listen.ip().is_unspecified() {
-        true => format!("{host}:{}", listen.port()),
-        false => listen.to_string(),
+    let shown = |listen: SocketAddr| {
+        if listen.ip().is_unspecified() {
+            format!("{host}:{}", listen.port())
+        } else {
+            listen.to_string()
+        }
     };
     Member {
         node: options.node_id,

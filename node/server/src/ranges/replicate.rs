@@ -116,10 +116,13 @@ impl Task {
 impl Replicator<Process> {
     /// Processes the due ranges until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut node_list, mut placement) = (self.node_list.clone(), self.placement.clone());
+        let mut node_list = self.node_list.clone();
+        let mut placement = self.placement.clone();
         let mut again = tokio::time::interval(LATER);
-        let (mut at_work, mut tended) = (JoinSet::<(GroupId, bool)>::new(), BTreeSet::new());
-        let (mut unsettled, mut known) = (BTreeSet::new(), None);
+        let mut at_work = JoinSet::<(GroupId, bool)>::new();
+        let mut tended = BTreeSet::new();
+        let mut unsettled = BTreeSet::new();
+        let mut known = None;
         loop {
             let mut frozen = Vec::new();
             tokio::select! {
@@ -182,7 +185,8 @@ impl<L: LocalNode> Replicator<L> {
     /// operation.
     pub fn apply_update(&self, placement: &Placement) {
         let running: BTreeSet<u64> = placement.running.iter().map(|operation| operation.id).collect();
-        let (live, mut recent) = (self.local.live(), self.recent());
+        let live = self.local.live();
+        let mut recent = self.recent();
         recent.missed.retain(|node, _| !live.contains(node));
         recent.ended.retain(|id| running.contains(id));
         recent
@@ -240,17 +244,16 @@ impl<L: LocalNode> Replicator<L> {
             if operation.is_some() && task.transfers.has_advanced(&self.local.transfers(group)) {
                 task.since = None;
             }
-            let taken = match task
+            let taken = if task
                 .is_within_deadline(operation.as_ref().map(|operation| operation.id), self.local.now())
             {
-                true => {
-                    self.take(group, &status, &mut task, operation.as_ref(), step)
-                        .await
-                }
-                false => Err(match task.short_node {
+                self.take(group, &status, &mut task, operation.as_ref(), step)
+                    .await
+            } else {
+                Err(match task.short_node {
                     Some(node) => format!("timed out: node {} lacks disk space", node.0),
                     None => "timed out: a replica did not catch up".to_owned(),
-                }),
+                })
             };
             if let Err(why) = taken {
                 tracing::debug!(%group, %why, "cannot change the replicas of a range; will retry");
@@ -285,12 +288,14 @@ impl<L: LocalNode> Replicator<L> {
     /// leader may not notice on its own: with nothing to send it considers them caught up, and a quiesced
     /// leader counts no time.
     fn watch_links(&self, status: &mut Status) {
-        let (live, now) = (self.local.live(), self.local.now());
+        let live = self.local.live();
+        let now = self.local.now();
         for peer in &mut status.peers {
             let home = status.membership.nodes.get(&peer.id);
             if let Some(home) = home.filter(|home| !live.contains(home)) {
                 let since = *self.recent().missed.entry(*home).or_insert(now);
-                (peer.sending, peer.silent) = (Sending::Probe, peer.silent.max(now - since));
+                peer.sending = Sending::Probe;
+                peer.silent = peer.silent.max(now - since);
             }
         }
     }
@@ -506,7 +511,8 @@ impl<L: LocalNode> Replicator<L> {
 
     /// Returns the nodes that may hold replicas. Their replica counts are left at 0.
     fn nodes(&self) -> Nodes {
-        let (node_list, placement) = (self.node_list.borrow(), self.placement.borrow());
+        let node_list = self.node_list.borrow();
+        let placement = self.placement.borrow();
         let settings = placement.as_ref().map(|placement| placement.settings.clone());
         let settings = settings.unwrap_or_default();
         let serving = node_list.news.iter().flat_map(|news| &news.nodes);
@@ -518,9 +524,11 @@ impl<L: LocalNode> Replicator<L> {
         let mut live = self.local.live();
         live.insert(self.node);
         let full = self.local.full();
-        let (mut places, mut replicas) = (BTreeMap::new(), BTreeMap::new());
+        let mut places = BTreeMap::new();
+        let mut replicas = BTreeMap::new();
         for node in serving.filter(|node| fits(&node.member.labels)) {
-            let (id, labels) = (node.member.node, &node.member.labels);
+            let id = node.member.node;
+            let labels = &node.member.labels;
             let values = settings.spread.iter().map(|label| labels.get(label).cloned());
             places.insert(id, values.collect());
             if live.contains(&id) && !full.contains(&id) && node.state == NodeState::Joined {

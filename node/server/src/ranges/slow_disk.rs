@@ -60,9 +60,10 @@ impl SlowDisk {
         let Some(middle) = others.get(others.len() / 2) else {
             return self.is_slow;
         };
-        let is_slow = match self.is_slow {
-            false => self.usual > SLOW && self.usual > *middle * SLOW_TIMES,
-            true => self.usual > SLOW / 2 && self.usual > *middle * FAST_TIMES,
+        let is_slow = if self.is_slow {
+            self.usual > SLOW / 2 && self.usual > *middle * FAST_TIMES
+        } else {
+            self.usual > SLOW && self.usual > *middle * SLOW_TIMES
         };
         self.against = if is_slow == self.is_slow {
             0
@@ -70,7 +71,8 @@ impl SlowDisk {
             self.against + 1
         };
         if self.against >= LOOKS {
-            (self.is_slow, self.against) = (is_slow, 0);
+            self.is_slow = is_slow;
+            self.against = 0;
         }
         self.is_slow
     }

@@ -39,7 +39,8 @@ pub(crate) struct SnapshotPacer {
 impl SnapshotPacer {
     /// Adjusts the rate until the future is dropped.
     pub(crate) async fn run(&self) {
-        let (mut interval, mut pace) = (every(Duration::from_secs(1) / STEPS_PER_SECOND), Pace::default());
+        let mut interval = every(Duration::from_secs(1) / STEPS_PER_SECOND);
+        let mut pace = Pace::default();
         loop {
             interval.tick().await;
             let Some(transport) = self.transport.upgrade() else {
@@ -82,10 +83,8 @@ impl Pace {
     /// Returns the bytes per second for the next step.
     fn step(&mut self, now: Activity, rate_max: u64) -> u64 {
         let before = std::mem::replace(&mut self.before, now);
-        let (requests, has_sent) = (
-            now.requests - before.requests,
-            now.snapshot_bytes > before.snapshot_bytes,
-        );
+        let requests = now.requests - before.requests;
+        let has_sent = now.snapshot_bytes > before.snapshot_bytes;
         self.busy_steps = if has_sent {
             QUIET_STEPS
         } else {

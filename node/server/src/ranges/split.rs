@@ -164,9 +164,10 @@ impl Splitter {
         report: &mut SplitReport,
     ) -> Outcomes<bool> {
         // Skip measuring the parts of an automatic split, because its report is not shown.
-        let weights = match order.reason.is_by_hand() {
-            true => self.weigh_parts(range, keys, order).await?,
-            false => vec![Weight::default(); keys.len() + 1],
+        let weights = if order.reason.is_by_hand() {
+            self.weigh_parts(range, keys, order).await?
+        } else {
+            vec![Weight::default(); keys.len() + 1]
         };
         if order.is_dry {
             let nobody = vec![0; keys.len()];
@@ -305,7 +306,8 @@ impl Splitter {
         keys: u32,
         order: &Order,
     ) -> Outcomes<(Weight, Option<Bytes>)> {
-        let (first, end) = (Slice(start), end.map(|end| Slice(end)));
+        let first = Slice(start);
+        let end = end.map(|end| Slice(end));
         let query = Query::Weigh {
             start: first,
             end,
@@ -314,7 +316,8 @@ impl Splitter {
         .encode();
         // The size only guides a split, so it need not wait for the changes of open transactions.
         let query = ignoring_locks(&query);
-        let (sent, until) = (Instant::now(), order.measuring_deadline());
+        let sent = Instant::now();
+        let until = order.measuring_deadline();
         let answer = self
             .ask(Target::Key(start.clone()), Kind::Read, query, until)
             .await
@@ -351,10 +354,11 @@ impl Splitter {
 
 /// Pauses before a retry and returns `Ok(false)`. Fails with `why` if no time is left for a retry.
 async fn pause(until: Instant, why: &(impl ToString + Sync)) -> Outcomes<bool> {
-    match Instant::now() + PAUSE < until {
+    if Instant::now() + PAUSE < until {
         // pace: The obstacle to the split is temporary, so wait before retrying.
-        true => tokio::time::sleep(PAUSE).await,
-        false => return Err(Rejection::BadRequest(why.to_string())),
+        tokio::time::sleep(PAUSE).await;
+    } else {
+        return Err(Rejection::BadRequest(why.to_string()));
     }
     Ok(false)
 }
@@ -374,13 +378,14 @@ fn shown(key: &[u8]) -> String {
 /// instead.
 fn check_tag(key: &[u8]) -> Outcomes<()> {
     let border = border(key);
-    match border == key {
-        true => Ok(()),
-        false => Err(Rejection::BadRequest(format!(
+    if border == key {
+        Ok(())
+    } else {
+        Err(Rejection::BadRequest(format!(
             "{} lies inside the tag {}, whose keys stay together: split at {1} instead",
             shown(key),
             shown(border)
-        ))),
+        )))
     }
 }
 
@@ -388,7 +393,8 @@ fn check_range(order: &Order, range: &RangeDescriptor, key: &[u8]) -> Outcomes<(
     let id = range.group.0;
     if order.range.is_some_and(|wanted| wanted != range.group) {
         let wanted = order.range.map_or(0, |wanted| wanted.0);
-        let (key, hint) = (shown(key), "find a key's range with `flotilla range locate`");
+        let key = shown(key);
+        let hint = "find a key's range with `flotilla range locate`";
         return Err(Rejection::BadRequest(format!(
             "{key} lies in range {id}, not in range {wanted}: {hint}"
         )));
@@ -462,7 +468,8 @@ mod tests {
 
     #[test]
     fn a_missing_leader_is_reported_only_if_the_query_had_time_to_find_one() {
-        let (start, timeout) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let timeout = Duration::from_secs(1);
         let order = Order {
             range: None,
             generation: None,

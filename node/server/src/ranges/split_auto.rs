@@ -147,13 +147,14 @@ impl NewRanges {
         if let Some(before) = &self.known {
             self.waiting.extend(all.difference(before));
         }
-        let (mut here, mut is_whole_here) = (Vec::new(), false);
+        let mut here = Vec::new();
+        let mut is_whole_here = false;
         for group in ranges {
             let is_here = led.get(&group) == Some(&true);
-            match self.waiting.contains(&group) {
-                true if is_here && is_whole_here => here.push(group),
-                true => {}
-                false => is_whole_here = is_here,
+            if !self.waiting.contains(&group) {
+                is_whole_here = is_here;
+            } else if is_here && is_whole_here {
+                here.push(group);
             }
         }
         self.waiting
@@ -248,9 +249,10 @@ impl RangeHistory {
 /// counts, so that it does not take all turns. That ends when it becomes oversized, which may remove the
 /// cause.
 fn urgency(options: SplitOptions, bytes: u64, failed_at_bytes: u64) -> u64 {
-    match is_oversized(options, bytes) && !is_oversized(options, failed_at_bytes) {
-        true => bytes,
-        false => bytes.saturating_sub(failed_at_bytes),
+    if is_oversized(options, bytes) && !is_oversized(options, failed_at_bytes) {
+        bytes
+    } else {
+        bytes.saturating_sub(failed_at_bytes)
     }
 }
 
@@ -264,7 +266,8 @@ impl AutoSplit {
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(LOOK);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut newborn, mut shared) = (NewRanges::default(), BTreeMap::from([(self.node, 1)]));
+        let mut newborn = NewRanges::default();
+        let mut shared = BTreeMap::from([(self.node, 1)]);
         let mut pace = SplitPace::new(Instant::now());
         loop {
             if !pace.observe(Instant::now(), |part| self.expiries.is_counting(part)) {
@@ -284,7 +287,8 @@ impl AutoSplit {
 
     /// Splits a range, unless it is split for size and `pace` makes it wait.
     async fn split_in_turn(&self, group: GroupId, need: SplitCause, pace: &mut SplitPace) {
-        let (began, drawn) = (Instant::now(), self.loads.take_drawn(group));
+        let began = Instant::now();
+        let drawn = self.loads.take_drawn(group);
         let is_hot = self.known().get(&group).is_some_and(|known| known.is_hot(began));
         if !is_hot && !pace.allows(need.paced_bytes(), self.options.bytes, began) {
             return;
@@ -342,7 +346,8 @@ impl AutoSplit {
             let failed_at = known.get(group).map_or(0, |known| known.failed_at_bytes);
             Reverse(load.bytes.map(|bytes| urgency(self.options, bytes, failed_at)))
         });
-        let (mut due, mut waiting) = (Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut waiting = 0;
         for (&group, load) in ranges {
             let known = known.entry(group).or_default();
             let need = known.need(self.options, load, now);
@@ -423,11 +428,12 @@ impl AutoSplit {
             operation.planned.kind == flotilla_meta::OperationKind::MergeRange { into: group }
                 && Duration::from_millis(now.saturating_sub(operation.changed)) < SUSTAINED
         });
-        match is_merging {
-            true => Err(Obstacle::Passing(
+        if is_merging {
+            Err(Obstacle::Passing(
                 "another range is being merged into this one".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -603,7 +609,8 @@ impl AutoSplit {
     async fn find_half(&self, group: GroupId, until: Instant) -> Result<Bytes, Rejection> {
         let bad = Rejection::BadRequest;
         let Some((range, _)) = self.view.of(group).zip(self.view.leads(group)) else {
-            let (id, node) = (group.0, self.node.0);
+            let id = group.0;
+            let node = self.node.0;
             let why = format!(
                 "node {node} does not lead range {id}, and only the leader knows its load: find the leader \
                  with `flotilla range show {id}`"
@@ -654,9 +661,10 @@ fn accept(
     }
     keys.retain(|key| !spans.cross(key));
     reason.text += "; split keys that writes cross were left out";
-    match keys.is_empty() {
-        true => Err(Obstacle::Crossed(percent)),
-        false => Ok(keys),
+    if keys.is_empty() {
+        Err(Obstacle::Crossed(percent))
+    } else {
+        Ok(keys)
     }
 }
 
@@ -696,7 +704,8 @@ mod tests {
 
     #[test]
     fn a_range_must_be_hot_for_a_while_and_large_only_once() {
-        let (mut known, start) = (RangeHistory::default(), Instant::now());
+        let mut known = RangeHistory::default();
+        let start = Instant::now();
         let mut need = |load: Load, seconds| known.need(OPTIONS, &load, start + Duration::from_secs(seconds));
         assert_eq!(need(load(500.0, None), 0), None);
         assert_eq!(need(load(500.0, Some(1000)), 9), None);
@@ -713,7 +722,8 @@ mod tests {
 
     #[test]
     fn a_range_that_holds_most_of_the_data_is_split_early() {
-        let (mut known, now) = (RangeHistory::default(), Instant::now());
+        let mut known = RangeHistory::default();
+        let now = Instant::now();
         let share = |known: &RangeHistory, bytes, all| known.share(bytes, all, now);
         assert_eq!(share(&known, 60_000, 100_000), Some(SplitCause::Share(60_000)));
         assert_eq!(share(&known, 50_000, 100_000), None, "the others hold as much");
@@ -766,7 +776,8 @@ mod tests {
 
     #[test]
     fn a_range_whose_split_keys_are_all_crossed_grows_to_four_times_the_limit() {
-        let (mut known, now) = (RangeHistory::default(), Instant::now());
+        let mut known = RangeHistory::default();
+        let now = Instant::now();
         known.postpone(OPTIONS, SplitCause::Size(1001), &Obstacle::Crossed(40), now);
         assert_eq!(known.need(OPTIONS, &load(0.0, Some(4000)), now), None);
         assert!(known.obstacle.contains("40 %") && known.obstacle.contains("may grow to"));
@@ -780,7 +791,8 @@ mod tests {
 
     #[test]
     fn a_postponed_early_split_is_explained_and_delays_no_other_split() {
-        let (mut known, now) = (RangeHistory::default(), Instant::now());
+        let mut known = RangeHistory::default();
+        let now = Instant::now();
         known.postpone(OPTIONS, SplitCause::Share(5000), &Obstacle::Crossed(40), now);
         assert_eq!(known.share(5000, 5000, now), None);
         assert_eq!(known.need(OPTIONS, &load(0.0, Some(10)), now), None);

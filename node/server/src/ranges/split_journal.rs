@@ -78,7 +78,8 @@ impl SplitJournal {
     pub(crate) fn note(&self, range: &RangeDescriptor, parts: &[RangeDescriptor], reason: &Reason) {
         self.metrics.ranges.splits[reason.why as usize].inc_by(parts.len() as u64 - 1);
         let became = named(parts);
-        let (id, why) = (range.group.0, &reason.text);
+        let id = range.group.0;
+        let why = &reason.text;
         tracing::info!(range = id, %became, %why, inputs = reason.inputs, "split a range");
         let planned = Planned {
             kind: OperationKind::SplitRange,

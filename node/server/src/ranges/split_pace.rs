@@ -109,8 +109,11 @@ mod tests {
     /// bytes a second. Returns the share of each minute that went into counting, and the largest range.
     fn load(speed: u64) -> (Vec<f64>, u64) {
         let start = Instant::now();
-        let (mut pace, mut counted_at) = (SplitPace::new(start), start);
-        let (mut shares, mut minutes, mut largest) = (vec![1.0_f64 / 64.0; 64], vec![0.0; 60], 0);
+        let mut pace = SplitPace::new(start);
+        let mut counted_at = start;
+        let mut shares = vec![1.0_f64 / 64.0; 64];
+        let mut minutes = vec![0.0; 60];
+        let mut largest = 0;
         for tenth in 0..36_000 {
             let now = start + Duration::from_millis(100 * tenth);
             if pace.observe(now, |_| now < counted_at) {
@@ -119,7 +122,8 @@ mod tests {
             let bytes = (shares[0] * (64 * LIMIT + 23 * MIB * tenth / 10) as f64) as u64;
             largest = largest.max(bytes);
             if tenth % 10 == 0 && bytes > LIMIT && pace.allows(bytes, LIMIT, now) {
-                let (share, parts) = (shares.remove(0), bytes / (LIMIT / 2));
+                let share = shares.remove(0);
+                let parts = bytes / (LIMIT / 2);
                 shares.extend((0..parts).map(|_| share / parts as f64));
                 shares.sort_by(|one, two| two.total_cmp(one));
                 counted_at = counted_at.max(now) + Duration::from_millis(1000 * bytes / speed);

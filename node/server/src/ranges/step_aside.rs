@@ -58,7 +58,9 @@ impl StepAside {
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut before, mut looks, mut disk) = (None, 0, SlowDisk::default());
+        let mut before = None;
+        let mut looks = 0;
+        let mut disk = SlowDisk::default();
         let mut backlog = Backlog::default();
         loop {
             interval.tick().await;
@@ -167,7 +169,8 @@ impl StepAside {
         });
         let mut asked = JoinSet::new();
         for group in self.view.led_here_with(&others.nodes) {
-            let (raft, others) = (self.rafts.of(group), others.clone());
+            let raft = self.rafts.of(group);
+            let others = others.clone();
             if asked.len() >= AT_ONCE {
                 asked.join_next().await;
             }
@@ -202,10 +205,12 @@ impl Successors {
     /// because this node may be unable to serve the group itself.
     async fn choose(&self, raft: &Raft) -> Option<ReplicaId> {
         let status = await_status(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await?;
-        let (group, index) = (raft.group(), status.commit);
+        let group = raft.group();
+        let index = status.commit;
         let candidates = successors(group, &status, &self.nodes);
         if candidates.len() > 1 {
-            let (request, transport) = (catch_up::Request { group, index }, self.transport.upgrade()?);
+            let request = catch_up::Request { group, index };
+            let transport = self.transport.upgrade()?;
             for &(replica, node) in &candidates {
                 if !self.behind.contains(&node) && request.ask(&transport, node).await {
                     return Some(replica);

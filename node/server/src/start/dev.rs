@@ -95,10 +95,8 @@ pub fn run_dev(
 
 /// Returns the number of Redis clients for which each node has file descriptors.
 fn room_for_clients(options: &DevOptions) -> usize {
-    let (wanted, mut settings) = (
-        options.shared.resp.connections_max,
-        options.shared.settings.iter(),
-    );
+    let wanted = options.shared.resp.connections_max;
+    let mut settings = options.shared.settings.iter();
     let is_set = settings.any(|setting| setting.key == "resp.connections_max" && setting.is_set());
     let needed = if is_set { wanted } else { CLIENTS_NEEDED };
     open_files::room_for_clients(wanted, needed, options.nodes)
@@ -150,7 +148,8 @@ impl Cluster {
     /// Waits until only members of the cluster run, and each knows the leader of every group. Returns `false` if a
     /// signal arrives first.
     fn wait_until_ready(&mut self, signals: &Signals) -> Result<bool, Failure> {
-        let (started, mut led_since) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut led_since = None;
         loop {
             // A node records the removals in a list before it publishes that list, so this order misses none.
             let has_node_list = self.nodes.iter().any(Node::has_node_list);

@@ -20,7 +20,8 @@ pub(crate) fn files(data_dir: &Path, log_dir: Option<&Path>) -> Files {
 
 /// Opens the store, creating its directories and files if they do not exist.
 pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
-    let (directory, log_dir) = (&plan.options.data_dir, plan.options.storage.log_dir.as_deref());
+    let directory = &plan.options.data_dir;
+    let log_dir = plan.options.storage.log_dir.as_deref();
     let cannot =
         |directory: &Path, error: &io::Error| format!("cannot create {}: {error}", directory.display());
     make_data_dir(directory).map_err(|error| refused(directory, cannot(directory, &error), &error))?;
@@ -31,7 +32,8 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
         cluster: store_redb::ClusterId(plan.credentials.cluster.0),
         node: plan.options.node_id,
     };
-    let (taps, node) = (metrics.clone(), plan.options.node_id.0);
+    let taps = metrics.clone();
+    let node = plan.options.node_id.0;
     let options = store_redb::Options {
         on_commit: Some(Arc::new(move |sample| {
             let storage = &taps.storage;
@@ -45,7 +47,8 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
         fatal: log::exit,
         ..plan.store.clone()
     };
-    let (mut files, begun) = (files(directory, log_dir), Instant::now());
+    let mut files = files(directory, log_dir);
+    let begun = Instant::now();
     if plan.is_dev {
         files = files.with_sparse_log();
     }
@@ -56,10 +59,13 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
     let opened = Store::open_files(&files, identity, options)
         .map_err(|error| failure(&error, &files, directory, log_dir))?;
     if unconverted.is_some() {
-        let (state, log, took) = (files.state.display(), files.log.display(), begun.elapsed());
+        let state = files.state.display();
+        let log = files.log.display();
+        let took = begun.elapsed();
         tracing::info!(node, %state, %log, ?took, "converted the node file");
     }
-    let (ring_bytes, asked) = (opened.store.stats().ring_bytes, plan.store.ring_bytes);
+    let ring_bytes = opened.store.stats().ring_bytes;
+    let asked = plan.store.ring_bytes;
     if ring_bytes != asked {
         tracing::warn!(
             node,
@@ -83,7 +89,8 @@ pub(super) fn failure(error: &OpenError, files: &Files, data_dir: &Path, log_dir
         _ => Code::WriteFailed,
     };
     let OpenError::Io { source, .. } = error else {
-        let (state, log) = (files.state.display(), files.log.display());
+        let state = files.state.display();
+        let log = files.log.display();
         return Failure::new(code, error.to_string())
             .hint(format!("this node's state file is {state}, and its log is {log}"));
     };

@@ -33,7 +33,8 @@ impl Core {
             match (born.contains(&range.group), first_candidate(range) == id) {
                 (true, true) => {
                     let others = range.replicas.values().copied().filter(|&node| node != id);
-                    let (transport, others) = (self.transport.clone(), others.collect());
+                    let transport = self.transport.clone();
+                    let others = others.collect();
                     self.network.handle().spawn(async move {
                         most_up(transport, others).await;
                         raft.campaign();

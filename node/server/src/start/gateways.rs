@@ -60,12 +60,14 @@ impl Core {
                 access: overview.options.page,
                 source: Some(overview.clone()),
             },
-            login: match overview.options.http_login {
-                true => Login::Users(overview.guard.clone()),
-                false => Login::Off,
+            login: if overview.options.http_login {
+                Login::Users(overview.guard.clone())
+            } else {
+                Login::Off
             },
         };
-        let (https, until) = (tls.http.clone(), stopped(stopping.clone()));
+        let https = tls.http.clone();
+        let until = stopped(stopping.clone());
         gateways.spawn(http::serve(http, https, pages, until));
         let service = self.requests.service(Api::Resp);
         let resp_options = sinks::resp_options(overview, &self.resp_counters);
@@ -74,7 +76,9 @@ impl Core {
     }
 
     fn refresher(&self, overview: &Arc<Overview>) -> Arc<dyn Fn() + Send + Sync> {
-        let (overview, turns, resp) = (overview.clone(), self.turns.clone(), self.resp_counters.clone());
+        let overview = overview.clone();
+        let turns = self.turns.clone();
+        let resp = self.resp_counters.clone();
         Arc::new(move || {
             if let (Some(transport), Some(store)) = (overview.transport.upgrade(), overview.store.upgrade()) {
                 refresh::parts(&overview.metrics, (&overview.view, &turns), &transport, &store);

@@ -179,7 +179,8 @@ impl Node {
         files: Baseline,
         read: impl Fn() -> Result<Credentials, Failure> + Send + Sync + 'static,
     ) -> Arc<FileWatch> {
-        let (transport, metrics) = (Arc::downgrade(&self.transport), self.metrics.clone());
+        let transport = Arc::downgrade(&self.transport);
+        let metrics = self.metrics.clone();
         files.watch(self.background.handle(), move || {
             let transport = transport.upgrade();
             transport.is_some_and(|transport| certificates::reload(&transport, &metrics, read()))
@@ -200,7 +201,8 @@ impl Node {
     /// Contacts the `--join` addresses in the background. Requests a shutdown if they belong to another
     /// cluster, and otherwise uses them to find nodes that have moved.
     pub(crate) fn check_joins(&self, joins: Joins, tell: Sender<ProcessEvent>) {
-        let (origin, transport) = (self.origin, Arc::downgrade(&self.transport));
+        let origin = self.origin;
+        let transport = Arc::downgrade(&self.transport);
         let knows_members = self.cluster_file.knows_members();
         self.background.handle().spawn(async move {
             match joins.compare(origin, knows_members).await {
@@ -301,9 +303,11 @@ impl Node {
         self.cluster_file.keep_records();
         match Arc::into_inner(self.store) {
             Some(store) => {
-                let (started, before) = (Instant::now(), store.stats());
+                let started = Instant::now();
+                let before = store.stats();
                 let closed = store.close_soon();
-                let (took, log_bytes) = (started.elapsed(), before.ring_used_bytes);
+                let took = started.elapsed();
+                let log_bytes = before.ring_used_bytes;
                 tracing::info!(
                     node = self.id.0,
                     ?closed,
@@ -362,13 +366,15 @@ fn belong(
 /// Polls `left` until it returns 0, has not decreased for `STUCK`, or `DRAIN` has elapsed.
 fn wait_for_none(left: impl Fn() -> usize) {
     let started = Instant::now();
-    let (mut least, mut since) = (left(), started);
+    let mut least = left();
+    let mut since = started;
     while least > 0 && since.elapsed() < STUCK && started.elapsed() < DRAIN {
         // pace: The remaining work completes on other threads, so wait before polling `left` again.
         std::thread::sleep(LOOK);
         let now = left();
         if now < least {
-            (least, since) = (now, Instant::now());
+            least = now;
+            since = Instant::now();
         }
     }
 }

@@ -24,7 +24,8 @@ const RANDOM_IDS: Range<u64> = 100_000_000..1_000_000_000;
 /// Returns the ID of the data directory, and assigns one if it has none. `certified` is the ID in the node's
 /// certificate. A new directory gets that ID, or a random one if the certificate is shared.
 pub(super) fn of_directory(options: &NodeOptions, certified: NodeId) -> Result<NodeId, Failure> {
-    let (directory, path) = (&options.data_dir, options.data_dir.join(FILE));
+    let directory = &options.data_dir;
+    let path = options.data_dir.join(FILE);
     let failed = |error: io::Error| refused(directory, format!("{}: {error}", path.display()), &error);
     make_data_dir(directory).map_err(failed)?;
     // Keep two processes from assigning different IDs. Some file systems cannot lock a directory, which is no

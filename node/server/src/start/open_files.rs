@@ -15,9 +15,10 @@ pub(crate) fn room_for_clients(wanted: usize, needed: usize, nodes: usize) -> us
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
         // macOS rejects a soft limit above OPEN_MAX, whatever the hard limit is.
-        let current = match cfg!(target_os = "macos") {
-            true => Some(maximum.unwrap_or(u64::MAX).min(10_240)).max(current),
-            false => maximum,
+        let current = if cfg!(target_os = "macos") {
+            Some(maximum.unwrap_or(u64::MAX).min(10_240)).max(current)
+        } else {
+            maximum
         };
         let raised = setrlimit(Resource::Nofile, Rlimit { current, maximum });
         if let Err(error) = raised {

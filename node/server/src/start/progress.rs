@@ -57,7 +57,8 @@ fn follow(
 fn a_slow_step_is_reported_and_nothing_after_the_end() {
     let (steps, taken) = channel();
     steps.send("second").unwrap();
-    let (mut steps, mut told) = (Some(steps), Vec::new());
+    let mut steps = Some(steps);
+    let mut told = Vec::new();
     follow("first", &taken, Duration::from_millis(1), |step, _| {
         told.push(step);
         steps = None;

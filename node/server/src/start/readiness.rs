@@ -28,7 +28,8 @@ impl Core {
 }
 
 fn checks(intake: &Intake, transport: &Arc<Transport>) -> Vec<Check> {
-    let (intake, transport) = (intake.clone(), Arc::downgrade(transport));
+    let intake = intake.clone();
+    let transport = Arc::downgrade(transport);
     vec![
         Check {
             kind: Kind::Live,

@@ -72,10 +72,12 @@ mod tests {
         let subscriber = tracing_subscriber::fmt().with_writer(file.clone()).finish();
         tracing::subscriber::with_default(subscriber, || {
             let mut stats = RunStats::default();
-            (stats.is_converting, stats.can_return_space) = (true, true);
+            stats.is_converting = true;
+            stats.can_return_space = true;
             let mut log = StoreLog::begin(NodeId(1), &stats);
             log.update(&stats);
-            (stats.is_converting, stats.can_return_space) = (false, false);
+            stats.is_converting = false;
+            stats.can_return_space = false;
             log.update(&stats);
             log.update(&stats);
         });

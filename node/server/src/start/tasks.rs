@@ -132,7 +132,8 @@ impl Core {
         let service = self.requests.service(Api::Internal);
         let meta_sync = self.meta_sync(&overview.options, service.clone(), is_dev);
         let heartbeater = self.heartbeater.clone();
-        let (runtime, overview) = (&overview.runtime, overview.clone());
+        let runtime = &overview.runtime;
+        let overview = overview.clone();
         runtime.spawn(async move {
             tokio::select! {
                 () = meta_sync.run() => {}

@@ -131,7 +131,8 @@ fn writes_are_visible_on_every_node_and_survive_a_restart() {
     let options = options(directory.path());
     let cluster = started(&options);
     assert_eq!(cluster.ranges(), 16);
-    let (mut first, mut third) = (Client::of_node(&options, 1), Client::of_node(&options, 3));
+    let mut first = Client::of_node(&options, 1);
+    let mut third = Client::of_node(&options, 3);
     for i in 0..256 {
         assert_eq!(first.ask(&format!("SET {i:02x}-key value-{i}")), "+OK");
         assert_eq!(third.ask(&format!("GET {i:02x}-key")), format!("value-{i}"));

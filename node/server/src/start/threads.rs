@@ -99,7 +99,8 @@ mod tests {
 
     /// Returns the numbers of workers, and of gateway, network and merge threads.
     fn chosen(file: &str, cores: usize, memory_mib: Option<u64>) -> [usize; 4] {
-        let (memory, log_bytes) = (memory_mib.map(|mib| mib << 20), None);
+        let memory = memory_mib.map(|mib| mib << 20);
+        let log_bytes = None;
         chosen_with(
             file,
             Resources {
@@ -146,7 +147,9 @@ mod tests {
         assert_eq!(chosen(&ring("16MiB"), 32, None)[0], 1);
         assert_eq!(chosen(&ring("128MiB"), 32, None)[0], 4);
         assert_eq!(chosen(&ring("96MiB"), 32, None)[0], 2);
-        let (cores, memory, log_bytes) = (32, None, Some(128 << 20));
+        let cores = 32;
+        let memory = None;
+        let log_bytes = Some(128 << 20);
         assert_eq!(
             chosen_with(
                 "",

@@ -26,7 +26,8 @@ impl TlsPorts {
         if options.listen.resp_tls.is_none() && !options.http_tls {
             return Ok(TlsPorts::default());
         }
-        let (certs, clients) = (options.certs.clone(), options.resp.tls_clients);
+        let certs = options.certs.clone();
+        let clients = options.resp.tls_clients;
         let files = Baseline::read(ServerConfigs::files(&certs, clients));
         let configs = ServerConfigs::load(&certs, clients)
             .map_err(|error| Failure::new(Code::Configuration, error.to_string()))?;

@@ -75,7 +75,8 @@ pub(super) fn wait(
     let transport = listen(plan, cluster_file, joins.clone(), &callers, runtime)?;
     serve(plan, tls, metrics, &callers, runtime)?;
     let (refuse, refused) = channel();
-    let (lost, give_up) = (ports::lost(&transport), refuse.clone());
+    let lost = ports::lost(&transport);
+    let give_up = refuse.clone();
     runtime.spawn(async move { drop(give_up.send(lost.await)) });
     if !options.join.is_empty() {
         let cluster_file = cluster_file.clone();
@@ -358,7 +359,8 @@ impl ClientSink for ClientHandler {
                 None => Response::Rejected(Rejection::Refused(Reason::NoCluster)),
             },
             Ok((Request::Init, timeout_ms)) => {
-                let (beginner, timeout) = (self.beginner.clone(), Duration::from_millis(timeout_ms.into()));
+                let beginner = self.beginner.clone();
+                let timeout = Duration::from_millis(timeout_ms.into());
                 self.runtime
                     .spawn(async move { reply.send(beginner.begin(timeout).await.encode_in(version)) });
                 return;
@@ -401,9 +403,10 @@ fn serve(
             access: plan.options.page,
             source: None,
         },
-        login: match plan.options.http_login {
-            true => Login::NoUsers,
-            false => Login::Off,
+        login: if plan.options.http_login {
+            Login::NoUsers
+        } else {
+            Login::Off
         },
     };
     let http = again(&plan.listeners.http)?;
@@ -428,7 +431,8 @@ async fn turn_all_away(listener: tokio::net::TcpListener, tls: Option<Arc<Accept
             tokio::time::sleep(LOOK).await;
             continue;
         };
-        let (tls, why) = (tls.clone(), callers.advice());
+        let tls = tls.clone();
+        let why = callers.advice();
         let answer = async move {
             match tls {
                 Some(acceptor) => turn_away(acceptor.accept(socket).await?, &why).await,

@@ -105,7 +105,8 @@ pub(super) struct ClusterInfo {
 impl ClusterInfo {
     /// Returns `true` if `node` is a suitable leader: its state is `Joined`, and it has reported no faults.
     pub(super) fn may_lead(&self, node: NodeId) -> bool {
-        let (node_list, heartbeats) = (self.node_list.borrow(), self.heartbeats.borrow());
+        let node_list = self.node_list.borrow();
+        let heartbeats = self.heartbeats.borrow();
         let mut nodes = node_list.news.iter().flat_map(|news| &news.nodes);
         let is_joined = nodes.any(|record| record.member.node == node && record.state == NodeState::Joined);
         is_joined
@@ -223,11 +224,13 @@ impl Core {
         opened: Opened,
         (bootstrap, cluster_file): (Bootstrap, Arc<ClusterFile>),
     ) -> Result<Core, Failure> {
-        let (id, workers) = (plan.options.node_id, plan.options.workers);
+        let id = plan.options.node_id;
+        let workers = plan.options.workers;
         let traces: Vec<Arc<WriteTrace>> = (0..workers).map(|_| Arc::default()).collect();
         let network = start_network(&plan.options)?;
         let intake = Intake::new(workers, InboxLimits::default()).with_node_leases();
-        let (cluster_info, view) = (ClusterInfo::default(), View::default());
+        let cluster_info = ClusterInfo::default();
+        let view = View::default();
         let users = open_users(&plan.options, &opened, &cluster_file);
         let incoming = NetworkSinks::new(&intake, &cluster_info, &users);
         let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
@@ -257,10 +260,12 @@ impl Core {
             now: Arc::new(Instant::now),
         });
         requests.use_leases(watch.leases, move || clock.now());
-        let (store, time) = (Arc::new(opened.store), (&expiries, clock));
+        let store = Arc::new(opened.store);
+        let time = (&expiries, clock);
         let heartbeater = cluster_info.heartbeater(&transport, &store, &cluster_file, time);
         let usage = cluster_info.usage_source(id, &watch.loads, &watch.audits, &view);
-        let (calls, gossip) = (incoming.calls, cluster_info.gossip_source(&transport));
+        let calls = incoming.calls;
+        let gossip = cluster_info.gossip_source(&transport);
         calls.set(requests.clone(), gossip, heartbeater.clone(), usage, host.rafts());
         requests.set_level_check(level_check(&cluster_file));
         requests.set_peer_list(peer_list(&transport));

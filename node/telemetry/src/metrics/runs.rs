@@ -160,7 +160,8 @@ mod tests {
             node: 1,
         });
         let mut stats = RunStats::default();
-        (stats.merges, stats.is_converting) = (7, true);
+        stats.merges = 7;
+        stats.is_converting = true;
         stats.throttled = Duration::from_millis(1500);
         metrics.runs.export(&stats);
         metrics.runs.export(&stats);

@@ -91,7 +91,8 @@ impl Times {
             .0
             .iter()
             .position(|(_, count)| *count > 0 && *count as f64 >= rank)?;
-        let ((low, below), (high, up_to)) = (at.checked_sub(1).map_or((0.0, 0), |at| self.0[at]), self.0[at]);
+        let (low, below) = at.checked_sub(1).map_or((0.0, 0), |at| self.0[at]);
+        let (high, up_to) = self.0[at];
         Some(low + (high - low) * (rank - below as f64) / (up_to - below) as f64)
     }
 }

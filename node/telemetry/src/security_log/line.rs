@@ -32,7 +32,8 @@ impl Line<'_> {
 
 /// Returns the line of `entry`.
 pub(super) fn of_entry(node: NodeId, entry: &Entry) -> String {
-    let (event, actor) = (&entry.event, &entry.event.actor);
+    let event = &entry.event;
+    let actor = &entry.event.actor;
     let line = Line {
         time: rfc3339(entry.time),
         node: node.0,

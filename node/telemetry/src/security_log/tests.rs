@@ -68,7 +68,8 @@ fn a_line_has_a_fixed_form_and_cannot_be_forged_or_inflated() {
 
 #[test]
 fn rejections_are_folded_until_their_window_ends_and_changes_are_not() {
-    let (mut queue, now) = (Queue::default(), Instant::now());
+    let mut queue = Queue::default();
+    let now = Instant::now();
     for port in 0..5 {
         let mut failed = event(LoginFailed, "auth");
         failed.actor.address.set_port(port);

@@ -474,9 +474,10 @@ impl Row {
             applied_membership: reader.membership()?,
             descriptor: reader.bytes()?,
         };
-        match reader.is_empty() && row.truncated.index <= row.applied.index {
-            true => Ok(row),
-            false => Err(Malformed("a group's row is inconsistent")),
+        if reader.is_empty() && row.truncated.index <= row.applied.index {
+            Ok(row)
+        } else {
+            Err(Malformed("a group's row is inconsistent"))
         }
     }
 

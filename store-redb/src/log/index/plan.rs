@@ -151,7 +151,8 @@ impl LogIndex {
     pub(crate) fn plan_lazily(&mut self, tail: Position) -> CheckpointPlan {
         let captured = self.captured;
         let mut plan = self.plan(Some(tail).filter(|_| !seeded::is_on(RunBug::LazyCheckpointFreesRing)));
-        (self.captured, plan.is_lazy) = (captured, true);
+        self.captured = captured;
+        plan.is_lazy = true;
         self.lifecycle.dying.append(&mut plan.died);
         for (group, ..) in &plan.rows {
             self.groups.get_mut(group).expect("it has a row").is_dirty = true;

@@ -44,7 +44,8 @@ impl Gaps {
         whole: &Piece,
         direction: Direction,
     ) -> impl Iterator<Item = (Piece, Option<(&'g Key, &'g Key)>)> + use<'g> {
-        let (slot, mut rest) = (whole.slot, Some((whole.span.clone(), None)));
+        let slot = whole.slot;
+        let mut rest = Some((whole.span.clone(), None));
         std::iter::from_fn(move || {
             while let Some((span, passed)) = rest.take() {
                 let Some(gap) = self.first(slot, &span, direction) else {
@@ -109,7 +110,8 @@ impl Gaps {
         let Some((start, end)) = last_from(gaps, key).filter(|(_, end)| end.as_slice() > key) else {
             return;
         };
-        let (start, end) = (start.clone(), end.clone());
+        let start = start.clone();
+        let end = end.clone();
         gaps.remove(&start);
         let key = Key::from_slice(key);
         // Assume that a scan reaches the gap's tombstones in the runs before the key that is being written. That
@@ -140,7 +142,8 @@ impl Gaps {
         let Some((start, _)) = last_from(gaps, key).filter(|(_, end)| end.as_slice() == key) else {
             return;
         };
-        let (start, next) = (start.clone(), behind(key));
+        let start = start.clone();
+        let next = behind(key);
         if let Some(direction) = self.stored.remove(&(slot, next.clone())) {
             self.stored.entry((slot, start.clone())).or_insert(direction);
         }

@@ -72,7 +72,8 @@ impl HashIndex {
     pub(super) fn find_or_push(&mut self, arena: &mut Arena, key: &[u8]) -> RowId {
         let hash = hash_of(key);
         self.probe(arena, key, hash).unwrap_or_else(|| {
-            let (id, shard) = (arena.push(key), self.shard_of(hash));
+            let id = arena.push(key);
+            let shard = self.shard_of(hash);
             insert(&mut self.shards[shard], IndexEntry { hash, id });
             self.rows += 1;
             if self.rows > self.shards.len() * ROWS_PER_SHARD {

@@ -176,7 +176,8 @@ impl WorkerMemtables {
         };
         let pairs = self.active.slots.entry(slot).or_default();
         let before = if let Some(old) = pairs.insert(key, value) {
-            (grown.entries, grown.key_bytes) = (0, 0);
+            grown.entries = 0;
+            grown.key_bytes = 0;
             grown.bytes = grown.bytes.saturating_sub(cost(key, old.as_ref()));
             MemtableLookup::Written(old)
         } else {

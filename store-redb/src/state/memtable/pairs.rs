@@ -64,7 +64,8 @@ impl Pairs {
     pub(crate) fn discard(&mut self, start: &[u8], end: Option<&[u8]>) {
         for id in self.order.remove(&self.arena, start, end) {
             let row = self.arena.row_mut(id);
-            (row.value, row.is_written) = (None, false);
+            row.value = None;
+            row.is_written = false;
         }
     }
 

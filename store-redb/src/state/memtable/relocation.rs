@@ -41,7 +41,8 @@ impl WorkerMemtables {
             "{group} is released before a checkpoint has stored it"
         );
         let places = Arc::clone(self.places(group));
-        let (mut writes, mut size) = (Vec::new(), Size::default());
+        let mut writes = Vec::new();
+        let mut size = Size::default();
         for piece in places.pieces() {
             for (key, value) in self.active.writes_in(piece) {
                 size.bytes += value.as_ref().map_or(0, Bytes::len) as u64;
@@ -118,7 +119,8 @@ mod tests {
 
     /// Returns the memtables of a worker on which `CHILD` has just got the keys from `m` on.
     fn after_split() -> WorkerMemtables {
-        let (mut memory, whole) = (WorkerMemtables::default(), Places::whole(slot(0)));
+        let mut memory = WorkerMemtables::default();
+        let whole = Places::whole(slot(0));
         let spans = [Span::between(Bytes::from_static(b"m"), None).unwrap()];
         memory.place(CHILD, Arc::new(whole.child(&spans, slot(1))));
         memory.place(PARENT, Arc::new(whole.without(&spans)));
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_group_takes_only_its_own_writes_from_a_shared_slot() {
-        let (mut old, mut new) = (after_checkpoint(), WorkerMemtables::default());
+        let mut old = after_checkpoint();
+        let mut new = WorkerMemtables::default();
         old.write(PARENT, b"a", VALUE);
         let mut of_both = old.active.size;
         old.write(CHILD, b"m", VALUE);
@@ -175,7 +178,8 @@ mod tests {
 
     #[test]
     fn an_old_gap_on_the_new_worker_hides_no_keys() {
-        let (mut new, mut removed) = (WorkerMemtables::default(), RemovedKeys::new(Direction::Forward));
+        let mut new = WorkerMemtables::default();
+        let mut removed = RemovedKeys::new(Direction::Forward);
         let piece = Piece {
             span: Span::whole(),
             slot: slot(0),

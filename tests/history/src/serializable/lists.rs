@@ -84,7 +84,8 @@ impl<'a> Accesses<'a> {
         let mut ends = vec![0];
         let mut rest = longest;
         while let Some(first) = rest.first() {
-            let (reader, writer) = (witness, self.authors[first]);
+            let reader = witness;
+            let writer = self.authors[first];
             rest = (rest.strip_prefix(self.runs[&writer].as_slice())).ok_or(Violation::Intermediate {
                 key,
                 reader,

@@ -18,7 +18,8 @@ fn read(key: u64, list: &[u64]) -> Access {
 }
 
 fn during(began: u64, ended: u64, accesses: &[Access]) -> Transaction {
-    let (fate, accesses) = (Fate::Committed, accesses.to_vec());
+    let fate = Fate::Committed;
+    let accesses = accesses.to_vec();
     Transaction {
         began,
         ended,
@@ -55,7 +56,10 @@ fn cycle(history: &[Transaction]) -> Vec<(usize, Dependency)> {
 
 #[test]
 fn finds_numbers_that_must_not_be_read() {
-    let (key, reader, writer, number) = (7, 1, 0, 1);
+    let key = 7;
+    let reader = 1;
+    let writer = 0;
+    let number = 1;
     let found =
         |fate, list: &[u64]| violation(&[with_fate(fate, &[append(7, 1)]), committed(&[read(7, list)])]);
     assert_eq!(
@@ -78,12 +82,12 @@ fn finds_numbers_that_must_not_be_read() {
 
 #[test]
 fn finds_intermediate_reads() {
-    let (key, reader, writer) = (7, 1, 0);
+    let key = 7;
+    let reader = 1;
+    let writer = 0;
     let expected = Violation::Intermediate { key, reader, writer };
-    let (both, other) = (
-        committed(&[append(7, 1), append(7, 2)]),
-        committed(&[append(7, 3)]),
-    );
+    let both = committed(&[append(7, 1), append(7, 2)]);
+    let other = committed(&[append(7, 3)]);
     for list in [&[1][..], &[2], &[2, 1], &[1, 3, 2]] {
         assert_eq!(
             violation(&[both.clone(), committed(&[read(7, list)]), other.clone()]),
@@ -122,7 +126,9 @@ fn finds_transactions_that_contradict_themselves() {
 
 #[test]
 fn finds_a_lost_append_only_if_it_was_acknowledged_before_the_read() {
-    let (key, reader, writer) = (7, 1, 0);
+    let key = 7;
+    let reader = 1;
+    let writer = 0;
     let history = |fate, began| {
         [
             with_fate(fate, &[append(7, 1)]),
@@ -223,7 +229,8 @@ fn serial_history(rng: &mut Rng, length: u64) -> Vec<Transaction> {
         } else {
             planned
         };
-        let (began, ended) = (index.saturating_sub(rng.below(4)), index + rng.below(4));
+        let began = index.saturating_sub(rng.below(4));
+        let ended = index + rng.below(4);
         Transaction {
             began,
             ended,
@@ -251,7 +258,8 @@ fn passes_a_long_serial_history_in_any_order() {
 fn has_order(rest: &[&Transaction], lists: &Lists) -> bool {
     let required = || rest.iter().filter(|one| one.fate == Fate::Committed);
     let can_be_first = |place: usize| {
-        let (mut rest, mut lists) = (rest.to_vec(), lists.clone());
+        let mut rest = rest.to_vec();
+        let mut lists = lists.clone();
         let first = rest.remove(place);
         let reads_agree = run(&mut lists, &first.accesses) == first.accesses;
         (first.fate == Fate::Unknown || (first.fate == Fate::Committed && reads_agree))

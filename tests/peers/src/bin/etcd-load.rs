@@ -68,10 +68,17 @@ async fn prefill(mut client: Client, arguments: &Arguments) -> Result<(), etcd_c
     Ok(())
 }
 
-async fn one_client(mut client: Client, arguments: Arguments, seed: u64, begin: Instant) -> (Histogram<u64>, u64) {
+async fn one_client(
+    mut client: Client,
+    arguments: Arguments,
+    seed: u64,
+    begin: Instant,
+) -> (Histogram<u64>, u64) {
     let mut histogram = Histogram::new(3).expect("3 digits");
-    let (measure_from, end) = (begin + Duration::from_secs(arguments.warmup), begin + Duration::from_secs(arguments.warmup + arguments.duration));
-    let (mut state, mut errors) = (seed, 0);
+    let measure_from = begin + Duration::from_secs(arguments.warmup);
+    let end = begin + Duration::from_secs(arguments.warmup + arguments.duration);
+    let mut state = seed;
+    let mut errors = 0;
     let value = vec![b'x'; arguments.value_size];
     while Instant::now() < end {
         let name = key(draw(&mut state) % arguments.keys);
@@ -83,7 +90,9 @@ async fn one_client(mut client: Client, arguments: Arguments, seed: u64, begin: 
         let finished = Instant::now();
         if started >= measure_from && finished <= end {
             match outcome {
-                Ok(()) => histogram.record(u64::try_from((finished - started).as_nanos()).unwrap_or(u64::MAX)).expect("in range"),
+                Ok(()) => histogram
+                    .record(u64::try_from((finished - started).as_nanos()).unwrap_or(u64::MAX))
+                    .expect("in range"),
                 Err(_) => errors += 1,
             }
         }
@@ -127,7 +136,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // pace: The CPU time is measured during this sleep.
     tokio::time::sleep(Duration::from_secs(arguments.duration)).await;
     let cpu = cpu_time() - cpu;
-    let (mut total, mut errors) = (Histogram::<u64>::new(3)?, 0);
+    let mut total = Histogram::<u64>::new(3)?;
+    let mut errors = 0;
     for task in tasks {
         let (histogram, failed) = task.await?;
         total.add(histogram)?;

@@ -12,7 +12,9 @@ use clap::{Parser, Subcommand};
 use flotilla_peers::{cpu_time, figures};
 use hdrhistogram::Histogram;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{ClientConfig, Connection, Endpoint, IdleTimeout, RecvStream, SendStream, ServerConfig, TransportConfig};
+use quinn::{
+    ClientConfig, Connection, Endpoint, IdleTimeout, RecvStream, SendStream, ServerConfig, TransportConfig,
+};
 use rustix::io::{ReadWriteFlags, pwritev2};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -82,7 +84,12 @@ enum Role {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome<()> {
     match Arguments::parse().role {
-        Role::Client { certs, file, duration, warmup } => {
+        Role::Client {
+            certs,
+            file,
+            duration,
+            warmup,
+        } => {
             let times = [warmup, duration].map(Duration::from_secs_f64);
             println!("{}", measure(&certs, &file, times).await?);
             Ok(())
@@ -120,12 +127,14 @@ impl Drop for Part {
 }
 
 async fn measure(certs: &Path, file: &Path, [warmup, duration]: [Duration; 2]) -> Outcome<serde_json::Value> {
-    let (certs_text, file) = (certs.display().to_string(), file.display().to_string());
+    let certs_text = certs.display().to_string();
+    let file = file.display().to_string();
     let b = Part::start(&["b", "--certs", &certs_text, "--file", &file])?;
     let a = Part::start(&["a", "--certs", &certs_text, "--next", &b.address.to_string()])?;
     let (mut send, mut receive, _connection) = dial(certs, "client", a.address).await?;
     let mut latencies = Histogram::<u64>::new(3)?;
-    let (mut answer, begin) = ([0; ANSWER], Instant::now());
+    let mut answer = [0; ANSWER];
+    let begin = Instant::now();
     let mut cpu = cpu_time();
     loop {
         let started = Instant::now();
@@ -147,7 +156,8 @@ async fn measure(certs: &Path, file: &Path, [warmup, duration]: [Duration; 2]) -
 async fn pass_on(certs: &Path, next: SocketAddr) -> Outcome<()> {
     let (mut down, mut back, _connection) = dial(certs, "node-1", next).await?;
     let (mut answer_to, mut requests, _dialer) = accept(certs, "node-1").await?;
-    let (mut request, mut answer) = ([0; REQUEST], [0; ANSWER]);
+    let mut request = [0; REQUEST];
+    let mut answer = [0; ANSWER];
     loop {
         requests.read_exact(&mut request).await?;
         down.write_all(&request).await?;
@@ -157,11 +167,16 @@ async fn pass_on(certs: &Path, next: SocketAddr) -> Outcome<()> {
 }
 
 async fn write(certs: &Path, path: &Path) -> Outcome<()> {
-    let file = File::options().create(true).truncate(true).write(true).open(path)?;
+    let file = File::options()
+        .create(true)
+        .truncate(true)
+        .write(true)
+        .open(path)?;
     (0..BLOCKS).try_for_each(|_| (&file).write_all(&[0; BLOCK]))?;
     file.sync_all()?;
     let (mut answer_to, mut requests, _dialer) = accept(certs, "node-2").await?;
-    let (mut request, mut block) = ([0; REQUEST], [0; BLOCK]);
+    let mut request = [0; REQUEST];
+    let mut block = [0; BLOCK];
     for number in 0_u64.. {
         requests.read_exact(&mut request).await?;
         block[..REQUEST].copy_from_slice(&request);
@@ -176,7 +191,9 @@ async fn write(certs: &Path, path: &Path) -> Outcome<()> {
 async fn dial(certs: &Path, name: &str, to: SocketAddr) -> Outcome<(SendStream, RecvStream, Connection)> {
     let (chain, key) = identity(certs, name)?;
     let builder = rustls::ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-    let builder = builder.with_protocol_versions(&[&TLS13])?.with_root_certificates(roots(certs)?);
+    let builder = builder
+        .with_protocol_versions(&[&TLS13])?
+        .with_root_certificates(roots(certs)?);
     let mut tls = builder.with_client_auth_cert(chain, key)?;
     tls.alpn_protocols = vec![ALPN.to_vec()];
     let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
@@ -191,9 +208,12 @@ async fn dial(certs: &Path, name: &str, to: SocketAddr) -> Outcome<(SendStream, 
 async fn accept(certs: &Path, name: &str) -> Outcome<(SendStream, RecvStream, Connection)> {
     let (chain, key) = identity(certs, name)?;
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(certs)?), provider.clone()).build()?;
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(Arc::new(roots(certs)?), provider.clone()).build()?;
     let builder = rustls::ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
-    let mut tls = builder.with_client_cert_verifier(verifier).with_single_cert(chain, key)?;
+    let mut tls = builder
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain, key)?;
     tls.alpn_protocols = vec![ALPN.to_vec()];
     let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
     config.transport_config(transport()?);
@@ -211,8 +231,12 @@ fn transport() -> Outcome<Arc<TransportConfig>> {
 }
 
 fn identity(certs: &Path, name: &str) -> Outcome<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-    let chain = CertificateDer::pem_file_iter(certs.join(format!("{name}.crt")))?.collect::<Result<_, _>>()?;
-    Ok((chain, PrivateKeyDer::from_pem_file(certs.join(format!("{name}.key")))?))
+    let chain =
+        CertificateDer::pem_file_iter(certs.join(format!("{name}.crt")))?.collect::<Result<_, _>>()?;
+    Ok((
+        chain,
+        PrivateKeyDer::from_pem_file(certs.join(format!("{name}.key")))?,
+    ))
 }
 
 fn roots(certs: &Path) -> Outcome<RootCertStore> {

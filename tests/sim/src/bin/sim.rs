@@ -110,7 +110,8 @@ fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
     let form = || format!("`{text}` is no range of seeds; write 1..500");
     let (first, last) = text.split_once("..").ok_or_else(form)?;
     let number = |part: &str| part.trim_start_matches('=').parse::<u64>().map_err(|_| form());
-    let (first, last) = (number(first)?, number(last)?);
+    let first = number(first)?;
+    let last = number(last)?;
     if first > last {
         return Err(form());
     }

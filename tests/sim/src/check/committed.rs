@@ -158,7 +158,8 @@ fn compare(
         }
         (LogContents::Entry(id), Some(expected)) if id == expected => Ok(()),
         (held, expected) => require(false, NAME, || {
-            let (held, expected) = (show(Some(held)), expected.map(LogContents::Entry));
+            let held = show(Some(held));
+            let expected = expected.map(LogContents::Entry);
             format!(
                 "{node} {group}: takes {held} at {index} as committed, elsewhere it is {}",
                 show(expected)

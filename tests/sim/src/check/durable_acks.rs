@@ -9,7 +9,8 @@ use raft_core::{AppendOutcome, Message};
 const NAME: &str = "I8 acknowledged means durable";
 
 pub(super) fn on_sent(view: &View, node: NodeId, message: &GroupMessage) -> Verdict {
-    let (group, envelope) = (message.group, &message.envelope);
+    let group = message.group;
+    let envelope = &message.envelope;
     let index = match &envelope.message {
         Message::AppendReply(AppendOutcome::Matched { index }) => *index,
         Message::HeartbeatReply { matched, .. } => *matched,

@@ -37,9 +37,10 @@ impl History {
 
     /// Checks that each backup has a place in the order of the transactions.
     pub(super) fn check_backups(&self) -> Verdict {
-        match self.backups.is_empty() {
-            true => Ok(()),
-            false => check(&[&self.transactions[..], &self.backups].concat(), BACKUP_WHOLE),
+        if self.backups.is_empty() {
+            Ok(())
+        } else {
+            check(&[&self.transactions[..], &self.backups].concat(), BACKUP_WHOLE)
         }
     }
 }

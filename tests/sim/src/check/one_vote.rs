@@ -43,7 +43,9 @@ impl OneVote {
             Message::VoteReply { granted: true } => envelope.to,
             _ => return Ok(()),
         };
-        let (group, voter, term) = (message.group, envelope.from, envelope.term);
+        let group = message.group;
+        let voter = envelope.from;
+        let term = envelope.term;
         let first = *self.given.entry((group, voter, term)).or_insert(candidate);
         require(first == candidate, NAME, || {
             format!("{group}: {voter} voted for {first} and for {candidate} in term {term}")

@@ -108,7 +108,8 @@ impl Ranges {
         let Some(command) = applied.command else {
             return Ok(());
         };
-        let (group, key) = (applied.group, keys::name(command.key));
+        let group = applied.group;
+        let key = keys::name(command.key);
         let range = self.latest.get(&group).map(|(_, range)| range);
         let is_there = range.is_some_and(|range| range.span().contains(&key));
         require(is_there && !self.frozen.contains_key(&group), PLACE, || {

@@ -39,7 +39,8 @@ impl StateMachineSafety {
         require(applied.id.index == before.next(), NAME, || {
             format!("{node} {group}: applies {} after {before}", applied.id)
         })?;
-        let (id, command) = (applied.id, applied.command);
+        let id = applied.id;
+        let command = applied.command;
         let history = self.histories.entry(group).or_default();
         let at = usize::try_from(before.0).expect("a short run");
         if at == history.len() {
@@ -59,7 +60,8 @@ impl StateMachineSafety {
     /// Checks that a new or restarted replica starts with a state that its group has had. A new child starts
     /// with the state from its split.
     pub(super) fn on_opened(&mut self, node: NodeId, state: &State) -> Verdict {
-        let (group, applied) = (state.group, state.applied);
+        let group = state.group;
+        let applied = state.applied;
         let before = self.applied.insert((node, group), applied.index);
         require(before.is_none(), ONCE, || {
             format!("{node} {group}: begins at {applied}, and was at {before:?} already")
@@ -86,7 +88,8 @@ impl StateMachineSafety {
         let Some(at) = state.applied.index.0.checked_sub(1) else {
             return Ok(());
         };
-        let (group, checksum) = (state.group, state.checksum);
+        let group = state.group;
+        let checksum = state.checksum;
         let history = self.histories.get_mut(&group);
         let at = usize::try_from(at).expect("a short run");
         let step = history.and_then(|history| history.get_mut(at));

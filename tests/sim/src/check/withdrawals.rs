@@ -68,7 +68,8 @@ impl Withdrawals {
                 Ok(())
             }
             (Some(Message::Commit(commit)), Some(Reply::Done)) => {
-                let (attempt, id) = (commit.home.attempt, operation_of(&commit));
+                let attempt = commit.home.attempt;
+                let id = operation_of(&commit);
                 let times = id
                     .and_then(|id| self.times.get(&id).copied())
                     .zip(self.locked.remove(&attempt));

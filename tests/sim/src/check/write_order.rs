@@ -72,7 +72,8 @@ impl WriteOrder {
         };
         let latest = self.latest.entry(routed.origin).or_default();
         *latest = (routed.position, number).max(*latest);
-        let ((position, later), ((node, _), key)) = (*latest, routed.origin);
+        let (position, later) = *latest;
+        let ((node, _), key) = routed.origin;
         require(!routed.is_cleaned_up, CLEANUP_IS_FINAL, || {
             format!(
                 "key {key}: write {number} takes effect after {node} abandoned it and acknowledged a program"

@@ -270,7 +270,8 @@ impl Ledger {
     /// Moves a group's log to the ledger `to`. Returns `true` if one of the group's writes is not durable
     /// yet.
     pub(crate) fn relocate(&self, group: GroupId, to: &Ledger) -> bool {
-        let (mut old, mut new) = (self.lock(), to.lock());
+        let mut old = self.lock();
+        let mut new = to.lock();
         new.durable.extend(old.durable.remove_entry(&group));
         new.accepted.extend(old.accepted.remove_entry(&group));
         old.relocated.insert(group, to.clone());
@@ -461,11 +462,13 @@ impl LedgerState {
             let is_buried = buried.any(|end| end.group == group && end.lowest > before.replica);
             return (!is_buried).then(|| format!("{group}: {} is gone, found is {now:?}", before.replica));
         };
-        let (kept, vote) = (now.hard_state, before.hard_state.vote);
+        let kept = now.hard_state;
+        let vote = before.hard_state.vote;
         let is_promise_kept = kept.term > before.hard_state.term
             || kept.term == before.hard_state.term && (vote.is_none() || kept.vote == vote);
         if !is_promise_kept || now.commit < before.commit {
-            let (had, has) = ((before.hard_state, before.commit), (kept, now.commit));
+            let had = (before.hard_state, before.commit);
+            let has = (kept, now.commit);
             return Some(format!("{group}: had {had:?}, and has {has:?}"));
         }
         let mut installs = pending().flat_map(|batch| &batch.installs);

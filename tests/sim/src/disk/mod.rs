@@ -137,9 +137,10 @@ impl RaftStorage for Log {
     }
 
     fn room(&self) -> Room {
-        match self.is_full.load(Ordering::Relaxed) {
-            true => Room::NONE,
-            false => self.storage.room(),
+        if self.is_full.load(Ordering::Relaxed) {
+            Room::NONE
+        } else {
+            self.storage.room()
         }
     }
 

@@ -220,7 +220,9 @@ impl Contents {
         (0..kept).for_each(|_| self.persist());
         self.pending.clear();
         self.told.clear();
-        (self.syncing, self.synced, self.asked) = (0, 0, 0);
+        self.syncing = 0;
+        self.synced = 0;
+        self.asked = 0;
         self.checkpoint = None;
         self.fetches.clear();
         self.is_wanted = false;
@@ -549,7 +551,8 @@ impl SnapshotReader for Reader {
         let row = contents.rows.get(&self.group).ok_or("the group is gone")?;
         let state = row.state.as_ref().ok_or("no checkpoint holds the group yet")?;
         let books = contents.ledger.lock();
-        let (log, head) = (&books.durable[&self.group], state.head);
+        let log = &books.durable[&self.group];
+        let head = state.head;
         assert_eq!(
             log.checkpointed, head.applied,
             "{}: its row, and its state",

@@ -186,9 +186,10 @@ impl NodeFile {
         // Cut the old disk's power, so that handles that are still open skip their cleanup.
         self.disk.cut_power();
         let mut random = Random::new(self.rng.next());
-        self.disk = Arc::new(match self.rng.chance(KILLS) {
-            true => remains.kill(&mut random),
-            false => remains.crash(&mut random).0,
+        self.disk = Arc::new(if self.rng.chance(KILLS) {
+            remains.kill(&mut random)
+        } else {
+            remains.crash(&mut random).0
         });
     }
 
@@ -202,12 +203,14 @@ impl NodeFile {
 
 impl Medium for NodeFile {
     fn open(&mut self, workers: usize, sizes: Sizes) -> RecoveredState {
-        (self.workers, self.sizes) = (workers, sizes);
+        self.workers = workers;
+        self.sizes = sizes;
         let (store, groups) = self.recover();
         if !groups.is_empty() && self.rng.chance(DOWNGRADES) {
             downgrade(&store);
         }
-        (self.loading, self.tidying) = (0, BackgroundWork::Due);
+        self.loading = 0;
+        self.tidying = BackgroundWork::Due;
         let sinks = (0..workers).map(|worker| {
             let desk = self.desk.clone();
             Arc::new(Sink { desk, worker }) as _
@@ -215,7 +218,8 @@ impl Medium for NodeFile {
         store.connect(sinks.collect());
         let divided = divide(groups, workers);
         let missing = Ledger::restart(&self.ledgers, &divided);
-        let (view, leases) = (View::default(), Arc::default());
+        let view = View::default();
+        let leases = Arc::default();
         let parts = divided.into_iter().enumerate().map(|(worker, mut restored)| {
             let machine = Product::new(self.node, (&store, worker), &restored, (&view, &leases), self.bug);
             if self.bug == Some(Bug::ChildWaitsForNobody) {
@@ -274,7 +278,8 @@ impl Medium for NodeFile {
         }
         self.survive(cut);
         *self.desk.lock() = Notes::default();
-        (self.is_syncing, self.is_checkpointing) = (false, false);
+        self.is_syncing = false;
+        self.is_checkpointing = false;
     }
 
     fn begin(&mut self, _worker: usize) -> Vec<Work> {
@@ -325,9 +330,10 @@ impl Medium for NodeFile {
                 true
             }
             Work::Tidy => {
-                self.tidying = match self.store().tidy_once() {
-                    true => BackgroundWork::Due,
-                    false => BackgroundWork::Idle,
+                self.tidying = if self.store().tidy_once() {
+                    BackgroundWork::Due
+                } else {
+                    BackgroundWork::Idle
                 };
                 true
             }

@@ -45,7 +45,8 @@ impl GroupState {
         let (head, rows) = words.split_at_checked(4)?;
         let (rows, []) = rows.as_chunks() else { return None };
         let list = |[key, len, hash]: &[u64; 3]| {
-            let (len, hash) = (*len, *hash);
+            let len = *len;
+            let hash = *hash;
             Some((u8::try_from(*key).ok()?, List { len, hash }))
         };
         Some(GroupState {

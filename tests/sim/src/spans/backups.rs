@@ -22,7 +22,8 @@ pub(super) async fn run(mut port: Port) {
     let mut parent: Option<Backup> = None;
     loop {
         port.pause(port.workload.backup_pause).await;
-        let (is_last, began) = (port.is_quiet().await, port.now().await);
+        let is_last = port.is_quiet().await;
+        let began = port.now().await;
         parent.take_if(|_| port.rng.chance(NEW_CHAINS));
         let is_pinned = parent.is_none();
         let Some(cut) = take_cut(&mut port, is_pinned).await else {
@@ -82,11 +83,14 @@ async fn take_cut(port: &mut Port, pin: bool) -> Option<Cut> {
 
 /// Reads a pinned cut while its keys go on changing, and releases it. Returns `None` if a node has lost its pin.
 async fn read_pins(port: &mut Port, cut: &Cut) -> Option<Contents> {
-    let (id, mut contents, mut rest) = (cut.id, Contents::new(), Some(port.workload.span.clone()));
+    let id = cut.id;
+    let mut contents = Contents::new();
+    let mut rest = Some(port.workload.span.clone());
     while let Some(part) = rest.clone() {
         port.pause(BACKOFF).await;
         let range = cut.range_of(&part.start).expect("a cut covers its span");
-        let (node, span) = (NodeId(range.node), owned(&part));
+        let node = NodeId(range.node);
+        let span = owned(&part);
         let read = move |world: &mut World| {
             world
                 .node(node)
@@ -112,7 +116,8 @@ async fn read_pins(port: &mut Port, cut: &Cut) -> Option<Contents> {
 async fn extend(port: &mut Port, parent: Backup, cut: &Cut) -> Option<Contents> {
     let positions = parent.cut.ranges.into_iter().map(|range| range.position);
     let mut cursor = Cursor::from_positions(positions).expect("the ranges of a cut do not overlap");
-    let (reader, positions) = (port.id, cursor.positions().to_vec());
+    let reader = port.id;
+    let positions = cursor.positions().to_vec();
     let begin = move |world: &mut World| {
         positions
             .iter()

@@ -52,7 +52,8 @@ pub(super) fn rewrite_changes(bug: Option<Bug>, changes: &mut Changes) {
             .position(|pair| pair[0].version == pair[1].version)
     {
         events.truncate(last + 1);
-        (changes.version, changes.is_current) = (events[last].version, false);
+        changes.version = events[last].version;
+        changes.is_current = false;
     }
 }
 

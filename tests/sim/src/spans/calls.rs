@@ -26,18 +26,21 @@ impl World {
     pub(crate) fn disturb_cut(&mut self, to: NodeId, request: &Bytes) -> Option<(Nanos, CallInTransit)> {
         let is_exposed = self.is_faulty() && request.starts_with(&CALL_HEAD);
         let clients = self.spans.as_mut().filter(|_| is_exposed)?;
-        let (rng, workload) = (&mut clients.rng, &clients.workload);
+        let rng = &mut clients.rng;
+        let workload = &clients.workload;
         let delay = rng.between(MS, workload.late_max);
         let is_hold = request.get(CALL_HEAD.len()).copied().map(u32::from) == Some(HOLD);
         let is_evaded = is_hold && rng.chance(workload.evasions);
-        let (is_lost, is_late) = (rng.chance(workload.lost_calls), rng.chance(workload.late_calls));
+        let is_lost = rng.chance(workload.lost_calls);
+        let is_late = rng.chance(workload.late_calls);
         if is_evaded && self.ranges().iter().all(|group| self.leader(*group) != Some(to)) {
             self.spawn("a transfer", move |port| move_leader(port, to));
             return Some((delay, CallInTransit::Loss));
         }
-        match is_lost {
-            true => Some((delay, CallInTransit::Loss)),
-            false => is_late.then(|| (delay, CallInTransit::Request(request.clone()))),
+        if is_lost {
+            Some((delay, CallInTransit::Loss))
+        } else {
+            is_late.then(|| (delay, CallInTransit::Request(request.clone())))
         }
     }
 

@@ -158,7 +158,9 @@ impl ObservedRange<'_> {
         let rows = self.copy(&[INDEX], &[INDEX + 1]).into_iter();
         let decode = |(row, mut value): (Bytes, Bytes)| {
             let mut key = row.slice(1..);
-            let (version, time_ms, size) = (key.get_u64(), value.get_u64(), value.get_u64());
+            let version = key.get_u64();
+            let time_ms = value.get_u64();
+            let size = value.get_u64();
             IndexRow {
                 version,
                 key,

@@ -25,7 +25,8 @@ pub(super) async fn run(mut port: Port) {
                 break;
             };
             events.into_iter().for_each(|event| apply(&mut contents, event));
-            let (positions, rebuilt) = (cursor.positions().to_vec(), contents.clone());
+            let positions = cursor.positions().to_vec();
+            let rebuilt = contents.clone();
             port.with(move |world| world.checkers.on_rebuilt(&positions, &rebuilt))
                 .await;
             if is_last {
@@ -39,7 +40,8 @@ pub(super) async fn run(mut port: Port) {
 /// Draws the keys of a reader, which are all keys of the feed, or those from some key onwards.
 async fn draw_span(port: &mut Port) -> KeySpan {
     let keys: Vec<u8> = port.with(|world| keys::all(&world.options).collect()).await;
-    let (all, start) = (port.workload.span.clone(), keys::name(port.rng.pick(&keys)));
+    let all = port.workload.span.clone();
+    let start = keys::name(port.rng.pick(&keys));
     all.after(Some(start))
         .filter(|_| port.rng.chance(300))
         .unwrap_or(all)
@@ -47,7 +49,9 @@ async fn draw_span(port: &mut Port) -> KeySpan {
 
 /// Lists the keys of `span`, and returns them with the cursor that follows the list.
 async fn list(port: &mut Port, span: &KeySpan) -> (Cursor, Contents) {
-    let (mut cursor, mut contents, mut rest) = (Cursor::default(), Contents::new(), Some(span.clone()));
+    let mut cursor = Cursor::default();
+    let mut contents = Contents::new();
+    let mut rest = Some(span.clone());
     while let Some(part) = rest.clone() {
         let page = match port.ask(&SpanRequest::List(part.clone())).await.0 {
             SpanResponse::Listing(page) => page,
@@ -62,13 +66,11 @@ async fn list(port: &mut Port, span: &KeySpan) -> (Cursor, Contents) {
             end: page.end,
             ..part
         };
-        let (reader, position) = (
-            port.id,
-            Position {
-                span,
-                version: page.version,
-            },
-        );
+        let reader = port.id;
+        let position = Position {
+            span,
+            version: page.version,
+        };
         let listed: Contents = page
             .records
             .into_iter()
@@ -89,7 +91,8 @@ async fn list(port: &mut Port, span: &KeySpan) -> (Cursor, Contents) {
 
 /// Reads changes until every part of `span` has been current, and returns them. Returns `None` after `Compacted`.
 pub(super) async fn catch_up(port: &mut Port, span: &KeySpan, cursor: &mut Cursor) -> Option<Vec<KeyEvent>> {
-    let (mut events, mut rest) = (Vec::new(), Some(span.clone()));
+    let mut events = Vec::new();
+    let mut rest = Some(span.clone());
     while let Some(part) = rest.clone() {
         let after = cursor.request_within(&part);
         let request = SpanRequest::Changes {
@@ -136,7 +139,8 @@ pub(super) async fn catch_up(port: &mut Port, span: &KeySpan, cursor: &mut Curso
 fn shorten(changes: &mut Changes, last: usize) {
     let version = changes.events[last].version;
     changes.events.retain(|event| event.version <= version);
-    (changes.version, changes.is_current) = (version, false);
+    changes.version = version;
+    changes.is_current = false;
 }
 
 /// Pauses after a read that met the fence of a restore. No other refusal is expected.

@@ -35,21 +35,21 @@ impl Port {
         send: impl FnOnce(&mut World, NodeId, Ticket) + 'static,
     ) -> Option<Bytes> {
         let nodes = self.with(|world| world.clients.nodes.clone()).await;
-        let (id, node) = (self.id, self.rng.pick(&nodes));
-        let outcome = match self.with(move |world| world.node(node).is_up()).await {
-            true => {
-                self.wait(timeout, move |world, number| {
-                    let text = || format!("{node} gets request {number} of task {id}");
-                    world.transcript.note(world.now, "task", &[number, node.0], text);
-                    world.checkers.on_arrived(node, number, world.now);
-                    let ticket = world.ticket(number);
-                    send(world, node, ticket);
-                    world.ensure_request_check(node);
-                    world.route(node);
-                })
-                .await
-            }
-            false => Outcome::Unknown,
+        let id = self.id;
+        let node = self.rng.pick(&nodes);
+        let outcome = if self.with(move |world| world.node(node).is_up()).await {
+            self.wait(timeout, move |world, number| {
+                let text = || format!("{node} gets request {number} of task {id}");
+                world.transcript.note(world.now, "task", &[number, node.0], text);
+                world.checkers.on_arrived(node, number, world.now);
+                let ticket = world.ticket(number);
+                send(world, node, ticket);
+                world.ensure_request_check(node);
+                world.route(node);
+            })
+            .await
+        } else {
+            Outcome::Unknown
         };
         if let Outcome::Answered(answer) = outcome {
             return Some(answer);

@@ -112,7 +112,9 @@ impl World {
         name: &'static str,
         run: impl FnOnce(Port) -> F,
     ) {
-        let (id, bug, exchange) = (self.clients.number(), self.bug, Rc::<Exchange>::default());
+        let id = self.clients.number();
+        let bug = self.bug;
+        let exchange = Rc::<Exchange>::default();
         let clients = self.span_clients();
         let future = Box::pin(run(Port {
             id,

@@ -79,7 +79,8 @@ impl Options {
             transactions.queueing = 0; // the checkers of feeds and backups know only strings
             self.feeds = Some(Workload::draw(&mut rng, &keys::all(self).collect::<Vec<_>>()));
             // The checksum of a state covers its history, so fewer and smaller writes keep the run short.
-            (self.load.think, self.load.pad) = (self.load.think.max(20 * MS), self.load.pad.min(100));
+            self.load.think = self.load.think.max(20 * MS);
+            self.load.pad = self.load.pad.min(100);
         }
     }
 
@@ -108,15 +109,25 @@ impl Options {
         };
         match bug {
             Bug::PageEndsWithinVersion | Bug::MergeLosesHistory => {
-                (self.splits, self.merges, self.safety) = (every(150), every(100), SECOND);
+                self.splits = every(150);
+                self.merges = every(100);
+                self.safety = SECOND;
             }
             Bug::FloorIsIgnored | Bug::HistoryIsTrimmedEarly => workload.bytes_max = 1 << 10,
-            Bug::CutDropsPending | Bug::ChainPassesItsCut => (workload.readers, workload.backups) = (0, 1),
+            Bug::CutDropsPending | Bug::ChainPassesItsCut => {
+                workload.readers = 0;
+                workload.backups = 1;
+            }
             Bug::CutHoldsNoAnswers | Bug::CutSkipsConfirmation => {
-                (workload.readers, workload.backups, workload.late_calls) = (0, 1, 400);
-                (workload.bytes_max, self.safety) = (2 << 10, 1200 * MS);
+                workload.readers = 0;
+                workload.backups = 1;
+                workload.late_calls = 400;
+                workload.bytes_max = 2 << 10;
+                self.safety = 1200 * MS;
                 // With more nodes than ranges, the coordinator and the leaders are usually different nodes.
-                (self.nodes, self.founders, self.restless) = (5, 5, 5);
+                self.nodes = 5;
+                self.founders = 5;
+                self.restless = 5;
                 if bug == Bug::CutSkipsConfirmation {
                     workload.evasions = 1000;
                 }

@@ -27,7 +27,8 @@ pub(super) async fn write_volatile(mut port: Port) {
     let keys: Vec<u8> = port.with(|world| keys::all(&world.options).collect()).await;
     while !port.is_quiet().await {
         let name = after_key(port.rng.pick(&keys), " volatile");
-        let (key, value) = (Slice(&name), port.rng.next().to_le_bytes());
+        let key = Slice(&name);
+        let value = port.rng.next().to_le_bytes();
         let set = |lifetime| StringCommand::Set {
             key,
             value: Slice(&value),

@@ -79,7 +79,8 @@ impl World {
         if let Operation::Lists(steps) | Operation::ReadBatch(steps) = operation
             && form != GatewayForm::AnyRanges
         {
-            let (group, commands) = (service.group_of(&steps[0].key()), steps.len() as u64);
+            let group = service.group_of(&steps[0].key());
+            let commands = steps.len() as u64;
             let mut lists = clients.workload.lists.clone();
             lists.retain(|key| service.group_of(&list_key(*key)) == group);
             for ListStep::Append { key, .. } | ListStep::Read { key } in steps {

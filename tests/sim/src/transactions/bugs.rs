@@ -92,9 +92,10 @@ impl FaultyRange<'_> {
     /// Returns the answer to a read, for which the product's state machine returned `queried`.
     pub(crate) fn answer(&self, query: &[u8], stamp: Stamp, queried: Queried) -> Queried {
         let is_locked = matches!(&queried, Queried::Answer(answer) if *answer == failed(Failure::Locked));
-        match self.bug == Bug::ReadsIgnoreLocks && is_locked {
-            true => kv::evaluate(&self.copy(), query, stamp),
-            false => queried,
+        if self.bug == Bug::ReadsIgnoreLocks && is_locked {
+            kv::evaluate(&self.copy(), query, stamp)
+        } else {
+            queried
         }
     }
 
@@ -320,7 +321,8 @@ fn rewrite_answer(bug: Bug, payload: &[u8], answer: &[u8]) -> Option<Bytes> {
         {
             let row = rows[0].as_mut()?;
             let (older, _) = row.value.0.split_last_chunk::<8>()?;
-            (row.value, row.length) = (Slice(older), older.len() as u64);
+            row.value = Slice(older);
+            row.length = older.len() as u64;
         }
         (Bug::AbortIgnoresRecord, Message::Abort { .. }, Reply::Committed(_)) => reply = Reply::Aborted,
         (Bug::CommitIgnoresAbort, Message::Commit(_), Reply::Aborted) => reply = Reply::Done,

@@ -30,7 +30,8 @@ impl World {
     /// Schedules the cleanup after an abandoned write, if the run has transaction clients.
     pub(crate) fn plan_cleanup(&mut self, write: u64, origin: Origin) {
         if self.transactions.is_some() && !self.clients.is_quiet {
-            let (travel, must_settle) = (self.clients.travel(), false);
+            let travel = self.clients.travel();
+            let must_settle = false;
             self.later(
                 travel,
                 ClientEvent::CleanUp(Cleanup {
@@ -43,11 +44,13 @@ impl World {
     }
 
     pub(super) fn begin_cleanup(&mut self, mut cleanup: Cleanup) {
-        let (process, key) = (cleanup.origin.0, keys::name(cleanup.origin.1));
+        let process = cleanup.origin.0;
+        let key = keys::name(cleanup.origin.1);
         cleanup.must_settle = self.bug != Some(Bug::ProgramSkipsSettling)
             && self.is_life(process)
             && self.router(process.0).service.has_unsettled_write(&key);
-        let (keys, reservation) = (vec![Slice(&key)], None);
+        let keys = vec![Slice(&key)];
+        let reservation = None;
         self.send_cleanup(cleanup, Kind::Read, Query::Heads { keys, reservation }.encode());
     }
 

@@ -113,7 +113,9 @@ impl OpenOperation {
             return false;
         }
         program.advance(answer.clone());
-        (self.fetched, self.copies, self.rejected) = (self.latest.map_or(0, |(number, _)| number), 0, 0);
+        self.fetched = self.latest.map_or(0, |(number, _)| number);
+        self.copies = 0;
+        self.rejected = 0;
         true
     }
 }
@@ -196,7 +198,8 @@ impl World {
     }
 
     fn begin_operation(&mut self) {
-        let (id, began) = (self.clients.number(), self.now);
+        let id = self.clients.number();
+        let began = self.now;
         let clients = self.transacting();
         let mut operation = clients.workload.operation(&mut clients.rng, id);
         let form = clients.workload.draw_form(&mut clients.rng, &mut operation);
@@ -240,7 +243,9 @@ impl World {
 
     /// Sends an operation's request to a random node, which differs from that of the previous copy if possible.
     fn send_copy(&mut self, id: u64) {
-        let (number, mut nodes, now) = (self.clients.number(), self.clients.nodes.clone(), self.now);
+        let number = self.clients.number();
+        let mut nodes = self.clients.nodes.clone();
+        let now = self.now;
         let clients = self.transacting();
         let open = clients.open.get_mut(&id).expect("the operation is open");
         if let Some((_, previous)) = open.latest.filter(|_| nodes.len() > 1) {
@@ -250,12 +255,14 @@ impl World {
         if open.copies == 0 {
             open.sent = now;
         }
-        (open.copies, open.latest) = (open.copies + 1, Some((number, node)));
+        open.copies += 1;
+        open.latest = Some((number, node));
         clients.requests.insert(number, id);
         let travel = clients.rng.between(20 * US, 300 * US);
-        let wait = match open.mark.is_some() && open.copies < COPIES_MAX && clients.rng.chance(IMPATIENT) {
-            true => clients.rng.between(MS, 30 * MS),
-            false => clients.workload.timeout + GRACE,
+        let wait = if open.mark.is_some() && open.copies < COPIES_MAX && clients.rng.chance(IMPATIENT) {
+            clients.rng.between(MS, 30 * MS)
+        } else {
+            clients.workload.timeout + GRACE
         };
         self.later(travel, ClientEvent::Arrive(number, node));
         self.later(wait, ClientEvent::Timeout(number));
@@ -268,7 +275,9 @@ impl World {
         };
         let request = open.operation.request(open.mark, timeout);
         let is_dated = matches!(open.operation, Operation::Balances { is_dated: true, .. });
-        let (form, is_marked, is_plain) = (open.form, open.mark.is_some(), open.operation.is_plain());
+        let form = open.form;
+        let is_marked = open.mark.is_some();
+        let is_plain = open.operation.is_plain();
         let may_withdraw = !is_marked && !open.operation.appends().is_empty();
         self.transcript.note(self.now, "submit", &[number, node.0], || {
             format!("{node} gets request {number} of operation {id}")

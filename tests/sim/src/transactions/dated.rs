@@ -72,7 +72,8 @@ impl Gateway {
         };
         let mut releases = Vec::new();
         for (part, pause) in parts.values().filter_map(|part| Some((part, self.pause?))) {
-            let (key, holder) = (keys[part[0]], pause.holder);
+            let key = keys[part[0]];
+            let holder = pause.holder;
             let heads = Query::Heads {
                 keys: keys_of(part),
                 reservation: Some(pause),
@@ -95,7 +96,8 @@ impl Gateway {
             progress: Mutex::new(Some(progress)),
         });
         for (number, part) in (0..).zip(&read.parts) {
-            let (keys, sink) = (keys_of(part), read.clone());
+            let keys = keys_of(part);
+            let sink = read.clone();
             let payload = MultiGet { keys, values: true }.encode_dated();
             service.submit(request(part, payload), Ticket { sink, number });
         }

@@ -20,10 +20,8 @@ pub(crate) const FIELDS: &[u8] = b" fields";
 /// grows large.
 pub(super) fn draw(rng: &mut Rng, keys: &[u8]) -> QueueOperation {
     let names: Vec<_> = (0..200).map(|_| rng.below(700).to_be_bytes()).collect();
-    let (names, rank): (Vec<_>, _) = (
-        names.iter().map(|name| Slice(name)).collect(),
-        rng.below(400).cast_signed(),
-    );
+    let names: Vec<_> = names.iter().map(|name| Slice(name)).collect();
+    let rank = rng.below(400).cast_signed();
     let (suffix, operation): (_, TypedOperation<'_>) = match rng.below(10) {
         0..3 => (
             BOARD,

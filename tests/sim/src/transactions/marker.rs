@@ -86,7 +86,8 @@ impl Service for QueueingService {
 impl NodeMarker {
     /// Creates the marker of the process that owns `router`.
     pub(crate) fn new(router: Arc<dyn Service>, time: Time) -> NodeMarker {
-        let (wall_ms, (sender, outbox)) = (Arc::<AtomicU64>::default(), mpsc::channel());
+        let wall_ms = Arc::<AtomicU64>::default();
+        let (sender, outbox) = mpsc::channel();
         let wall = Arc::clone(&wall_ms);
         let options = MarkerOptions {
             // The top bit separates this ID from those under which ranges store long answers.
@@ -112,7 +113,8 @@ impl NodeMarker {
 impl World {
     /// Passes the write of the operation `id` to the marker of `node`, which must be up.
     pub(super) fn submit_to_marker(&mut self, (id, node): (u64, NodeId), request: Request, ticket: Ticket) {
-        let (now, process) = (self.now, (node, self.node(node).life));
+        let now = self.now;
+        let process = (node, self.node(node).life);
         let wall_ms = self.node(node).clock.stamp(now).0 - self.draw_lag_ms();
         let sender = &self.router(node).marker;
         sender.wall_ms.store(wall_ms, Ordering::Relaxed);
@@ -122,16 +124,19 @@ impl World {
 
     /// Draws the time by which a marker's wall clock lags behind its node's. Slots would otherwise outlast most runs.
     fn draw_lag_ms(&mut self) -> u64 {
-        let (is_faulty, clients) = (self.is_faulty(), self.transacting());
-        match is_faulty && clients.rng.chance(clients.workload.lagging) {
-            true => clients.workload.timeout / MS + KEPT_LONGER_MS - clients.rng.below(SHORT_LIFE_MS_MAX),
-            false => 0,
+        let is_faulty = self.is_faulty();
+        let clients = self.transacting();
+        if is_faulty && clients.rng.chance(clients.workload.lagging) {
+            clients.workload.timeout / MS + KEPT_LONGER_MS - clients.rng.below(SHORT_LIFE_MS_MAX)
+        } else {
+            0
         }
     }
 
     /// Draws the delay of a fault that affects a copy or its response. Returns `None` if there is no fault.
     fn draw_disturbance(&mut self) -> Option<Nanos> {
-        let (is_faulty, clients) = (self.is_faulty(), self.transacting());
+        let is_faulty = self.is_faulty();
+        let clients = self.transacting();
         let is_disturbed = is_faulty && clients.rng.chance(clients.workload.disturbed);
         is_disturbed.then(|| clients.rng.between(MS, DELAY_MAX))
     }
@@ -140,7 +145,8 @@ impl World {
     fn carry_copies(&mut self, origin: CopyOrigin) {
         let node = origin.process.0;
         while let Ok((request, ticket)) = self.router(node).marker.outbox.try_recv() {
-            let (number, command) = (self.clients.number(), Command::decode(&request.payload));
+            let number = self.clients.number();
+            let command = Command::decode(&request.payload);
             self.transcript.note(self.now, "copy", &[number, origin.id], || {
                 format!(
                     "{node} sends request {number} of operation {}: {command:?}",

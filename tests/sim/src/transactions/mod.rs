@@ -65,64 +65,101 @@ impl Options {
     /// because any other fault only makes fewer transactions commit.
     pub(super) fn provoke_transactions(&mut self, seed: u64, bug: Bug) {
         let every = |gap, length| {
-            let (gap, length) = (gap * MS, length * MS);
+            let gap = gap * MS;
+            let length = length * MS;
             Some(Recurrence { gap, length })
         };
         *self = Options::calm(seed);
-        (self.nodes, self.founders, self.restless, self.groups) = (3, 3, 3, RANGES);
-        (self.load.clients, self.load.think, self.load.pad) = (2, 40 * MS, 0);
-        (self.load.keys, self.disk.sizes.checkpoint_bytes) = (3, 64 << 10);
-        (self.disk.kind, self.safety) = (DiskKind::NodeFile, 300 * MS + self.election_max());
+        self.nodes = 3;
+        self.founders = 3;
+        self.restless = 3;
+        self.groups = RANGES;
+        self.load.clients = 2;
+        self.load.think = 40 * MS;
+        self.load.pad = 0;
+        self.load.keys = 3;
+        self.disk.sizes.checkpoint_bytes = 64 << 10;
+        self.disk.kind = DiskKind::NodeFile;
+        self.safety = 300 * MS + self.election_max();
         let mut workload = Workload::contended(&keys::all(self).collect::<Vec<_>>());
         match bug {
             Bug::AbortIgnoresRecord | Bug::RecordOmitsBranches => {
-                (self.crashes, self.safety) = (every(300, 100), SECOND);
+                self.crashes = every(300, 100);
+                self.safety = SECOND;
             }
             Bug::CommitIgnoresAbort => workload.suspicions = 100,
             Bug::SplitDropsIntents => {
-                (self.splits, self.merges, self.safety) = (every(60, 60), every(100, 100), 700 * MS);
+                self.splits = every(60, 60);
+                self.merges = every(100, 100);
+                self.safety = 700 * MS;
             }
-            Bug::GatewayIgnoresAges => (workload.banking, self.safety) = (1000, SECOND),
+            Bug::GatewayIgnoresAges => {
+                workload.banking = 1000;
+                self.safety = SECOND;
+            }
             Bug::InstallIgnoresVersions | Bug::ReapDropsShadows | Bug::SweepTakesStagedRows => {
                 workload.queueing = 900
             }
             Bug::DeleteOrphansMembers | Bug::RanksMissWrites | Bug::DueTimesAreLost => {
                 workload.indexing = if bug == Bug::DeleteOrphansMembers { 0 } else { 900 };
-                (self.splits, self.merges, self.crashes) = (every(100, 60), every(100, 100), every(400, 100));
-                (workload.queueing, self.safety) = (900, SECOND);
+                self.splits = every(100, 60);
+                self.merges = every(100, 100);
+                self.crashes = every(400, 100);
+                workload.queueing = 900;
+                self.safety = SECOND;
                 if bug == Bug::DueTimesAreLost {
                     // The repair of a clock moves due times too.
-                    (self.hazards.wrong_clocks, self.hazards.steps) = (true, None);
+                    self.hazards.wrong_clocks = true;
+                    self.hazards.steps = None;
                 }
             }
-            Bug::LocksPassReservations => (workload.queueing, self.safety) = (500, SECOND),
+            Bug::LocksPassReservations => {
+                workload.queueing = 500;
+                self.safety = SECOND;
+            }
             Bug::RenewalsAreIgnored => {
-                (workload.queueing, workload.slow_programs, self.safety) = (500, 300, 2 * SECOND);
+                workload.queueing = 500;
+                workload.slow_programs = 300;
+                self.safety = 2 * SECOND;
             }
             Bug::ProgramSkipsSettling => {
                 // Any other write of the node to the range settles an abandoned one, so writes must be rare.
-                (workload.clients, workload.think, self.load.timeout) = (1, 200 * MS, 200 * MS);
-                (self.load.routed, self.load.reads, self.load.bounded) = (1000, 100, 0);
-                (self.network.late, self.safety) = (100, 2 * SECOND);
+                workload.clients = 1;
+                workload.think = 200 * MS;
+                self.load.timeout = 200 * MS;
+                self.load.routed = 1000;
+                self.load.reads = 100;
+                self.load.bounded = 0;
+                self.network.late = 100;
+                self.safety = 2 * SECOND;
             }
             Bug::WritesStayOnCutLinks => {
-                (workload.links, workload.marked, workload.think) = (LinkFaults::OneSilentCut, 1000, 40 * MS);
-                (workload.plain, workload.timeout) = (900, 2 * SECOND);
+                workload.links = LinkFaults::OneSilentCut;
+                workload.marked = 1000;
+                workload.think = 40 * MS;
+                workload.plain = 900;
+                workload.timeout = 2 * SECOND;
                 self.safety = cut_links::CUT_AT + workload.timeout + 500 * MS;
             }
             Bug::WithdrawalsAreIgnored => {
-                (workload.withdrawn, workload.marked) = (800, 0);
-                (self.transfers, self.safety) = (every(60, 60), SECOND);
+                workload.withdrawn = 800;
+                workload.marked = 0;
+                self.transfers = every(60, 60);
+                self.safety = SECOND;
             }
             Bug::RangeIgnoresSlot => workload.stress_windows(),
             Bug::SplitDropsWindows | Bug::MergeDropsWindows => {
                 workload.stress_windows();
-                (self.splits, self.merges, self.safety) = (every(100, 60), every(100, 100), 2 * SECOND);
+                self.splits = every(100, 60);
+                self.merges = every(100, 100);
+                self.safety = 2 * SECOND;
             }
             Bug::SweepKeepsFloor => {
                 workload.stress_windows();
                 // A slot expires only while it is unused, so writes must be rare.
-                (workload.clients, workload.lagging, self.safety) = (4, 900, 4 * SECOND);
+                workload.clients = 4;
+                workload.lagging = 900;
+                self.safety = 4 * SECOND;
             }
             _ => {}
         }
@@ -172,7 +209,8 @@ impl World {
         };
         let accounts = workload.accounts.iter();
         let balances = accounts.map(|key| balance(stored(account_key(*key))).expect("accounts hold numbers"));
-        let (balances, id): (Vec<i64>, _) = (balances.collect(), self.clients.number());
+        let balances: Vec<i64> = balances.collect();
+        let id = self.clients.number();
         self.checkers.on_balances(id, &balances);
         self.checkers.on_transaction(id, last);
         self.checkers.check_history();

@@ -46,9 +46,10 @@ pub(crate) fn is_list_or_account(key: &[u8]) -> bool {
 
 /// Returns the ID of the operation that changes the value of `key` from `old` to `new`.
 pub(crate) fn writer(key: &[u8], old: Option<&Bytes>, new: &Bytes) -> Option<u64> {
-    match is_list(key) {
-        true => Some(u64::from_le_bytes(*new.last_chunk()?) / NUMBERS_EACH),
-        false => Some(balance(Some(new))?.abs_diff(balance(old)?)),
+    if is_list(key) {
+        Some(u64::from_le_bytes(*new.last_chunk()?) / NUMBERS_EACH)
+    } else {
+        Some(balance(Some(new))?.abs_diff(balance(old)?))
     }
 }
 
@@ -181,9 +182,10 @@ impl Operation {
             payload = Command::Once { mark, command }.encode();
         }
         let is_upkeep = matches!(self, Operation::Queue(operation, _) if operation.is_upkeep());
-        let target = match self.is_plain() || is_upkeep {
-            true => Target::Key(key),
-            false => Target::Keys(key),
+        let target = if self.is_plain() || is_upkeep {
+            Target::Key(key)
+        } else {
+            Target::Keys(key)
         };
         Request {
             target,

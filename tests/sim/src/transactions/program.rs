@@ -172,14 +172,12 @@ impl Source for Run<'_> {
     }
 
     fn members(&self, read: Members<'_>) -> Option<Page> {
-        let (holder, count) = (
-            self.program.holder,
-            if is_queue(read.key.0) {
-                PAGE_PARTS
-            } else {
-                u32::MAX
-            },
-        );
+        let holder = self.program.holder;
+        let count = if is_queue(read.key.0) {
+            PAGE_PARTS
+        } else {
+            u32::MAX
+        };
         let Answer::Page(page) = self.read(&Query::Members(Members {
             holder,
             count,

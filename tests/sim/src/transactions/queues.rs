@@ -83,7 +83,8 @@ impl QueueOperation {
     /// Draws an operation on the queues that follow `keys`. `id` must be unique.
     pub(super) fn draw(rng: &mut Rng, keys: &[u8], id: u64) -> QueueOperation {
         let [key, other] = [(); 2].map(|()| Bytes::from([&keys::name(rng.pick(keys))[..], QUEUE].concat()));
-        let (end, count) = (rng.pick(&[End::Left, End::Right]), rng.between(1, 4));
+        let end = rng.pick(&[End::Left, End::Right]);
+        let count = rng.between(1, 4);
         let change = match rng.below(23) {
             0..6 => QueueChange::Push(end, (0..count).map(|at| id * NUMBERS_EACH + at).collect()),
             6..9 => QueueChange::Pop(end, count),
@@ -123,7 +124,8 @@ impl QueueOperation {
             QueueChange::Pop(end, count) => typed(vec![key], ListOperation::Pop(*end, Some(*count))),
             QueueChange::Move(to) => typed(vec![key, Slice(to)], ListOperation::Move(End::Left, End::Right)),
             QueueChange::Rename(to) => {
-                let (to, absent) = (Slice(to), false);
+                let to = Slice(to);
+                let absent = false;
                 KeyCommand::Rename { key, to, absent }.encode()
             }
             QueueChange::Trim(left, right) => typed(
@@ -144,7 +146,8 @@ impl QueueOperation {
 
 /// Encodes an operation as a command.
 pub(super) fn typed<'a>(keys: Vec<Slice<'a>>, operation: impl Into<TypedOperation<'a>>) -> Bytes {
-    let (seed, operation) = (0, operation.into());
+    let seed = 0;
+    let operation = operation.into();
     Command::Typed(Typed {
         keys,
         seed,

@@ -36,10 +36,8 @@ impl World {
     /// Reports the keys that the program of the operation `id` has just reserved to the checker.
     pub(super) fn note_reservations(&mut self, id: u64) {
         let open = &self.transacting().open[&id];
-        let (keys, asked) = (
-            open.operation.program().map(|program| program.reserved_keys()),
-            open.sent,
-        );
+        let keys = open.operation.program().map(|program| program.reserved_keys());
+        let asked = open.sent;
         for key in keys.unwrap_or_default() {
             let is_new = self.checkers.reservations.on_granted((id, key), asked, self.now);
             self.totals.reservations += u64::from(is_new);
@@ -53,7 +51,8 @@ impl World {
             return;
         };
         let program = open.operation.program().expect("only programs reserve keys");
-        let (keys, holder) = (program.reserved_keys(), program.holder);
+        let keys = program.reserved_keys();
+        let holder = program.holder;
         let is_stuck = open.copies > 0 && open.sent + TIMEOUT <= sent;
         let (_, node) = open.latest.expect("the program has sent a request");
         self.later(RENEW_AFTER, ClientEvent::Renew(id));
@@ -70,7 +69,8 @@ impl World {
                 count: 0,
                 holder,
             };
-            let (request, number) = (read(&key, &Query::Members(nothing)), self.clients.number());
+            let request = read(&key, &Query::Members(nothing));
+            let number = self.clients.number();
             let holding = (id, key);
             self.transacting()
                 .renewals

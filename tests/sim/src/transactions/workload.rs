@@ -77,7 +77,8 @@ pub(crate) struct CopyRead {
 impl Workload {
     /// Draws a workload whose lists and accounts follow some of `keys`, of which there must be at least two.
     pub(super) fn draw(rng: &mut Rng, keys: &[u8]) -> Workload {
-        let (lists, accounts) = (rng.pick(&[3, 5, 8]), rng.pick(&[2, 3, 5]));
+        let lists = rng.pick(&[3, 5, 8]);
+        let accounts = rng.pick(&[2, 3, 5]);
         Workload {
             clients: rng.pick(&[2, 3, 5]),
             lists: sample(rng, keys, lists),
@@ -127,15 +128,20 @@ impl Workload {
 
     /// Sends most writes through the markers, and makes many of them wait for a retry at any time.
     pub(super) fn stress_windows(&mut self) {
-        (self.clients, self.think) = (8, 60 * MS);
-        (self.gateway, self.disturbed) = (900, 300);
+        self.clients = 8;
+        self.think = 60 * MS;
+        self.gateway = 900;
+        self.disturbed = 300;
     }
 
     /// Makes most operations plain requests, and spreads them over many clients. Some clients then go on while
     /// others wait for a lock or for a held answer.
     pub(crate) fn avoid_waiting(&mut self) {
-        (self.banking, self.plain, self.marked) = (0, 900, 0);
-        (self.clients, self.think) = (16, 50 * MS);
+        self.banking = 0;
+        self.plain = 900;
+        self.marked = 0;
+        self.clients = 16;
+        self.think = 50 * MS;
     }
 
     /// Returns the keys of all lists.
@@ -163,9 +169,10 @@ impl Workload {
             declared.push(list_key(rng.pick(&self.lists)));
         }
         let holder = rng.chance(700).then(|| Reservation::new_holder(rng.next()));
-        let computing = match rng.chance(self.slow_programs) {
-            true => rng.between(1100 * MS, 1500 * MS),
-            false => rng.pick(&[0, 0, 10 * MS]),
+        let computing = if rng.chance(self.slow_programs) {
+            rng.between(1100 * MS, 1500 * MS)
+        } else {
+            rng.pick(&[0, 0, 10 * MS])
         };
         Program::new(
             operation.encode(),
@@ -179,9 +186,10 @@ impl Workload {
     /// Draws an operation. `id` must be unique.
     pub(super) fn operation(&self, rng: &mut Rng, id: u64) -> Operation {
         if self.queueing > 0 && rng.chance(self.queueing) {
-            let operation = match rng.chance(self.indexing) {
-                true => indexed::draw(rng, &self.queues),
-                false => QueueOperation::draw(rng, &self.queues, id),
+            let operation = if rng.chance(self.indexing) {
+                indexed::draw(rng, &self.queues)
+            } else {
+                QueueOperation::draw(rng, &self.queues, id)
             };
             let is_program =
                 !operation.is_upkeep() && !operation.key.ends_with(FIELDS) && rng.chance(PROGRAMS);
@@ -190,13 +198,16 @@ impl Workload {
         }
         if rng.chance(self.banking) {
             let pair = sample(rng, &self.accounts, 2);
-            let (from, to, amount) = (pair[0], pair[1], id.cast_signed());
-            return match rng.chance(500) {
-                true => Operation::Transfer { from, to, amount },
-                false => Operation::Balances {
+            let from = pair[0];
+            let to = pair[1];
+            let amount = id.cast_signed();
+            return if rng.chance(500) {
+                Operation::Transfer { from, to, amount }
+            } else {
+                Operation::Balances {
                     accounts: sample(rng, &self.accounts, usize::MAX),
                     is_dated: rng.chance(600),
-                },
+                }
             };
         }
         let steps = if rng.chance(self.plain) {
@@ -205,10 +216,12 @@ impl Workload {
             rng.between(2, 4)
         };
         let steps = (0..steps).map(|step| {
-            let (key, number) = (rng.pick(&self.lists), id * NUMBERS_EACH + step);
-            match rng.chance(600) {
-                true => ListStep::Append { key, number },
-                false => ListStep::Read { key },
+            let key = rng.pick(&self.lists);
+            let number = id * NUMBERS_EACH + step;
+            if rng.chance(600) {
+                ListStep::Append { key, number }
+            } else {
+                ListStep::Read { key }
             }
         });
         Operation::Lists(steps.collect())

@@ -229,13 +229,11 @@ fn splits_and_merges_wait_for_transactions() {
 
 #[test]
 fn indexes_stay_exact_through_splits_merges_and_crashes() {
-    let (settings, mut sum) = (
-        Settings {
-            faults_of: Some(Bug::RanksMissWrites),
-            ..Settings::default()
-        },
-        Totals::default(),
-    );
+    let settings = Settings {
+        faults_of: Some(Bug::RanksMissWrites),
+        ..Settings::default()
+    };
+    let mut sum = Totals::default();
     for seed in 1..=RUNS {
         let report = run(seed, &settings);
         assert_eq!(report.violation, None, "seed {seed}: {}", report.options);

@@ -19,7 +19,8 @@ fn the_same_seed_is_the_same_run() {
             disk,
             ..Settings::default()
         };
-        let (first, second) = (run(seed, &settings), run(seed, &settings));
+        let first = run(seed, &settings);
+        let second = run(seed, &settings);
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.transcript, second.transcript, "seed {seed}");
         assert_eq!(first.totals, second.totals, "seed {seed}");

@@ -193,10 +193,8 @@ impl Bank {
     }
 
     fn transfer(&self, connection: &mut Connection, turn: usize) -> RedisResult<()> {
-        let (from, to) = (
-            self.accounts[turn % 4],
-            self.accounts[(turn + 1 + turn / 4 % 3) % 4],
-        );
+        let from = self.accounts[turn % 4];
+        let to = self.accounts[(turn + 1 + turn / 4 % 3) % 4];
         let amount = turn % 100 + 1;
         let mut transaction = redis::pipe();
         transaction.atomic().decr(from, amount).incr(to, amount);

@@ -78,7 +78,8 @@ pub(super) fn output(command: &mut Command) -> Result<String, CommandFailure> {
         .take(2)
         .map(|word| word.to_string_lossy())
         .collect();
-    let (status, error) = (output.status, String::from_utf8_lossy(&output.stderr));
+    let status = output.status;
+    let error = String::from_utf8_lossy(&output.stderr);
     let why = format!("`{}` ended with {status}: {}", words.join(" "), error.trim());
     Err(CommandFailure { status, why })
 }

@@ -57,9 +57,12 @@ pub(super) struct Watchers {
 impl Watchers {
     /// Adds the feeds and opens the watches. No client may have written the watched keys yet.
     pub(super) fn start(context: &Arc<Context>) -> Watchers {
-        let (shared, (opening, opened)) = (Arc::new(Shared::default()), mpsc::channel::<()>());
+        let shared = Arc::new(Shared::default());
+        let (opening, opened) = mpsc::channel::<()>();
         let start = |number: usize| {
-            let (context, shared, opening) = (Arc::clone(context), Arc::clone(&shared), opening.clone());
+            let context = Arc::clone(context);
+            let shared = Arc::clone(&shared);
+            let opening = opening.clone();
             std::thread::spawn(move || {
                 let result = block_on(async {
                     let watch = open(&context, number).await?;
@@ -163,7 +166,8 @@ async fn follow(mut watch: Watch, shared: &Shared) -> Result<(), String> {
 
 impl Mirror {
     fn apply(&mut self, event: KeyEvent) -> Result<(), String> {
-        let (key, version) = (String::from_utf8_lossy(&event.key).into_owned(), event.version);
+        let key = String::from_utf8_lossy(&event.key).into_owned();
+        let version = event.version;
         if let Some(before) = self
             .versions
             .insert(key.clone(), version)

@@ -81,12 +81,13 @@ fn attempt(context: &Context, repository: &Path, node: usize) -> Result<bool, St
     let contents = export_backup(repository, &[])?;
     contents.check_stock(&context.stock)?;
     let last = contents.check_moment()?;
-    match (before..=sent).contains(&last) {
-        true => Ok(true),
-        false => Err(format!(
+    if (before..=sent).contains(&last) {
+        Ok(true)
+    } else {
+        Err(format!(
             "not one moment of the command: it ends with step {last}, but step {before} was acknowledged \
              before the command began, and no step after {sent} was sent before it ended"
-        )),
+        ))
     }
 }
 

@@ -92,7 +92,8 @@ impl Follower {
     }
 
     fn catch_up(&mut self, context: &Context) -> Result<(), String> {
-        let (begin, wanted) = (Instant::now(), context.steps.acknowledged());
+        let begin = Instant::now();
+        let wanted = context.steps.acknowledged();
         loop {
             self.keep_running(context);
             let repository = &self.outcome.repository;

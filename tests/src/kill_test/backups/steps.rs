@@ -43,13 +43,15 @@ pub(super) async fn write(context: &Context) {
     };
     while !context.record.is_stopped() {
         let step = context.steps.acknowledged() + 1;
-        let (key, before) = (key(step), step.saturating_sub(ROUND).to_string());
+        let key = key(step);
+        let before = step.saturating_sub(ROUND).to_string();
         // The condition keeps a delayed attempt of an earlier step from overwriting a later one.
         let condition = match step {
             ..=ROUND => Condition::Absent,
             _ => Condition::Value(before.as_bytes()),
         };
-        let (client, value) = (pool.for_key(key.as_bytes()), step.to_string());
+        let client = pool.for_key(key.as_bytes());
+        let value = step.to_string();
         let result = client
             .cas(key.as_bytes(), condition, Some(value.as_bytes()))
             .await;
@@ -84,11 +86,12 @@ pub(super) fn check_change(name: &str, before: Option<u64>, after: Option<u64>) 
         return Ok(());
     };
     let next = before.map_or(first, |before| before + ROUND);
-    match after == Some(next) {
-        true => Ok(()),
-        false => Err(format!(
+    if after == Some(next) {
+        Ok(())
+    } else {
+        Err(format!(
             "the counter {name} changed to {after:?} instead of {next}"
-        )),
+        ))
     }
 }
 

@@ -27,7 +27,8 @@ impl Progress {
 
     /// Waits until `more` further commands have succeeded.
     pub(super) fn wait_for(&self, more: u64) -> Result<(), Finding> {
-        let (goal, begin) = (self.count() + more, Instant::now());
+        let goal = self.count() + more;
+        let begin = Instant::now();
         while self.count() < goal {
             if begin.elapsed() > RESPONSE_MAX {
                 return Err(Finding::Inconclusive("the background client is stuck".into()));
@@ -60,7 +61,8 @@ pub(super) fn beside(
     commands: &[Cmd],
     step: impl FnOnce(&Progress) -> Result<(), Finding>,
 ) -> Result<(), Finding> {
-    let (progress, mut connection) = (&Progress::default(), connect_to(node)?);
+    let progress = &Progress::default();
+    let mut connection = connect_to(node)?;
     std::thread::scope(|scope| {
         // Dropping the sender stops the client, also if the step panics.
         let (_running, stopped) = channel::<()>();

@@ -27,7 +27,8 @@ const SKEW_MS: i64 = 50;
 /// Checks that a script finishes, although it computes for longer than the pause between two transactions across
 /// ranges that write its key.
 pub(super) fn script_gets_its_turn(testbed: &Testbed) -> Result<(), Finding> {
-    let (near, far) = (testbed.stable_key("count"), testbed.fragile_key("count"));
+    let near = testbed.stable_key("count");
+    let far = testbed.fragile_key("count");
     let rival = cmd("MSET").arg(&near).arg(0).arg(&far).arg(0).take();
     let slow = script(
         "for _ = 1, 2e7 do end return redis.call('INCR', KEYS[1])",
@@ -46,7 +47,8 @@ pub(super) fn script_gets_its_turn(testbed: &Testbed) -> Result<(), Finding> {
 pub(super) fn long_read_finds_renamed_key(testbed: &Testbed) -> Result<(), Finding> {
     let name = |number| testbed.fragile_key(&format!("{{names}}{number:04}"));
     let names: Vec<String> = (0..LONG_READ_KEYS).map(name).collect();
-    let (first, last) = (&names[0], &names[LONG_READ_KEYS - 1]);
+    let first = &names[0];
+    let last = &names[LONG_READ_KEYS - 1];
     let renames = [[first, last], [last, first]].map(|pair| cmd("RENAME").arg(&pair).take());
     let mut connection = connect_to(testbed.node(PATIENT))?;
     let () = connection.set(first, "value")?;
@@ -108,7 +110,8 @@ pub(super) fn script_ends_on_changing_list(testbed: &Testbed) -> Result<(), Find
 pub(super) fn lifetime_starts_after_reads(testbed: &Testbed) -> Result<(), Finding> {
     const LOCK: &str =
         "redis.call('SET', KEYS[1], '', 'PX', ARGV[1]) return redis.call('PEXPIRETIME', KEYS[2])";
-    let (lock, second) = (testbed.stable_key("lock"), testbed.fragile_key("second"));
+    let lock = testbed.stable_key("lock");
+    let second = testbed.fragile_key("second");
     let mut connection = connect_to(testbed.node(PATIENT))?;
     let mut writer = connect_to(testbed.node(FRAGILE_LEADER))?;
     (testbed.links).set(PATIENT, FRAGILE_LEADER, &Faults::delay(SECOND_KEY_DELAY));

@@ -47,7 +47,8 @@ pub(super) fn script_settles_unknown_write(testbed: &Testbed) -> Result<(), Find
 
 /// Checks that a pop whose response is lost returns its element through a relay, and removes no second one.
 pub(super) fn pop_uses_relay(testbed: &Testbed) -> Result<(), Finding> {
-    let (queue, node) = (testbed.fragile_key("queue"), testbed.node(ORDINARY));
+    let queue = testbed.fragile_key("queue");
+    let node = testbed.node(ORDINARY);
     let mut connection = connect_to(node)?;
     let read = cmd("GET").arg(testbed.fragile_key("other")).take();
     beside(node, &[read], |progress| {

@@ -73,7 +73,8 @@ pub fn run_directed(seed: u64) -> Vec<String> {
     println!("directed steps:");
     let mut failures = Vec::new();
     for (name, step) in STEPS {
-        let (begin, mut attempts) = (Instant::now(), 0);
+        let begin = Instant::now();
+        let mut attempts = 0;
         let verdict = verdict::decide(|| {
             watchdog.enter(name, STEP_MAX);
             attempts += 1;

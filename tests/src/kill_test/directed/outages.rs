@@ -28,7 +28,8 @@ fn send(testbed: &Testbed, index: usize, command: &Cmd) -> RedisResult<Connectio
 
 /// Checks that `BRPOP` takes no element if its connection was closed while the range was still unavailable.
 pub(super) fn closed_connection_pops_nothing(testbed: &Testbed) -> Result<(), Finding> {
-    let (queue, node) = (testbed.fragile_key("jobs"), testbed.node(PATIENT));
+    let queue = testbed.fragile_key("jobs");
+    let node = testbed.node(PATIENT);
     let mut connection = connect_to(node)?;
     let () = connection.rpush(&queue, &["job"; WORKERS])?;
     testbed.during_outage(|| {
@@ -54,7 +55,8 @@ pub(super) fn closed_connection_pops_nothing(testbed: &Testbed) -> Result<(), Fi
 /// Checks that a short script which needs an unavailable range fails with an error that clients retry, also if it has
 /// fetched another key and spent most of its time behind another script.
 pub(super) fn error_invites_retry(testbed: &Testbed) -> Result<(), Finding> {
-    let (available, unavailable) = (testbed.stable_key("count"), testbed.fragile_key("count"));
+    let available = testbed.stable_key("count");
+    let unavailable = testbed.fragile_key("count");
     let increment = script(INCREMENT, &[&available, &unavailable]);
     testbed.during_outage(|| {
         let first = send(testbed, HASTY, &increment)?;
@@ -75,7 +77,8 @@ pub(super) fn error_invites_retry(testbed: &Testbed) -> Result<(), Finding> {
 /// Checks that scripts on an available range finish while others wait for an unavailable one. Those are more than the
 /// node has threads, and one of them also declares the available key.
 pub(super) fn healthy_range_runs_scripts(testbed: &Testbed) -> Result<(), Finding> {
-    let (key, node) = (testbed.stable_key("count"), testbed.node(PATIENT));
+    let key = testbed.stable_key("count");
+    let node = testbed.node(PATIENT);
     let mut connection = connect_to(node)?;
     let write = cmd("INCR").arg(testbed.stable_key("other")).take();
     testbed.during_outage(|| {

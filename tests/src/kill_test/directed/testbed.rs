@@ -79,7 +79,9 @@ impl Testbed {
             }
         };
         let (cluster, links) = Cluster::start_behind_links(NODES, RANGES, prepare, seed);
-        let (dir, node, mut listing) = (cluster.dir.path(), &cluster.nodes[PATIENT], Vec::new());
+        let dir = cluster.dir.path();
+        let node = &cluster.nodes[PATIENT];
+        let mut listing = Vec::new();
         wait_until("balancing is paused, and the ranges are listed", || {
             let paused = run_command(dir, node, "balance pause");
             listing = paused.and_then(|_| ranges(dir, node)).unwrap_or_default();
@@ -109,7 +111,8 @@ impl Testbed {
     }
 
     fn place_leaders(&self) -> Result<(), Finding> {
-        let (dir, node) = (self.cluster.dir.path(), self.node(PATIENT));
+        let dir = self.cluster.dir.path();
+        let node = self.node(PATIENT);
         let listing = ranges(dir, node).map_err(|refusal| Finding::Inconclusive(refusal.why))?;
         let places = [
             (self.stable.id, survivors(&self.stable)[0]),

@@ -29,7 +29,8 @@ impl From<RedisError> for Finding {
 
 /// Repeats `attempt` until the step has passed or failed. Returns the description of a failure.
 pub(super) fn decide(mut attempt: impl FnMut() -> Result<(), Finding>) -> Result<(), String> {
-    let (mut suspicions, mut inconclusive) = (0, 0);
+    let mut suspicions = 0;
+    let mut inconclusive = 0;
     loop {
         match attempt() {
             Ok(()) => return Ok(()),

@@ -31,14 +31,16 @@ impl Nemesis {
         harm.nodes.sort_by_key(|at| self.network.has_joined(*at));
         let nodes: Vec<&Node> = self.cluster.nodes.iter().collect();
         let ranges = list_ranges(self.cluster.dir.path(), &nodes);
-        match is_one_way {
-            true => self.network.set(harm.nodes[0], harm.nodes[1], &Faults::cut()),
-            false => self.cut_pair(harm),
+        if is_one_way {
+            self.network.set(harm.nodes[0], harm.nodes[1], &Faults::cut());
+        } else {
+            self.cut_pair(harm);
         }
         let check =
             |ranges: Vec<Range>| describe(self.cluster.dir.path(), &nodes, &unserved(&ranges, &nodes));
         let failure = ranges.map_or_else(Some, check);
-        let (from, to) = (nodes[harm.nodes[0]].id, nodes[harm.nodes[1]].id);
+        let from = nodes[harm.nodes[0]].id;
+        let to = nodes[harm.nodes[1]].id;
         let failure =
             failure.map(|why| format!("`{}`, from node {from} to node {to}: {why}", harm.kind.name()));
         self.dead.extend(failure);

@@ -71,7 +71,8 @@ impl Nemesis {
 
     /// Starts replica moves from and to the node at index `at`. Returns the IDs of the operations.
     fn begin_moves(&self, at: usize) -> BTreeSet<u64> {
-        let (dir, door) = (self.cluster.dir.path(), self.service(at));
+        let dir = self.cluster.dir.path();
+        let door = self.service(at);
         let id = self.cluster.nodes[at].id as u64;
         let ranges = orders::ranges(dir, door).unwrap_or_default();
         let (here, elsewhere): (Vec<&Range>, Vec<&Range>) =
@@ -135,7 +136,8 @@ impl Nemesis {
     /// Lets a new node join at index `at`, with the ports and the proxy of the node that it replaces.
     fn join_at(&mut self, at: usize) {
         self.newest += 1;
-        let (id, dir) = (self.newest, self.cluster.dir.path());
+        let id = self.newest;
+        let dir = self.cluster.dir.path();
         let words = [
             "cert",
             "node",
@@ -167,7 +169,8 @@ impl Nemesis {
         };
         let patience = REPLACED_MAX.as_secs();
         self.retry_until_accepted(at, &format!("node replace {id} --wait={patience}s"));
-        let (begin, newcomer) = (Instant::now(), self.cluster.nodes[at].id as u64);
+        let begin = Instant::now();
+        let newcomer = self.cluster.nodes[at].id as u64;
         let has_some = || {
             let ranges = orders::ranges(self.cluster.dir.path(), self.service(at)).unwrap_or_default();
             ranges.iter().any(|range| range.voters.contains(&newcomer))

@@ -73,7 +73,8 @@ impl Nemesis {
         self.start(at);
         let refused = |node: &Node| matches!(get(node.http_port, "/readyz"), Ok((503, why)) if why.contains("a cluster that knows this node"));
         self.wait(at, "was not told that a cluster knows it", refused);
-        let (node, dir) = (&self.cluster.nodes[at], self.cluster.dir.path());
+        let node = &self.cluster.nodes[at];
+        let dir = self.cluster.dir.path();
         let init = ask(dir, node, &["init"]);
         if init.status.success() || takes_writes(node.resp_port, RANGES).is_ok() {
             let why = format!(
@@ -138,7 +139,8 @@ impl Nemesis {
 
     /// Waits until `is_so` holds for the node. If it never does, records a failure with the text `otherwise`.
     pub(super) fn wait(&mut self, at: usize, otherwise: &str, is_so: impl Fn(&Node) -> bool) {
-        let (begin, node) = (Instant::now(), &self.cluster.nodes[at]);
+        let begin = Instant::now();
+        let node = &self.cluster.nodes[at];
         while !is_so(node) {
             if begin.elapsed() > UP_MAX || node.has_ended() {
                 let why = format!("node {} {otherwise}; its log: {}", node.id, node.log.display());

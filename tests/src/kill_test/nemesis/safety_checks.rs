@@ -25,10 +25,12 @@ impl Nemesis {
         command: &str,
         door: impl Fn(usize) -> usize,
     ) -> Vec<usize> {
-        let (dir, nodes) = (self.cluster.dir.path(), &self.cluster.nodes);
+        let dir = self.cluster.dir.path();
+        let nodes = &self.cluster.nodes;
         let results: Vec<_> = std::thread::scope(|scope| {
             let start = |at: &usize| {
-                let (door, line) = (&nodes[door(*at)], format!("{command} {}", nodes[*at].id));
+                let door = &nodes[door(*at)];
+                let line = format!("{command} {}", nodes[*at].id);
                 scope.spawn(move || run_command(dir, door, &line))
             };
             let threads: Vec<_> = places.iter().map(start).collect();
@@ -99,9 +101,10 @@ impl Nemesis {
     pub(super) fn stop_when_safe(&mut self, harm: &mut ActiveFault) {
         harm.nodes.sort_by_key(|at| self.network.has_joined(*at));
         let before = self.ranges_now();
-        match self.rng.chance(500) {
-            true => self.kill(harm, 1),
-            false => self.cut_pair(harm),
+        if self.rng.chance(500) {
+            self.kill(harm, 1);
+        } else {
+            self.cut_pair(harm);
         }
         let door = harm.nodes[harm.nodes.len() - 1];
         let safe = self.order_at_once(&harm.nodes[harm.down..], "node safe-to-stop", |_| door);

@@ -56,8 +56,12 @@ impl fmt::Display for Summary {
 
 /// Checks the events of all clients, which may be in any order. Losses are found only if there is a last read.
 pub(super) fn check(events: &[Event]) -> Result<Summary, String> {
-    let (mut pushed, mut excused, mut unknown_pops) = (BTreeMap::new(), BTreeSet::new(), 0);
-    let (mut moved, mut removed, mut left) = (BTreeSet::new(), Vec::new(), None);
+    let mut pushed = BTreeMap::new();
+    let mut excused = BTreeSet::new();
+    let mut unknown_pops = 0;
+    let mut moved = BTreeSet::new();
+    let mut removed = Vec::new();
+    let mut left = None;
     for event in events {
         match event {
             Event::Pushed(_, _, Fate::Rejected) => {}
@@ -89,7 +93,8 @@ pub(super) fn check(events: &[Event]) -> Result<Summary, String> {
             .filter(|number| !found.contains(number))
             .collect()
     };
-    let (popped, acknowledged) = (missing(Family::Popped), missing(Family::Acknowledged));
+    let popped = missing(Family::Popped);
+    let acknowledged = missing(Family::Acknowledged);
     if let Some(number) = acknowledged.iter().find(|number| !excused.contains(number)) {
         return Err(format!("element {number} was lost"));
     }

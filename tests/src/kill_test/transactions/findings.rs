@@ -55,7 +55,8 @@ impl Findings {
                 "{count} requests of the kind `{name}` succeeded: too few"
             ));
         }
-        let (added, removed) = (borders.added, borders.removed);
+        let added = borders.added;
+        let removed = borders.removed;
         (added.min(removed) < plan.border_changes_min()).then(|| {
             format!(
                 "{added} borders were added between the keys of transactions, and {removed} removed: too few"
@@ -119,7 +120,8 @@ mod tests {
                 across_ranges: 1000,
                 ..Counts::default()
             };
-            (counts.borders.added, counts.borders.removed) = (added, removed);
+            counts.borders.added = added;
+            counts.borders.removed = removed;
             let findings = Findings {
                 lists: Ok(Summary::default()),
                 torn: None,

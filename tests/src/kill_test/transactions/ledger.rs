@@ -155,7 +155,10 @@ impl Ledger {
         let transaction = &mut self.lock().generations[entry.generation][entry.index];
         transaction.ended = ended;
         match outcome {
-            Ok(accesses) => (transaction.fate, transaction.accesses) = (Fate::Committed, accesses),
+            Ok(accesses) => {
+                transaction.fate = Fate::Committed;
+                transaction.accesses = accesses;
+            }
             Err(fate) => transaction.fate = fate,
         }
     }

@@ -70,7 +70,9 @@ pub(super) fn start(
     seed: u64,
 ) -> Vec<JoinHandle<()>> {
     let start = |(number, step): (usize, Step)| {
-        let (record, ledger, ports) = (Arc::clone(record), Arc::clone(ledger), ports.to_vec());
+        let record = Arc::clone(record);
+        let ledger = Arc::clone(ledger);
+        let ports = ports.to_vec();
         std::thread::spawn(move || {
             let mut rng = Rng::new(seed).fork(&format!("transactions {number}"));
             let mut session = Session::new(&record, &ports, number);
@@ -97,7 +99,8 @@ pub(super) fn start_native(
     options: ClientOptions,
     seed: u64,
 ) -> JoinHandle<()> {
-    let (record, ledger) = (Arc::clone(record), Arc::clone(ledger));
+    let record = Arc::clone(record);
+    let ledger = Arc::clone(ledger);
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let rng = Rng::new(seed).fork("native transactions");

@@ -76,7 +76,9 @@ fn assert_same_deadlines(expected: u16, found: u16) {
 
 #[test]
 fn replies_errors_and_descriptions_are_those_of_redis() {
-    let (redis, site, mut random) = (new_redis(None), start(1), Generator::new(1));
+    let redis = new_redis(None);
+    let site = start(1);
+    let mut random = Generator::new(1);
     let links = &mut [redis.port, port(&site)].map(connect);
     links.iter_mut().for_each(fill);
     for _ in 0..1000 {
@@ -105,7 +107,8 @@ fn replies_errors_and_descriptions_are_those_of_redis() {
 
 #[test]
 fn fields_expire_without_a_client_and_cause_the_events_of_redis() {
-    let (redis, site) = (new_redis(None), start(3));
+    let redis = new_redis(None);
+    let site = start(3);
     let links = &mut [redis.port, port(&site)].map(connect);
     let [mut theirs, mut ours] = [redis.port, site.cluster.nodes[1].resp_port]
         .map(|port| Listener::new(port, "PSUBSCRIBE __keyevent*"));
@@ -132,7 +135,9 @@ fn fields_expire_without_a_client_and_cause_the_events_of_redis() {
 
 #[test]
 fn deadlines_survive_imports_exports_and_dumps() {
-    let (redis, site, mut random) = (new_redis(None), start(1), Generator::new(2));
+    let redis = new_redis(None);
+    let site = start(1);
+    let mut random = Generator::new(2);
     let [theirs, ours] = &mut [redis.port, port(&site)].map(connect);
     fill(theirs);
     redis.run("HSET small a 1; HSETEX small EXAT 4102444800 FIELDS 1 b 2");

@@ -21,11 +21,9 @@ fn rounded(value: Value) -> String {
 
 #[test]
 fn searches_and_errors_are_those_of_redis() {
-    let (redis, cluster, mut random) = (
-        RedisServer::start("redis-server", "", None),
-        Cluster::start(1, 16, &[]),
-        Generator::new(1),
-    );
+    let redis = RedisServer::start("redis-server", "", None);
+    let cluster = Cluster::start(1, 16, &[]);
+    let mut random = Generator::new(1);
     let mut links = [redis.port, cluster.nodes[0].resp_port].map(connect);
     let mut both = |line: &str| {
         let [theirs, ours] = links.each_mut().map(|link| reply(link, line).map(rounded));
@@ -49,7 +47,8 @@ fn searches_and_errors_are_those_of_redis() {
     }
     let mut found = 0;
     for at in 0..120 {
-        let (point, size) = (point(at), ["900 m", "70000 ft", "90 km", "300 mi"][at % 4]);
+        let point = point(at);
+        let size = ["900 m", "70000 ft", "90 km", "300 mi"][at % 4];
         let lines = format!(
             "GEOPOS places m{at} none; GEOHASH places m{at} none; GEODIST places m{at} m2000 km; ZSCORE places m{at}; \
             GEOSEARCH places FROMLONLAT {point} BYRADIUS {size} ASC WITHDIST WITHHASH WITHCOORD; GEOSEARCH places FROMMEMBER m{at} BYBOX 200 {size} DESC; \

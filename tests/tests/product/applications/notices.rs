@@ -13,12 +13,10 @@ pub(super) struct Listener(Connection, Receiver<PushInfo>);
 
 impl Listener {
     pub(super) fn new(port: u16, line: &str) -> Listener {
-        let (mut link, (sender, pushes)) = (
-            redis::Client::open(format!("redis://127.0.0.1:{port}/?protocol=resp3"))
-                .and_then(|client| client.get_connection())
-                .expect("a connection"),
-            channel(),
-        );
+        let mut link = redis::Client::open(format!("redis://127.0.0.1:{port}/?protocol=resp3"))
+            .and_then(|client| client.get_connection())
+            .expect("a connection");
+        let (sender, pushes) = channel();
         link.set_push_sender(sender);
         link.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
         match line.strip_prefix("PSUBSCRIBE ") {
@@ -73,7 +71,8 @@ const WRITES: &str = "SET a 1; SET a 2 NX; SET a 2 EX 99; PERSIST a; INCR a; INC
 
 #[test]
 fn events_are_those_of_redis_on_every_node_and_survive_a_restart() {
-    let (redis, mut cluster) = (RedisServer::start("redis-server", "", None), start(&[hex(b"m")]));
+    let redis = RedisServer::start("redis-server", "", None);
+    let mut cluster = start(&[hex(b"m")]);
     let ports = |node: usize| [redis.port, cluster.nodes[node].resp_port];
     let [mut theirs, mut ours] = ports(0).map(|port| Listener::new(port, "PSUBSCRIBE __key*"));
     for port in ports(1) {
@@ -152,10 +151,8 @@ fn a_read_of_too_many_keys_invalidates_the_cache() {
 #[test]
 fn a_cache_keeps_no_stale_value_when_leaders_die_with_their_journals() {
     let mut cluster = start(&["b", "c", "d", "e", "f"].map(|key| hex(key.as_bytes())));
-    let (mut client, mut writer) = (
-        Listener::new(cluster.nodes[0].resp_port, "CLIENT TRACKING ON"),
-        connect(cluster.nodes[1].resp_port),
-    );
+    let mut client = Listener::new(cluster.nodes[0].resp_port, "CLIENT TRACKING ON");
+    let mut writer = connect(cluster.nodes[1].resp_port);
     let mut cache = BTreeMap::new();
     for round in 1..=4 {
         // While the client's node is frozen, it cannot read what node 3 records.

@@ -77,7 +77,8 @@ impl Twins {
 
 #[test]
 fn values_of_eight_mebibytes_work_and_refusals_are_logged_once() {
-    let (mut twins, value) = (Twins::start(), "v".repeat(8 << 20));
+    let mut twins = Twins::start();
+    let value = "v".repeat(8 << 20);
     twins.run(&"SET a @; GET a; HSET h f @; HGET h f; RPUSH l @; LMOVE l b LEFT LEFT; LPOP b; SADD s @; SPOP s; XADD x 1 f @; XRANGE x - +".replace('@', &value));
     for (line, option) in [
         (format!("SET a v{value}"), "limits.value_bytes_max"),
@@ -128,7 +129,8 @@ fn a_clean_up_may_both_remove_and_keep_more_than_one_entry_holds() {
     let mut twins = Twins::start();
     twins.fill(80_000, "'zadd', 'z', i, string.format('%099d%099d', 0, i)");
     let size = |twins: &mut Twins| ask::<u64>(&mut twins.links[1], "MEMORY USAGE z", b"");
-    let (before, old) = (size(&mut twins), format!("{:0198}", 7));
+    let before = size(&mut twins);
+    let old = format!("{:0198}", 7);
     twins.run(&format!("MULTI; ZREMRANGEBYSCORE z 0 40000; ZSCORE z {old}; ZADD z 7 {old} 1 a 39999 b; ZPOPMIN z; ZCARD z; EXEC"));
     twins.run("ZRANGE z 0 3; ZRANK z b; ZCOUNT z 0 60000");
     flotilla_tests::cluster::wait_until("the hidden rows are reaped", || {

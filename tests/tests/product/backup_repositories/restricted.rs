@@ -12,7 +12,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::process::Stdio;
 
 fn protected_bucket() -> MockS3 {
-    let (server, mut requests) = (MockS3::start(), 0);
+    let server = MockS3::start();
+    let mut requests = 0;
     server.set_rule(move |request| {
         requests += 1;
         match request.method.as_str() {
@@ -30,7 +31,8 @@ fn protected_bucket() -> MockS3 {
 
 #[test]
 fn only_prune_fails_in_a_protected_bucket() {
-    let (cluster, server) = (Cluster::start(1, 1, &[]), protected_bucket());
+    let cluster = Cluster::start(1, 1, &[]);
+    let server = protected_bucket();
     let profile = "[profile backup]\naws_access_key_id = id\naws_secret_access_key = secret\n";
     std::fs::write(cluster.dir.path().join("aws.ini"), profile).expect("the file is written");
     let command = |line: &str| {

@@ -36,10 +36,8 @@ impl Seaweed {
             Command::new("weed").arg("version").output().is_ok(),
             "`weed`, the program of SeaweedFS, is not on the PATH; see CONTRIBUTING.md"
         );
-        let (dir, ports) = (
-            tempfile::tempdir().expect("a temporary directory"),
-            free_ports(3).into_flattened(),
-        );
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let ports = free_ports(3).into_flattened();
         let identity = serde_json::json!({ "identities": [{
             "name": "tests",
             "credentials": [{ "accessKey": KEY_ID, "secretKey": SECRET }],

@@ -87,10 +87,8 @@ impl Site {
 
     /// Starts the command with the words of `line`, in the cluster's directory.
     pub(crate) fn spawn(&self, line: &str) -> Process {
-        let (stdout, stderr) = (
-            NamedTempFile::new().expect("a temporary file"),
-            NamedTempFile::new().expect("a temporary file"),
-        );
+        let stdout = NamedTempFile::new().expect("a temporary file");
+        let stderr = NamedTempFile::new().expect("a temporary file");
         let child = Command::new(flotilla())
             .args(line.split_whitespace())
             .args("--timeout 60s --ca ca.crt --cert client.crt --key client.key".split(' '))
@@ -187,7 +185,8 @@ impl Site {
 
     /// Returns the state that the chain up to backup `id` describes.
     pub(crate) fn read(&self, repository: &str, id: &BackupId, identity: Option<&str>) -> Contents {
-        let (repository, mut contents) = (self.repository(repository), Contents::new());
+        let repository = self.repository(repository);
+        let mut contents = Contents::new();
         let identity = identity.map(|file| {
             self.runtime
                 .block_on(Identity::new(&self.path(file)))

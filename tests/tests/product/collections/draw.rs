@@ -35,9 +35,10 @@ impl Draw {
 
     /// Returns a key of `kind`, or rarely one of another kind.
     fn key(&mut self, kind: &str) -> String {
-        let kind = match kind != "hll" && self.one_in(40) {
-            true => KINDS[self.below(KINDS.len() - 1)],
-            false => kind,
+        let kind = if kind != "hll" && self.one_in(40) {
+            KINDS[self.below(KINDS.len() - 1)]
+        } else {
+            kind
         };
         keys(kind)[self.below(3)].clone()
     }
@@ -55,9 +56,10 @@ impl Draw {
 
     /// Returns a few members, or sometimes so many that a collection crosses the size at which it is packed.
     pub(super) fn members(&mut self) -> Vec<String> {
-        let count = match self.one_in(6) {
-            true => 60 + self.below(340),
-            false => 1 + self.below(3),
+        let count = if self.one_in(6) {
+            60 + self.below(340)
+        } else {
+            1 + self.below(3)
         };
         (0..count).map(|_| self.member()).collect()
     }
@@ -77,7 +79,8 @@ impl Draw {
     /// Words in `[brackets]` are optional, and `a|b` is one of the alternatives. `$m` is a member, `$ms` are
     /// several members, `$i` is an integer, and `$` before one of `KINDS` is a key.
     pub(super) fn line(&mut self, template: &str) -> Vec<String> {
-        let (mut words, mut is_skipping) = (Vec::new(), false);
+        let mut words = Vec::new();
+        let mut is_skipping = false;
         for part in template.split(' ') {
             if part.starts_with('[') {
                 is_skipping = self.one_in(2);

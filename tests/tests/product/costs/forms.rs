@@ -72,7 +72,8 @@ impl Table {
                 "native" => table.forms.push(with(Kind::Native)),
                 "both" => {
                     let mut small = with(Kind::Multi);
-                    (small.count, small.is_small) = (None, true);
+                    small.count = None;
+                    small.is_small = true;
                     table.forms.extend([with(Kind::Alone), small]);
                 }
                 name if name.starts_with('@') => drop(table.fixtures.insert(name.to_owned(), form)),
@@ -183,7 +184,8 @@ fn encode(words: &[String], count: usize) -> Vec<u8> {
         .split(|word| word == ";")
         .filter(|command| !command.is_empty())
     {
-        let (mut body, mut arguments) = (Vec::new(), 0);
+        let mut body = Vec::new();
+        let mut arguments = 0;
         let mut words = command.iter().map(|word| word.replace('%', &count.to_string()));
         while let Some(word) = words.next() {
             let Some(times) = word
@@ -207,12 +209,14 @@ fn encode(words: &[String], count: usize) -> Vec<u8> {
 
 /// Expands one word, and encodes it as a bulk string.
 fn argument(word: &str) -> String {
-    let word = match word.trim_start_matches(TAG).starts_with('!') {
-        true => word.replacen('!', "@", 1),
-        false => word.to_owned(),
+    let word = if word.trim_start_matches(TAG).starts_with('!') {
+        word.replacen('!', "@", 1)
+    } else {
+        word.to_owned()
     };
     let word = word.replace('#', PLACEHOLDER);
-    let (mut text, mut rest) = (String::new(), &word[..]);
+    let mut text = String::new();
+    let mut rest = &word[..];
     while let Some((before, after)) = rest.split_once('<') {
         let (repetition, after) = after.split_once('>').expect("a repetition ends with `>`");
         let (unit, times) = repetition.rsplit_once('*').expect("a repetition has a `*`");

@@ -220,7 +220,8 @@ impl Session {
             // The request imports the first collection that the form has read from its cut.
             ("LoadCollections", []) => {
                 let record = self.records.first().ok_or("the form has read no collection")?;
-                let (start, end) = (record.key.clone(), Some([&record.key[..], &[0]].concat().into()));
+                let start = record.key.clone();
+                let end = Some([&record.key[..], &[0]].concat().into());
                 SpanRequest::LoadCollections {
                     span: KeySpan { start, end },
                     restore: None,

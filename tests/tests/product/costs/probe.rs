@@ -32,7 +32,8 @@ pub(super) struct Hold {
 
 impl Hold {
     pub(super) fn raise(&mut self, other: Hold) {
-        (self.cpu, self.wait) = (self.cpu.max(other.cpu), self.wait.max(other.wait));
+        self.cpu = self.cpu.max(other.cpu);
+        self.wait = self.wait.max(other.wait);
     }
 }
 
@@ -47,7 +48,8 @@ impl Probe {
     /// Starts to probe the thread `name` of the process `pid`, which must be a child of this one. `ask` returns
     /// `true` if the thread has answered within `PROBE_TIMEOUT`.
     pub(super) fn start(pid: u32, name: &'static str, ask: impl FnMut() -> bool + Send + 'static) -> Probe {
-        let ((requests, requested), (results, holds)) = (mpsc::channel(), mpsc::channel());
+        let (requests, requested) = mpsc::channel();
+        let (results, holds) = mpsc::channel();
         let mut threads = ProbedThreads {
             pid,
             name,
@@ -110,9 +112,10 @@ impl ProbedThreads {
                 self.others.insert(task);
             }
         }
-        match times.is_empty() {
-            true => Err(format!("{} has ended", self.name)),
-            false => Ok(times),
+        if times.is_empty() {
+            Err(format!("{} has ended", self.name))
+        } else {
+            Ok(times)
         }
     }
 
@@ -130,19 +133,23 @@ impl ProbedThreads {
         results: &Sender<Result<Hold, String>>,
     ) -> Result<(), String> {
         self.at_answer = self.cpu_times()?;
-        let (mut longest, mut since) = (Hold::default(), Instant::now());
+        let mut longest = Hold::default();
+        let mut since = Instant::now();
         loop {
             let request = requests.recv_timeout(PAUSE);
             if request == Err(RecvTimeoutError::Disconnected) {
                 return Ok(());
             }
             loop {
-                let (is_answered, times) = (ask(), self.cpu_times()?);
-                let (cpu, wait) = (self.cpu_since_answer(&times), since.elapsed());
+                let is_answered = ask();
+                let times = self.cpu_times()?;
+                let cpu = self.cpu_since_answer(&times);
+                let wait = since.elapsed();
                 longest.raise(Hold { cpu, wait });
                 self.enforce_limits(Hold { cpu, wait })?;
                 if is_answered {
-                    (self.at_answer, since) = (times, Instant::now());
+                    self.at_answer = times;
+                    since = Instant::now();
                     break;
                 }
             }

@@ -16,7 +16,8 @@ const LAST_REPLY: &[u8] = b"\r\nend-of-form\r\n";
 pub(super) fn tokens(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let end = bytes.iter().position(|byte| *byte == b'\r')?;
-        let (marker, line) = (bytes[0], bytes.get(1..end)?);
+        let marker = bytes[0];
+        let line = bytes.get(1..end)?;
         bytes = bytes.get(end + 2..)?;
         if !matches!(marker, b'$' | b'=') || line == b"-1" {
             return Some((marker, line));
@@ -57,7 +58,8 @@ impl Connection {
             .0
             .write_all(request)
             .and_then(|()| self.0.write_all(LAST_COMMAND));
-        let (mut replies, mut buffer) = (Vec::new(), vec![0; 256 << 10]);
+        let mut replies = Vec::new();
+        let mut buffer = vec![0; 256 << 10];
         while !replies.ends_with(LAST_REPLY) {
             match self.0.read(&mut buffer) {
                 Ok(length @ 1..) => replies.extend_from_slice(&buffer[..length]),

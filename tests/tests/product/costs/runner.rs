@@ -125,7 +125,8 @@ impl<'a> Runner<'a> {
 
     /// Measures one form. The node is replaced by an empty one after it has ended, and between the phases of the run.
     pub(super) fn measure(&mut self, form: &Form) -> Measurement {
-        let (started, mut measurement) = (Instant::now(), Measurement::default());
+        let started = Instant::now();
+        let mut measurement = Measurement::default();
         let is_new_phase = self.phase.is_some_and(|previous| previous != form.phase());
         if is_new_phase && self.cluster.nodes[0].is_running() {
             // Free the node's memory before the next one starts.
@@ -194,9 +195,10 @@ impl<'a> Runner<'a> {
         if rejection.is_none() {
             measurement.accepted = count;
         }
-        match holds.longest() > form.hold_max {
-            true => Err(format!("it exceeded the limit {ATTEMPTS_MAX} times at the count {count}").into()),
-            false => Ok(rejection),
+        if holds.longest() > form.hold_max {
+            Err(format!("it exceeded the limit {ATTEMPTS_MAX} times at the count {count}").into())
+        } else {
+            Ok(rejection)
         }
     }
 

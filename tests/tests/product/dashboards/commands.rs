@@ -13,7 +13,8 @@ fn in_prose(text: &str) -> impl Iterator<Item = String> {
 
 /// Returns the read-only commands that the runbooks, the dashboards' README and the panels mention.
 fn read_only() -> BTreeSet<String> {
-    let (runbooks, readme) = (read("docs/operating/runbooks.md"), read("dashboards/README.md"));
+    let runbooks = read("docs/operating/runbooks.md");
+    let readme = read("dashboards/README.md");
     let blocks = runbooks
         .split("```sh\n")
         .skip(1)

@@ -48,7 +48,8 @@ fn lint_panel(panel: &Value) -> Vec<&'static str> {
             wrong.push(what);
         }
     };
-    let (kind, defaults) = (text(panel, "type"), &panel["fieldConfig"]["defaults"]);
+    let kind = text(panel, "type");
+    let defaults = &panel["fieldConfig"]["defaults"];
     check(["timeseries", "stat", "table"].contains(&kind), "type");
     check(!text(panel, "title").is_empty(), "title");
     let says = |what| text(panel, "description").contains(what);
@@ -204,7 +205,8 @@ fn panels_that_the_fifteen_questions_name_exist() {
 
 #[test]
 fn panels_and_runbooks_that_descriptions_name_exist() {
-    let (boards, runbooks) = (BOARDS.map(board), read("docs/operating/runbooks.md"));
+    let boards = BOARDS.map(board);
+    let runbooks = read("docs/operating/runbooks.md");
     let all = || boards.iter().flat_map(panels);
     let of_boards = boards
         .iter()

@@ -41,7 +41,8 @@ pub(super) fn queries() -> Vec<Query> {
     for name in BOARDS {
         for panel in panels(&board(name)) {
             for (at, target) in items(panel, "targets").iter().enumerate() {
-                let (title, legend) = (text(panel, "title"), text(target, "legendFormat"));
+                let title = text(panel, "title");
+                let legend = text(target, "legendFormat");
                 queries.push(Query {
                     name: match at {
                         0 => format!("{name}: {title}"),
@@ -70,7 +71,8 @@ impl Judge<'_> {
     /// Checks the expectations that `scenes.txt` lists under `name`. Waits until the first one holds, and
     /// then until each of the others has held.
     pub(super) fn scene(&self, name: &str) {
-        let (scenes, begin) = (scenes(), Instant::now());
+        let scenes = scenes();
+        let begin = Instant::now();
         let mut scenes = scenes.split("\n== ").map(str::lines);
         let lines = scenes.find_map(|mut lines| (lines.next() == Some(name)).then_some(lines));
         let lines = lines.unwrap_or_else(|| panic!("no scene {name}"));
@@ -177,7 +179,8 @@ impl Judge<'_> {
             .filter(|query| DERIVED.contains(&query.legend.as_str()))
         {
             let (first, _) = query.name.rsplit_once(" / ").expect("not the first");
-            let (first, at) = (self.query(first), now());
+            let first = self.query(first);
+            let at = now();
             let boards = if first.text.contains("$instance") {
                 1..=3
             } else {
@@ -205,7 +208,8 @@ impl Judge<'_> {
 
     fn panel(&self, subject: &str, expected: &str) -> Verdict {
         let (name, only) = subject.split_once(" @").unwrap_or((subject, ""));
-        let (query, node) = (self.query(name), only.parse::<usize>().ok());
+        let query = self.query(name);
+        let node = only.parse::<usize>().ok();
         let mut asked = self.substituted(&query.text, node.unwrap_or(1));
         if expected.starts_with("ever ") {
             // Compute rates over a longer window, because an event between failed scrapes would otherwise be

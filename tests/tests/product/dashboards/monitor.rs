@@ -144,7 +144,8 @@ impl Monitor {
 
     /// Returns the values of all series of `query`, for each second since `start`.
     pub(super) fn ask_since(&self, query: &str, start: f64) -> Result<Vec<f64>, String> {
-        let (end, query) = (now(), encoded(query));
+        let end = now();
+        let query = encoded(query);
         let data = self.api(&format!(
             "query_range?start={start:.0}&end={end:.0}&step=1&query={query}"
         ))?;

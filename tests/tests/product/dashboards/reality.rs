@@ -29,14 +29,16 @@ fn boards_and_alerts_show_the_faults_of_a_real_cluster() {
     if !may_mount("dashboards::reality::boards_and_alerts_show_the_faults_of_a_real_cluster") {
         return;
     }
-    let (preload, disks) = (Preload::compile(), RefCell::new(Vec::new()));
+    let preload = Preload::compile();
+    let disks = RefCell::new(Vec::new());
     let prepare = |node: &mut Node| {
         node.add_flags(&OPTIONS);
         preload.equip(node);
         disks.borrow_mut().push(Disk::mount(node));
     };
     let (mut cluster, links) = Cluster::start_behind_links(3, 4, prepare, 1);
-    let (disks, begin) = (disks.into_inner(), now());
+    let disks = disks.into_inner();
+    let begin = now();
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.http_port).collect();
     let monitor = Monitor::start(&ports);
     let load = Load::new(cluster.nodes.iter().map(|node| node.resp_port).collect());
@@ -82,7 +84,8 @@ fn good_times(judge: &Judge<'_>, cluster: &Cluster) {
 
 fn backups(judge: &Judge<'_>, cluster: &Cluster) {
     let path = |name: &str| cluster.dir.path().join(name).display().to_string();
-    let (daily, stopped) = (path("daily"), path("stopped"));
+    let daily = path("daily");
+    let stopped = path("stopped");
     order(cluster, &["backup", "create", &daily, "--expect-every=24h"]);
     order(cluster, &["backup", "create", &stopped, "--expect-every=1s"]);
     judge.scene("one of two backups is late");
@@ -90,7 +93,8 @@ fn backups(judge: &Judge<'_>, cluster: &Cluster) {
 }
 
 fn bad_time_keeping(judge: &Judge<'_>, cluster: &Cluster, preload: &Preload) {
-    let (node, dir) = (&cluster.nodes[1], cluster.dir.path());
+    let node = &cluster.nodes[1];
+    let dir = cluster.dir.path();
     let renew = |days: &str| {
         for file in ["node-2.crt", "node-2.key"] {
             std::fs::remove_file(dir.join(file)).expect("it was there");

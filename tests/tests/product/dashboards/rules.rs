@@ -68,10 +68,8 @@ fn lacks(alerts: &str, tests: &str, runbooks: &str) -> Vec<String> {
 #[test]
 fn each_alert_has_its_tests_and_its_runbook() {
     let alerts = read("dashboards/prometheus/alerts.yml");
-    let (tests, runbooks) = (
-        read("dashboards/prometheus/alerts.test.yml"),
-        read("docs/operating/runbooks.md"),
-    );
+    let tests = read("dashboards/prometheus/alerts.test.yml");
+    let runbooks = read("docs/operating/runbooks.md");
     assert_eq!(lacks(&alerts, &tests, &runbooks), Vec::<String>::new());
     let new = format!("{alerts}- alert: FlotillaNew\n  description: New.\n");
     assert_eq!(

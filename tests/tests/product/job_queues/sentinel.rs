@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 fn queues_fail_over_and_lose_only_jobs_on_their_way_to_a_worker() {
     let (mut cluster, links) = Cluster::start_behind_links(3, 4, |_| {}, 1);
     let own = settled_choice(&cluster);
-    let (others, mut queues) = ([(own + 1) % 3, (own + 2) % 3], Queues::start(&cluster, own));
+    let others = [(own + 1) % 3, (own + 2) % 3];
+    let mut queues = Queues::start(&cluster, own);
     let restart = |cluster: &mut Cluster| {
         cluster
             .nodes
@@ -136,7 +137,8 @@ impl Queues {
     /// Waits until each queue has done two jobs that were enqueued after this call, and prints how long that
     /// took.
     fn wait_for_jobs(&mut self, event: &str) {
-        let (started, mut pauses) = (Instant::now(), vec![None; self.all.len()]);
+        let started = Instant::now();
+        let mut pauses = vec![None; self.all.len()];
         let before: Vec<_> = self
             .all
             .iter()

@@ -10,7 +10,8 @@ const PAGE: &str = include_str!("../../../../docs/getting-started/moving-from-re
 
 #[test]
 fn the_commands_of_the_page_move_all_keys_in_and_out() {
-    let (source, folder) = (RedisServer::filled(REDIS_7_0, ""), tempfile::tempdir().unwrap());
+    let source = RedisServer::filled(REDIS_7_0, "");
+    let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path(), &[]);
     let shell = |line: &str| {
         let line = line

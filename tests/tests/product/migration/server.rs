@@ -43,7 +43,8 @@ pub(crate) struct RedisServer {
 impl RedisServer {
     /// Starts `program` with further `flags`. It loads the file `snapshot`, if one is given.
     pub(crate) fn start(program: &str, flags: &str, snapshot: Option<&Path>) -> RedisServer {
-        let (directory, port) = (tempfile::tempdir().expect("a directory"), free_ports(1)[0][0]);
+        let directory = tempfile::tempdir().expect("a directory");
+        let port = free_ports(1)[0][0];
         if let Some(snapshot) = snapshot {
             std::fs::copy(snapshot, directory.path().join("dump.rdb")).expect("a snapshot");
         }
@@ -144,7 +145,8 @@ pub(crate) fn assert_same(expected: u16, found: u16) {
 }
 
 fn contents(port: u16, has_deadlines: bool) -> BTreeMap<(u16, String), String> {
-    let (link, mut contents) = (&mut connect(port), BTreeMap::new());
+    let link = &mut connect(port);
+    let mut contents = BTreeMap::new();
     for database in 0..6 {
         ask::<()>(link, &format!("SELECT {database}"), b"");
         for key in ask::<Vec<Vec<u8>>>(link, "KEYS *", b"") {

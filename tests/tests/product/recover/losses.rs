@@ -168,7 +168,8 @@ fn an_outdated_replica_serves_the_keys_of_its_lost_children_around_one_that_is_l
     let mut cluster = start(5);
     // The replica on node 3 will be left in the middle of a clock repair. These values are so large that each
     // step of the repair rewrites only one of them.
-    let (large, mut client) = (["t2", "t3", "t4"], connection(running(&cluster)));
+    let large = ["t2", "t3", "t4"];
+    let mut client = connection(running(&cluster));
     for key in large {
         let set = redis::cmd("SETEX")
             .arg(key)
@@ -283,11 +284,10 @@ fn half_finished_splits_and_merges_are_finished_by_one_recovery() {
     lose(&mut cluster, &[2, 3]);
     cluster.nodes[0].stop();
     append(&cluster, 2, |ranges| {
-        let (right, totals) = (
-            Described(ranges[&3].clone()),
-            Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
-        );
-        let (frozen, attempt) = (1, 1);
+        let right = Described(ranges[&3].clone());
+        let totals = Totals::of(&BTreeMap::<Bytes, Bytes>::new());
+        let frozen = 1;
+        let attempt = 1;
         Merge::Begin {
             right,
             frozen,
@@ -298,11 +298,13 @@ fn half_finished_splits_and_merges_are_finished_by_one_recovery() {
     });
     append(&cluster, 5, |ranges| {
         // Freeze range 5 for a merge into a range that does not exist.
-        let (generation, into) = (ranges[&5].generation, 900);
+        let generation = ranges[&5].generation;
+        let into = 900;
         Merge::Freeze { generation, into }.encode()
     });
     append(&cluster, 6, |ranges| {
-        let (start, generation) = (Slice(b"w"), ranges[&6].generation);
+        let start = Slice(b"w");
+        let generation = ranges[&6].generation;
         let parts = vec![Part { start, group: 1000 }];
         Split { generation, parts }.encode()
     });

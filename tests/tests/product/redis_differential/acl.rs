@@ -79,7 +79,8 @@ fn catalog() -> impl Iterator<Item = CommandId> {
 
 #[test]
 fn the_catalog_has_the_categories_of_redis() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     let mut pair = Pair::connect(&redis, &ours);
     agree(&mut pair, &split("ACL CAT"));
     for category in Category::all() {
@@ -123,9 +124,10 @@ fn random_command(generator: &mut Generator) -> Words {
         "HELLO",
     ];
     loop {
-        let command = match generator.one_in(5) {
-            true => split(generator.pick(&OTHERS)),
-            false => generator.valid_command(),
+        let command = if generator.one_in(5) {
+            split(generator.pick(&OTHERS))
+        } else {
+            generator.valid_command()
         };
         // Redis truncates a key at a NUL byte when it quotes the key.
         if !command.iter().any(|word| word == b"NOSUCH" || word.contains(&0)) {
@@ -149,10 +151,13 @@ fn without_command_rules(reply: &[u8]) -> Vec<String> {
 
 #[test]
 fn random_rules_permit_the_same_commands_as_in_redis() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
-    let (mut pair, mut generator) = (Pair::connect(&redis, &ours), Generator::new(seed()));
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
+    let mut pair = Pair::connect(&redis, &ours);
+    let mut generator = Generator::new(seed());
     let commands: Vec<&str> = catalog().map(CommandId::name).collect();
-    let (mut allowed, mut denied_keys) = (0, 0);
+    let mut allowed = 0;
+    let mut denied_keys = 0;
     for round in 0..400 {
         if round % 5 == 0 {
             agree(&mut pair, &split("ACL DELUSER u"));
@@ -195,7 +200,8 @@ const CONVERSATION: &str = "
 
 #[test]
 fn logins_and_acl_commands_get_the_replies_that_redis_gives() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     let mut pair = Pair::connect(&redis, &ours);
     for command in CONVERSATION.trim().split(['/', '\n']) {
         agree(&mut pair, &split(command.trim()));

@@ -80,7 +80,8 @@ pub(crate) fn while_borders_move(
     count: usize,
     mut round: impl FnMut(),
 ) {
-    let (moves, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let moves = AtomicUsize::new(0);
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let mover = scope.spawn(|| move_borders(cluster, borders, &moves, &is_over));
         let _over = SetOnDrop(&is_over);

@@ -14,7 +14,8 @@ const DATABASES: [u16; 3] = [0, 1, 15];
 
 #[test]
 fn in_memory() {
-    let (redis, ours) = (Redis::start(), TestedGateway::start());
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
     let mut rounds = Rounds::new(&redis, [&ours, &ours], 0);
     rounds.run(scaled(1_500));
     rounds.finish();
@@ -23,7 +24,8 @@ fn in_memory() {
 #[test]
 fn with_a_border_at_every_key() {
     let borders = borders();
-    let (redis, cluster) = (Redis::start(), start(&borders));
+    let redis = Redis::start();
+    let cluster = start(&borders);
     let mut rounds = Rounds::on(&redis, &cluster, 2);
     rounds.run(scaled(100));
     rounds.finish();
@@ -34,7 +36,8 @@ fn with_a_border_at_every_key() {
 #[test]
 fn with_borders_that_move() {
     let some: Vec<String> = borders().into_iter().step_by(6).collect();
-    let (redis, cluster) = (Redis::start(), start(&some));
+    let redis = Redis::start();
+    let cluster = start(&some);
     let mut rounds = Rounds::on(&redis, &cluster, 3);
     while_borders_move(&cluster, &borders(), scaled(100), || rounds.run(1));
     rounds.finish();
@@ -119,7 +122,8 @@ impl Rounds {
             0 => self.main.both(&[generator.watched_step()]),
             1 => self.rival.both(&[generator.mset()]),
             2 => {
-                let (first, second) = (generator.watched_step(), generator.mset());
+                let first = generator.watched_step();
+                let second = generator.mset();
                 self.rival
                     .both(&[words(&["MULTI"]), first, second, words(&["EXEC"])]);
             }
@@ -135,7 +139,8 @@ impl Rounds {
             self.main.both(&[words(&["SELECT", &number.to_string()])]);
             self.main.compare_walks();
         }
-        let (count, conflicts) = (self.count, self.conflicts);
+        let count = self.count;
+        let conflicts = self.conflicts;
         let compared = self.main.compared + self.rival.compared;
         println!("{count} rounds, {compared} replies compared, {conflicts} conflicts with WATCH");
         assert!(conflicts > count / 100, "WATCH found too few changes");
@@ -147,9 +152,10 @@ impl Generator {
     fn pipeline(&mut self) -> Vec<Words> {
         let mut commands = Vec::new();
         for _ in 0..=self.below(6) {
-            match self.one_in(4) {
-                true => commands.extend(self.transaction()),
-                false => commands.push(self.step()),
+            if self.one_in(4) {
+                commands.extend(self.transaction());
+            } else {
+                commands.push(self.step());
             }
         }
         commands
@@ -159,9 +165,10 @@ impl Generator {
     fn transaction(&mut self) -> Vec<Words> {
         let mut commands = vec![words(&["MULTI"])];
         for _ in 0..self.below(7) {
-            commands.push(match self.one_in(30) {
-                true => words(&[self.pick(&["NOSUCH", "WATCH", "MULTI", "PING", "UNWATCH"])]),
-                false => self.step(),
+            commands.push(if self.one_in(30) {
+                words(&[self.pick(&["NOSUCH", "WATCH", "MULTI", "PING", "UNWATCH"])])
+            } else {
+                self.step()
             });
         }
         let is_discarded = self.one_in(10);

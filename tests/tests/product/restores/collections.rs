@@ -82,7 +82,8 @@ fn contents(redis: &mut Connection, kind: &str, key: &str) -> Vec<Value> {
 /// Asserts that the keys of `source` with the prefix `k:` equal those of `target` with `prefix`.
 #[track_caller]
 fn assert_same(source: &Site, target: &Site, prefix: &str) {
-    let (mut source, mut target) = (source.redis(), target.redis());
+    let mut source = source.redis();
+    let mut target = target.redis();
     for (kind, (name, _)) in TYPES.iter().flat_map(|kind| KEYS.map(|key| (kind, key))) {
         let expected = contents(&mut source, kind, &format!("k:{kind}:{name}"));
         assert!(
@@ -160,7 +161,8 @@ fn followed_source() -> Site {
 }
 
 fn check_native_port(source: &Site) {
-    let (client, runtime) = (&source.client, &source.runtime);
+    let client = &source.client;
+    let runtime = &source.runtime;
     assert!(
         runtime
             .block_on(client.get(b"k:hash:packed"))
@@ -191,7 +193,8 @@ fn check_native_port(source: &Site) {
 
 #[test]
 fn collections_survive_backups_restores_exports_and_imports() {
-    let (source, target) = (followed_source(), Site::start(1, &[]));
+    let source = followed_source();
+    let target = Site::start(1, &[]);
     check_native_port(&source);
     source.ok("backup verify r");
     let export = source.ok("export --prefix k:");

@@ -8,7 +8,8 @@ use flotilla_tests::cluster::wait_until;
 
 #[test]
 fn a_restore_of_no_keys_fails() {
-    let (site, taken) = (Site::start(1, &[]), now_ms() - 2 * HOUR_MS);
+    let site = Site::start(1, &[]);
+    let taken = now_ms() - 2 * HOUR_MS;
     let expired = record(0, "session:1", Some("s"), Some(taken + HOUR_MS));
     let full = site.write_backup(
         "r",
@@ -45,7 +46,8 @@ fn a_restore_of_no_keys_fails() {
 
 #[test]
 fn a_state_long_before_the_requested_time_replaces_keys_only_by_its_id() {
-    let (site, taken) = (Site::start(1, &[]), now_ms() - 100 * HOUR_MS);
+    let site = Site::start(1, &[]);
+    let taken = now_ms() - 100 * HOUR_MS;
     let backup = site.write_backup(
         "r",
         &Backup::full(taken, [record(0, "a", Some("old"), None)]),

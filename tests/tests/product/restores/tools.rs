@@ -154,7 +154,8 @@ impl Site {
     pub(crate) fn write_backup(&self, name: &str, backup: &Backup, part_bytes: u64) -> Manifest {
         let location = self.path(name).display().to_string();
         let repository = Repository::open(&location, &S3Options::default()).expect("a valid location");
-        let (id, plain) = (&backup.id, Encryption::default());
+        let id = &backup.id;
+        let plain = Encryption::default();
         let write = async {
             repository.check_writable().await?;
             let mut writer = PartWriter::new(&repository, &plain, id, "p").with_part_bytes(part_bytes);

@@ -18,7 +18,8 @@ fn file(cluster: &Cluster, name: &str, content: &str) -> String {
 #[test]
 fn bad_input_changes_nothing_and_shows_no_password() {
     let cluster = start(1);
-    let (cli, dir) = (Cli::new(&cluster, 0), cluster.dir.path().display());
+    let cli = Cli::new(&cluster, 0);
+    let dir = cluster.dir.path().display();
     let good = file(&cluster, "good", &format!("{PLANTED}\r\n"));
     cli.ok(&format!("user add app --cert-name app --password-file {good}"));
     let before = cli.item("access status")["version"].take();
@@ -77,8 +78,10 @@ fn bad_input_changes_nothing_and_shows_no_password() {
 
 #[test]
 fn users_move_from_redis_to_a_cluster_and_on_to_another() {
-    let (old, new) = (start(1), start(1));
-    let (from, to) = (Cli::new(&old, 0), Cli::new(&new, 0));
+    let old = start(1);
+    let new = start(1);
+    let from = Cli::new(&old, 0);
+    let to = Cli::new(&new, 0);
     let acl =
         format!("user default on nopass ~* &* +@all\nuser app on >{PLANTED} >short ~app:* +@all -hset\n");
     let import = format!("user import {}", file(&old, "users.acl", &acl));
@@ -105,8 +108,11 @@ fn users_move_from_redis_to_a_cluster_and_on_to_another() {
 #[test]
 fn an_encrypted_backup_brings_the_users_to_a_new_cluster() {
     let identity = Command::new("age-keygen").output().expect("age is installed");
-    let (old, new, identity) = (start(1), start(1), text(&identity.stdout));
-    let (from, to) = (Cli::new(&old, 0), Cli::new(&new, 0));
+    let old = start(1);
+    let new = start(1);
+    let identity = text(&identity.stdout);
+    let from = Cli::new(&old, 0);
+    let to = Cli::new(&new, 0);
     let recipient = identity
         .split_whitespace()
         .find(|word| word.starts_with("age1"))

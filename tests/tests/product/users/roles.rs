@@ -93,7 +93,8 @@ fn each_command_needs_its_role_and_no_more() {
 #[test]
 fn a_continuous_backup_ends_when_it_loses_its_role() {
     let cluster = start(1);
-    let (cli, night) = (Cli::new(&cluster, 0), certificate(&cluster, "night"));
+    let cli = Cli::new(&cluster, 0);
+    let night = certificate(&cluster, "night");
     cli.ok("user add night --role backup --cert-name night --no-password");
     let endpoint = format!("127.0.0.1:{}", cli.node.quic_port);
     let mut follow = Command::new(flotilla())

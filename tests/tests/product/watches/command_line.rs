@@ -128,7 +128,8 @@ fn cursors(cluster: &Cluster) -> Result<String, Box<dyn std::error::Error>> {
     run(cluster, r"kv put k:\xff 3", 0);
     let resume = format!("kv watch k: --count 1 -o json --cursor {}", cursor_in(&errors));
     let (line, errors) = run(cluster, &resume, 0);
-    let (line, errors): (Value, Value) = (serde_json::from_str(&line)?, serde_json::from_str(&errors)?);
+    let line: Value = serde_json::from_str(&line)?;
+    let errors: Value = serde_json::from_str(&errors)?;
     let expected = [json!("put"), json!({ "hex": "6b3aff" }), json!({ "utf8": "3" })];
     assert_eq!(["type", "key", "value"].map(|name| line[name].clone()), expected);
     Ok(errors["cursor"].as_str().ok_or("no cursor")?.to_owned())

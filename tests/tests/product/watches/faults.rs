@@ -104,7 +104,8 @@ fn disturb(cluster: &mut Cluster, catch_up: impl Fn(&str)) {
     let to = (1..=4)
         .find(|node| !moved.voters.contains(node))
         .expect("one node has no replica");
-    let (id, from) = (moved.id, moved.voters[0]);
+    let id = moved.id;
+    let from = moved.voters[0];
     wait_until("the move", || {
         command(
             cluster,
@@ -138,10 +139,8 @@ fn readers_get_every_change_once_through_splits_merges_moves_and_crashes() -> Te
     let single = Client::connect(options(&cluster))?;
     (0..COUNTERS).try_for_each(|index| pool.increment(&key(index), 1).map(drop))?;
     pool.add_feed("counters", b"k:", &FeedOptions::default())?;
-    let (stop, seen) = (
-        AtomicBool::new(false),
-        [(); 2].map(|()| Mutex::new(Counters::new())),
-    );
+    let stop = AtomicBool::new(false);
+    let seen = [(); 2].map(|()| Mutex::new(Counters::new()));
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         scope.spawn(|| write(&pool, &stop));

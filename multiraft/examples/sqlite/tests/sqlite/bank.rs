@@ -27,7 +27,8 @@ struct Client {
 impl Client {
     /// Sends one batch, without retrying. Returns `true` if all of its transfers were acknowledged.
     fn send(&mut self, address: &str) -> bool {
-        let (amounts, before) = (self.sent + 1..=self.sent + BATCH, self.done.len());
+        let amounts = self.sent + 1..=self.sent + BATCH;
+        let before = self.done.len();
         self.sent += BATCH;
         assert!(self.sent <= TRANSFERS_MAX, "the test has made no progress");
         let transfer = |amount| json!({"transfer": {"from": "ann", "to": "bob", "amount": amount}});
@@ -59,7 +60,8 @@ impl Client {
                 let balances = column(&view, "SELECT balance FROM accounts ORDER BY name");
                 amounts.contains(&self.sent).then_some((amounts, balances))
             });
-            let (distinct, sum) = (BTreeSet::from_iter(&amounts), amounts.iter().sum::<u64>());
+            let distinct = BTreeSet::from_iter(&amounts);
+            let sum = amounts.iter().sum::<u64>();
             assert_eq!(
                 distinct.len(),
                 amounts.len(),
@@ -129,7 +131,8 @@ fn under_load(cluster: &mut Cluster, client: &mut Client, id: u64, fault: impl F
 
 #[test]
 fn each_transfer_applies_once_despite_kills_a_power_loss_and_a_snapshot() {
-    let (mut cluster, mut client) = (Cluster::new(PROGRAM), Client::default());
+    let mut cluster = Cluster::new(PROGRAM);
+    let mut client = Client::default();
     FOUNDERS.into_iter().for_each(|id| cluster.start_founder(id));
     open_accounts(&cluster);
 

@@ -130,7 +130,9 @@ impl Transport for SilentAddress {
 /// Starts node 2 with each of the `advertised` addresses in turn, and checks that it serves requests. Node 1
 /// lists it at `configured`. The address `proxy` always reaches it.
 async fn assert_reached(configured: &str, advertised: &[&str]) {
-    let (transport, disk, two) = (MemTransport::new(), MemDisk::default(), NodeId(2));
+    let transport = MemTransport::new();
+    let disk = MemDisk::default();
+    let two = NodeId(2);
     let start = |id, address: &str, disk| {
         let network = CustomNetwork::new(SilentAddress(transport.clone()), "test", address);
         transport.serve(address, network.endpoint());

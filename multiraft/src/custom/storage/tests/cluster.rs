@@ -53,7 +53,8 @@ async fn write(node: &Node<Blobs>, group: u64, command: (u8, usize)) {
 
 #[tokio::test]
 async fn fifty_groups_and_a_large_snapshot_survive_restarts() {
-    let (network, stores) = (MemNetwork::new(), [(); 3].map(|()| MemStore::new()));
+    let network = MemNetwork::new();
+    let stores = [(); 3].map(|()| MemStore::new());
     let start_all = |workers| [1, 2, 3].map(|id| start(id, &stores[id as usize - 1], &network, workers));
     let nodes = start_all(2);
     let mut founding = tokio::task::JoinSet::new();

@@ -123,7 +123,8 @@ impl Run {
     }
 
     fn pair(&mut self) -> Pair {
-        let (key, value) = (self.below(40) as u8, self.below(256) as u8);
+        let key = self.below(40) as u8;
+        let value = self.below(256) as u8;
         (
             vec![key; usize::from(key % 3)],
             vec![value; usize::from(value % 4)],
@@ -146,7 +147,9 @@ impl Run {
     }
 
     fn append(&mut self, group: GroupId) {
-        let (replaced, count, kind) = (self.below(3), 1 + self.below(3), self.below(9));
+        let replaced = self.below(3);
+        let count = 1 + self.below(3);
+        let kind = self.below(9);
         let replica = self.step(group);
         let first = replica
             .last()
@@ -163,7 +166,8 @@ impl Run {
         }
         replica.entries.retain(|entry| entry.id.index.0 < first);
         replica.entries.extend(entries.clone());
-        let (batch, next) = (append(group, replica.id, entries), replica.truncated.index.0 + 1);
+        let batch = append(group, replica.id, entries);
+        let next = replica.truncated.index.0 + 1;
         self.process.submit(group, batch);
         assert_eq!(
             self.process.fetch(group, next),
@@ -193,7 +197,8 @@ impl Run {
         for row in rows {
             let replica = self.model.replicas.get_mut(&row.group).unwrap();
             if replica.applied <= row.applied.index.0 {
-                (replica.applied, replica.rows) = (row.applied.index.0, frozen[&row.group].clone());
+                replica.applied = row.applied.index.0;
+                replica.rows = frozen[&row.group].clone();
             }
         }
         self.process.freeze(1 - worker_of(group, 2), &[]);
@@ -202,7 +207,8 @@ impl Run {
     }
 
     fn checkpoint(&mut self, group: GroupId) {
-        let (rows, frozen) = (self.change_and_freeze(group), self.live.clone());
+        let rows = self.change_and_freeze(group);
+        let frozen = self.live.clone();
         self.change_rows(group);
         self.finish_checkpoint(group, &rows, &frozen);
         let mut reader = self.process.log(group).snapshot(group);
@@ -216,7 +222,8 @@ impl Run {
     }
 
     fn install_during_checkpoint(&mut self, group: GroupId) {
-        let (rows, frozen) = (self.change_and_freeze(group), self.live.clone());
+        let rows = self.change_and_freeze(group);
+        let frozen = self.live.clone();
         self.install(group);
         self.finish_checkpoint(group, &rows, &frozen);
     }
@@ -238,10 +245,8 @@ impl Run {
     fn install(&mut self, group: GroupId) {
         self.before = self.model.clone();
         let rows: Map = (0..30).map(|_| self.pair()).collect();
-        let (mut encoder, mut writer) = (
-            Encoder::default(),
-            self.process.opened.storage.staging().stage().unwrap(),
-        );
+        let mut encoder = Encoder::default();
+        let mut writer = self.process.opened.storage.staging().stage().unwrap();
         writer
             .piece(encoder.encode(&Vec::from_iter(rows.clone())))
             .unwrap();
@@ -299,7 +304,8 @@ impl Run {
 
     fn change_rows(&mut self, group: GroupId) {
         for _ in 0..6 {
-            let ((key, value), (deleted, _)) = (self.pair(), self.pair());
+            let (key, value) = self.pair();
+            let (deleted, _) = self.pair();
             self.process.rows(group).put(group, &key, value.clone().into());
             self.process.rows(group).delete(group, &deleted);
             let live = self.live.entry(group).or_default();
@@ -309,7 +315,8 @@ impl Run {
     }
 
     fn check_rows(&mut self, group: GroupId) {
-        let (start, end) = (self.pair().0, [20 + self.below(30) as u8]);
+        let start = self.pair().0;
+        let end = [20 + self.below(30) as u8];
         let live = &self.live[&group];
         let expected = live
             .clone()
@@ -384,7 +391,8 @@ fn a_crash_at_any_write_leaves_the_state_before_or_after_it() {
                 crashed.insert((name, crash));
                 drop(run.process);
                 store.recover();
-                let (next, allowed) = (Run::open(&store, run.random), [run.before, run.model]);
+                let next = Run::open(&store, run.random);
+                let allowed = [run.before, run.model];
                 assert!(
                     allowed.contains(&next.model),
                     "seed {seed}, step {step}: wrong state after {name}"

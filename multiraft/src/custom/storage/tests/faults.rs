@@ -64,7 +64,8 @@ async fn open_rejects_another_owner_another_version_and_a_failing_store() {
 async fn every_damaged_record_and_every_lost_record_but_a_row_is_detected() {
     for (key, mut value) in filled().pairs() {
         value[0] ^= 1;
-        let (store, is_row) = (filled(), key[0] == b'r');
+        let store = filled();
+        let is_row = key[0] == b'r';
         let open = || Process::open(CustomStorage::new(store.clone()));
         store
             .write(vec![Change::Put {
@@ -110,7 +111,8 @@ impl Store for GatedStore {
 
 /// Opens `store` behind a gate, and returns once the write of a first batch waits at the gate.
 pub(super) fn stalled(store: &MemStore) -> (Process, Arc<Semaphore>, mpsc::Receiver<()>) {
-    let (gate, (announce, announced)) = (Arc::new(Semaphore::new(1)), mpsc::channel());
+    let gate = Arc::new(Semaphore::new(1));
+    let (announce, announced) = mpsc::channel();
     let gated = GatedStore(store.clone(), Arc::clone(&gate), announce);
     let mut process = Process::open(CustomStorage::new(gated)).unwrap();
     process.log(GROUP).submit(append(GROUP, 1, Vec::new()));
@@ -122,7 +124,8 @@ pub(super) fn stalled(store: &MemStore) -> (Process, Arc<Semaphore>, mpsc::Recei
 async fn the_waiting_batches_of_all_workers_share_one_write() {
     let store = filled();
     let (mut process, gate, _announced) = stalled(&store);
-    let (writes, record) = (store.writes(), process.opened.storage.last_record());
+    let writes = store.writes();
+    let record = process.opened.storage.last_record();
     for group in (10..20).map(GroupId) {
         process.log(group).submit(birth(group, 1));
     }

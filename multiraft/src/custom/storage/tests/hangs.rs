@@ -55,7 +55,8 @@ impl Store for HangingStore {
 
 /// Runs `case` for each of `methods` and both ways to hang, and checks that it returns the error of a hang.
 fn assert_reports_hang(methods: &[&'static str], case: fn(HangingStore, &'static str) -> FatalError) {
-    let (released, mut results) = (Arc::new(OnceLock::new()), Vec::new());
+    let released = Arc::new(OnceLock::new());
+    let mut results = Vec::new();
     for (method, blocks) in methods
         .iter()
         .flat_map(|method| [(*method, false), (*method, true)])

@@ -34,14 +34,17 @@ fn a_log_write_overtakes_the_reads_that_wait() {
 fn an_unused_keyspace_is_deleted_in_slices_and_an_empty_one_needs_no_write() {
     let store = filled();
     let mut process = Process::open(CustomStorage::new(store.clone())).unwrap();
-    let (pairs, staging) = (store.pairs(), process.opened.storage.staging());
+    let pairs = store.pairs();
+    let staging = process.opened.storage.staging();
     let rows: Vec<Pair> = (0..3 * SLICE_ROWS as u8)
         .map(|key| (vec![key], vec![key]))
         .collect();
-    let (mut encoder, mut writer) = (Encoder::default(), staging.stage().unwrap());
+    let mut encoder = Encoder::default();
+    let mut writer = staging.stage().unwrap();
     writer.piece(encoder.encode(&rows)).unwrap();
     writer.piece(encoder.encode(&[])).unwrap();
-    let (staged, writes) = (writer.finish().unwrap(), store.writes());
+    let staged = writer.finish().unwrap();
+    let writes = store.writes();
     drop((staging.stage(), staged));
     // Each call waits for at least one round of the writer.
     (0..4).for_each(|_| process.settle());
@@ -50,7 +53,8 @@ fn an_unused_keyspace_is_deleted_in_slices_and_an_empty_one_needs_no_write() {
 
 #[test]
 fn an_export_preserves_and_skips_new_rows_in_slices() {
-    let (backend, (jobs, _queue)) = (Backend::new(MemStore::new()).unwrap(), mpsc::channel());
+    let backend = Backend::new(MemStore::new()).unwrap();
+    let (jobs, _queue) = mpsc::channel();
     let frozen = FrozenChanges {
         keyspace: Keyspace::new(0, &jobs),
         changes: (0..2 * SLICE_ROWS as u8)

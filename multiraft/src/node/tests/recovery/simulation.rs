@@ -139,10 +139,8 @@ impl World {
         };
         // Send one entry at a time, so that a follower can commit old entries without getting the
         // leader's own.
-        (
-            options.replica.append_bytes_max,
-            options.replica.inflight_messages_max,
-        ) = (1, 1);
+        options.replica.append_bytes_max = 1;
+        options.replica.inflight_messages_max = 1;
         let node = Node::start(disk, history.clone(), options, self.time.now());
         self.sites.insert(
             id,
@@ -212,7 +210,8 @@ impl World {
 
     /// Imports the leader's database on a node that lags, which crashes before it installs the snapshot.
     fn import(&mut self, leader: NodeId, id: NodeId) {
-        let (copy, site) = (self.applied(leader), self.sites.get_mut(&id).unwrap());
+        let copy = self.applied(leader);
+        let site = self.sites.get_mut(&id).unwrap();
         if site.history.is_database && copy.len() > site.history.applied.borrow().len() {
             site.imported = copy.len() as u64;
             site.history.applied.replace(copy);
@@ -346,7 +345,8 @@ impl World {
             return Err(format!("a session of term {highest} would not notice {entry:?}"));
         }
         self.forced_term = entry.term.0;
-        let (from, messages) = (entry.sender, vec![entry.into_append(GROUP, &self.status(chosen))]);
+        let from = entry.sender;
+        let messages = vec![entry.into_append(GROUP, &self.status(chosen))];
         self.push(chosen, Event::Messages { from, messages });
         self.hop(1);
         Ok(Some(chosen))

@@ -53,7 +53,8 @@ enum Damage {
 }
 
 async fn inflict(fixture: &Fixture, backup: &Manifest, damage: Damage) {
-    let (repository, part) = (&fixture.repository, first_part(backup));
+    let repository = &fixture.repository;
+    let part = first_part(backup);
     let change = |path: &str, modified_ms| {
         fixture.flip(path, 200);
         fixture.set_modified(path, modified_ms);
@@ -78,7 +79,8 @@ async fn damage_anywhere_ends_the_chain_at_a_start_and_while_it_grows() {
     use Damage::{ChangedManifest, ChangedPart, Decay, LostFolder, LostPart};
     for damage in [LostPart, LostFolder, ChangedManifest, ChangedPart, Decay] {
         for (victim, is_running) in [(0, true), (1, true), (1, false)] {
-            let (fixture, mut backups) = (&Fixture::new(), Vec::new());
+            let fixture = &Fixture::new();
+            let mut backups = Vec::new();
             for time_ms in 1..=3 {
                 backups.push(add(fixture, time_ms, backups.last()).await);
             }
@@ -100,7 +102,8 @@ async fn damage_anywhere_ends_the_chain_at_a_start_and_while_it_grows() {
 #[tokio::test]
 async fn a_file_that_was_copied_after_its_manifest_is_hashed_once() {
     let fixture = &Fixture::new();
-    let (part, copied_ms) = (first_part(&add(fixture, 1, None).await), now_ms() + 1000);
+    let part = first_part(&add(fixture, 1, None).await);
+    let copied_ms = now_ms() + 1000;
     fixture.set_modified(&part, copied_ms);
     let mut chain = Chain::find(&fixture.repository).await.unwrap().unwrap();
     // A second read would find this change.

@@ -72,10 +72,8 @@ impl From<object_store::Error> for Failure {
             let (_, rest) = body.split_once(&format!("<{name}>"))?;
             Some(rest.split_once('<')?.0.trim().trim_end_matches('.').to_owned())
         };
-        let (code, message) = (
-            element("Code").unwrap_or_default(),
-            element("Message").unwrap_or_default(),
-        );
+        let code = element("Code").unwrap_or_default();
+        let message = element("Message").unwrap_or_default();
         match error {
             object_store::Error::NotFound { .. } if code != "NoSuchBucket" => Failure::Missing,
             _ => Failure::Rejected {

@@ -89,7 +89,8 @@ impl Bucket {
     /// A bucket with Object Lock requires a checksum header, but some other servers reject it. They all describe
     /// the problem differently, so a bad request is tried once in the other form, which is kept if it works.
     pub(super) async fn put(&self, path: &str, content: Bytes, existing: OverwritePolicy) -> Result<bool> {
-        let (key, content) = (&self.key(path)?, &content);
+        let key = &self.key(path)?;
+        let content = &content;
         let upload = |has_checksum: bool| {
             let client = if has_checksum {
                 &self.client
@@ -158,7 +159,8 @@ impl Bucket {
         let options = GetOptions::new().with_range(Some(range.clone()));
         match attempt.timed(0, self.client.get_opts(key, options)).await {
             Ok(response) => {
-                let (object_bytes, length) = (response.meta.size, response.range.end - response.range.start);
+                let object_bytes = response.meta.size;
+                let length = response.range.end - response.range.start;
                 let bytes = attempt.timed(length, response.bytes()).await?;
                 Ok(Excerpt { bytes, object_bytes })
             }
@@ -183,7 +185,8 @@ impl Bucket {
     pub(super) async fn list(&self, folder: &str) -> Result<Vec<Object>> {
         let key = self.key(folder)?;
         let prefix = (!key.as_ref().is_empty()).then(|| format!("{key}/"));
-        let (mut objects, mut page_token) = (Vec::new(), None);
+        let mut objects = Vec::new();
+        let mut page_token = None;
         loop {
             let request = |attempt: Attempt| {
                 let options = PaginatedListOptions {

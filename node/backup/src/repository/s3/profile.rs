@@ -146,7 +146,8 @@ fn add_credentials(
 }
 
 fn missing(name: &str, credentials: &SharedFile, config: &SharedFile) -> Error {
-    let (credentials, config) = (credentials.path.display(), config.path.display());
+    let credentials = credentials.path.display();
+    let config = config.path.display();
     invalid(format!("the AWS profile `{name}` does not exist")).with_hint(format!(
         "correct AWS_PROFILE, or add the section [{name}] to {credentials}, or [profile {name}] to {config}"
     ))

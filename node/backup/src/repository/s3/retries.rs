@@ -54,7 +54,9 @@ impl RetryPolicy {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let (start, mut made, mut pause) = (Instant::now(), 1, self.first_pause);
+        let start = Instant::now();
+        let mut made = 1;
+        let mut pause = self.first_pause;
         loop {
             match attempt(self.attempt(made)).await {
                 Err(failure) if failure.is_transient() && self.allows_retry(made, start.elapsed()) => {
@@ -64,7 +66,8 @@ impl RetryPolicy {
             }
             // pace: a server that is overloaded or restarting needs time.
             tokio::time::sleep(with_jitter(pause)).await;
-            (made, pause) = (made + 1, PAUSE_MAX.min(pause * 2));
+            made += 1;
+            pause = PAUSE_MAX.min(pause * 2);
         }
     }
 

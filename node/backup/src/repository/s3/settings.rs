@@ -69,9 +69,10 @@ pub(super) fn invalid(message: impl Into<String>) -> Error {
 
 /// Returns `value` without surrounding blanks. Rejects what cannot be sent in a header, without showing the value.
 fn printable<'a>(name: &str, value: &'a str) -> Result<&'a str> {
-    match value.trim().contains(char::is_control) {
-        true => Err(invalid(format!("{name} contains a control character"))),
-        false => Ok(value.trim()),
+    if value.trim().contains(char::is_control) {
+        Err(invalid(format!("{name} contains a control character")))
+    } else {
+        Ok(value.trim())
     }
 }
 

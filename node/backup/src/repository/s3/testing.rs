@@ -184,7 +184,8 @@ fn execute(objects: &mut BTreeMap<String, Vec<u8>>, request: &Request, body: Vec
         (_, Some(content)) => {
             let range = request.fields["range"].trim_start_matches("bytes=").split('-');
             let range: Vec<usize> = range.map(|number| number.parse().expect("a number")).collect();
-            let (start, end) = (range[0], content.len().min(range[1] + 1));
+            let start = range[0];
+            let end = content.len().min(range[1] + 1);
             if start >= end {
                 return rejection(416, "InvalidRange");
             }

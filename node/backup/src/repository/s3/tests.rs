@@ -99,7 +99,8 @@ async fn every_kind_of_request_survives_a_stall() {
     let server = MockS3::start();
     let mut bucket = bucket(&server, &KEYS);
     // On a busy machine, other attempts may time out too, and are retried like the stalled ones.
-    (bucket.retries.timeout, bucket.retries.attempts) = (Some(Duration::from_millis(250)), 100);
+    bucket.retries.timeout = Some(Duration::from_millis(250));
+    bucket.retries.attempts = 100;
     assert_survived(
         &server,
         &repository(bucket),
@@ -133,7 +134,8 @@ async fn only_transient_errors_are_retried_and_only_as_often_as_allowed() {
 
 #[test]
 fn an_upload_that_has_stalled_for_minutes_is_still_retried() {
-    let (policy, minutes) = (RetryPolicy::new(10, false), Duration::from_secs(300));
+    let policy = RetryPolicy::new(10, false);
+    let minutes = Duration::from_secs(300);
     assert!(policy.allows_retry(1, minutes) && policy.allows_retry(2, minutes * 2));
     assert!(!policy.allows_retry(3, minutes * 3) && policy.allows_retry(9, minutes / 10));
     assert!(!RetryPolicy::new(1, false).allows_retry(1, Duration::ZERO));
@@ -239,7 +241,8 @@ async fn an_older_object_of_a_lock_counts_if_the_newest_is_deleted_after_the_lis
 
 #[tokio::test]
 async fn requests_are_signed_with_the_keys_and_the_region_of_a_profile() {
-    let (server, file) = (MockS3::start(), tempfile::NamedTempFile::new().unwrap());
+    let server = MockS3::start();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let profile = "[prod]\naws_access_key_id = named\naws_secret_access_key = hidden\nregion = far-1\n";
     std::fs::write(&file, profile).unwrap();
     let variables = [
@@ -260,7 +263,8 @@ async fn requests_are_signed_with_the_keys_and_the_region_of_a_profile() {
 #[tokio::test]
 async fn only_prune_needs_the_permission_to_delete() {
     const FOLDER: &str = "locks/create";
-    let (server, stop) = (MockS3::start(), Stop::default());
+    let server = MockS3::start();
+    let stop = Stop::default();
     let repository = &repository(bucket(&server, &KEYS));
     server.set_rule(|request| (request.method == "DELETE").then_some(Fault::Reject(403, "AccessDenied")));
     let acquire = || Lock::acquire(repository, FOLDER, "the test", String::new(), &stop);

@@ -53,9 +53,10 @@ pub(super) fn run(arguments: &ApplyArguments, format: Format) -> Result<(), Fail
             AmendError::TooLong | AmendError::Full => Failure::new(Code::Failed, error.to_string()),
         })?;
     }
-    output::remark(match is_done && !has_new_lost {
-        true => "nothing was left to do on this node",
-        false => "done; start the nodes once the plan has been applied on all of them",
+    output::remark(if is_done && !has_new_lost {
+        "nothing was left to do on this node"
+    } else {
+        "done; start the nodes once the plan has been applied on all of them"
     });
     Ok(())
 }
@@ -91,7 +92,8 @@ fn find_node<'a>(plan: &'a Plan, offline: &Offline) -> Result<&'a Seen, Failure>
         );
         return Err(Failure::new(Code::Conflict, message).hint("pass a plan that was made for this cluster"));
     }
-    let (node, file) = (identity.node.0, hex(&offline.file_uuid()));
+    let node = identity.node.0;
+    let file = hex(&offline.file_uuid());
     let seen = plan
         .nodes
         .iter()

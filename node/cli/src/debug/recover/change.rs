@@ -129,7 +129,8 @@ struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn item(&mut self, item: &Item) -> Result<(), Failure> {
-        let (group, node) = (GroupId(item.id), self.stored.node.0);
+        let group = GroupId(item.id);
+        let node = self.stored.node.0;
         match (&item.survivor, item.host, &item.range) {
             (Some(survivor), ..) if survivor.node == node => self.lead(item, survivor)?,
             (Some(survivor), ..) => {
@@ -212,9 +213,11 @@ impl<'a> Writer<'a> {
     }
 
     fn tail(&self, found: &RestoredGroup, first: Index, term: u64) -> Result<Tail, Failure> {
-        let (restored, end) = (&found.restored, last(&found.restored));
+        let restored = &found.restored;
+        let end = last(&found.restored);
         if first <= restored.commit || first > end.index.next() {
-            let (commit, end) = (restored.commit.0, end.index.0);
+            let commit = restored.commit.0;
+            let end = end.index.0;
             let why = format!(
                 "it writes from entry {} on, but the log is committed up to {commit} and ends at {end}",
                 first.0
@@ -239,7 +242,8 @@ impl<'a> Writer<'a> {
 
     /// Makes the replica the only voter of its range.
     fn lead(&mut self, item: &Item, survivor: &Survivor) -> Result<(), Failure> {
-        let (group, node) = (GroupId(item.id), self.stored.node);
+        let group = GroupId(item.id);
+        let node = self.stored.node;
         let unborn;
         let found = match (self.with_state(group), survivor.parent) {
             (Some(found), _) => found,
@@ -252,7 +256,8 @@ impl<'a> Writer<'a> {
         if found.replica.0 != survivor.replica {
             return Err(is_changed(node));
         }
-        let (restored, members) = (&found.restored, alone(survivor.replica, survivor.node));
+        let restored = &found.restored;
+        let members = alone(survivor.replica, survivor.node);
         let first = survivor.cut.map_or(last(restored).index.next(), Index);
         let commits = first.0.saturating_sub(restored.commit.0 + 1);
         let is_done = *in_force(restored) == members && last(restored).term.0 >= survivor.term;
@@ -279,7 +284,8 @@ impl<'a> Writer<'a> {
 
     /// Creates the replica that a split in the parent's log would create at the next start, so that its log can be written now.
     fn create_unborn(&mut self, group: GroupId, parent: Parent) -> Result<RestoredGroup, Failure> {
-        let (node, id) = (self.stored.node, GroupId(parent.id));
+        let node = self.stored.node;
+        let id = GroupId(parent.id);
         let found = self.with_state(id).ok_or_else(|| is_changed(node))?;
         let replay = Replay::of(
             found,
@@ -331,7 +337,8 @@ impl<'a> Writer<'a> {
     /// Splits off the new ranges that take their data from this replica, and the keys from `trim` on. Parts
     /// that belong to other ranges get a tombstone, so the split drops their rows.
     fn split(&mut self, tail: &mut Tail, trim: Option<(&Key, u64)>) -> Result<(), Failure> {
-        let (node, whole) = (self.stored.node, Range::of(&tail.replay.range).span);
+        let node = self.stored.node;
+        let whole = Range::of(&tail.replay.range).span;
         let salvaged = self.salvaged_from(tail.replay.range.group);
         let ends = salvaged
             .iter()
@@ -346,7 +353,8 @@ impl<'a> Writer<'a> {
         for parts in parts.collect::<Vec<_>>().rchunks(PARTS_MAX) {
             tail.finish_repair();
             tail.release_locks();
-            let (generation, before) = (tail.replay.range.generation, tail.replay.children.len());
+            let generation = tail.replay.range.generation;
+            let before = tail.replay.children.len();
             let parts = parts.to_vec();
             tail.command(Split { generation, parts }.encode());
             tail.commit_all();
@@ -378,7 +386,8 @@ impl<'a> Writer<'a> {
     /// Creates an empty range or a new meta group. A range that takes its data from an outdated replica is
     /// only listed here, because a split of that replica creates it.
     fn create(&mut self, id: u64, range: &Range, host: Host) -> Result<(), Failure> {
-        let (group, replica) = (GroupId(id), ReplicaId(host.replica));
+        let group = GroupId(id);
+        let replica = ReplicaId(host.replica);
         let is_deleted = self
             .stored
             .tombstones
@@ -424,7 +433,8 @@ impl<'a> Writer<'a> {
     /// Appends a committed membership that excludes the replica to its log, so that the next start deletes
     /// it.
     fn leave(&mut self, found: &RestoredGroup, survivor: Option<&Survivor>) -> Result<(), Failure> {
-        let (group, restored) = (found.group, &found.restored);
+        let group = found.group;
+        let restored = &found.restored;
         let (replica, node, term) = match survivor {
             Some(survivor) => (survivor.replica, survivor.node, survivor.term),
             // No replica survives, but a membership cannot be empty. So name a replica that does not exist.
@@ -441,11 +451,12 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         let is_source = !self.salvaged_from(group).is_empty();
-        let kept = match is_source {
-            true => last(restored).index,
-            false => restored
+        let kept = if is_source {
+            last(restored).index
+        } else {
+            restored
                 .commit
-                .max(self.last_needed_split(group).unwrap_or_default()),
+                .max(self.last_needed_split(group).unwrap_or_default())
         };
         let mut tail = self.tail(found, kept.next(), term)?;
         if is_source {
@@ -551,7 +562,8 @@ impl Tail {
     fn invalidate_cursors(&mut self) {
         if self.replay.range.group != GroupId::META {
             self.finish_repair();
-            let (span, action) = (self.replay.range.span().into(), Action::Invalidate);
+            let span = self.replay.range.span().into();
+            let action = Action::Invalidate;
             self.command(Write { span, action }.encode());
         }
     }

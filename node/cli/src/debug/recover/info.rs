@@ -144,7 +144,8 @@ pub(super) struct Place {
 
 impl From<EntryId> for Place {
     fn from(id: EntryId) -> Place {
-        let (term, index) = (id.term.0, id.index.0);
+        let term = id.term.0;
+        let index = id.index.0;
         Place { term, index }
     }
 }
@@ -304,9 +305,10 @@ pub(super) fn merge_rows(offline: &Offline, found: &RestoredGroup) -> Result<Mer
     let rows = offline
         .rows(found.group, (FROZEN, Some(OWN_ROWS_END)))
         .map_err(failure)?;
-    match needs_data(found, &rows) {
-        true => all_rows(offline, found),
-        false => Ok(rows),
+    if needs_data(found, &rows) {
+        all_rows(offline, found)
+    } else {
+        Ok(rows)
     }
 }
 

@@ -151,7 +151,8 @@ impl<'a> Planner<'a> {
         if self.works(id) && !self.ending.contains(&id) {
             let survivor = self.survey.survivor(id)?;
             let item = self.item(id);
-            (item.verdict, item.survivor) = (Verdict::Recovered, survivor);
+            item.verdict = Verdict::Recovered;
+            item.survivor = survivor;
         }
         Ok(())
     }
@@ -232,9 +233,10 @@ impl<'a> Planner<'a> {
                 .and_then(|survivor| survivor.cut);
             let mut absorbed = best.absorbed.clone();
             for absorb in &best.absorbs {
-                match cut.is_some_and(|cut| absorb.index >= cut) {
-                    true => absorbed.remove(&absorb.id),
-                    false => absorbed.insert(absorb.id),
+                if cut.is_some_and(|cut| absorb.index >= cut) {
+                    absorbed.remove(&absorb.id);
+                } else {
+                    absorbed.insert(absorb.id);
                 };
             }
             all.extend(absorbed);
@@ -243,7 +245,8 @@ impl<'a> Planner<'a> {
     }
 
     fn resolve_overlaps(&mut self, drop_merged: bool) -> Result<(), Failure> {
-        let (survey, absorbed) = (self.survey, self.absorbed());
+        let survey = self.survey;
+        let absorbed = self.absorbed();
         let is_certain = survey.is_complete && survey.is_detailed;
         let is_active = |id: u64| {
             let is_frozen = survey
@@ -300,7 +303,8 @@ impl<'a> Planner<'a> {
         self.recover(id)?;
         let trim_id = self.take_id();
         let item = self.item(id);
-        (item.verdict, item.trim_id) = (Verdict::Trimmed, Some(trim_id));
+        item.verdict = Verdict::Trimmed;
+        item.trim_id = Some(trim_id);
         item.range.iter_mut().for_each(|range| range.span.clone_from(own));
         Ok(())
     }
@@ -308,7 +312,9 @@ impl<'a> Planner<'a> {
     fn retire(&mut self, id: u64, verdict: Verdict) {
         let is_deleted = self.survey.is_complete;
         let item = self.item(id);
-        (item.verdict, item.survivor, item.is_deleted) = (verdict, None, is_deleted);
+        item.verdict = verdict;
+        item.survivor = None;
+        item.is_deleted = is_deleted;
         item.unborn.clear();
     }
 
@@ -521,11 +527,10 @@ impl<'a> Planner<'a> {
              the last copy",
             merged.join(", ")
         );
-        let hint = match self.survey.is_complete && self.survey.is_detailed {
-            true => "copy the data directories, then add --drop-merged to give up these keys",
-            false => {
-                "collect on all remaining nodes with this version, which may keep the keys; or add --drop-merged to give them up"
-            }
+        let hint = if self.survey.is_complete && self.survey.is_detailed {
+            "copy the data directories, then add --drop-merged to give up these keys"
+        } else {
+            "collect on all remaining nodes with this version, which may keep the keys; or add --drop-merged to give them up"
         };
         Err(Failure::new(Code::Conflict, message).hint(hint))
     }

@@ -102,18 +102,18 @@ fn describe_span(Span { start, end }: &Span, keys: KeyFormat) -> String {
 }
 
 fn describe_loss(plan: &Plan, loss: &Loss, keys: KeyFormat) -> String {
-    let (span, id) = (describe_span(&loss.span, keys), loss.range);
+    let span = describe_span(&loss.span, keys);
+    let id = loss.range;
     match loss.missing {
         Missing::Everything => {
-            let why = match plan
+            let why = if plan
                 .unused_copies
                 .iter()
                 .any(|copy| copy.span.overlaps(&loss.span))
             {
-                true => {
-                    "a copy of all or some of them is left, but the recovery cannot use it (see the warning below)"
-                }
-                false => "no copy is left",
+                "a copy of all or some of them is left, but the recovery cannot use it (see the warning below)"
+            } else {
+                "no copy is left"
             };
             format!(
                 "Keys {span} are lost: {why}. The empty range {id} takes their place. Restore them from a backup."
@@ -218,17 +218,17 @@ fn range_remarks(plan: &Plan) -> Vec<String> {
 }
 
 fn cluster_remarks(plan: &Plan) -> Vec<String> {
-    let (mut text, lost) = (Vec::new(), listed(plan.lost.iter().copied()));
+    let mut text = Vec::new();
+    let lost = listed(plan.lost.iter().copied());
     if let Some(new) = &plan.new_meta {
-        let why = match new.revived.is_empty() {
-            true => {
-                "no usable replica of it is left. Check `flotilla balance rules` and the labels of the nodes"
-                    .to_owned()
-            }
-            false => format!(
+        let why = if new.revived.is_empty() {
+            "no usable replica of it is left. Check `flotilla balance rules` and the labels of the nodes"
+                .to_owned()
+        } else {
+            format!(
                 "the old one would delete the last copy of ranges that it has recorded as merged ({})",
                 listed(new.revived.iter().copied())
-            ),
+            )
         };
         text.push(format!(
             "The meta group is created anew, because {why}. Its journal, operations, drains and decommissions are lost. Its \
@@ -309,12 +309,13 @@ pub(super) fn changes(changes: &[Change], plan: &Plan, format: Format) -> String
         };
         return json_list("RecoveryChanges", changes.iter().map(item).collect());
     }
-    let refused = match plan.lost.is_empty() {
-        true => "No node is declared lost.".to_owned(),
-        false => format!(
+    let refused = if plan.lost.is_empty() {
+        "No node is declared lost.".to_owned()
+    } else {
+        format!(
             "Nodes that are declared lost and rejected from now on: {}",
             listed(plan.lost.iter().copied())
-        ),
+        )
     };
     if changes.is_empty() {
         return format!("No replica on this node is changed.\n{refused}");

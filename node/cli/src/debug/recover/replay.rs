@@ -201,7 +201,8 @@ impl Replay {
 
     fn merge(&mut self, index: Index, time: Stamp, payload: &[u8]) {
         let left = Range::of(&self.range);
-        let (rows, range) = (&mut self.rows, &mut self.range);
+        let rows = &mut self.rows;
+        let range = &mut self.range;
         let done = MergeContext { rows, range }.apply(index.0, time, payload);
         match done.ok().and_then(|(_, neighbour)| neighbour) {
             Some(Neighbour::Absorbed(right)) => self.absorbs.push(Absorb {

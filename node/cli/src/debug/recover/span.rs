@@ -90,10 +90,12 @@ impl Span {
     pub(super) fn without<'a>(&self, others: impl IntoIterator<Item = &'a Span>) -> Vec<Span> {
         let mut others: Vec<&Span> = others.into_iter().filter(|other| self.overlaps(other)).collect();
         others.sort_by_key(|other| &other.start);
-        let (mut parts, mut start) = (Vec::new(), self.start.clone());
+        let mut parts = Vec::new();
+        let mut start = self.start.clone();
         for other in others {
             if other.start > start {
-                let (start, end) = (start.clone(), Some(other.start.clone()));
+                let start = start.clone();
+                let end = Some(other.start.clone());
                 parts.push(Span { start, end });
             }
             match &other.end {

@@ -200,7 +200,8 @@ fn described(group: u64, start: &'static [u8], end: Option<&'static [u8]>) -> De
 
 #[test]
 fn a_merge_counts_only_if_the_log_takes_it() {
-    let (left, group) = (SurvivorDirectory::new(), GroupId(2));
+    let left = SurvivorDirectory::new();
+    let group = GroupId(2);
     let begin = |frozen, attempt| Merge::Begin {
         right: described(90, b"m", None),
         frozen,
@@ -208,7 +209,8 @@ fn a_merge_counts_only_if_the_log_takes_it() {
         totals: Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
     };
     let absorb = |attempt| Merge::Absorb { attempt, parts: 0 }.encode();
-    let (start, generation) = (Slice(b"m"), 1);
+    let start = Slice(b"m");
+    let generation = 1;
     let parts = vec![Part { start, group: 90 }];
     let decline = Merge::Decline { right: 90, frozen: 1 };
     let split = Split { generation, parts };
@@ -240,7 +242,9 @@ fn collect_reports_the_range_map_of_the_meta_group() {
         described(2, b"", Some(b"m")),
         described(3, b"m", None),
     ];
-    let (nodes, group, into) = (vec![member], GroupId(3), GroupId(2));
+    let nodes = vec![member];
+    let group = GroupId(3);
+    let into = GroupId(2);
     let commands = [
         Command::Bootstrap { nodes, ranges },
         Command::Merged { group, into },
@@ -256,8 +260,10 @@ fn collect_reports_the_range_map_of_the_meta_group() {
 
 #[test]
 fn an_unapplied_split_and_an_open_merge_are_finished_by_one_recovery() {
-    let (left, group) = (SurvivorDirectory::new(), GroupId(2));
-    let (start, generation) = (Slice(b"m"), 1);
+    let left = SurvivorDirectory::new();
+    let group = GroupId(2);
+    let start = Slice(b"m");
+    let generation = 1;
     let parts = vec![Part { start, group: 90 }];
     let begin = Merge::Begin {
         right: described(90, b"m", None),
@@ -282,8 +288,10 @@ fn an_unapplied_split_and_an_open_merge_are_finished_by_one_recovery() {
 
 #[test]
 fn a_frozen_range_thaws_and_its_generation_rises() {
-    let (left, group) = (SurvivorDirectory::new(), GroupId(2));
-    let (generation, into) = (1, 77);
+    let left = SurvivorDirectory::new();
+    let group = GroupId(2);
+    let generation = 1;
+    let into = 77;
     let found = left.after(group, vec![Merge::Freeze { generation, into }.encode()]);
     assert_eq!(found.frozen_into, Some(into));
     left.plan(|_| {});
@@ -303,11 +311,10 @@ fn an_apply_that_was_interrupted_after_cluster_json_is_repeated() {
 
 #[test]
 fn the_recovered_meta_group_skips_all_ids_of_the_plan() {
-    let (left, node) = (SurvivorDirectory::new(), NodeId(1));
-    let (nodes, ranges) = (
-        vec![Member::expected(node, "")],
-        vec![described(1, b"", Some(b""))],
-    );
+    let left = SurvivorDirectory::new();
+    let node = NodeId(1);
+    let nodes = vec![Member::expected(node, "")];
+    let ranges = vec![described(1, b"", Some(b""))];
     left.after(GroupId::META, vec![Command::Bootstrap { nodes, ranges }.encode()]);
     let mut used = 0;
     left.plan(|plan| used = plan.next_id);
@@ -343,10 +350,12 @@ fn files_and_plans_of_the_previous_release_are_read() {
 
 #[test]
 fn a_split_is_rejected_until_a_clock_repair_has_finished() {
-    let (left, group) = (SurvivorDirectory::new(), GroupId(2));
+    let left = SurvivorDirectory::new();
+    let group = GroupId(2);
     let set = |number| {
         let key = format!("{number:05}");
-        let (condition, lifetime) = (Condition::Always, Lifetime::After(60_000));
+        let condition = Condition::Always;
+        let lifetime = Lifetime::After(60_000);
         kv::StringCommand::Set {
             key: Slice(key.as_bytes()),
             value: Slice(b""),
@@ -377,7 +386,9 @@ fn a_split_is_rejected_until_a_clock_repair_has_finished() {
 
 #[test]
 fn an_edited_plan_is_rejected_before_anything_is_written() {
-    let (left, usage, conflict) = (SurvivorDirectory::new(), Code::Usage, Code::Conflict);
+    let left = SurvivorDirectory::new();
+    let usage = Code::Usage;
+    let conflict = Code::Conflict;
     left.after(GroupId(2), vec![replay::repair_step()]);
     left.plan(|_| {});
     let path = left.0.path().join("plan");

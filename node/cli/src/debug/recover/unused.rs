@@ -58,12 +58,12 @@ fn used<'a>(survey: &'a Survey<'_>, item: &Item) -> Option<&'a Replica> {
 }
 
 fn is_newer((found, part): (&Replica, &Range), used: &Replica) -> bool {
-    match found.id == used.id {
-        true => found.last > used.last,
-        false => used
-            .range
+    if found.id == used.id {
+        found.last > used.last
+    } else {
+        used.range
             .as_ref()
-            .is_some_and(|range| part.generation > range.generation),
+            .is_some_and(|range| part.generation > range.generation)
     }
 }
 

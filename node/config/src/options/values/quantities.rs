@@ -94,7 +94,8 @@ fn microseconds(mut text: &str) -> Result<u64, String> {
     if text.contains(':') {
         return Err("a colon can separate hours or minutes, so write units, as in 1h30m or 1m30s".to_owned());
     }
-    let (mut sum, mut previous) = (0u64, None);
+    let mut sum = 0u64;
+    let mut previous = None;
     loop {
         let (term, rest) = Term::split(text, TIME_FORM)?;
         let unit = time_unit(&term, previous)?;
@@ -105,7 +106,8 @@ fn microseconds(mut text: &str) -> Result<u64, String> {
         if rest.is_empty() {
             return Ok(sum);
         }
-        (text, previous) = (rest, Some(unit));
+        text = rest;
+        previous = Some(unit);
     }
 }
 

@@ -9,7 +9,8 @@ use flotilla_kv::database;
 const LAST: &[u8] = b"\xff\xff\xff\xff";
 
 fn put(key: &[u8]) -> Request<'_> {
-    let (key, value) = (Slice(key), Slice(b"1"));
+    let key = Slice(key);
+    let value = Slice(b"1");
     Request::Put { key, value }
 }
 
@@ -20,9 +21,13 @@ fn scanned(
     (start, end): (&[u8], Option<&[u8]>),
     limit: u32,
 ) -> (Vec<Vec<u8>>, usize) {
-    let (mut keys, mut pages, mut next) = (Vec::new(), 0, Some(start.to_vec()));
+    let mut keys = Vec::new();
+    let mut pages = 0;
+    let mut next = Some(start.to_vec());
     while let Some(start) = next {
-        let (start, end, values) = (Slice(&start), end.map(Slice), false);
+        let start = Slice(&start);
+        let end = end.map(Slice);
+        let values = false;
         let payload = gateway.send(
             number,
             None,
@@ -37,7 +42,8 @@ fn scanned(
             panic!("not a page: {payload:?}");
         };
         keys.extend(rows.iter().map(|row| row.key.0.to_vec()));
-        (pages, next) = (pages + 1, more.map(|key| key.0.to_vec()));
+        pages += 1;
+        next = more.map(|key| key.0.to_vec());
     }
     (keys, pages)
 }
@@ -49,8 +55,12 @@ fn the_client_knows_the_prefix_by_which_keys_are_stored() {
 
 #[test]
 fn every_request_uses_only_the_keys_of_its_database() {
-    let (gateway, key, value) = (Gateway::new(), Slice(b"12345678"), Slice(b"1"));
-    let (expect, ttl_ms, keys) = (Expect::Present, 70, vec![key]);
+    let gateway = Gateway::new();
+    let key = Slice(b"12345678");
+    let value = Slice(b"1");
+    let expect = Expect::Present;
+    let ttl_ms = 70;
+    let keys = vec![key];
     let operations = vec![Operation::Delete(Slice(b"a")), Operation::Put(key, value)];
     for (request, expected) in [
         (put(key.0), "Done"),
@@ -118,7 +128,8 @@ fn a_scan_returns_only_the_keys_of_its_database() {
         2,
         "one page skips all other databases"
     );
-    let (first, second) = (database::key(1, b""), database::key(2, b"z"));
+    let first = database::key(1, b"");
+    let second = database::key(2, b"z");
     assert_eq!(scanned(&gateway, 0, (&first, None), 9).0, [LAST]);
     assert_eq!(scanned(&gateway, 0, (b"z", Some(&second)), 1).0, [b"z"]);
     assert_eq!(scanned(&gateway, 0, (&first, Some(&second)), 9), (Vec::new(), 1));
@@ -127,7 +138,8 @@ fn a_scan_returns_only_the_keys_of_its_database() {
 #[test]
 fn a_database_cannot_be_reached_by_its_prefix_or_beyond_the_limit() {
     let service = TwoRanges::default();
-    let (gateway, stored) = (Gateway::with_key_limit(service, 16), database::key(1, b"k"));
+    let gateway = Gateway::with_key_limit(service, 16);
+    let stored = database::key(1, b"k");
     for (number, request, expected) in [
         (0, put(&stored), "reserved for databases"),
         (0, get(&stored), "reserved for databases"),

@@ -14,7 +14,8 @@ fn put(value: &[u8]) -> Request<'_> {
 
 /// Sends a response of 1 MiB to `request`, and returns what the transport receives.
 fn respond(gateway: &Gateway, session: &Arc<Session>, request: Request<'_>) -> Option<Bytes> {
-    let (mut frame, (sender, receiver)) = (bytes::BytesMut::new(), mpsc::channel());
+    let mut frame = bytes::BytesMut::new();
+    let (sender, receiver) = mpsc::channel();
     Envelope::new(1000, Action::Request(request)).encode_frame_in(Version::Two, 1, &mut frame);
     let request = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
     CheckedReply::new(ReplySender(sender), session, &request, &gateway.native.0.usage)
@@ -25,7 +26,8 @@ fn respond(gateway: &Gateway, session: &Arc<Session>, request: Request<'_>) -> O
 #[test]
 fn at_the_limit_of_the_node_only_connections_that_hold_little_get_large_responses() {
     let gateway = Gateway::new();
-    let (own, other) = (&gateway.session, &session(&gateway.guard, "other"));
+    let own = &gateway.session;
+    let other = &session(&gateway.guard, "other");
     let fill = |bytes| Charge::new(&Usage::default(), &gateway.native.0.usage, bytes, 0);
     let length = |session, request| respond(&gateway, session, request).map(|response| response.len());
     let _soft = fill(NODE_BYTES_SOFT);

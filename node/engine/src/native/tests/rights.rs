@@ -37,7 +37,8 @@ impl Gateway {
 
     /// Sends an action, and returns the channel that receives its response.
     fn start(&self, database: u32, action: Action<'_>) -> mpsc::Receiver<Bytes> {
-        let (mut envelope, mut frame) = (Envelope::new(1000, action), bytes::BytesMut::new());
+        let mut envelope = Envelope::new(1000, action);
+        let mut frame = bytes::BytesMut::new();
         envelope.database = database;
         envelope.encode_frame_in(Version::Two, 1, &mut frame);
         let (sender, receiver) = mpsc::channel();
@@ -76,7 +77,8 @@ impl Gateway {
 
     /// Returns the keys of a whole scan, and every key that a page has named as the start of the next.
     async fn scan_all(&self, limit: u32) -> (Vec<String>, Vec<String>) {
-        let (mut keys, mut starts) = (Vec::new(), vec![String::new()]);
+        let mut keys = Vec::new();
+        let mut starts = vec![String::new()];
         loop {
             let request = Request::Scan {
                 start: Slice(starts.last().unwrap().as_bytes()),
@@ -104,7 +106,9 @@ fn requests() -> Vec<(Callers, Request<'static>)> {
     let leaked = |bytes: Bytes| Slice(Vec::leak(bytes.to_vec()));
     let backup = LastBackup { repository: "r".to_owned(), time_ms: 1, expect_every_ms: None };
     let split = SplitOrder { range: None, generation: None, keys: vec![b"k".to_vec()], parts: None, dry_run: false, by: None };
-    let (key, value, expect) = (KEY, KEY, Expect::Absent);
+    let key = KEY;
+    let value = KEY;
+    let expect = Expect::Absent;
     vec![
         (ANY, Request::Ping),
         (ANY, Request::Status),
@@ -144,7 +148,8 @@ fn requests() -> Vec<(Callers, Request<'static>)> {
 
 #[rustfmt::skip]
 fn span_requests() -> Vec<(Callers, SpanRequest)> {
-    let (span, name) = (|| prefix(0, "k"), || "name".to_owned());
+    let span = || prefix(0, "k");
+    let name = || "name".to_owned();
     let feed = Feed { name: name(), database: None, prefix: Bytes::new(), keep_ms: 1, bytes_max: 1 };
     let cut = CutId { node: 1, incarnation: 1, number: 1 };
     vec![
@@ -247,7 +252,10 @@ async fn every_request_is_permitted_to_exactly_its_roles() {
 async fn keys_are_checked_as_the_matching_redis_commands() {
     let gateway = Gateway::new();
     gateway.set_user(None, "%R~r* %W~w* ~b* +@all -del db=0,1");
-    let (r, w, b, value) = (Slice(b"r"), Slice(b"w"), Slice(b"b"), KEY);
+    let r = Slice(b"r");
+    let w = Slice(b"w");
+    let b = Slice(b"b");
+    let value = KEY;
     let cas = |key| Request::Cas {
         key,
         expect: Expect::Absent,

@@ -10,7 +10,8 @@ type Evaluation = (Vec<Option<String>>, Verdict);
 impl Gateway {
     /// Runs a transaction with the mark `number`. Returns the `Debug` representation of a rejection as an error.
     fn transact(&self, number: Option<u64>, transaction: &Transaction) -> Result<Evaluation, String> {
-        let (client, expires) = (1, 100);
+        let client = 1;
+        let expires = 100;
         let mark = number.map(|number| Mark {
             client,
             number,
@@ -51,7 +52,8 @@ fn reads_precede_writes_and_a_retry_gets_the_first_outcome() {
         gateway.ask(Request::Ttl { key: Slice(b"b") }),
         "Ttl { exists: true, left_ms: Some(70) }"
     );
-    let (index, version) = (0, None);
+    let index = 0;
+    let version = None;
     assert_eq!(
         gateway.transact(Some(2), &transaction),
         Ok((
@@ -70,7 +72,9 @@ fn the_step_that_fails_is_named_and_nothing_is_written() {
         .require("z", Condition::Present)
         .put("a", "1");
     let verdict = |transaction: Transaction| gateway.transact(None, &transaction).unwrap().1;
-    let (index, version, reason) = (1, Some(1), Failure::NotInteger.to_string());
+    let index = 1;
+    let version = Some(1);
+    let reason = Failure::NotInteger.to_string();
     assert_eq!(
         verdict(
             base.clone()
@@ -90,7 +94,8 @@ fn the_step_that_fails_is_named_and_nothing_is_written() {
 #[test]
 fn an_invalid_transaction_reaches_no_range() {
     let gateway = Gateway::new();
-    let (new, long) = (Transaction::new, "12345678901234567");
+    let new = Transaction::new;
+    let long = "12345678901234567";
     for (transaction, expected) in [
         (new(), "between 1 and 65536 steps"),
         (new().get(long), "KeyTooLarge(8)"),
@@ -112,7 +117,8 @@ fn an_invalid_transaction_reaches_no_range() {
 fn a_failure_names_its_limit_and_only_a_write_has_an_unknown_outcome() {
     let gateway = Gateway::new();
     let failed = |failure| Outcome::Answered(Answer::Failed(failure).encode());
-    let (read, write) = (Transaction::new().get("k"), Transaction::new().delete("k"));
+    let read = Transaction::new().get("k");
+    let write = Transaction::new().delete("k");
     for (outcome, transaction, expected) in [
         (failed(Failure::TooManyRanges), &write, "256"),
         (failed(Failure::AnswerTooLong), &write, "15 MiB"),

@@ -169,7 +169,8 @@ proptest! {
             let [_, (start, end)] = rows_of(span);
             start[..] <= row[..] && row[..] < end[..]
         };
-        let (left, right) = (Span { start: &[], end: Some(&at) }, Span { start: &at, end: None });
+        let left = Span { start: &[], end: Some(&at) };
+        let right = Span { start: &at, end: None };
         prop_assert_eq!((of(left), of(right)), (key < at, key >= at));
     }
 }

@@ -21,7 +21,8 @@ fn apply(rows: &mut Rows, command: &Command<'_>) -> Answer {
 }
 
 fn put(rows: &mut Rows, key: &[u8], value: &[u8]) {
-    let (key, value) = (Slice(key), Slice(value));
+    let key = Slice(key);
+    let value = Slice(value);
     assert_eq!(
         apply(rows, &Command::String(StringCommand::Put { key, value })),
         Answer::Done
@@ -55,7 +56,9 @@ fn no_step_takes_effect_unless_all_answers_can_be_given() {
     assert_eq!(apply(&mut rows, &exec(&steps, 1200)), too_long);
     assert_eq!(rows, before, "nothing was done");
     let long = exec(&steps, 1200).encode();
-    let (client, number, expires) = (1, 1, 100);
+    let client = 1;
+    let number = 1;
+    let expires = 100;
     let mark = Mark {
         client,
         number,
@@ -101,7 +104,8 @@ fn many_steps_over_a_long_value_do_nothing() {
         start: 0,
         end: 0,
     };
-    let (append, read) = (append.encode(), read.encode());
+    let append = append.encode();
+    let read = read.encode();
     for (step, few) in [(Step::Write(Slice(&append)), 30), (Step::Read(Slice(&read)), 60)] {
         let exec = |count| Command::Exec {
             watched: Vec::new(),
@@ -120,7 +124,8 @@ fn an_exec_cannot_be_nested() {
     let inner = [exec(&[take(b"a")], ROOM).encode()];
     let nothing = Answer::Failed(Failure::Undecodable);
     assert_eq!(apply(&mut Rows::new(), &exec(&inner, ROOM)), nothing);
-    let (watched, steps) = (Vec::new(), vec![Step::Write(Slice(&inner[0]))]);
+    let watched = Vec::new();
+    let steps = vec![Step::Write(Slice(&inner[0]))];
     assert_eq!(
         apply(&mut Rows::new(), &Command::Transaction { watched, steps }),
         nothing
@@ -142,7 +147,9 @@ fn drawn() -> impl Strategy<Value = GeneratedStep> {
         Lifetime::After(9),
     ]);
     (0..9u8, names(), names(), lifetime).prop_map(|(kind, name, other, lifetime)| {
-        let (key, other, value) = (Slice(name.as_bytes()), Slice(other.as_bytes()), Slice(b"7"));
+        let key = Slice(name.as_bytes());
+        let other = Slice(other.as_bytes());
+        let value = Slice(b"7");
         let condition = Condition::Always;
         GeneratedStep::Write(match kind {
             0 => StringCommand::Set {
@@ -194,7 +201,8 @@ proptest! {
     /// An `Exec` within the limits has the same effects and answers as the older `Transaction` command.
     #[test]
     fn an_exec_within_its_limits_equals_a_transaction(transactions in prop::collection::vec(prop::collection::vec(drawn(), 0..6), 1..6)) {
-        let (mut one, mut other) = (Rows::new(), Rows::new());
+        let mut one = Rows::new();
+        let mut other = Rows::new();
         for drawn in &transactions {
             let steps: Vec<Step<'_>> = drawn.iter().map(|step| match step {
                 GeneratedStep::Write(bytes) => Step::Write(Slice(bytes)),

@@ -113,7 +113,8 @@ fn a_long_answer_is_deleted_when_it_expires() {
 }
 
 fn check_long_answer(bytes: usize) {
-    let (mut rows, long) = (Rows::new(), vec![7; bytes]);
+    let mut rows = Rows::new();
+    let long = vec![7; bytes];
     apply(
         &mut rows,
         Span::ALL,
@@ -142,14 +143,13 @@ fn check_long_answer(bytes: usize) {
 
 #[test]
 fn the_first_copy_decides_whether_a_write_is_divided() {
-    let (pairs, absent) = (vec![(KEY, KEY), (Slice(b"z"), KEY)], false);
-    let (both, left) = (
-        StringCommand::PutMany { pairs, absent },
-        Span {
-            start: b"",
-            end: Some(b"m"),
-        },
-    );
+    let pairs = vec![(KEY, KEY), (Slice(b"z"), KEY)];
+    let absent = false;
+    let both = StringCommand::PutMany { pairs, absent };
+    let left = Span {
+        start: b"",
+        end: Some(b"m"),
+    };
     for (spans, answer) in [
         ([Span::ALL, left], Answer::Integer(1)),
         ([left, Span::ALL], Answer::Failed(Failure::Divided)),

@@ -142,10 +142,8 @@ pub(in crate::types) fn reap(context: &Context<'_>, hash: &mut Collection<'_>) {
     else {
         return;
     };
-    let (mut end, mut bytes) = (
-        timed_part(stored_time(hash, context.now()).saturating_add(1), &[]).to_vec(),
-        0,
-    );
+    let mut end = timed_part(stored_time(hash, context.now()).saturating_add(1), &[]).to_vec();
+    let mut bytes = 0;
     for row in hash.stored_page(&first, &mut end) {
         let (field, deadline) = timed_field(row.clone());
         hash.remove_seen(&row.0, &row.1);

@@ -28,9 +28,10 @@ fn order<'h>(hash: &'h Collection<'_>) -> &'h [Fingerprint] {
 pub(in crate::types) fn put(hash: &mut Collection<'_>, field: &[u8], value: &[u8]) -> Result<(), Failure> {
     let is_ordered = order(hash).len() as u64 == hash.length;
     if hash.put_named(field, value)?.is_none() && is_ordered {
-        match order(hash).len() < ORDERED_FIELDS_MAX {
-            true => hash.set_meta([&hash.meta()[..], &fingerprint(field)].concat()),
-            false => hash.set_meta(Bytes::new()),
+        if order(hash).len() < ORDERED_FIELDS_MAX {
+            hash.set_meta([&hash.meta()[..], &fingerprint(field)].concat());
+        } else {
+            hash.set_meta(Bytes::new());
         }
     }
     Ok(())

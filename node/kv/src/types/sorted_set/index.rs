@@ -124,10 +124,8 @@ impl<'a> Index<'a> {
     /// Returns the interval of the ordered parts from `rank` on.
     pub(super) fn seek(&self, set: &Collection<'_>, rank: u64) -> Result<Interval, Failure> {
         let (start, ranks) = self.leaf_at(set, rank);
-        let (mut found, skipped) = (
-            start.to_vec(),
-            rank.saturating_sub(ranks.start).min(LEAF_MEMBERS_MAX),
-        );
+        let mut found = start.to_vec();
+        let skipped = rank.saturating_sub(ranks.start).min(LEAF_MEMBERS_MAX);
         set.pass((&start, END), skipped + 1, |at, part| {
             if at == skipped {
                 found = part.to_vec()
@@ -159,11 +157,14 @@ impl<'a> Index<'a> {
         set: &Collection<'_>,
         choose: impl Fn(&[Entry<'_>], u64) -> usize,
     ) -> (RowKey, Range<u64>) {
-        let (mut start, mut before, mut members) = (RowKey::from_slice(START), 0, 0);
+        let mut start = RowKey::from_slice(START);
+        let mut before = 0;
+        let mut members = 0;
         let mut enter = |entries: &[Entry<'_>]| {
             let at = choose(entries, before);
             let entry = entries.get(at)?;
-            (before, members) = (before.saturating_add(total(&entries[..at])), entry.members);
+            before = before.saturating_add(total(&entries[..at]));
+            members = entry.members;
             if at > 0 && entry.start.starts_with(START) {
                 start = RowKey::from_slice(&entry.start);
             }
@@ -192,7 +193,8 @@ pub(super) fn note_hidden(set: &mut Collection<'_>, start: &[u8], count: u64) ->
         set.set_meta(Bytes::new());
         return Ok(());
     };
-    let (mut rank, mut changes) = (index.rank(set, start)?, Vec::new());
+    let mut rank = index.rank(set, start)?;
+    let mut changes = Vec::new();
     let end = rank.saturating_add(count);
     while rank < end {
         let (start, ranks) = index.leaf_at(set, rank);
@@ -213,7 +215,8 @@ pub(super) fn update(set: &mut Collection<'_>) -> Result<(), Failure> {
     if set.uncounted.is_empty() {
         return Ok(());
     }
-    let (meta, mut changes) = (set.meta().clone(), std::mem::take(&mut set.uncounted));
+    let meta = set.meta().clone();
+    let mut changes = std::mem::take(&mut set.uncounted);
     changes.sort_unstable();
     match Index::decode(&meta, set.row_prefix()) {
         Some(index) => Writer::run(set, index, &changes, 0).map(drop),
@@ -368,7 +371,8 @@ impl Writer<'_, '_> {
     /// Divides the leaf at `start` if it has too many `members`. Returns at most `most` leaves that follow
     /// its first piece.
     fn divide_leaf(&mut self, start: &[u8], members: u64, most: u64) -> Result<Vec<Entry<'static>>, Failure> {
-        let (mut leaves, mut previous) = (Vec::new(), RowKey::new());
+        let mut leaves = Vec::new();
+        let mut previous = RowKey::new();
         if members <= LEAF_MEMBERS_MAX || most == 0 {
             return Ok(leaves);
         }

@@ -217,7 +217,8 @@ pub(super) fn page(
     let Some(index) = Index::of(set).filter(|_| offset > LEAF_MEMBERS) else {
         return set.page(interval, direction, offset, count);
     };
-    let (low, high) = (index.rank(set, &interval.start)?, index.rank(set, &interval.end)?);
+    let low = index.rank(set, &interval.start)?;
+    let high = index.rank(set, &interval.end)?;
     let (start, end) = match direction {
         Direction::Forward => (low, high),
         Direction::Backward => (set.length.saturating_sub(high), set.length.saturating_sub(low)),

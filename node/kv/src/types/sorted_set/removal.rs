@@ -38,9 +38,10 @@ fn hide(set: &mut Collection<'_>, window: &Window<'_>) -> Result<bool, Failure> 
     if !set.should_hide(set.length) {
         return Ok(false);
     }
-    let count = match matches!(window, Window::Ranks(..)) || Index::of(set).is_some() {
-        true => window.count(set)?,
-        false => set.count_far(&window.interval(set)?, u64::MAX),
+    let count = if matches!(window, Window::Ranks(..)) || Index::of(set).is_some() {
+        window.count(set)?
+    } else {
+        set.count_far(&window.interval(set)?, u64::MAX)
     };
     if !set.should_hide(count) {
         return Ok(false);
@@ -53,7 +54,8 @@ fn hide(set: &mut Collection<'_>, window: &Window<'_>) -> Result<bool, Failure> 
 /// Replaces the set with a copy of its members if they are small. A scan by names would otherwise have to
 /// search for them among the hidden ones.
 fn rewrite(set: &mut Collection<'_>) -> Result<(), Failure> {
-    let (mut copy, mut bytes) = (set.successor(), 0);
+    let mut copy = set.successor();
+    let mut bytes = 0;
     for row in set.iter(order::all(), Direction::Forward) {
         let (name, score) = order::scored(row?);
         bytes += set.row_prefix().len() + name.len();

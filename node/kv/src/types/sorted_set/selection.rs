@@ -159,7 +159,8 @@ impl NameBound<'_> {
             let name = self.part(0.0).split_off(order::PREFIX_BYTES);
             for row in set.iter(order::all(), Direction::Forward) {
                 let row = row?;
-                let (part, (_, score)) = (row.0.to_vec(), order::scored(row));
+                let part = row.0.to_vec();
+                let (_, score) = order::scored(row);
                 if part >= [&order::prefix(order::sortable(score))[..], &name].concat() {
                     return Ok(part);
                 }
@@ -175,9 +176,10 @@ fn between_names(set: &Collection<'_>, min: NameBound<'_>, max: NameBound<'_>) -
             .map(|row| row.map_or(0.0, |row| order::scored(row).1))
     };
     let score = outermost(Direction::Forward)?;
-    let (start, end) = match score == outermost(Direction::Backward)? {
-        true => (min.part(score), max.part(score)),
-        false => (min.search(set)?, max.search(set)?),
+    let (start, end) = if score == outermost(Direction::Backward)? {
+        (min.part(score), max.part(score))
+    } else {
+        (min.search(set)?, max.search(set)?)
     };
     Ok(Interval { start, end })
 }

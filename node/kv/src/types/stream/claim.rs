@@ -84,7 +84,8 @@ pub(super) fn claim(
     claim: &ParsedArguments<'_, Claim<'_>>,
 ) -> Outcome {
     let mut group = Group::open(stream, group)?;
-    let (claim, now) = (accept(claim)?, stream.context.now());
+    let claim = accept(claim)?;
+    let now = stream.context.now();
     group.state.last_delivered = group.state.last_delivered.max(claim.last_delivered);
     let time = match claim.time {
         DeliveryTime::Ago(ms) => u64::try_from(ms).ok().and_then(|ms| now.checked_sub(ms)),
@@ -140,12 +141,12 @@ impl AutoClaim<'_> {
     /// Answers with the ID at which to continue, the claimed entries, and the IDs of the pending entries that it has
     /// acknowledged because they were deleted from the stream.
     pub(super) fn run(&self, stream: &mut Stream<'_>, group: &[u8]) -> Outcome {
-        let (mut group, now) = (Group::open(stream, group)?, stream.context.now());
-        let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
-        let (mut rest, mut attempts) = (
-            IdRange::starting_at(self.first),
-            self.count.saturating_mul(EXAMINED_PER_CLAIM),
-        );
+        let mut group = Group::open(stream, group)?;
+        let now = stream.context.now();
+        let mut claimed = Vec::new();
+        let mut deleted = Vec::new();
+        let mut rest = IdRange::starting_at(self.first);
+        let mut attempts = self.count.saturating_mul(EXAMINED_PER_CLAIM);
         loop {
             let wanted = attempts.min(self.count - (claimed.len() + deleted.len()) as u64);
             let page = group.pending(stream, None, rest, wanted)?;
@@ -153,7 +154,8 @@ impl AutoClaim<'_> {
                 break;
             }
             for (id, old) in page {
-                (rest, attempts) = (IdRange::after(id), attempts - 1);
+                rest = IdRange::after(id);
+                attempts -= 1;
                 let Some(value) = stream.entry(id)? else {
                     group.acknowledge(stream, id)?;
                     deleted.push(id.into());

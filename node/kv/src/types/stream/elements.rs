@@ -44,10 +44,8 @@ pub(in crate::types) fn extend<'c>(
             }
             Element::Counters(counters) => {
                 let meta = &mut stream.meta;
-                (meta.last, meta.added) = (
-                    meta.last.max(counters.last.into()),
-                    meta.added.max(counters.added),
-                );
+                meta.last = meta.last.max(counters.last.into());
+                meta.added = meta.added.max(counters.added);
                 meta.max_deleted = counters.max_deleted.into();
             }
             Element::Group(group) => add_group(&mut stream, group)?,
@@ -59,8 +57,8 @@ pub(in crate::types) fn extend<'c>(
 
 fn add_group(stream: &mut Stream<'_>, given: &rdb::Group) -> Result<(), Stop> {
     let mut group = Group::find(stream, &given.name)?.unwrap_or_else(|| Group::create(stream, &given.name));
-    (group.state.last_delivered, group.state.entries_read) =
-        (given.last_delivered.into(), given.entries_read);
+    group.state.last_delivered = given.last_delivered.into();
+    group.state.entries_read = given.entries_read;
     for consumer in &given.consumers {
         group.consumer(stream, &consumer.name)?.seen = consumer.seen;
         for &rdb::Delivery { id, time, count } in &consumer.pending {
@@ -107,21 +105,20 @@ impl Groups {
             }
             CONSUMERS => {
                 let (name, value) = named::member_of(GROUP_PREFIX_BYTES, (part, value));
-                let (seen, pending) = (decode::<Consumer>(&value).seen, Vec::new());
+                let seen = decode::<Consumer>(&value).seen;
+                let pending = Vec::new();
                 self.0
                     .get_mut(&number?)?
                     .1
                     .insert(name.clone(), rdb::Consumer { name, seen, pending });
             }
             PENDING => {
-                let (
-                    id,
-                    Delivery {
-                        consumer,
-                        time,
-                        count,
-                    },
-                ) = (Id::in_part(&part).into(), decode(&value));
+                let id = Id::in_part(&part).into();
+                let Delivery {
+                    consumer,
+                    time,
+                    count,
+                } = decode(&value);
                 let consumer = self.0.get_mut(&number?)?.1.get_mut(&consumer[..])?;
                 consumer.pending.push(rdb::Delivery { id, time, count });
             }

@@ -79,7 +79,8 @@ impl Stream<'_> {
             self.meta.first = id;
         }
         self.parts.length += 1;
-        (self.meta.last, self.meta.added) = (id, self.meta.added.saturating_add(1));
+        self.meta.last = id;
+        self.meta.added = self.meta.added.saturating_add(1);
         Ok(id)
     }
 
@@ -187,7 +188,8 @@ impl Stream<'_> {
                 "ERR The entries_added specified in XSETID is smaller than the target stream length".into(),
             );
         }
-        (self.meta.last, self.meta.added) = (last, added.unwrap_or(self.meta.added));
+        self.meta.last = last;
+        self.meta.added = added.unwrap_or(self.meta.added);
         if max_deleted != Id::MIN {
             self.meta.max_deleted = max_deleted;
         }
@@ -203,7 +205,8 @@ impl Stream<'_> {
 
     /// Returns the number of entries that were ever added up to `id`, if the head is enough to determine it.
     pub(super) fn added_up_to(&self, id: Id) -> Option<u64> {
-        let (meta, length) = (&self.meta, self.parts.length);
+        let meta = &self.meta;
+        let length = self.parts.length;
         if meta.added == 0 || id == meta.last || (length == 0 && id < meta.last) {
             return Some(meta.added);
         }

@@ -40,7 +40,9 @@ impl PendingQuery<'_> {
         } else {
             0
         };
-        let (mut found, mut rest, mut wanted) = (Vec::new(), Some(self.ids), self.count);
+        let mut found = Vec::new();
+        let mut rest = Some(self.ids);
+        let mut wanted = self.count;
         while let Some(ids) = rest.filter(|_| wanted > 0) {
             let size = wanted.max(page_min);
             let page = group.pending(stream, consumer.as_ref(), ids, size)?;
@@ -178,7 +180,8 @@ fn full_group(stream: &Stream<'_>, group: &Group, count: u64) -> AccessResult<Tr
 
 /// Returns the fields that show how far `group` has read.
 fn progress(stream: &Stream<'_>, group: &Group) -> [(&'static str, Tree); 3] {
-    let (last, added) = (group.state.last_delivered, stream.meta.added);
+    let last = group.state.last_delivered;
+    let added = stream.meta.added;
     let counted = group
         .state
         .entries_read

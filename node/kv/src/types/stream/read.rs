@@ -71,7 +71,8 @@ impl Read<'_> {
     pub(super) fn run(&self, context: &Context<'_>) -> Outcome {
         // A key may be named twice, and must then have one handle.
         let mut streams = BTreeMap::new();
-        let (mut found, mut last_ids) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut last_ids = Vec::new();
         for (key, position) in context.keys().iter().zip(&self.positions) {
             let stream = match streams.entry(key.0) {
                 btree_map::Entry::Occupied(entry) => entry.into_mut(),
@@ -175,7 +176,8 @@ impl Reader<'_> {
                 continue;
             };
             entries.push((id, stream.fields(&value)?));
-            (delivery.time, delivery.count) = (stream.context.now(), delivery.count.saturating_add(1));
+            delivery.time = stream.context.now();
+            delivery.count = delivery.count.saturating_add(1);
             group.deliver(stream, id, &delivery)?;
         }
         Ok(entries)

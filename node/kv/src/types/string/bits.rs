@@ -47,7 +47,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
         to: &[u8],
         keys: &[Slice<'_>],
     ) -> Result<Bytes, Failure> {
-        let (mut result, mut bytes, mut longest): (Option<Vec<u8>>, _, _) = (None, 0, 0);
+        let mut result: Option<Vec<u8>> = None;
+        let mut bytes = 0;
+        let mut longest = 0;
         for key in keys {
             let value = self.find_string(key.0)?.value();
             bytes += value.len();
@@ -65,12 +67,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if operation == BitOperation::Not {
             result.iter_mut().for_each(|byte| *byte = !*byte);
         }
-        match result.is_empty() {
-            true => {
-                let found = self.find_head(to);
-                self.remove(&found);
-            }
-            false => self.overwrite(to, &result),
+        if result.is_empty() {
+            let found = self.find_head(to);
+            self.remove(&found);
+        } else {
+            self.overwrite(to, &result);
         }
         Ok(answer::integer((result.len() as u64).cast_signed()))
     }
@@ -128,7 +129,8 @@ mod tests {
     }
 
     fn set(rows: &mut Rows, key: &'static str, value: &'static [u8], lifetime: Lifetime) {
-        let (key, value) = (Slice(key.as_bytes()), Slice(value));
+        let key = Slice(key.as_bytes());
+        let value = Slice(value);
         let condition = Condition::Always;
         run(
             rows,

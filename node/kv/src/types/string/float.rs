@@ -23,7 +23,8 @@ pub enum Error {
 
 /// Adds two numbers that are given as text, and returns the sum as text.
 pub fn add(first: &[u8], second: &[u8]) -> Result<String, Error> {
-    let (first, second) = (parse(first)?, parse(second)?);
+    let first = parse(first)?;
+    let second = parse(second)?;
     let ParsedFloat::Finite(first) = first else {
         return Err(Error::NotFinite);
     };
@@ -140,9 +141,12 @@ fn split_at_mark(text: &[u8], mark: u8) -> (&[u8], Option<&[u8]>) {
 /// Parses digits with at most one point. Returns their value without the point, and the number of digits
 /// after the point.
 fn read_digits(text: &[u8], base: u32) -> Option<(Natural, i64)> {
-    let (mut number, mut count, mut point) = (Natural::default(), 0, None);
+    let mut number = Natural::default();
+    let mut count = 0;
+    let mut point = None;
     // Collect as many digits as fit into a word, so that the long number is rarely multiplied.
-    let (mut word, mut scale) = (0, 1);
+    let mut word = 0;
+    let mut scale = 1;
     for byte in text {
         if *byte == b'.' && point.is_none() {
             point = Some(count);
@@ -153,7 +157,8 @@ fn read_digits(text: &[u8], base: u32) -> Option<(Natural, i64)> {
         count += 1;
         if scale > u64::MAX / 16 {
             number.multiply_add(scale, word);
-            (word, scale) = (0, 1);
+            word = 0;
+            scale = 1;
         }
     }
     number.multiply_add(scale, word);
@@ -182,10 +187,8 @@ fn read_exponent(text: &[u8]) -> Option<i64> {
 fn quotient(number: &Natural, divisor: &Natural) -> Float {
     // Scale the operands so that the quotient has two or three more bits than the mantissa.
     let wanted = divisor.bits() + MANTISSA_BITS + 2;
-    let (up, down) = (
-        wanted.saturating_sub(number.bits()),
-        number.bits().saturating_sub(wanted),
-    );
+    let up = wanted.saturating_sub(number.bits());
+    let down = number.bits().saturating_sub(wanted);
     let (quotient, is_exact) = number.shifted(up).divided(&divisor.shifted(down));
     Float::round(&quotient, down as i64 - up as i64, !is_exact)
 }
@@ -239,7 +242,8 @@ impl Float {
             let shift = usize::try_from(float.exponent - low).expect("low is the smaller exponent");
             Natural::from(float.mantissa).shifted(shift)
         };
-        let (first, second) = (aligned(self), aligned(other));
+        let first = aligned(self);
+        let second = aligned(other);
         if self.negative == other.negative {
             return Float {
                 negative: self.negative,

@@ -92,7 +92,8 @@ fn range_problems(verdict: &Verdict) -> Vec<String> {
 /// Returns a caveat if the node that ran the survey cannot distinguish an outage of the cluster from its own
 /// isolation.
 fn isolation(verdict: &Verdict) -> Option<String> {
-    let ((reached, members), observer) = (verdict.live_nodes(), verdict.facts.observer);
+    let (reached, members) = verdict.live_nodes();
+    let observer = verdict.facts.observer;
     (2 * reached <= members && verdict.counts().no_majority > 0).then(|| {
         format!(
             "node {observer} reaches only {reached} of {members} nodes, including itself, so it may be the one that is cut off: \
@@ -275,7 +276,8 @@ impl Verdict {
 
     /// Returns each reason for `unreliable_nodes` with its remedy.
     fn causes(&self, id: u64) -> BTreeMap<String, &'static str> {
-        let (mut causes, cuts) = (BTreeMap::new(), self.cut_links());
+        let mut causes = BTreeMap::new();
+        let cuts = self.cut_links();
         for range in self.ranges.iter().filter(|range| range.needed.contains(&id)) {
             let others = range
                 .states
@@ -381,7 +383,8 @@ impl Verdict {
         if let unknown @ 1.. = self.counts().unknown {
             text.push_str(&format!(", {unknown} not known"));
         }
-        let (down, full) = (self.nodes_down(), self.nodes_short_of_space());
+        let down = self.nodes_down();
+        let full = self.nodes_short_of_space();
         if !down.is_empty() {
             let verb = if down.len() == 1 { "is" } else { "are" };
             text.push_str(&format!("; {} {verb} down", named("node", &down)));
@@ -439,9 +442,10 @@ impl Verdict {
             () if critical.is_empty() => "any one zone may stop".to_owned(),
             () => critical.join("; "),
         };
-        Some(match unlabelled.is_empty() {
-            true => text,
-            false => format!("{text}; no zone is set on {}", named("node", &unlabelled)),
+        Some(if unlabelled.is_empty() {
+            text
+        } else {
+            format!("{text}; no zone is set on {}", named("node", &unlabelled))
         })
     }
 

@@ -19,7 +19,9 @@ pub fn audit(data: &[u8]) -> bool {
 
 /// Returns seed inputs with both audit steps and each kind of answer.
 pub fn audit_seeds() -> Vec<Vec<u8>> {
-    let (audit, from, bytes) = (300, Slice(b"\x10key"), 65_536);
+    let audit = 300;
+    let from = Slice(b"\x10key");
+    let bytes = 65_536;
     let next = Some(b"\x10next".to_vec());
     let seeds = [
         Step::Sum { audit, from, bytes }.encode(),

@@ -197,7 +197,8 @@ impl<S: State> MergeContext<'_, S> {
             if key.0 == INCOMING {
                 inheritance::mark(self.rows);
             }
-            let (key, value) = (Bytes::copy_from_slice(key.0), Bytes::copy_from_slice(value.0));
+            let key = Bytes::copy_from_slice(key.0);
+            let value = Bytes::copy_from_slice(value.0);
             self.rows.put(key, value);
         }
         if !windows.is_empty() {

@@ -99,10 +99,12 @@ impl Sides {
                 Some(end) => **end <= *key,
                 None => *touch.first < *key,
             };
-            let side = match is_left {
-                true => &mut sides.left,
-                false if *touch.first >= *key => &mut sides.right,
-                false => &mut sides.across,
+            let side = if is_left {
+                &mut sides.left
+            } else if *touch.first >= *key {
+                &mut sides.right
+            } else {
+                &mut sides.across
             };
             *side += 1;
         }
@@ -164,11 +166,13 @@ fn explain(best: Option<Sides>, weights: &BTreeMap<&[u8], usize>, touches: &[&To
     } else if count * 2 < touches.len() {
         return SplitObstacle::Uneven;
     }
-    let (share, name) = (percent(*count), Bytes::copy_from_slice(heaviest));
+    let share = percent(*count);
+    let name = Bytes::copy_from_slice(heaviest);
     let is_key = |touch: &&&Touch| touch.first == name;
-    match touches.iter().filter(is_key).count() * 2 > *count {
-        true => SplitObstacle::Key { key: name, share },
-        false => SplitObstacle::Tag { tag: name, share },
+    if touches.iter().filter(is_key).count() * 2 > *count {
+        SplitObstacle::Key { key: name, share }
+    } else {
+        SplitObstacle::Tag { tag: name, share }
     }
 }
 

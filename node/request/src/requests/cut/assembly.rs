@@ -38,14 +38,13 @@ impl Captures {
 
     /// Returns the captures that a cut of `span` needs, or a key whose range is needed and missing.
     pub(super) fn select<'c>(&'c self, span: Span<'c>) -> Result<Selection<'c>, &'c [u8]> {
-        let (mut ranges, mut homes) = (Vec::new(), BTreeMap::new());
+        let mut ranges = Vec::new();
+        let mut homes = BTreeMap::new();
         let mut next = Some(span.start);
         // All nodes hold their answers meanwhile, so walk through the captures instead of searching for each.
         let later = (Bound::Excluded(span.start), Bound::Unbounded);
-        let (mut later, mut last) = (
-            self.0.range::<[u8], _>(later).peekable(),
-            self.holding(span.start).ok(),
-        );
+        let mut later = self.0.range::<[u8], _>(later).peekable();
+        let mut last = self.holding(span.start).ok();
         while let Some(key) = next.filter(|key| span.contains(key)) {
             while let Some((_, range)) = later.next_if(|(start, _)| start[..] <= *key) {
                 last = Some(range);

@@ -26,7 +26,8 @@ impl Shared {
         pin: bool,
         time_ms: u64,
     ) -> Result<Cut, SpanRefusal> {
-        let (nodes, began) = (self.nodes(), (self.now)());
+        let nodes = self.nodes();
+        let began = (self.now)();
         let probed = self
             .gather(&nodes, &Call::Probe(span.clone()), &span, CUT_STEP_TIMEOUT)
             .await;
@@ -34,7 +35,8 @@ impl Shared {
         // The probe shows how long a step takes with these links and this many ranges. A hold lasts for two
         // steps, and gets twice that time.
         let limit = (4 * ((self.now)() - began)).clamp(CUT_HOLD_MIN, CUT_HOLD_MAX);
-        let (node, incarnation) = (self.node.0, self.incarnation);
+        let node = self.node.0;
+        let incarnation = self.incarnation;
         let id = CutId {
             node,
             incarnation,
@@ -55,11 +57,12 @@ impl Shared {
                 SpanRefusal::CutFailed("a large collection is being renamed or copied".to_owned())
             })?;
             fences::leave_out(&mut cut.ranges, fences);
-            match !pin || self.view.pins().describe(&cut) {
-                true => Ok(cut),
-                false => Err(SpanRefusal::CutFailed(format!(
+            if !pin || self.view.pins().describe(&cut) {
+                Ok(cut)
+            } else {
+                Err(SpanRefusal::CutFailed(format!(
                     "node {node} could not pin the cut"
-                ))),
+                )))
             }
         };
         cut.await
@@ -113,7 +116,8 @@ impl Shared {
         cut: CutId,
         mut periods: BTreeSet<(NodeId, Period)>,
     ) -> Result<(), SpanRefusal> {
-        let (call, mut changed) = (Call::Release(cut), None);
+        let call = Call::Release(cut);
+        let mut changed = None;
         let missing = self.ask(nodes, &call, CUT_STEP_TIMEOUT, |node, response| {
             if let Response::Confirmed(confirmed) = response {
                 confirmed
@@ -177,7 +181,8 @@ impl Shared {
         nodes: &BTreeSet<NodeId>,
         call: &Call,
     ) -> mpsc::UnboundedReceiver<(NodeId, Response)> {
-        let (call, (sender, responses)) = (call.encode(), mpsc::unbounded_channel());
+        let call = call.encode();
+        let (sender, responses) = mpsc::unbounded_channel();
         let receive = |node| {
             let sender = sender.clone();
             move |bytes: &[u8]| {
@@ -187,7 +192,8 @@ impl Shared {
             }
         };
         for &to in nodes.iter().filter(|node| **node != self.node) {
-            let (path, receive) = (self.path_to(to, GroupId::META), receive(to));
+            let path = self.path_to(to, GroupId::META);
+            let receive = receive(to);
             let done =
                 Box::new(move |response: Result<bytes::Bytes, _>| receive(&response.unwrap_or_default()));
             self.call_over(

@@ -10,7 +10,8 @@ pub(super) type Fence = (KeySpan, String);
 /// Returns `true` if `names`, which a range with these `bounds` has reported, are those of the `expected` fences there.
 pub(super) fn are_expected(names: &str, bounds: Span<'_>, expected: &[Fence]) -> bool {
     let within = expected.iter().filter(|(span, _)| {
-        let (start, end) = (&span.start[..], span.end.as_deref());
+        let start = &span.start[..];
+        let end = span.end.as_deref();
         bounds.overlap(Span { start, end }).is_some()
     });
     join_names(within.map(|(_, name)| name.clone()).collect()).is_some_and(|expected| expected == names)

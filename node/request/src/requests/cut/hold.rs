@@ -63,7 +63,8 @@ impl Hold {
         } else if state.active.is_some() {
             return Err(Obstacle::Busy);
         }
-        let (held, captured) = (Vec::new(), Vec::new());
+        let held = Vec::new();
+        let captured = Vec::new();
         state.active = Some(ActiveHold {
             cut,
             since,

@@ -55,9 +55,10 @@ impl Shared {
                 .await
                 .unwrap_or_else(Response::Failed)
                 .encode();
-            reply(match response.len() <= FORWARDED_BYTES_MAX {
-                true => response,
-                false => Response::Failed(Obstacle::TooLarge).encode(),
+            reply(if response.len() <= FORWARDED_BYTES_MAX {
+                response
+            } else {
+                Response::Failed(Obstacle::TooLarge).encode()
             });
         });
     }
@@ -120,7 +121,8 @@ impl Shared {
             self.hold.end(cut, (self.now)());
             return Err(Obstacle::TooManyPins);
         }
-        let (shared, (_, timeout)) = (self.arc(), self.alarm(limit));
+        let shared = self.arc();
+        let (_, timeout) = self.alarm(limit);
         spawn(async move {
             timeout.outcome().await;
             if shared.hold.end(cut, (shared.now)()).is_some() {
@@ -129,10 +131,8 @@ impl Shared {
         });
         // The other ranges are needed only as the homes of transactions, so a slow one must not prolong the pause.
         let (needed, others) = self.led_ranges(&capture.span);
-        let (needed, others) = (
-            self.capture(needed, capture, limit * 2 / 3),
-            self.capture(others, capture, limit / 8),
-        );
+        let needed = self.capture(needed, capture, limit * 2 / 3);
+        let others = self.capture(others, capture, limit / 8);
         let mut captured = needed.await;
         captured.extend(others.await);
         self.hold.note_captured(
@@ -166,7 +166,8 @@ impl Shared {
         timeout: Duration,
     ) -> impl Future<Output = Vec<Captured>> + use<> {
         let started = (!groups.is_empty()).then(|| {
-            let ((complete, completed), query) = (self.alarm(timeout), capture.encode());
+            let (complete, completed) = self.alarm(timeout);
+            let query = capture.encode();
             let state = Mutex::new((groups.len(), Vec::new()));
             let collector = Arc::new(Collector { state, complete });
             for group in groups {

@@ -74,9 +74,10 @@ impl Grant {
     fn skew_ms(&self, home: &Grant, now: Instant) -> i64 {
         let skew = self.clock_at(now).wrapping_sub(home.clock_at(now)).cast_signed();
         let noise = self.uncertainty().max(home.uncertainty()) + SKEW_IGNORED;
-        match u128::from(skew.unsigned_abs()) > noise.as_millis() {
-            true => skew,
-            false => 0,
+        if u128::from(skew.unsigned_abs()) > noise.as_millis() {
+            skew
+        } else {
+            0
         }
     }
 }

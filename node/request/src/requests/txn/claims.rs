@@ -16,9 +16,10 @@ pub(super) struct Claims<'f> {
 
 impl<'f> Claims<'f> {
     pub(super) fn add(&mut self, footprint: &'f Footprint) {
-        match footprint.has_spans() || footprint.keys().len() > SMALL_KEYS_MAX {
-            true => self.large.push(footprint),
-            false => self.keys.extend(footprint.keys().map(|key| &key[..])),
+        if footprint.has_spans() || footprint.keys().len() > SMALL_KEYS_MAX {
+            self.large.push(footprint);
+        } else {
+            self.keys.extend(footprint.keys().map(|key| &key[..]));
         }
     }
 

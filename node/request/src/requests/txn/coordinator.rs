@@ -40,9 +40,10 @@ impl Shared {
 
     /// Runs `open` as a transaction, and answers it.
     pub(in crate::requests) fn coordinate(&self, open: OpenRequest) {
-        match open.request.payload.len() < LONG_TRANSACTION_BYTES {
-            true => spawn(coordinate(self.arc(), open)),
-            false => spawn_long(&self.transactions.threads, coordinate(self.arc(), open)),
+        if open.request.payload.len() < LONG_TRANSACTION_BYTES {
+            spawn(coordinate(self.arc(), open));
+        } else {
+            spawn_long(&self.transactions.threads, coordinate(self.arc(), open));
         }
     }
 }
@@ -305,7 +306,8 @@ impl<'t> Coordinator<'t> {
     }
 
     fn send_lock(&self, at: usize, waits: bool, values_max: u64) -> Response {
-        let (branch, all) = (&self.branches[at], self.transaction.keys());
+        let branch = &self.branches[at];
+        let all = self.transaction.keys();
         let as_home = Home {
             group: branch.group.0,
             generation: branch.generation,
@@ -323,9 +325,10 @@ impl<'t> Coordinator<'t> {
             grows: self.transaction.grows(),
             waits,
             values_max,
-            age_us: match self.is_install {
-                true => Lock::INSTALL_AGE_US,
-                false => ((self.shared.now)() - self.submitted).as_micros() as u64,
+            age_us: if self.is_install {
+                Lock::INSTALL_AGE_US
+            } else {
+                ((self.shared.now)() - self.submitted).as_micros() as u64
             },
             extent: (Slice(&all[0].0), Slice(&all[all.len() - 1].0)),
         };
@@ -353,7 +356,8 @@ impl<'t> Coordinator<'t> {
         match Reply::decode(&answer) {
             Some(Reply::Granted { number, clock, rows }) if rows.len() == self.branches[at].keys.len() => {
                 let value_bytes = rows.iter().flatten().map(|row| row.value.0.len() as u64).sum();
-                let (reply, received) = (answer.clone(), (self.shared.now)());
+                let reply = answer.clone();
+                let received = (self.shared.now)();
                 self.branches[at].grant = Some(Grant {
                     number,
                     clock,

@@ -165,7 +165,8 @@ impl Queue {
     /// Returns the waiting requests that may go to the worker, and marks them as sent or removes them.
     fn take_ready(&mut self, shared: &Shared) -> Vec<Arc<Waiter>> {
         let (sent, waiting): (Vec<_>, Vec<_>) = self.entries.values().partition(|entry| entry.is_sent);
-        let (mut claims, mut ready) = (Claims::default(), Vec::new());
+        let mut claims = Claims::default();
+        let mut ready = Vec::new();
         sent.iter().for_each(|entry| claims.add(&entry.waiter.footprint));
         for Entry { waiter, .. } in waiting {
             if self.holdings.is_paused(waiter) {
@@ -282,7 +283,8 @@ impl Shared {
                 Some(ReservationEffect::Take(reader, _))
                     if reader.is_of_reader() && self.view.leads(group).is_some() =>
                 {
-                    let (keys, now) = (Footprint::of_read(&payload), (self.now)());
+                    let keys = Footprint::of_read(&payload);
+                    let now = (self.now)();
                     self.change_queue(group, |queue| {
                         queue.holdings.reservations.pause(reader.holder, keys, now)
                     });
@@ -459,7 +461,8 @@ impl Shared {
         if !is_for_reservation && !waiter.has_waited.swap(true, Ordering::Relaxed) {
             self.count_wait(&waiter);
         }
-        let (group, position) = (waiter.group, waiter.position);
+        let group = waiter.group;
+        let position = waiter.position;
         let entry = Entry {
             waiter: waiter.clone(),
             is_sent: false,
@@ -489,10 +492,8 @@ impl Shared {
         })) = Message::decode(&waiter.payload)
             && let Some(range) = self.view.routes().descriptor(waiter.group)
         {
-            let (before, after) = (
-                *least.0 < range.start[..],
-                range.end.as_ref().is_some_and(|end| end[..] <= *greatest.0),
-            );
+            let before = *least.0 < range.start[..];
+            let after = range.end.as_ref().is_some_and(|end| end[..] <= *greatest.0);
             self.view.locks().count_crossing(waiter.group, before, after);
         }
     }
@@ -579,10 +580,10 @@ impl Shared {
             });
             for waiter in expired {
                 // The sender of a plain request answers `Locked` by queueing it here once more.
-                let outcome = match waiter.is_lock() || waiter.role == Role::Other || self.is_blocked(&waiter)
-                {
-                    true => locked(),
-                    false => Outcome::Refused(Refusal::Overloaded),
+                let outcome = if waiter.is_lock() || waiter.role == Role::Other || self.is_blocked(&waiter) {
+                    locked()
+                } else {
+                    Outcome::Refused(Refusal::Overloaded)
                 };
                 self.answer_waiter(&waiter, outcome);
             }

@@ -65,12 +65,15 @@ impl Shared {
     pub(super) fn recover_overdue(&self, now: Instant) {
         let mut tracked = lock(&self.transactions.tracked);
         *tracked = self.track(&tracked, now);
-        let (mut count, mut oldest, mut overdue) = (0, now, Vec::new());
+        let mut count = 0;
+        let mut oldest = now;
+        let mut overdue = Vec::new();
         for (&(group, attempt), remnant) in tracked
             .iter_mut()
             .filter(|((group, _), _)| self.view.leads(*group).is_some())
         {
-            (count, oldest) = (count + 1, oldest.min(remnant.since));
+            count += 1;
+            oldest = oldest.min(remnant.since);
             if remnant.due.take_if(|due| *due <= now).is_some() {
                 overdue.push((group, attempt, remnant.clone()));
             }
@@ -84,9 +87,10 @@ impl Shared {
         for (group, attempt, remnant) in overdue {
             let shared = self.arc();
             spawn(async move {
-                let resolved = match shared.is_coordinated(group, attempt).await {
-                    true => Vec::new(),
-                    false => shared.recover(attempt, &remnant).await,
+                let resolved = if shared.is_coordinated(group, attempt).await {
+                    Vec::new()
+                } else {
+                    shared.recover(attempt, &remnant).await
                 };
                 if let Some(remnant) = lock(&shared.transactions.tracked).get_mut(&(group, attempt)) {
                     remnant.due = Some((shared.now)() + RECOVER_AFTER);
@@ -171,12 +175,15 @@ impl Shared {
     /// Does this range's part of a committed attempt. An intent that the record does not name stays until the
     /// record is deleted, and is then released.
     async fn complete(&self, commit: &Commit<'_>, remnant: &Remnant, timeout: Duration) -> Vec<Bytes> {
-        let is_due = |branch: &&Resolve<'_>| match remnant.has_record {
-            true => !remnant.resolved.iter().any(|key| key == branch.key.0),
-            false => remnant
-                .intents
-                .iter()
-                .any(|intent| intent.keys[0] == branch.key.0),
+        let is_due = |branch: &&Resolve<'_>| {
+            if remnant.has_record {
+                !remnant.resolved.iter().any(|key| key == branch.key.0)
+            } else {
+                remnant
+                    .intents
+                    .iter()
+                    .any(|intent| intent.keys[0] == branch.key.0)
+            }
         };
         let resolves = self.send_resolves(commit.others.iter().filter(is_due), timeout);
         let sent = resolves.len();

@@ -50,7 +50,8 @@ pub(super) fn spawn_long(threads: &Arc<Semaphore>, future: impl Future<Output = 
 }
 
 fn block_on(future: impl Future<Output = ()>) {
-    let (mut future, waker) = (pin!(future), Waker::from(Arc::new(Unparker(thread::current()))));
+    let mut future = pin!(future);
+    let waker = Waker::from(Arc::new(Unparker(thread::current())));
     while future
         .as_mut()
         .poll(&mut Context::from_waker(&waker))
@@ -154,7 +155,8 @@ mod tests {
     async fn a_long_task_runs_on_the_waking_thread_only_if_no_other_is_available() {
         let threads = Arc::new(Semaphore::new(1));
         let tasks = [false, true].map(|runs_here| {
-            let ((wake, woken), (report, reported)) = (oneshot::channel(), oneshot::channel());
+            let (wake, woken) = oneshot::channel();
+            let (report, reported) = oneshot::channel();
             spawn_long(&threads, async move {
                 woken.await.unwrap();
                 report.send(thread::current().id()).unwrap();

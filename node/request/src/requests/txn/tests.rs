@@ -37,7 +37,8 @@ fn add(key: &str, delta: i64) -> Bytes {
 }
 
 fn transfer(from: &str, to: &str) -> Bytes {
-    let (take, give) = (add(from, -1), add(to, 1));
+    let take = add(from, -1);
+    let give = add(to, 1);
     let steps = vec![Step::Write(Slice(&take)), Step::Write(Slice(&give))];
     Command::Exec {
         watched: Vec::new(),
@@ -113,7 +114,8 @@ fn commands_give_the_same_answers_wherever_the_borders_lie() {
         (Read, Query::GetMany { keys: keys() }.encode()),
         (Write, KeyCommand::Delete { keys: keys() }.encode()),
     ];
-    let (mut whole, mut cut) = (Cluster::new(&[]), Cluster::new(&["b", "c"]));
+    let mut whole = Cluster::new(&[]);
+    let mut cut = Cluster::new(&["b", "c"]);
     for (kind, payload) in &requests {
         assert_eq!(
             cut.run(GATEWAY, *kind, payload),
@@ -258,7 +260,8 @@ fn requests_that_wait_until_their_timeout_are_definitely_rejected() {
 fn a_commit_does_not_store_a_long_read_and_still_takes_effect_once() {
     let mut cluster = Cluster::new(&["b"]);
     cluster.run(GATEWAY, Write, &mset(&["b"], &"v".repeat(100_000)));
-    let (add, get) = (add("a", 1), Query::Get { key: slice("b") }.encode());
+    let add = add("a", 1);
+    let get = Query::Get { key: slice("b") }.encode();
     let steps = vec![Step::Write(Slice(&add)), Step::Read(Slice(&get))];
     let exec = once(
         &Command::Exec {
@@ -279,7 +282,9 @@ fn a_batch_is_returned_after_one_wait_for_a_lock() {
     cluster.refuses = |message| matches!(message, Message::Resolve(_));
     cluster.run(GATEWAY, Write, &mset(&["a", "b"], "1"));
     for node in [GATEWAY, LEADER] {
-        let (began, group, commands) = (cluster.elapsed(), GroupId(3), 2);
+        let began = cluster.elapsed();
+        let group = GroupId(3);
+        let commands = 2;
         let outcome = cluster.submit_to(
             node,
             Target::Batch { group, commands },

@@ -47,7 +47,8 @@ pub(super) fn expire(call: &mut Call<'_>) -> Outcome {
 
 /// Runs HTTL, HPTTL, HEXPIRETIME or HPEXPIRETIME.
 pub(super) fn inspect(call: &mut Call<'_>) -> Outcome {
-    let (is_relative, in_seconds) = (call.spec.name.ends_with("ttl"), !call.spec.name.starts_with("hp"));
+    let is_relative = call.spec.name.ends_with("ttl");
+    let in_seconds = !call.spec.name.starts_with("hp");
     without_options(
         call,
         FieldAction::Inspect {
@@ -83,7 +84,8 @@ pub(super) fn hgetex(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn hsetex(call: &mut Call<'_>) -> Outcome {
-    let (mut lifetime, mut condition) = (None, Condition::Always);
+    let mut lifetime = None;
+    let mut condition = Condition::Always;
     let pairs = fields_and_options(call, (2, 2), INVALID_COUNT, |at| {
         condition = match (call.is(at, "fnx"), call.is(at, "fxx"), condition) {
             (false, false, _) => {
@@ -137,12 +139,14 @@ fn fields_and_options<'a>(
             .ok()
             .filter(|count| *count > 0)
             .ok_or(invalid_count)?;
-        let (mut rest, length) = (call.rest(at + 2), (count as usize).saturating_mul(width));
+        let mut rest = call.rest(at + 2);
+        let length = (count as usize).saturating_mul(width);
         if rest.len() < length {
             return Err("ERR wrong number of arguments".into());
         }
         rest.truncate(length);
-        (fields, at) = (Some(rest), at + 2 + length);
+        fields = Some(rest);
+        at = at + 2 + length;
     }
     fields.ok_or(NO_FIELDS.into())
 }

@@ -74,7 +74,8 @@ fn check(call: &Call<'_>, id: CommandId, is_read_only: bool) -> Result<(), Refus
 impl ScriptHost<'_, '_, '_> {
     /// Runs one command, and writes its reply to `out`.
     fn execute(&mut self, command: &QueuedCommand, id: CommandId, out: &mut BytesMut) -> Result<(), Limit> {
-        let (node, spec) = (self.node, &command.handler.spec);
+        let node = self.node;
+        let spec = &command.handler.spec;
         if self.session.tracking.is_some() {
             // The command notes a key that may have been fetched earlier, so a change in between would
             // invalidate nothing.
@@ -161,10 +162,8 @@ impl Host for ScriptHost<'_, '_, '_> {
             ));
         };
         self.session.protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
-        let (command, mut out) = (
-            QueuedCommand::new(handler, arguments.iter().copied()),
-            BytesMut::new(),
-        );
+        let command = QueuedCommand::new(handler, arguments.iter().copied());
+        let mut out = BytesMut::new();
         self.limit = self.execute(&command, id, &mut out).err();
         match self.limit {
             None => Ok(read_value(&mut &out[..]).unwrap_or_else(|| Value::Error(NOT_ALLOWED.into()))),
@@ -181,10 +180,8 @@ impl Host for ScriptHost<'_, '_, '_> {
     fn may_call(&mut self, arguments: &[&[u8]]) -> Result<bool, Vec<u8>> {
         let (handler, id) =
             (self.lookup)(arguments[0]).ok_or(b"Invalid command passed to redis.acl_check_cmd()")?;
-        let (spec, command) = (
-            &handler.spec,
-            QueuedCommand::new(handler, arguments.iter().copied()),
-        );
+        let spec = &handler.spec;
+        let command = QueuedCommand::new(handler, arguments.iter().copied());
         if !spec.takes(arguments.len()) {
             return Err(b"Wrong number of args for redis.acl_check_cmd()".to_vec());
         }

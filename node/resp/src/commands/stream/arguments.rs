@@ -49,7 +49,8 @@ pub(super) fn range_start(text: &[u8]) -> Result<Id, Refused> {
 
 /// Parses the range whose start and end are the arguments at these indexes.
 pub(super) fn id_range(call: &Call<'_>, start: usize, end: usize) -> Result<IdRange, Refused> {
-    let (first, end) = (range_start(call.argument(start))?, call.argument(end));
+    let first = range_start(call.argument(start))?;
+    let end = call.argument(end);
     let last = match end.strip_prefix(b"(") {
         Some(text) => parse_id(text, u64::MAX)?
             .previous()

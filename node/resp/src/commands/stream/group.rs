@@ -131,7 +131,9 @@ pub(super) fn xgroup(call: &mut Call<'_>) -> Outcome {
 
 /// Executes XGROUP CREATE or XGROUP SETID.
 fn place_group(call: &Call<'_>, creates: bool) -> Outcome {
-    let (mut creates_stream, mut entries_read, mut at) = (false, None, 5);
+    let mut creates_stream = false;
+    let mut entries_read = None;
+    let mut at = 5;
     while at < call.arguments.len() {
         if creates && call.is(at, "mkstream") {
             creates_stream = true;
@@ -153,13 +155,14 @@ fn place_group(call: &Call<'_>, creates: bool) -> Outcome {
         text => bound(text, 0).map(Some),
     };
     let after = deferred(&after);
-    let change = match creates {
-        true => GroupChange::Create {
+    let change = if creates {
+        GroupChange::Create {
             after,
             entries_read,
             creates_stream,
-        },
-        false => GroupChange::Move { after, entries_read },
+        }
+    } else {
+        GroupChange::Move { after, entries_read }
     };
     call.operate(StreamOperation::ChangeGroup(Slice(call.argument(3)), change))
 }

@@ -31,13 +31,19 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(call: &Call<'a>) -> Result<Options<'a>, Refused> {
-        let (mut options, mut acknowledges, mut names, mut at) = (Options::default(), true, None, 1);
+        let mut options = Options::default();
+        let mut acknowledges = true;
+        let mut names = None;
+        let mut at = 1;
         let has_group = call.spec.name == "xreadgroup";
-        let needs_group = |option| match has_group {
-            true => Ok(()),
-            false => Err(format!(
-                "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
-            )),
+        let needs_group = |option| {
+            if has_group {
+                Ok(())
+            } else {
+                Err(format!(
+                    "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+                ))
+            }
         };
         while options.streams == 0 {
             let values = call.arguments.len().checked_sub(at + 1).ok_or(SYNTAX)?;

@@ -78,18 +78,18 @@ impl Pipeline {
         } = next;
         let may_discard = !is_alone && claim.answer_bytes > 0 && claim.kind == Kind::Read;
         let slot = &self.slots[self.position(number)];
-        let (origin, ticket) = (
-            self.origin(slot.format, slot.is_whole()),
-            self.ticket(number, may_discard),
-        );
-        match claim.weight < JOINED_BYTES_MAX && !costly::has_events(&self.node, &request) {
-            true => dispatch::submit(&self.node, origin, request, ticket),
-            false => costly::submit(&self.node, origin, request, ticket),
+        let origin = self.origin(slot.format, slot.is_whole());
+        let ticket = self.ticket(number, may_discard);
+        if claim.weight < JOINED_BYTES_MAX && !costly::has_events(&self.node, &request) {
+            dispatch::submit(&self.node, origin, request, ticket);
+        } else {
+            costly::submit(&self.node, origin, request, ticket);
         }
     }
 
     fn submit_batch(&mut self, members: Vec<QueuedRequest>) {
-        let (number, request) = (members[0].number, batch::request(&members));
+        let number = members[0].number;
+        let request = batch::request(&members);
         let origin = self.origin(self.slots[self.position(number)].format, false);
         let ticket = self.ticket(number, request.kind == Kind::Read);
         self.batches.insert(number, members);
@@ -97,9 +97,10 @@ impl Pipeline {
     }
 
     fn ticket(&self, number: u64, may_discard: bool) -> Ticket {
-        let sink = match may_discard {
-            true => self.discarding_sink.clone(),
-            false => self.sink.clone(),
+        let sink = if may_discard {
+            self.discarding_sink.clone()
+        } else {
+            self.sink.clone()
         };
         Ticket { sink, number }
     }

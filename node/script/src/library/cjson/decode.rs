@@ -74,7 +74,8 @@ impl Decoder<'_> {
         match token {
             Token::Scalar(value) => Ok(value),
             Token::Punctuation(b'{' | b'[') if depth >= self.settings.decode_depth.min(DEPTH_MAX) => {
-                let (depth, at) = (depth + 1, self.offset);
+                let depth = depth + 1;
+                let at = self.offset;
                 Err(Error::runtime(format!(
                     "Found too many nested data structures ({depth}) at character {at}"
                 )))

@@ -95,7 +95,8 @@ impl Encoder<'_> {
 
     /// Returns the greatest index of `table`, or 0 if it must be encoded as an object.
     fn array_length(&self, table: &Table) -> Result<u64> {
-        let (mut length, mut items) = (0, 0u64);
+        let mut length = 0;
+        let mut items = 0u64;
         for pair in table.pairs::<Value, Value>() {
             match number_of(&pair?.0) {
                 Some(index) if index >= 1.0 && index.fract() == 0.0 => length = length.max(index as u64),

@@ -75,7 +75,8 @@ pub(super) async fn serve(
 ) {
     let permits = Arc::new(Semaphore::new(limits.connections));
     let (stop, stopping) = watch::channel(());
-    let (mut tasks, mut open) = (JoinSet::new(), Vec::new());
+    let mut tasks = JoinSet::new();
+    let mut open = Vec::new();
     let mut shutdown = pin!(shutdown);
     loop {
         let (stream, client) = tokio::select! {
@@ -237,7 +238,8 @@ mod tests {
         slow.write_all(b"GET / HTTP/1.1\r\nhost: ").await.unwrap();
         assert!(is_closed_soon(slow).await);
 
-        let (first_request, next_request) = (SOON / 8, SHORT);
+        let first_request = SOON / 8;
+        let next_request = SHORT;
         let limits = Limits {
             first_request,
             next_request,
@@ -258,7 +260,9 @@ mod tests {
         let connect = async || TcpStream::connect(address).await.unwrap();
         let mut user = connect().await;
         assert_eq!(status(&mut user, "/login", "a").await, "200");
-        let (oldest, mut younger, mut probe) = (connect().await, connect().await, connect().await);
+        let oldest = connect().await;
+        let mut younger = connect().await;
+        let mut probe = connect().await;
         for stream in [&mut probe, &mut younger, &mut user] {
             assert_eq!(status(stream, "/", "a").await, "200");
         }

@@ -144,9 +144,11 @@ mod tests {
 
     #[test]
     fn each_hand_over_gets_its_time_and_each_operation_its_own_count_and_deadline() {
-        let (mut task, start) = (Task::default(), Instant::now());
+        let mut task = Task::default();
+        let start = Instant::now();
         assert!(task.is_within_deadline(Some(1), start));
-        (task.hand_over.attempts, task.hand_over.asked) = (ATTEMPTS_MAX, Some(start));
+        task.hand_over.attempts = ATTEMPTS_MAX;
+        task.hand_over.asked = Some(start);
         assert_eq!(
             task.hand_over.may_ask(start + Duration::from_millis(300)),
             Ok(false)
@@ -166,7 +168,8 @@ mod tests {
             sending,
             silent: Duration::ZERO,
         };
-        let (keeps_up, lags) = (Sending::Pipeline, Sending::Probe);
+        let keeps_up = Sending::Pipeline;
+        let lags = Sending::Probe;
         let status = Status {
             id: ReplicaId(1),
             role: RoleKind::Leader,
@@ -198,7 +201,8 @@ mod tests {
 
     #[test]
     fn a_target_that_stays_behind_fails_a_transfer_but_only_delays_a_move() {
-        let (mut hand_over, start) = (HandOver::default(), Instant::now());
+        let mut hand_over = HandOver::default();
+        let start = Instant::now();
         let transfer = Some(OperationKind::TransferLeader);
         let replica_move = Some(OperationKind::MoveReplica { from: NodeId(1) });
         for kind in [transfer, replica_move] {

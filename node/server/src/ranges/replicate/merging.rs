@@ -42,7 +42,8 @@ impl<L: LocalNode> Replicator<L> {
     /// membership changes. Returns whether the work is complete, or `None` if the range is neither merging
     /// nor frozen.
     pub(super) async fn merge(&self, group: GroupId, operation: Option<&Operation>) -> Option<bool> {
-        let (merger, frozen) = (&self.merger, self.view.frozen(group));
+        let merger = &self.merger;
+        let frozen = self.view.frozen(group);
         let kind = operation.map(|operation| operation.planned.kind);
         let done = match (operation, kind, frozen) {
             (Some(operation), Some(OperationKind::MergeRange { into }), None) => {
@@ -51,7 +52,8 @@ impl<L: LocalNode> Replicator<L> {
                     // The range's size is still being counted, as after a split, so retry later.
                     None => return Some(false),
                     Some(bytes) if bytes > MERGED_BYTES_MAX => {
-                        let (holds, most) = (bytes >> 20, MERGED_BYTES_MAX >> 20);
+                        let holds = bytes >> 20;
+                        let most = MERGED_BYTES_MAX >> 20;
                         let why =
                             format!("the range holds {holds} MiB, but the limit for a merge is {most} MiB");
                         Err(MergeFailure::Failed(why))
@@ -169,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_merge_stops_when_its_operation_is_cancelled() {
-        let ((mut replicator, _), operation) = (leader_of_a_frozen_range(), merge_operation());
+        let (mut replicator, _) = leader_of_a_frozen_range();
+        let operation = merge_operation();
         let placement = watch::Sender::new(Some(Placement {
             running: vec![operation.clone()],
             ..Placement::default()
@@ -184,7 +187,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_interrupted_merge_thaws_its_range_and_stays_open() {
-        let ((replicator, cluster), operation) = (leader_of_a_frozen_range(), merge_operation());
+        let (replicator, cluster) = leader_of_a_frozen_range();
+        let operation = merge_operation();
         cluster.steps.store(1, Ordering::Relaxed); // No response is lost.
         assert_eq!(replicator.merge(FROZEN, Some(&operation)).await, Some(false));
         assert_eq!(replicator.view.frozen(FROZEN), None);

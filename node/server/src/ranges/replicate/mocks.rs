@@ -116,7 +116,8 @@ impl LocalNode for UnusedNode {
 
 /// Returns the replicator of a node that leads a frozen range in a [`LossyCluster`], and that cluster.
 pub(super) fn leader_of_a_frozen_range() -> (Replicator<UnusedNode>, Arc<LossyCluster>) {
-    let (node, view) = (NodeId(1), View::default());
+    let node = NodeId(1);
+    let view = View::default();
     let leadership = LeadershipChange {
         term: Term(1),
         leader: Some(ReplicaId(1)),

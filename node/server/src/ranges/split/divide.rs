@@ -156,7 +156,9 @@ impl Search<'_> {
         if self.order.reason.is_by_hand() || self.whole.keys <= u64::from(WEIGHED_KEYS) {
             return None;
         }
-        let (store, range, bytes) = (self.splitter.store.clone(), self.range.clone(), self.whole.bytes);
+        let store = self.splitter.store.clone();
+        let range = self.range.clone();
+        let bytes = self.whole.bytes;
         let estimate =
             move || Profile::estimate(&range.start, samples_of(&*store.upgrade()?, &range)?, bytes);
         tokio::task::spawn_blocking(estimate).await.ok()?
@@ -168,7 +170,9 @@ impl Search<'_> {
         let enough = self.whole.bytes - part_bytes + self.slack;
         let usual_keys = self.whole.keys / (self.parts * LOOKS_PER_PART);
         let mut profile = Profile::new(&self.range.start);
-        let (mut from, mut passed, mut keys) = (self.range.start.clone(), 0, usual_keys);
+        let mut from = self.range.start.clone();
+        let mut passed = 0;
+        let mut keys = usual_keys;
         // One border more than the parts need is found, because the first one may have no keys before it.
         while profile.last().offset < enough || profile.parts_max() <= self.parts {
             let (weight, next) = self.weigh(&from, keys).await?;
@@ -178,7 +182,9 @@ impl Search<'_> {
                 continue;
             }
             let Some(next) = next else { break };
-            (from, passed, keys) = (next, passed + weight.bytes, usual_keys);
+            from = next;
+            passed += weight.bytes;
+            keys = usual_keys;
             profile.push(&from, passed);
         }
         Ok(profile)
@@ -187,7 +193,8 @@ impl Search<'_> {
 
 /// Returns the size samples of the keys of `range`, and of the members of its collections.
 fn samples_of(store: &Store, range: &RangeDescriptor) -> Option<Vec<Sample>> {
-    let ([keys, _], mut samples) = (rows_of(range.span()), Vec::new());
+    let [keys, _] = rows_of(range.span());
+    let mut samples = Vec::new();
     for (start, end) in [keys, member_rows(range.span())] {
         samples.extend(store.size_samples(range.group, (&start, Some(&end)))?);
     }

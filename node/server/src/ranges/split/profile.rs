@@ -41,7 +41,8 @@ impl Profile {
                 .filter(move |sample| sample.is_stored == is_stored)
                 .map(|sample| sample.bytes)
         };
-        let (stored, written): (u64, u64) = (sizes(true).sum(), sizes(false).sum());
+        let stored: u64 = sizes(true).sum();
+        let written: u64 = sizes(false).sum();
         // Stored rows are compressed, so they stand for all data that the memtables do not explain.
         let unpacked = whole.saturating_sub(written).max(stored);
         let total = unpacked + written;
@@ -49,7 +50,9 @@ impl Profile {
             return None;
         }
         samples.sort_unstable_by(|one, two| one.key.cmp(&two.key));
-        let (mut profile, mut passed, mut average) = (Profile::new(start), 0, 0);
+        let mut profile = Profile::new(start);
+        let mut passed = 0;
+        let mut average = 0;
         for sample in samples {
             profile.push(&sample.key, scale(passed, whole, total));
             let bytes = if sample.is_stored {
@@ -66,9 +69,11 @@ impl Profile {
 
     /// Adds the border before `key` or before its tag, unless it does not follow the last border.
     pub(super) fn push(&mut self, key: &[u8], offset: u64) {
-        let (key, last) = (border(key), self.last());
+        let key = border(key);
+        let last = self.last();
         if *key > *last.key {
-            let (key, offset) = (Bytes::copy_from_slice(key), offset.max(last.offset));
+            let key = Bytes::copy_from_slice(key);
+            let offset = offset.max(last.offset);
             self.borders.push(Candidate { key, offset });
         }
     }
@@ -86,7 +91,8 @@ impl Profile {
     /// then join the tag's range, and cause another split with another recount of the tag.
     pub(super) fn enclose_tags(&mut self, bytes: u64) {
         for at in (1..self.borders.len()).rev() {
-            let (tag, next) = (&self.borders[at - 1], &self.borders[at]);
+            let tag = &self.borders[at - 1];
+            let next = &self.borders[at];
             if next.offset - tag.offset > bytes
                 && let Some(end) = after_tag(&tag.key)
             {
@@ -99,9 +105,11 @@ impl Profile {
     /// which it should ideally lie. Around a large tag or collection, the same border is nearest several
     /// times. If `is_exact` is set, its neighbours are then taken, so the profile must allow all `parts`.
     pub(super) fn divide(&self, whole: u64, parts: u64, is_exact: bool) -> Vec<Candidate> {
-        let (mut found, mut previous) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut previous = 0;
         for part in 1..parts {
-            let (offset, last) = (scale(whole, part, parts), self.borders.len() - 1);
+            let offset = scale(whole, part, parts);
+            let last = self.borders.len() - 1;
             let after = self
                 .borders
                 .partition_point(|known| known.offset < offset)

@@ -60,7 +60,8 @@ pub(super) struct Faults<'f> {
 impl Faults<'_> {
     /// Injects faults until the process gets an event, and returns that event.
     pub(super) fn run(mut self, seed: u64) -> ProcessEvent {
-        let (started, print) = (Instant::now(), self.print);
+        let started = Instant::now();
+        let print = self.print;
         print(&format!(
             "\nInjecting faults. To repeat their order, add --seed {seed}\n"
         ));
@@ -76,7 +77,8 @@ impl Faults<'_> {
 
     fn inject(&mut self, fault: Fault, random: usize, say: &dyn Fn(&str)) -> Result<(), ProcessEvent> {
         self.wait(CALM)?;
-        let (at, seconds) = (random % self.nodes.len(), OUTAGE.as_secs());
+        let at = random % self.nodes.len();
+        let seconds = OUTAGE.as_secs();
         let id = self.nodes[at].id();
         match fault {
             Fault::Restart => {

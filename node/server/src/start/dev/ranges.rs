@@ -106,13 +106,14 @@ impl<'o> RangeFaults<'o> {
         let output = std::env::current_exe()
             .and_then(run)
             .map_err(|error| error.to_string())?;
-        match output.status.success() {
-            true => Ok(output.stdout),
-            false => Err(String::from_utf8_lossy(&output.stderr)
+        if output.status.success() {
+            Ok(output.stdout)
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr)
                 .lines()
                 .next()
                 .unwrap_or_default()
-                .to_owned()),
+                .to_owned())
         }
     }
 }

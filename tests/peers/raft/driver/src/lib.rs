@@ -193,7 +193,8 @@ async fn load<C: Cluster>(cluster: &Arc<C>, plan: &Plan, acknowledged: &mut [Tot
     });
     let spawn = |writer| {
         let group = writer % plan.groups;
-        let (cluster, progress) = (Arc::clone(cluster), Arc::clone(&progress));
+        let cluster = Arc::clone(cluster);
+        let progress = Arc::clone(&progress);
         let task = match plan.batch {
             None => tokio::spawn(write_until_over(cluster, group, writer, progress)),
             Some(size) => tokio::spawn(write_batches_until_over(cluster, group, writer, size, progress)),
@@ -204,11 +205,13 @@ async fn load<C: Cluster>(cluster: &Arc<C>, plan: &Plan, acknowledged: &mut [Tot
     // pace: The writers warm up during this sleep, which is not measured.
     tokio::time::sleep(plan.seconds / 5).await;
     let remote_before = cluster.remote_cpu_time().await;
-    let (mark, before) = (Mark::now(), progress.total());
+    let mark = Mark::now();
+    let before = progress.total();
     // pace: The write rate is measured during this sleep.
     tokio::time::sleep(plan.seconds).await;
     let remote_cpu = cluster.remote_cpu_time().await - remote_before;
-    let (writes, (cpu, wall)) = (progress.total() - before, mark.elapsed());
+    let writes = progress.total() - before;
+    let (cpu, wall) = mark.elapsed();
     progress.is_over.store(true, Ordering::Relaxed);
     for (group, writer) in writers {
         let written = writer.await.expect("every write succeeds");
@@ -229,7 +232,8 @@ async fn write_until_over<C: Cluster>(
     writer: usize,
     progress: Arc<Progress>,
 ) -> Totals {
-    let (mut written, mut previous) = (Totals::default(), 0);
+    let mut written = Totals::default();
+    let mut previous = 0;
     while !progress.is_over.load(Ordering::Relaxed) {
         let answer = cluster.write(group, next_command(writer, &mut written)).await;
         check_answer(group, answer, &mut previous);
@@ -246,8 +250,10 @@ async fn write_batches_until_over<C: Cluster>(
     size: NonZeroUsize,
     progress: Arc<Progress>,
 ) -> Totals {
-    let (batch_writer, size) = (cluster.batch_writer(group), size.get());
-    let (mut written, mut previous) = (Totals::default(), 0);
+    let batch_writer = cluster.batch_writer(group);
+    let size = size.get();
+    let mut written = Totals::default();
+    let mut previous = 0;
     while !progress.is_over.load(Ordering::Relaxed) {
         let commands = (0..size).map(|_| next_command(writer, &mut written)).collect();
         let answers = batch_writer.write_batch(commands).await;

@@ -107,7 +107,8 @@ pub(crate) fn supervise(layout: &Layout, timeout: Duration, prepare: fn(&Path)) 
 
 /// Returns a loopback port for each member that is free for both TCP and UDP.
 fn free_ports() -> io::Result<Vec<u16>> {
-    let (mut ports, mut held) = (Vec::new(), Vec::new());
+    let mut ports = Vec::new();
+    let mut held = Vec::new();
     while ports.len() < MEMBERS {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;

@@ -79,7 +79,8 @@ impl Nodes {
         let nodes: Vec<Node<State>> = node_ids().map(start).collect();
         let mut leaders = Vec::with_capacity(plan.groups);
         for group in 0..plan.groups {
-            let (id, leader) = (GroupId(group as u64 + 1), &nodes[group % MEMBERS]);
+            let id = GroupId(group as u64 + 1);
+            let leader = &nodes[group % MEMBERS];
             // The first founder campaigns at once, whereas the others wait for an election timeout.
             let first = nodes[0].raft(id);
             first.found(node_ids()).await.expect("the group is bootstrapped");

@@ -54,7 +54,8 @@ impl Network for Switch {
     }
 
     fn open(self, caller: Caller, arrivals: Arc<dyn Arrivals>) -> Result<Arc<dyn OpenNetwork>, Cause> {
-        let (node, port) = (caller.node, Port { caller, arrivals });
+        let node = caller.node;
+        let port = Port { caller, arrivals };
         let peers: Vec<&Port> = node_ids().filter_map(|peer| self.port(peer).get()).collect();
         for peer in &peers {
             peer.admit(&port)?;

@@ -137,7 +137,8 @@ impl RaftStorage for Log {
     }
 
     fn fetch(&mut self, request: FetchRequest) {
-        let (log, (first, last)) = (&self.groups[place(request.group)], request.range.into_inner());
+        let log = &self.groups[place(request.group)];
+        let (first, last) = request.range.into_inner();
         let runs = log.range(log.partition_point(|run| last_index(run) < first)..);
         let from_first = runs.flatten().skip_while(|entry| entry.id.index < first);
         let wanted = from_first.take_while(|entry| entry.id.index <= last);

@@ -36,7 +36,8 @@ struct Arguments {
 
 fn main() {
     let Arguments { plan, eager, encode } = Arguments::parse();
-    let (groups, config) = (plan.groups, config(&plan, eager, ENTRIES_PER_CHECKPOINT));
+    let groups = plan.groups;
+    let config = config(&plan, eager, ENTRIES_PER_CHECKPOINT);
     bench_driver::run(plan, Nodes::start(groups, config, encode))
 }
 
@@ -63,7 +64,8 @@ impl Nodes {
 
 impl Group {
     async fn start(leader: usize, config: &Arc<Config>, encode: bool) -> Group {
-        let (peers, machines) = (Peers::default(), <[Machine; MEMBERS]>::default());
+        let peers = Peers::default();
+        let machines = <[Machine; MEMBERS]>::default();
         let mut members = Vec::with_capacity(MEMBERS);
         for (id, machine) in (0..).zip(machines.clone()) {
             let network = Network {
@@ -111,7 +113,8 @@ impl Cluster for Nodes {
 
     /// Writes through the leader, and retries if the member rejects the write because it does not lead.
     async fn write(&self, group: usize, mut command: Put) -> u64 {
-        let (group, key) = (&self.0[group], command.key());
+        let group = &self.0[group];
+        let key = command.key();
         for _ in 0..ATTEMPTS_MAX {
             let member = &group.members[group.leader.load(Ordering::Relaxed)];
             match member.client_write(command).await {

@@ -46,7 +46,8 @@ impl Backup {
     }
 
     fn check_range(&self, timeline: &Timeline, range: &CutRange) -> Verdict {
-        let (id, Position { span, version }) = (self.cut.id, &range.position);
+        let id = self.cut.id;
+        let Position { span, version } = &range.position;
         for (key, changes) in timeline.within(span) {
             let (included, later) = changes.split_at(count_until(changes, *version));
             let missing = later.first().filter(|change| change.applied < self.began);

@@ -48,7 +48,8 @@ impl Feeds {
     /// Checks that a page holds the next changes of each key, and all of them up to its version.
     pub(super) fn on_page(&mut self, timeline: &Timeline, page: &Page) -> Verdict {
         let Page { reader, changes, .. } = page;
-        let (start, end) = (page.start.clone(), changes.end.clone());
+        let start = page.start.clone();
+        let end = changes.end.clone();
         let span = KeySpan { start, end };
         require(
             changes.events.is_sorted_by_key(|event| event.version),
@@ -123,7 +124,8 @@ impl Feeds {
             // The range that loses keys in a split keeps their index rows, which serve no reader.
             if seen.span.contains(&row.key) && self.floors.version_of(&row.key) < Some(row.version) {
                 require(is_due, FEED_WHOLE, || {
-                    let (group, clock) = (seen.group, seen.clock);
+                    let group = seen.group;
+                    let clock = seen.clock;
                     format!("{group} deletes {row:?} at {clock}, with only {bytes} bytes of history")
                 })?;
                 self.on_trimmed(timeline, row)?;

@@ -90,7 +90,8 @@ impl Checkers {
 
     /// Checks a page of changes.
     pub(crate) fn on_page(&mut self, page: &Page) {
-        let (events, totals) = (&page.changes.events, &mut self.spans.totals);
+        let events = &page.changes.events;
+        let totals = &mut self.spans.totals;
         let count = |effect| events.iter().filter(|event| event.effect == effect).count() as u64;
         totals.changes_delivered += events.len() as u64;
         totals.deletions_delivered += count(Effect::Deleted);

@@ -102,7 +102,8 @@ pub(super) fn mismatch(
         .chain(contents.keys())
         .filter(|key| span.contains(key));
     keys.find_map(|key| {
-        let (found, effect) = (contents.get(key), expected.get(key));
+        let found = contents.get(key);
+        let effect = expected.get(key);
         let value = match effect {
             Some(Effect::Put { value, deadline }) => {
                 let is_expired = |deadline| time_ms.map_or(found.is_none(), |time_ms| deadline <= time_ms);

@@ -80,10 +80,8 @@ fn is_due_at(in_head: Option<u64>, in_parts: Option<u64>, totals: &mut Totals) -
 
 /// Returns `true` if the range will find `key` at the time `due`, or is still rebuilding its index.
 fn is_listed(state: &State, key: &[u8], due: u64) -> bool {
-    let (stats, row) = (
-        kv::range_stats(&state.rows),
-        [&[kv::due::DUE], &due.to_be_bytes()[..], key].concat(),
-    );
+    let stats = kv::range_stats(&state.rows);
+    let row = [&[kv::due::DUE], &due.to_be_bytes()[..], key].concat();
     stats.bytes.is_none()
         || (state.rows.contains_key(&row[..]) && stats.first_due.is_some_and(|first| first <= due))
 }

@@ -241,7 +241,8 @@ impl Transactions {
     /// Deletes the intent at position `at`, and installs `changes`.
     fn end_intent(&mut self, at: usize, changes: Changes) -> Verdict {
         let intent = self.intents.swap_remove(at);
-        let (attempt, committed) = (intent.attempt, intent.committed.as_ref());
+        let attempt = intent.attempt;
+        let committed = intent.committed.as_ref();
         let is_right = committed.map_or(changes.is_empty(), |committed| *committed == changes);
         require(is_right, ONE_OUTCOME, || {
             format!("attempt {attempt} installs {changes:?}, but has committed {committed:?}")
@@ -347,7 +348,8 @@ impl Transactions {
     /// Compares a replica's rows with the model, if the replica was the first to reach this state. The keys of
     /// a frozen range are left out, because its neighbour may already serve them.
     pub(super) fn on_state(&mut self, state: &State) -> Verdict {
-        let (group, span) = (state.group, state.range.span());
+        let group = state.group;
+        let span = state.range.span();
         if !self.advanced.remove(&group) {
             return Ok(());
         }
@@ -368,8 +370,11 @@ impl Transactions {
     }
 
     fn compare(&self, state: &State) -> Verdict {
-        let (group, id, span) = (state.group, state.applied, state.range.span());
-        let (locks, (intents, records)) = (&self.stored_locks[&group], self.locks_of(group));
+        let group = state.group;
+        let id = state.applied;
+        let span = state.range.span();
+        let locks = &self.stored_locks[&group];
+        let (intents, records) = self.locks_of(group);
         let has_intents = locks
             .intents()
             .map(|intent| intent.number)
@@ -386,7 +391,8 @@ impl Transactions {
         })?;
         let keys = self.stored.keys().chain(self.values.expected.keys());
         keys.filter(|key| span.contains(key)).try_for_each(|key| {
-            let (stored, expected) = (self.stored.get(key), self.values.expected.get(key));
+            let stored = self.stored.get(key);
+            let expected = self.values.expected.get(key);
             require(stored == expected, ONE_OUTCOME, || {
                 format!("{group} {id}: {key:?} is {stored:?}, but the committed writes give {expected:?}")
             })

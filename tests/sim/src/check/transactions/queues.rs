@@ -128,7 +128,9 @@ impl Queues {
     /// Compares a range's rows with the model. A locked queue is left out, because its changes may be committed
     /// but not yet installed.
     pub(super) fn on_state(&mut self, state: &State, is_locked: impl Fn(&[u8]) -> bool) -> Verdict {
-        let (group, id, span) = (state.group, state.applied, state.range.span());
+        let group = state.group;
+        let id = state.applied;
+        let span = state.range.span();
         let mut large = generations(state, members::member_rows(span));
         large.retain(|(key, _), _| is_queue(key));
         let before = self.large.len();
@@ -143,7 +145,8 @@ impl Queues {
                 stored.insert(key.clone(), elements(key, value, &mut large));
             }
         }
-        let (keys, empty) = (stored.keys().chain(self.expected.keys()), VecDeque::new());
+        let keys = stored.keys().chain(self.expected.keys());
+        let empty = VecDeque::new();
         for key in keys.filter(|key| span.contains(key) && !is_locked(key)) {
             let found = stored.get(key).map_or(Some(&empty), Option::as_ref);
             let expected = self.expected.get(key).unwrap_or(&empty);

@@ -11,7 +11,8 @@ const GROUP: GroupId = GroupId(7);
 
 fn range(start: &str, end: Option<&str>, generation: u64) -> Range {
     let key = |key: &str| Key(key.as_bytes().to_vec());
-    let (start, end) = (key(start), end.map(key));
+    let start = key(start);
+    let end = end.map(key);
     let span = Span { start, end };
     Range { span, generation }
 }
@@ -121,7 +122,8 @@ fn a_replica_without_state_gets_a_tombstone() {
     stateless.descriptor = Bytes::new();
     for groups in [&[][..], &[stateless]] {
         let tombstones = changed(&plan(), 2, groups, &[]).unwrap().batch.tombstones;
-        let (group, lowest) = (GROUP, ReplicaId(3));
+        let group = GROUP;
+        let lowest = ReplicaId(3);
         assert_eq!(tombstones, [Tombstone { group, lowest }]);
         assert!(changed(&plan(), 2, groups, &tombstones).unwrap().list[0].is_done);
     }
@@ -138,7 +140,8 @@ fn a_node_that_lacks_the_survivor_is_refused() {
 fn a_cut_log_continues_at_the_cut_and_makes_up_for_generations() {
     let mut plan = plan();
     let survivor = plan.items[0].survivor.as_mut().unwrap();
-    (survivor.cut, survivor.behind) = (Some(4), 30);
+    survivor.cut = Some(4);
+    survivor.behind = 30;
     let Changes { list, batch } = changed(&plan, 1, &[found(1)], &[]).unwrap();
     assert_eq!(list[0].effect, Effect::Leads { commits: 0 });
     let after = after(found(1), &batch);
@@ -150,11 +153,15 @@ fn a_cut_log_continues_at_the_cut_and_makes_up_for_generations() {
 
 #[test]
 fn a_removed_replica_first_splits_off_more_ranges_than_one_entry_holds() {
-    let (mut plan, count) = (plan(), PARTS_MAX as u64);
+    let mut plan = plan();
+    let count = PARTS_MAX as u64;
     plan.items.extend((0..count).map(|number| {
-        let (id, source) = (1000 + 4 * number, Some(GROUP.0));
+        let id = 1000 + 4 * number;
+        let source = Some(GROUP.0);
         let range = range(&format!("{number:03}a"), Some(&format!("{number:03}b")), 20);
-        let (node, replica, term) = (2, id + 1, TERMS);
+        let node = 2;
+        let replica = id + 1;
+        let term = TERMS;
         Item {
             host: Some(Host {
                 node,
@@ -188,7 +195,8 @@ fn a_removed_replica_first_splits_off_more_ranges_than_one_entry_holds() {
 #[test]
 fn a_deleted_range_stays_until_the_start_if_a_child_needs_its_replay() {
     let mut plan = plan();
-    (plan.items[0].survivor, plan.items[0].is_deleted) = (None, true);
+    plan.items[0].survivor = None;
+    plan.items[0].is_deleted = true;
     let child = RestoredGroup {
         group: GroupId(9),
         after: Some(GROUP),
@@ -214,7 +222,8 @@ fn a_deleted_range_stays_until_the_start_if_a_child_needs_its_replay() {
 /// Returns a replica whose log has a put, and then the given entries of a transaction on the key `k`. The put
 /// takes version 1, so the intent gets the number 2.
 fn with_transaction(steps: &[&str]) -> RestoredGroup {
-    let (key, value) = (Slice(b"k"), Slice(b""));
+    let key = Slice(b"k");
+    let value = Slice(b"");
     let attempt = Attempt {
         node: 1,
         incarnation: 1,
@@ -312,7 +321,8 @@ fn intents_and_records_are_deleted_only_if_the_range_is_trimmed() {
         };
         let mut plan = plan();
         assert_eq!(recovered(&plan), (None, 1));
-        (plan.items[0].range, plan.items[0].trim_id) = (Some(range("", Some("c"), 1)), Some(500));
+        plan.items[0].range = Some(range("", Some("c"), 1));
+        plan.items[0].trim_id = Some(500);
         assert_eq!(recovered(&plan), (Some("c".into()), 0));
     }
 }

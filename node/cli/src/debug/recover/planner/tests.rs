@@ -328,7 +328,8 @@ fn gone_ranges_are_named_and_replaced_by_empty_ones_with_unused_ids() {
         None,
     )
     .unwrap();
-    let (works, gone) = (Verdict::Works, Verdict::Gone);
+    let works = Verdict::Works;
+    let gone = Verdict::Gone;
     assert_eq!(
         verdicts(&found),
         [(1, works), (2, gone), (3, gone), (4, works), (5, gone)]
@@ -636,15 +637,18 @@ fn any_mix_of_outdated_replicas_gives_one_range_per_key_that_the_map_accepts() {
             (dice >> 33) as usize % sides
         };
         let mut ranges = vec![holding(2, &[1, 2, 3], span("", None, 1))];
-        let (mut kept, mut merged, mut known) = (BTreeMap::new(), BTreeSet::new(), meta(&[1], &[]));
+        let mut kept = BTreeMap::new();
+        let mut merged = BTreeSet::new();
+        let mut known = meta(&[1], &[]);
         for id in 10..30 {
-            let (at, key) = (roll(ranges.len()), Key(vec![b'a' + roll(26) as u8]));
+            let at = roll(ranges.len());
+            let key = Key(vec![b'a' + roll(26) as u8]);
             let mut range = ranges[at].range.clone().unwrap();
             if roll(3) == 0 && at + 1 < ranges.len() {
                 let right = ranges.remove(at + 1);
                 let theirs = right.range.unwrap();
-                (range.span.end, range.generation) =
-                    (theirs.span.end, range.generation.max(theirs.generation) + 1);
+                range.span.end = theirs.span.end;
+                range.generation = range.generation.max(theirs.generation) + 1;
                 ranges[at]
                     .absorbed
                     .extend(right.absorbed.into_iter().chain([right.id]));
@@ -652,7 +656,8 @@ fn any_mix_of_outdated_replicas_gives_one_range_per_key_that_the_map_accepts() {
             } else if range.span.contains(&key) && range.span.start != key {
                 range.generation += 1;
                 let mut child = range.clone();
-                (child.span.start, range.span.end) = (key.clone(), Some(key));
+                child.span.start = key.clone();
+                range.span.end = Some(key);
                 ranges.insert(at + 1, holding(id, &[1, 2, 3], child));
             }
             ranges[at].range = Some(range);

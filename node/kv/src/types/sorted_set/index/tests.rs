@@ -48,7 +48,8 @@ impl Model {
     }
 
     fn add(&mut self, count: usize) {
-        let (width, scores) = (self.name_bytes, 1 + self.below(40));
+        let width = self.name_bytes;
+        let scores = 1 + self.below(40);
         let members: Vec<(Bytes, u32)> = (0..count)
             .map(|_| {
                 (

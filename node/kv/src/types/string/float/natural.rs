@@ -115,7 +115,8 @@ impl Natural {
         for (at, word) in self.0.iter_mut().enumerate() {
             let (value, first) = word.overflowing_sub(other.word(at));
             let (value, second) = value.overflowing_sub(borrow.into());
-            (*word, borrow) = (value, first || second);
+            *word = value;
+            borrow = first || second;
         }
         assert!(!borrow, "subtracted a larger number");
         self.trimmed()
@@ -146,7 +147,8 @@ impl Natural {
 
     pub(super) fn decimal(&self) -> String {
         const CHUNK: u128 = 10_000_000_000_000_000_000;
-        let (mut rest, mut chunks) = (self.clone(), Vec::new());
+        let mut rest = self.clone();
+        let mut chunks = Vec::new();
         while !rest.is_zero() {
             let mut remainder = 0;
             for word in rest.0.iter_mut().rev() {

@@ -71,7 +71,8 @@ impl Texts {
     fn digits(&mut self, base: u64) -> String {
         let length =
             [1 + self.below(4), 1 + self.below(40), 1 + self.below(500), 500][self.below(4) as usize];
-        let (run, mut digit) = ([1, 30][self.below(2) as usize], 1);
+        let run = [1, 30][self.below(2) as usize];
+        let mut digit = 1;
         let next = |_| {
             if self.below(run) == 0 {
                 digit = [0, base / 2, base - 1, self.below(base)][self.below(4) as usize];
@@ -100,7 +101,8 @@ impl Texts {
 /// Replicas of different releases must compute the same sums.
 #[test]
 fn sums_equal_those_of_release_0_1_2() {
-    let (mut texts, mut digest) = (Texts(1), 0u64);
+    let mut texts = Texts(1);
+    let mut digest = 0u64;
     for _ in 0..10_000 {
         let sum = add(texts.number().as_bytes(), texts.number().as_bytes());
         for byte in format!("{sum:?}").bytes() {
@@ -113,7 +115,9 @@ fn sums_equal_those_of_release_0_1_2() {
 /// Returns the rounded quotient as a long division finds it, one bit at a time.
 fn simple_quotient(number: &Natural, divisor: &Natural) -> Float {
     let shift = divisor.bits() + 100;
-    let (number, mut quotient, mut rest) = (number.shifted(shift), Natural::default(), Natural::default());
+    let number = number.shifted(shift);
+    let mut quotient = Natural::default();
+    let mut rest = Natural::default();
     for at in (0..number.bits()).rev() {
         rest.multiply_add(2, number.bit(at).into());
         let fits = rest.compare(divisor) != Ordering::Less;
@@ -127,7 +131,8 @@ fn simple_quotient(number: &Natural, divisor: &Natural) -> Float {
 
 #[test]
 fn quotients_equal_those_of_a_division_by_single_bits() {
-    let (mut texts, mut power) = (Texts(2), Natural::from(1));
+    let mut texts = Texts(2);
+    let mut power = Natural::from(1);
     for exponent in 1..=EXPONENT_MAX {
         power.multiply_add(10, 0);
         let digits = format!("1{}", texts.digits(10));

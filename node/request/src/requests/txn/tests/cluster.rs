@@ -57,7 +57,9 @@ pub(super) struct Cluster {
 }
 
 fn start_node(id: u64, wires: &Arc<Mutex<Wires>>, start: Instant) -> Requests {
-    let (inbox, links, clock) = (wires.clone(), wires.clone(), wires.clone());
+    let inbox = wires.clone();
+    let links = wires.clone();
+    let clock = wires.clone();
     Requests::unattended(Wiring {
         node: NodeId(id),
         incarnation: 1,
@@ -84,7 +86,8 @@ fn start_node(id: u64, wires: &Arc<Mutex<Wires>>, start: Instant) -> Requests {
 impl Cluster {
     /// Returns a cluster whose ranges begin at the empty key and at each of `borders`.
     pub(super) fn new(borders: &[&str]) -> Cluster {
-        let (wires, start) = (Arc::default(), Instant::now() + TIMEOUT);
+        let wires = Arc::default();
+        let start = Instant::now() + TIMEOUT;
         let mut cluster = Cluster {
             nodes: [1, 2].map(|id| start_node(id, &wires, start)),
             ranges: BTreeMap::new(),
@@ -119,7 +122,8 @@ impl Cluster {
 
     /// Adds or replaces an empty range. Only the leader learns of it.
     pub(super) fn add(&mut self, descriptor: RangeDescriptor) {
-        let (view, group) = (&self.nodes[LEADER].shared.view, descriptor.group);
+        let view = &self.nodes[LEADER].shared.view;
+        let group = descriptor.group;
         view.note(&descriptor);
         let mut turn = Turn::default();
         turn.leadership.push((
@@ -145,7 +149,8 @@ impl Cluster {
     pub(super) fn absorb(&mut self, left: GroupId, right: GroupId) {
         let end = self.ranges.remove(&right).unwrap().descriptor.end;
         let descriptor = &mut self.ranges.get_mut(&left).unwrap().descriptor;
-        (descriptor.end, descriptor.generation) = (end, descriptor.generation + 1);
+        descriptor.end = end;
+        descriptor.generation += 1;
         self.nodes[LEADER].shared.view.note(descriptor);
     }
 
@@ -252,15 +257,14 @@ impl Cluster {
     pub(super) fn step(&mut self) {
         let mut wires = self.wires.lock().unwrap();
         wires.elapsed += STEP;
-        let (calls, mut events) = (
-            std::mem::take(&mut wires.calls),
-            std::mem::take(&mut wires.events),
-        );
+        let calls = std::mem::take(&mut wires.calls);
+        let mut events = std::mem::take(&mut wires.events);
         drop(wires);
         for (to, request, done) in calls {
-            match self.is_cut {
-                true => done(Err(CallFailure::NoLink)),
-                false => self.nodes[to].serve(request, Box::new(|reply| done(Ok(reply)))),
+            if self.is_cut {
+                done(Err(CallFailure::NoLink));
+            } else {
+                self.nodes[to].serve(request, Box::new(|reply| done(Ok(reply))));
             }
         }
         // A worker serves the reads of a turn before it applies the turn's proposals.

@@ -14,7 +14,8 @@ use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Term, Ticket};
 use std::sync::{Arc, OnceLock};
 
 fn reserve(key: &str, holder: u64, waits: bool) -> Bytes {
-    let (keys, reservation) = (vec![slice(key)], Some(Reservation { holder, waits }));
+    let keys = vec![slice(key)];
+    let reservation = Some(Reservation { holder, waits });
     Query::Heads { keys, reservation }.encode()
 }
 
@@ -57,7 +58,8 @@ fn writers_wait_for_a_reservation_but_the_install_of_its_program_does_not() {
 fn a_batch_is_returned_after_one_wait_for_a_reservation() {
     let mut cluster = Cluster::new(&[]);
     cluster.run(GATEWAY, Read, &reserve("a", 1, true));
-    let (group, commands) = (GroupId(2), 2);
+    let group = GroupId(2);
+    let commands = 2;
     let outcome = cluster.submit_to(
         GATEWAY,
         Target::Batch { group, commands },

@@ -98,7 +98,8 @@ async fn get(address: SocketAddr, path: &str, credentials: &str) -> (u16, String
         _ => format!("authorization: Basic {}\r\n", STANDARD.encode(credentials)),
     };
     let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n{header}connection: close\r\n\r\n");
-    let (mut stream, mut response) = (TcpStream::connect(address).await.unwrap(), String::new());
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut response = String::new();
     stream.write_all(request.as_bytes()).await.unwrap();
     stream.read_to_string(&mut response).await.unwrap();
     (response[9..12].parse().unwrap(), response)
@@ -115,7 +116,8 @@ fn every_route_has_a_right() {
 
 #[tokio::test]
 async fn every_route_admits_exactly_the_users_with_a_role() {
-    let (open, closed) = (start(Login::Off).await, start(Login::Users(guard())).await);
+    let open = start(Login::Off).await;
+    let closed = start(Login::Users(guard())).await;
     let unjoined = start(Login::NoUsers).await;
     for (path, _) in ROUTES {
         let (served, _) = get(open, path, "").await;
@@ -171,7 +173,8 @@ async fn probes_give_reasons_only_to_users_with_a_role() {
 
 #[tokio::test]
 async fn failures_are_delayed_and_recorded_without_unknown_names() {
-    let (guard, events) = (guard(), Arc::new(Events::default()));
+    let guard = guard();
+    let events = Arc::new(Events::default());
     guard.set_sink(events.clone());
     let address = start(Login::Users(guard.clone())).await;
     assert!(

@@ -51,14 +51,17 @@ impl Journal {
 }
 
 fn write_batches(file: &File, jobs: &Receiver<Job>) -> io::Result<()> {
-    let (mut generation, mut used) = (1_u32, 0);
-    let (mut batch, mut bytes) = (Vec::new(), Vec::new());
+    let mut generation = 1_u32;
+    let mut used = 0;
+    let mut batch = Vec::new();
+    let mut bytes = Vec::new();
     while let Ok(first) = jobs.recv() {
         batch.push(first);
         batch.extend(jobs.try_iter());
         let checkpoint = batch.iter().rposition(|job| job.is_checkpoint);
         if checkpoint.is_some() {
-            (generation, used) = (generation + 1, 0);
+            generation += 1;
+            used = 0;
         }
         frame(generation, &batch[checkpoint.unwrap_or(0)..], &mut bytes);
         let offset = generation as usize % 2 * HALF_BYTES + used;
