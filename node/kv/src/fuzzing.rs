@@ -152,14 +152,6 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
     let key = Slice(b"key");
     let value = Slice(b"val\x00ue");
     let bytes_max = 1 << 20;
-    let compare = |expect, value| {
-        Command::String(StringCommand::CompareAndSet {
-            key,
-            expect,
-            value,
-            lifetime: Lifetime::Keep,
-        })
-    };
     let commands = vec![
         Command::String(StringCommand::Put { key, value }),
         set(b"key", b"value", 0),
@@ -221,6 +213,16 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
         .into_iter()
         .map(|command| command.encode().to_vec())
         .collect()
+}
+
+fn compare(expect: Expect<'static>, value: Option<Slice<'static>>) -> Command<'static> {
+    let key = Slice(b"key");
+    Command::String(StringCommand::CompareAndSet {
+        key,
+        expect,
+        value,
+        lifetime: Lifetime::Keep,
+    })
 }
 
 fn expire() -> Command<'static> {

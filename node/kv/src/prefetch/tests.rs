@@ -137,7 +137,7 @@ fn filled() -> RecordingState {
 }
 
 #[test]
-fn every_command_is_prefetched() {
+fn every_string_command_is_prefetched() {
     let key = A;
     let to = B;
     let value = ONE;
@@ -155,7 +155,6 @@ fn every_command_is_prefetched() {
         Command::String(StringCommand::Put { key, value }),
         set(key, lifetime, false),
         set(key, lifetime, true),
-        Command::Key(KeyCommand::Delete { keys: vec![A, B] }),
         Command::String(StringCommand::Take { key }),
         Command::String(StringCommand::Touch { key, lifetime }),
         Command::String(StringCommand::PutMany {
@@ -175,15 +174,39 @@ fn every_command_is_prefetched() {
             value,
             bytes_max,
         }),
-        Command::Key(KeyCommand::Expire {
-            key,
-            lifetime,
-            condition: ExpireCondition::default(),
-        }),
         swap(Expect::Present),
         swap(Expect::Value(ONE)),
         Command::String(StringCommand::Batch {
             operations: vec![Operation::Put(A, ONE), Operation::Delete(B)],
+        }),
+        Command::String(StringCommand::SetBit {
+            key,
+            offset: 1,
+            bit: true,
+            bytes_max,
+        }),
+        Command::String(StringCommand::Combine {
+            operation: BitOperation::Or,
+            to,
+            keys: vec![A],
+        }),
+    ];
+    for command in commands {
+        filled().compare(1000, &command);
+    }
+}
+
+#[test]
+fn every_key_command_is_prefetched() {
+    let key = A;
+    let to = B;
+    let lifetime = Lifetime::After(5);
+    let commands = [
+        Command::Key(KeyCommand::Delete { keys: vec![A, B] }),
+        Command::Key(KeyCommand::Expire {
+            key,
+            lifetime,
+            condition: ExpireCondition::default(),
         }),
         Command::Key(KeyCommand::Flush),
         Command::Key(KeyCommand::FlushSpan { start: B, end: None }),
@@ -196,17 +219,6 @@ fn every_command_is_prefetched() {
             key,
             to,
             replace: true,
-        }),
-        Command::String(StringCommand::SetBit {
-            key,
-            offset: 1,
-            bit: true,
-            bytes_max,
-        }),
-        Command::String(StringCommand::Combine {
-            operation: BitOperation::Or,
-            to,
-            keys: vec![A],
         }),
     ];
     for command in commands {

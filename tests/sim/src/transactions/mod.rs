@@ -60,15 +60,17 @@ const SHARE: u64 = 600;
 /// The number of ranges in a run that must have transactions, if its seed would give it only one.
 const RANGES: u64 = 3;
 
+/// Returns the recurrence of a fault, given its gap and its length in milliseconds.
+fn every(gap: u64, length: u64) -> Option<Recurrence> {
+    let gap = gap * MS;
+    let length = length * MS;
+    Some(Recurrence { gap, length })
+}
+
 impl Options {
     /// Reduces a run with a seeded bug of transactions to a small cluster and the faults that expose the bug,
     /// because any other fault only makes fewer transactions commit.
     pub(super) fn provoke_transactions(&mut self, seed: u64, bug: Bug) {
-        let every = |gap, length| {
-            let gap = gap * MS;
-            let length = length * MS;
-            Some(Recurrence { gap, length })
-        };
         *self = Options::calm(seed);
         self.nodes = 3;
         self.founders = 3;
@@ -82,6 +84,14 @@ impl Options {
         self.disk.kind = DiskKind::NodeFile;
         self.safety = 300 * MS + self.election_max();
         let mut workload = Workload::contended(&keys::all(self).collect::<Vec<_>>());
+        self.provoke_commits(bug, &mut workload);
+        self.provoke_programs(bug, &mut workload);
+        self.provoke_retries(bug, &mut workload);
+        self.transactions = Some(workload);
+    }
+
+    /// Sets the faults and the load that expose `bug`, if it breaks the atomicity of a commit.
+    fn provoke_commits(&mut self, bug: Bug, workload: &mut Workload) {
         match bug {
             Bug::AbortIgnoresRecord | Bug::RecordOmitsBranches => {
                 self.crashes = every(300, 100);
@@ -97,6 +107,13 @@ impl Options {
                 workload.banking = 1000;
                 self.safety = SECOND;
             }
+            _ => {}
+        }
+    }
+
+    /// Sets the faults and the load that expose `bug`, if it concerns programs or collections.
+    fn provoke_programs(&mut self, bug: Bug, workload: &mut Workload) {
+        match bug {
             Bug::InstallIgnoresVersions | Bug::ReapDropsShadows | Bug::SweepTakesStagedRows => {
                 workload.queueing = 900
             }
@@ -133,6 +150,13 @@ impl Options {
                 self.network.late = 100;
                 self.safety = 2 * SECOND;
             }
+            _ => {}
+        }
+    }
+
+    /// Sets the faults and the load that expose `bug`, if it concerns retried or withdrawn writes.
+    fn provoke_retries(&mut self, bug: Bug, workload: &mut Workload) {
+        match bug {
             Bug::WritesStayOnCutLinks => {
                 workload.links = LinkFaults::OneSilentCut;
                 workload.marked = 1000;
@@ -163,7 +187,6 @@ impl Options {
             }
             _ => {}
         }
-        self.transactions = Some(workload);
     }
 
     /// Decides whether the run has transactions, unless `is_wanted` does, and draws their workload. They need
