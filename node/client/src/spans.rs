@@ -306,7 +306,7 @@ fn changed(pinned: Option<Record>, event: &KeyEvent, version: u64) -> Option<Rec
             is_new,
             members,
         } => {
-            let piece = if is_new {
+            let piece = if *is_new {
                 Piece::default()
             } else {
                 pinned.filter(is_large)?.collection?

@@ -163,8 +163,10 @@ async fn status_and_metrics_are_json() {
 
 #[test]
 fn all_invalid_options_are_reported_at_once() {
-    let mut options = Options::default();
-    options.workers = 0;
+    let mut options = Options {
+        workers: 0,
+        ..Options::default()
+    };
     options.raft.heartbeat_interval = Duration::MAX;
     let builder = Builder::new(NodeId(0), MemDisk::default(), MemNetwork::new(), |_| {
         Diary::default()

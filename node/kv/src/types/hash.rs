@@ -155,7 +155,7 @@ impl Operate for HashOperation<'_> {
             Self::RandomField => Tree::optional(context.sample(&hash, 1)?.pop().map(|(field, _)| field)),
             Self::RandomFields { count, with_values } => {
                 let pairs = context.sample(&hash, *count)?.into_iter().map(trees);
-                if with_values {
+                if *with_values {
                     Tree::Pairs(pairs.collect())
                 } else {
                     Tree::Array(pairs.map(|(field, _)| field).collect())
