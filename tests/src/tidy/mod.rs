@@ -9,6 +9,7 @@ mod matrix;
 mod proofs;
 mod scan;
 mod sources;
+mod tuples;
 
 use std::path::{Path, PathBuf};
 

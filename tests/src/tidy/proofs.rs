@@ -62,6 +62,31 @@ fn stubs_ignored_tests_and_bare_sleeps_are_refused() {
 }
 
 #[test]
+fn a_tuple_that_is_assigned_to_a_tuple_is_refused() {
+    let check = |body: &str| complaints(&format!("//! d\nfn f() {{ {body} }}\n"));
+    for packed in [
+        "(self.a, b[0]) = (g(1, 2), \"x\");",
+        "let (a, mut b) =\n(\n1,\n2,\n);",
+        "let (a, b): (u8, u8) = (1, 2);",
+        "let (Some(a), Some(b)) = (x, y) else { return };",
+        "match x { 0 => (a, b) = (b, a), _ => {} }",
+    ] {
+        assert!(check(packed).contains("x.rs:2: a tuple is assigned"), "{packed}");
+    }
+    for plain in [
+        "let (a, b) = g(1, 2);",
+        "let (a, b) = (x, y).min(z);",
+        "let pair: (u8, u8) = (1, 2);",
+        "*slot(a, b) = (1, 2);",
+        "if let (Some(a), Some(b)) = (x, y) {}",
+        "match x { (a, b) => (b, a) }",
+        "(a, b) == (x, y)",
+    ] {
+        assert_eq!(check(plain), "", "{plain}");
+    }
+}
+
+#[test]
 fn places_are_refused() {
     let path = format!("see {}", concat!("/wo", "rk/main"));
     assert_eq!(sources::check_words_of_places("a.md", &path).len(), 1);

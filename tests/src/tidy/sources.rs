@@ -1,7 +1,8 @@
-//! The rules for one source file: it opens with docs, and has no long function, no stub and no unexplained
-//! sleep.
+//! The rules for one source file: it opens with docs, and has no long function, no stub, no unexplained
+//! sleep and no tuple that is assigned to a tuple.
 
 use super::scan::{code_only, functions};
+use super::tuples;
 
 /// The maximum length of a function body, in lines that hold code.
 const FUNCTION_LINES_MAX: usize = 70;
@@ -35,6 +36,7 @@ pub(super) fn check(name: &str, text: &str) -> Vec<String> {
         ));
     }
     complaints.extend(check_stubs(name, text, &code));
+    complaints.extend(tuples::check(name, &code));
     complaints
 }
 
