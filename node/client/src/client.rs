@@ -164,9 +164,10 @@ impl Client {
         dialer.returns = returns;
         let link = dialer.dial().await?;
         let shared = Arc::new(Shared::new());
-        let mut state = shared.state();
+        // Do not wait for the task to report this. The connection may be lost before this caller runs again.
+        shared.up(link.version);
         let task = tokio::spawn(keep(shared.clone(), dialer, link));
-        let client = Client {
+        Ok(Client {
             shared,
             timeout: options.timeout.min(TIMEOUT_MAX),
             database: 0,
@@ -175,10 +176,7 @@ impl Client {
             session: Arc::default(),
             witness: None,
             _task: Arc::new(Task(task.abort_handle())),
-        };
-        let up = state.wait_for(|state| *state == State::Up).await;
-        up.expect("the sender lives as long as the client");
-        Ok(client)
+        })
     }
 
     /// Returns a client that shares this connection but has a different request timeout, capped at three

@@ -281,7 +281,7 @@ impl Shared {
         }
     }
 
-    fn up(&self, version: Version) {
+    pub(crate) fn up(&self, version: Version) {
         let mut queue = self.lock();
         queue.up = true;
         queue.version = version;
@@ -303,14 +303,15 @@ impl Shared {
     }
 }
 
-/// Serves the connection, and reconnects whenever it is lost. Runs until the task is aborted.
+/// Serves `link`, which the caller has reported with `Shared::up`, and reconnects whenever the connection is lost.
+/// Runs until the task is aborted.
 pub(crate) async fn keep(shared: Arc<Shared>, dialer: Dialer, mut link: Link) {
     loop {
-        shared.up(link.version);
         let why = serve(&shared, &dialer, link).await;
         tracing::debug!(%why, "connection lost");
         shared.down(why);
         link = redial(&shared, &dialer).await;
+        shared.up(link.version);
     }
 }
 

@@ -86,6 +86,8 @@ struct FakeNode {
     old_from: Option<usize>,
     /// The payloads of all requests, in order of arrival.
     payloads: Arc<Mutex<Vec<Vec<u8>>>>,
+    /// Whether the node closes each stream together with its first response.
+    answers_once: bool,
 }
 
 impl FakeNode {
@@ -128,6 +130,9 @@ impl FakeNode {
             };
             if send.write_all(&out).await.is_err() {
                 return;
+            }
+            if self.answers_once {
+                let _ = send.finish();
             }
         }
     }
@@ -733,4 +738,19 @@ async fn a_batch_whose_retry_is_rejected_has_an_unknown_outcome() {
         client.batch(&writes).await,
         Err(Error::BadRequest("too many ranges".to_owned()))
     );
+}
+
+#[tokio::test]
+async fn connect_returns_although_the_node_closes_the_stream_at_once() {
+    let authority = Authority::new();
+    let node = FakeNode {
+        answers_once: true,
+        ..FakeNode::default()
+    };
+    let (address, _endpoint) = node.start(&authority);
+    let options = ClientOptions::new(vec![address.to_string()], authority.tls());
+    let connecting = tokio::time::timeout(Duration::from_secs(20), Client::connect(options));
+    let client = connecting.await.expect("connect returns").expect("a client");
+    let client = client.with_timeout(Duration::from_millis(100));
+    assert!(client.get(b"key").await.is_err());
 }
