@@ -73,11 +73,13 @@ pub use snapshot::incoming::Staging;
 pub use snapshot::outgoing::{Aborted, NoSnapshot, Snapshot};
 pub use snapshot::pin::Pin;
 pub use state::assignment::{divide, worker_of};
+pub use state::memtable::forks::ForkWrites;
 pub use state::memtable::relocation::ReleasedRows;
 pub use state::stagings::Rows;
 pub use store::{Closed, Opened, Stats, Store};
 #[cfg(any(test, feature = "testing"))]
 pub use testing::SimDisk;
+pub use worker::fork::Fork;
 pub use worker::raft_storage::WorkerStorage;
 pub use worker::scan::{Visit, VisitHeads};
 #[allow(deprecated)]

@@ -40,6 +40,10 @@ pub enum RunBug {
     LazyCheckpointSettlesSplits,
     /// The sweep punches pages that redb has reused since the sweep found them free.
     PunchesReusedPages,
+    /// A fork lacks the rows of the frozen memtable.
+    ForkSkipsFrozen,
+    /// Scans keep skipping a gap into which a fork has written.
+    JoinKeepsGaps,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

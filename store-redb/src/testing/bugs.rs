@@ -198,6 +198,8 @@ impl AnyBug {
                 | RunBug::ConversionSkipsRows
                 | RunBug::LosesParallelMerges
                 | RunBug::ReleaseDropsWrites
+                | RunBug::ForkSkipsFrozen
+                | RunBug::JoinKeepsGaps
                 | RunBug::KeyOrderSkipsTombstones,
             ) => &["[state]"],
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],

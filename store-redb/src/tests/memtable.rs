@@ -1,6 +1,7 @@
 //! Tests the map that holds one slot of a memtable, by comparing it with a `BTreeMap` (invariant S14).
 
 use crate::state::memtable::Pairs;
+use crate::state::memtable::layer::Layer;
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -52,14 +53,14 @@ fn contains((start, end): &Bounds, key: &Vec<u8>) -> bool {
 }
 
 #[derive(Default)]
-struct PairsWithModel {
-    pairs: Pairs,
+struct LayerWithModel {
+    layer: Layer,
     model: BTreeMap<Vec<u8>, Option<Bytes>>,
     /// The key of every write so far, including the discarded ones.
     written: Vec<Vec<u8>>,
 }
 
-impl PairsWithModel {
+impl LayerWithModel {
     fn apply(&mut self, action: Action) {
         match action {
             Action::Series { prefix, step, count } => {
@@ -70,12 +71,12 @@ impl PairsWithModel {
             Action::Put(key) => self.put(key),
             Action::Delete(key) => self.write(key, None),
             Action::Discard(bounds) => {
-                self.pairs.discard(&bounds.0, bounds.1.as_deref());
+                self.layer.discard(&bounds.0, bounds.1.as_deref());
                 self.model.retain(|key, _| !contains(&bounds, key));
             }
             Action::Scan(bounds) => self.check_scan(&bounds),
         }
-        assert_eq!(self.pairs.is_empty(), self.model.is_empty());
+        assert_eq!(self.layer.is_empty(), self.model.is_empty());
     }
 
     fn put(&mut self, key: Vec<u8>) {
@@ -85,7 +86,7 @@ impl PairsWithModel {
     fn write(&mut self, key: Vec<u8>, value: Option<Bytes>) {
         self.written.push(key.clone());
         assert_eq!(
-            self.pairs.insert(&key, value.clone()),
+            self.layer.insert(&key, value.clone()),
             self.model.insert(key, value)
         );
         // Look up an older key after every write, to cover each stage of the hash index's growth.
@@ -93,13 +94,13 @@ impl PairsWithModel {
     }
 
     fn check_lookup(&self, key: &[u8]) {
-        assert_eq!(self.pairs.get(key), self.model.get(key));
+        assert_eq!(self.layer.get(key), self.model.get(key));
     }
 
     fn check_scan(&self, bounds: &Bounds) {
         let expected = self.model.iter().filter(|(key, _)| contains(bounds, key));
         let expected = expected.map(|(key, value)| (&key[..], value));
-        let found = || self.pairs.range(&bounds.0, bounds.1.as_deref());
+        let found = || self.layer.range(&bounds.0, bounds.1.as_deref());
         assert!(found().eq(expected.clone()), "forward over {bounds:?}");
         assert!(found().rev().eq(expected.rev()), "backward over {bounds:?}");
     }
@@ -112,23 +113,69 @@ impl PairsWithModel {
 
 proptest! {
     #[test]
-    fn a_slot_behaves_like_an_ordered_map(actions in vec(action(), 1..60)) {
-        let mut both = PairsWithModel::default();
+    fn a_layer_behaves_like_an_ordered_map(actions in vec(action(), 1..60)) {
+        let mut both = LayerWithModel::default();
         actions.into_iter().for_each(|action| both.apply(action));
         both.check_all();
+    }
+
+    /// Each round writes directly or through a fork, keeps the layers shared or not, and may discard some keys.
+    #[test]
+    fn a_stack_of_layers_behaves_like_an_ordered_map(
+        rounds in vec((vec(key(), 0..8), any::<[bool; 3]>(), bounds()), 1..12),
+    ) {
+        let mut pairs = Pairs::default();
+        let mut model = BTreeMap::new();
+        let mut forks = Vec::new();
+        for (round, (keys, [is_forked, stays_shared, discards], bounds)) in rounds.into_iter().enumerate() {
+            let mut fork = is_forked.then(|| pairs.fork());
+            for key in keys {
+                let value = (round % 3 != 2).then(|| Bytes::from(round.to_string()));
+                fork.as_mut().unwrap_or(&mut pairs).insert(&key, value.clone());
+                model.insert(key, value);
+            }
+            if let Some(fork) = fork {
+                pairs.push(fork.into_top());
+            }
+            if stays_shared {
+                forks.push((pairs.fork(), model.clone()));
+            }
+            if discards {
+                pairs.discard(&bounds.0, bounds.1.as_deref());
+                model.retain(|key, _| !contains(&bounds, key));
+            }
+        }
+        forks.push((pairs, model));
+        for (pairs, model) in &forks {
+            assert!(pairs.iter().eq(model.iter().map(|(key, value)| (&key[..], value))));
+            assert!(model.iter().all(|(key, value)| pairs.get(key) == Some(value)));
+            assert_eq!(pairs.is_empty(), model.is_empty());
+        }
     }
 }
 
 #[test]
+fn small_forks_leave_one_layer() {
+    let mut pairs = Pairs::default();
+    for byte in 0..100 {
+        let mut fork = pairs.fork();
+        fork.insert(&[byte], None);
+        pairs.insert(&[byte, 0], None);
+        pairs.push(fork.into_top());
+    }
+    assert_eq!((pairs.layers().count(), pairs.iter().count()), (1, 200));
+}
+
+#[test]
 fn keys_survive_many_splits_of_shards() {
-    let mut both = PairsWithModel::default();
+    let mut both = LayerWithModel::default();
     (0..60_000_u32).for_each(|at| both.put(at.to_le_bytes().into()));
     both.check_all();
 }
 
 #[test]
 fn keys_may_be_longer_than_a_chunk() {
-    let mut both = PairsWithModel::default();
+    let mut both = LayerWithModel::default();
     (0..130).for_each(|byte| both.put(vec![byte; 70_000]));
     both.check_all();
 }

@@ -10,6 +10,7 @@ mod directory;
 mod faults;
 mod files;
 mod flips;
+mod forks;
 mod format;
 mod halts;
 mod hangs;

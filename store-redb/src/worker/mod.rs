@@ -5,8 +5,10 @@
 //!
 //! * `raft_storage.rs` has `WorkerStorage`, through which the worker writes to the log.
 //! * `state.rs` has `WorkerState`, through which the state machine reads and writes rows.
+//! * `fork.rs` has `Fork`, through which another thread does that for one entry.
 //! * `scan.rs` merges the memtables with the stored runs for a range scan.
 
+pub(crate) mod fork;
 pub(crate) mod raft_storage;
 pub(crate) mod scan;
 pub(crate) mod state;

@@ -11,7 +11,7 @@ use crate::limits::{LITTER_ROWS, LOAD_BYTES_MIN};
 use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, ReadError};
 use crate::state::loads::Load;
 use crate::state::memtable::gaps::RemovedKeys;
-use crate::state::memtable::{WorkerMemtables, Write};
+use crate::state::memtable::{Pairs, WorkerMemtables, Write};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
@@ -30,7 +30,7 @@ pub(crate) struct Scan<'s, 'v> {
     pub(crate) passed_bytes: u64,
 }
 
-/// An iterator over the writes in one memtable that the scan has not reached yet.
+/// An iterator over the writes in one layer of a memtable that the scan has not reached yet.
 struct Writes<'m, I> {
     next: Option<Write<'m>>,
     rest: I,
@@ -101,7 +101,7 @@ impl Scan<'_, '_> {
         })
     }
 
-    /// Returns the writes of the active and of the frozen memtable, in that order.
+    /// Returns the writes of each layer of the active and the frozen memtable, newest first.
     fn writes<'m>(
         &self,
         memory: &'m WorkerMemtables,
@@ -111,8 +111,9 @@ impl Scan<'_, '_> {
             std::iter::once(&memory.active).chain(memory.frozen.as_ref().map(|frozen| &frozen.table));
         let writes = tables
             .filter_map(|table| table.slots.get(&piece.slot))
-            .map(|pairs| {
-                let mut rest = pairs.range(&piece.span.start, piece.span.end.as_deref());
+            .flat_map(Pairs::layers)
+            .map(|layer| {
+                let mut rest = layer.range(&piece.span.start, piece.span.end.as_deref());
                 Writes {
                     next: self.direction.next(&mut rest),
                     rest,
@@ -135,7 +136,7 @@ impl Scan<'_, '_> {
         let mut has_row = cursor.advance(runs)?;
         loop {
             let stored = has_row.then(|| &cursor.key()[SLOT_BYTES..]);
-            // If both memtables have the key, `min_by` returns the first, which is the newer write.
+            // If several layers have the key, `min_by` returns the first, which is the newest write.
             let written = tables
                 .iter()
                 .filter_map(|table| table.next)

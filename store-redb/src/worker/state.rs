@@ -11,20 +11,20 @@ use crate::database::tables::Head;
 use crate::engine::Engine;
 use crate::format::slot::Slot;
 use crate::format::span::Span;
-use crate::limits::READS_AHEAD_MAX;
-use crate::limits::SHARED_VALUE_COPY_BYTES_MAX;
+use crate::limits::{LOAD_THREADS, READS_AHEAD_MAX, SHARED_VALUE_COPY_BYTES_MAX};
 use crate::locks::lock;
 use crate::log::index::lifecycle::SplitOutcome;
 use crate::runs::{Access, Depth, Direction, KeyRange, ReadError};
 use crate::snapshot::pin::Pin;
 use crate::state::loads::Load;
+use crate::state::memtable::forks::ForkWrites;
 use crate::state::memtable::relocation::ReleasedRows;
-use crate::state::memtable::{MemtableLookup, WorkerMemtables};
+use crate::state::memtable::{MemtableLookup, Size, WorkerMemtables};
 use crate::state::pins::PinnedRows;
 use bytes::Bytes;
 use multiraft::{CutId, EntryId, GroupId, LoadId, ReplicaId};
 use std::fmt;
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 const WAITS: &str = "a read that may wait never misses";
 
@@ -50,6 +50,8 @@ pub struct WorkerState {
     engine: Arc<Engine>,
     worker: usize,
     copies_shared_values: bool,
+    /// The memtables that replace those of the worker, if this is the state of a fork.
+    forked: Option<Box<Mutex<WorkerMemtables>>>,
 }
 
 impl WorkerState {
@@ -58,7 +60,53 @@ impl WorkerState {
             engine,
             worker,
             copies_shared_values: true,
+            forked: None,
         }
+    }
+
+    /// Returns the state of a new fork of `group`.
+    pub(super) fn fork(&mut self, group: GroupId) -> WorkerState {
+        let memory = self.worker_memory().fork(group);
+        WorkerState {
+            engine: Arc::clone(&self.engine),
+            forked: Some(Box::new(Mutex::new(memory))),
+            ..*self
+        }
+    }
+
+    /// Returns the engine and the memtables of a fork.
+    pub(super) fn into_forked(self) -> (Arc<Engine>, WorkerMemtables) {
+        let forked = self.forked.expect("the state belongs to a fork");
+        (self.engine, std::mem::take(&mut lock(&forked)))
+    }
+
+    /// Locks the memtables that hold this state's rows.
+    fn memory(&self) -> MutexGuard<'_, WorkerMemtables> {
+        match &self.forked {
+            Some(forked) => lock(forked),
+            None => self.engine.memory(self.worker),
+        }
+    }
+
+    /// Locks the worker's memtables, for an operation that a fork cannot perform.
+    fn worker_memory(&self) -> MutexGuard<'_, WorkerMemtables> {
+        assert!(self.forked.is_none(), "a fork can only read and write rows");
+        self.engine.memory(self.worker)
+    }
+
+    /// Adds a write to the size of the store's memtables. The writes of a fork are added when they are joined.
+    fn count_growth(&self, grown: Size) {
+        if self.forked.is_none() {
+            self.engine.memtable_grew(grown);
+        }
+    }
+
+    fn request_load(&self, load: Load) -> LoadId {
+        // Loads run in order, so thousands of a fork's loads would delay every cold read of the node.
+        while self.forked.is_some() && lock(&self.engine.loads).waiting() >= LOAD_THREADS {
+            self.engine.load_once();
+        }
+        self.engine.request_load(self.worker, load)
     }
 
     /// Returns a state that never copies a value, for a caller that stores no slices of larger buffers.
@@ -126,7 +174,7 @@ impl WorkerState {
     }
 
     fn read(&self, group: GroupId, key: &[u8], depth: Depth, access: Access) -> Result<Option<Head>, LoadId> {
-        let memory = self.engine.memory(self.worker);
+        let memory = self.memory();
         let Some(slot) = memory.places.get(&group).and_then(|places| places.slot_of(key)) else {
             return Ok(None);
         };
@@ -153,7 +201,7 @@ impl WorkerState {
         found.map_err(|error| match error {
             ReadError::Miss => {
                 let key = key.into_vec();
-                self.engine.request_load(self.worker, Load::Key { key, depth })
+                self.request_load(Load::Key { key, depth })
             }
             ReadError::Broken(broken) => self.engine.broken("read the state", broken),
         })
@@ -168,11 +216,8 @@ impl WorkerState {
     ///
     /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn put(&mut self, group: GroupId, key: &[u8], value: Bytes) {
-        let written = self
-            .engine
-            .memory(self.worker)
-            .write(group, key, Some(self.unshared(value)));
-        self.engine.memtable_grew(written.grown);
+        let written = self.memory().write(group, key, Some(self.unshared(value)));
+        self.count_growth(written.grown);
     }
 
     /// Sets a key like [`put`](Self::put), and returns its previous value. One search serves both.
@@ -195,9 +240,9 @@ impl WorkerState {
     }
 
     fn exchange(&mut self, group: GroupId, key: &[u8], value: Bytes, depth: Depth) -> Option<Head> {
-        let mut memory = self.engine.memory(self.worker);
+        let mut memory = self.memory();
         let written = memory.write(group, key, Some(self.unshared(value)));
-        self.engine.memtable_grew(written.grown);
+        self.count_growth(written.grown);
         let before = match written.before {
             MemtableLookup::Unknown => memory.find_frozen(written.slot, key),
             known => known,
@@ -212,8 +257,8 @@ impl WorkerState {
     ///
     /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn delete(&mut self, group: GroupId, key: &[u8]) {
-        let written = self.engine.memory(self.worker).write(group, key, None);
-        self.engine.memtable_grew(written.grown);
+        let written = self.memory().write(group, key, None);
+        self.count_growth(written.grown);
     }
 
     /// Visits the keys in `[start, end)` in byte order, until the visitor breaks. An `end` of `None` is
@@ -313,7 +358,7 @@ impl WorkerState {
         let Some(span) = Span::between(Bytes::copy_from_slice(start), end) else {
             return Ok(());
         };
-        let mut memory = self.engine.memory(self.worker);
+        let mut memory = self.memory();
         let mut pieces = memory
             .places
             .get(&group)
@@ -330,10 +375,7 @@ impl WorkerState {
         };
         while let Some(piece) = direction.next(&mut pieces) {
             let flow = scan.piece(&mut memory, &piece);
-            if flow
-                .map_err(|load| self.engine.request_load(self.worker, load))?
-                .is_break()
-            {
+            if flow.map_err(|load| self.request_load(load))?.is_break() {
                 break;
             }
         }
@@ -346,7 +388,7 @@ impl WorkerState {
     /// and shares everything else. The number of pins and their lifetime are not limited.
     pub fn pin(&self, group: GroupId, span: KeySpan<'_>) -> Pin {
         let span = Span::between(Bytes::copy_from_slice(span.0), span.1.map(Bytes::copy_from_slice));
-        let rows = PinnedRows::capture(&self.engine.memory(self.worker), group, span.as_ref());
+        let rows = PinnedRows::capture(&self.memory(), group, span.as_ref());
         Pin::new(&self.engine, group, rows)
     }
 
@@ -354,7 +396,7 @@ impl WorkerState {
     /// short scans.
     #[cfg(test)]
     pub(crate) fn walked_over(&self) -> u64 {
-        self.engine.memory(self.worker).gaps.walked_over
+        self.memory().gaps.walked_over
     }
 
     /// Loads about `bytes` of the group's rows from `start` into the cache, on another thread. Call it when
@@ -363,23 +405,31 @@ impl WorkerState {
         let Some(span) = Span::between(Bytes::copy_from_slice(start), None) else {
             return;
         };
-        let places = self.engine.memory(self.worker).places.get(&group).cloned();
+        let places = self.memory().places.get(&group).cloned();
         let pieces = places.map(|places| places.within(&span)).unwrap_or_default();
         let has_room = lock(&self.engine.loads).waiting() < READS_AHEAD_MAX;
         if let Some(piece) = pieces.first().filter(|_| has_room) {
             let range = KeyRange::of(piece);
             let direction = Direction::Forward;
             let depth = Depth::Whole;
-            self.engine.request_load(
-                self.worker,
-                Load::Scan {
-                    range,
-                    direction,
-                    depth,
-                    bytes: bytes as u64,
-                },
-            );
+            self.request_load(Load::Scan {
+                range,
+                direction,
+                depth,
+                bytes: bytes as u64,
+            });
         }
+    }
+
+    /// Adds the writes of a [`Fork`](crate::Fork) to its group, as if they had been made here and now. Only a small
+    /// number of rows is copied. The group must not have been written since the fork was created.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker, or if its key ranges or its snapshot have changed.
+    pub fn join(&mut self, writes: ForkWrites) {
+        let grown = self.worker_memory().join(writes);
+        self.engine.memtable_grew(grown);
     }
 
     /// Records that the state includes all entries of `group` up to and including `applied`.
@@ -392,7 +442,7 @@ impl WorkerState {
     /// Panics if the group does not exist on this worker, or if `applied` is lower than a position that was
     /// marked since the last freeze.
     pub fn mark_applied(&mut self, group: GroupId, applied: EntryId) {
-        self.engine.memory(self.worker).mark_applied(group, applied);
+        self.worker_memory().mark_applied(group, applied);
     }
 
     /// Transfers the keys in `spans` from `parent` to `child`. Call it while applying the parent's split
@@ -417,7 +467,7 @@ impl WorkerState {
         let spans = spans_of(spans);
         let (group, replica) = child;
         let outcome = lock(&self.engine.log.index).outcome_of(group, replica);
-        let mut memory = self.engine.memory(self.worker);
+        let mut memory = self.worker_memory();
         if outcome == SplitOutcome::Born {
             let places = memory.places(parent).child(&spans, self.engine.new_slot());
             memory.drop_group(group);
@@ -458,7 +508,7 @@ impl WorkerState {
     pub fn renew(&mut self, group: GroupId, spans: &[KeySpan<'_>]) {
         let spans = spans_of(spans);
         let slot = self.engine.new_slot();
-        let mut memory = self.engine.memory(self.worker);
+        let mut memory = self.worker_memory();
         let places = memory.places(group).renewed(&spans, slot);
         memory.place(group, Arc::new(places));
     }
@@ -477,7 +527,7 @@ impl WorkerState {
     }
 
     fn part_with(&mut self, parent: GroupId, spans: &[Span]) {
-        let mut memory = self.engine.memory(self.worker);
+        let mut memory = self.worker_memory();
         let places = memory.places(parent).without(spans);
         memory.place(parent, Arc::new(places));
     }
@@ -502,7 +552,7 @@ impl WorkerState {
                 .expect("an installed group is in the log index");
             Arc::clone(&log.places)
         };
-        let mut memory = self.engine.memory(self.worker);
+        let mut memory = self.worker_memory();
         memory.drop_group(group);
         memory.places.insert(group, places);
     }
@@ -510,7 +560,7 @@ impl WorkerState {
     /// Discards the group's state, which cannot be read afterwards. Call it when the replica has been removed
     /// from this node.
     pub fn forget(&mut self, group: GroupId) {
-        self.engine.memory(self.worker).drop_group(group);
+        self.worker_memory().drop_group(group);
     }
 
     /// Removes the group from this worker, and returns its writes since the last checkpoint. Call it from
@@ -521,9 +571,10 @@ impl WorkerState {
     /// # Panics
     ///
     /// Panics if the group does not exist on this worker, if the worker has a frozen memtable, or if the
-    /// group's key ranges have changed since the last freeze. `RaftStorage::may_relocate` rules that out.
+    /// group has changed its key ranges or joined a fork since the last freeze. `RaftStorage::may_relocate`
+    /// rules that out.
     pub fn release(&mut self, group: GroupId) -> ReleasedRows {
-        let (rows, size) = self.engine.memory(self.worker).release(group);
+        let (rows, size) = self.worker_memory().release(group);
         self.engine.memtable_shrank(size);
         rows
     }
@@ -535,7 +586,7 @@ impl WorkerState {
     ///
     /// Panics if the group exists on this worker.
     pub fn adopt(&mut self, rows: ReleasedRows) {
-        let grown = self.engine.memory(self.worker).adopt(rows);
+        let grown = self.worker_memory().adopt(rows);
         self.engine.memtable_grew(grown);
     }
 
@@ -546,7 +597,7 @@ impl WorkerState {
     ///
     /// Panics if the memtable of the previous cut has not been stored yet.
     pub fn freeze(&mut self, cut: CutId) {
-        let mut memory = self.engine.memory(self.worker);
+        let mut memory = self.worker_memory();
         memory.freeze(cut);
         let frozen = memory.frozen.as_ref().map(|frozen| frozen.table.size);
         self.engine.memtable_froze(frozen.unwrap_or_default());

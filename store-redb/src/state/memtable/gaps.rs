@@ -7,6 +7,7 @@
 //! Gaps are internal to the store and do not change the result of a scan, so replicas of all versions purge
 //! the same keys.
 
+use super::layer::Layer;
 use super::{Key, Memtable};
 use crate::format::slot::Slot;
 use crate::format::span::{Piece, Span};
@@ -149,6 +150,16 @@ impl Gaps {
         }
         let end = gaps.remove(&next).unwrap_or(next);
         gaps.insert(start, end);
+    }
+
+    /// Removes the gaps of `slot` in which `layer` has a value.
+    pub(super) fn forget_filled(&mut self, slot: Slot, layer: &Layer) {
+        let Some(gaps) = self.slots.get_mut(&slot) else {
+            return;
+        };
+        gaps.retain(|start, end| layer.range(start, Some(end)).all(|(_, value)| value.is_none()));
+        self.stored
+            .retain(|(of, start), _| *of != slot || gaps.contains_key(start));
     }
 
     /// Removes all gaps of `slot`.

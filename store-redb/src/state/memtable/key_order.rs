@@ -137,6 +137,10 @@ impl KeyOrder {
             .collect()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.leaves.values().map(|leaf| leaf.entries.len()).sum()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.leaves.values().all(|leaf| leaf.entries.is_empty())
     }

@@ -5,20 +5,24 @@
 //! the active memtable, the frozen memtable and the runs, in that order. This module does not depend on the
 //! log.
 //!
-//! * `pairs.rs` holds the writes to one slot, using `arena.rs`, `hash_index.rs` and `key_order.rs`.
+//! * `pairs.rs` holds the writes to one slot in layers. `layer.rs` uses `arena.rs`, `hash_index.rs` and `key_order.rs`.
+//! * `forks.rs` shares a group's writes with another thread.
 //! * `gaps.rs` remembers ranges in which every key was deleted, so that scans can skip them.
 //! * `relocation.rs` moves a group's writes to another worker.
 //! * `totals.rs` holds the memtables of all workers and their total size.
 
 mod arena;
+pub(crate) mod forks;
 pub(crate) mod gaps;
 mod hash_index;
 mod key_order;
+pub(crate) mod layer;
 mod pairs;
 pub(crate) mod relocation;
 pub(crate) mod totals;
 
-pub(crate) use pairs::{Pairs, Write};
+pub(crate) use layer::Write;
+pub(crate) use pairs::Pairs;
 
 use crate::format::slot::Slot;
 use crate::format::span::{Piece, Places};
@@ -83,6 +87,8 @@ pub(crate) struct Memtable {
     pub(crate) moved: BTreeMap<GroupId, Arc<Places>>,
     /// The groups that were removed or replaced. Their progress and mappings in older memtables are obsolete.
     dropped: BTreeSet<GroupId>,
+    /// The groups that have joined a fork, and may therefore have very many rows here.
+    joined: BTreeSet<GroupId>,
     /// The size of all writes to this memtable, including those of groups that were dropped later.
     pub(crate) size: Size,
 }
@@ -165,9 +171,7 @@ impl WorkerMemtables {
             }
             None => self.gaps.widen(slot, key),
         }
-        let progress = self.active.groups.entry(group).or_default();
-        progress.is_unmarked = true;
-        progress.is_written = true;
+        self.active.note_write(group);
         let mut grown = Size {
             entries: 1,
             bytes: cost(key, value.as_ref()),
@@ -181,7 +185,9 @@ impl WorkerMemtables {
             grown.bytes = grown.bytes.saturating_sub(cost(key, old.as_ref()));
             MemtableLookup::Written(old)
         } else {
-            MemtableLookup::Unknown
+            // A value in a sealed layer stays allocated, so the write counts in full.
+            let sealed = pairs.get_sealed(key).cloned();
+            sealed.map_or(MemtableLookup::Unknown, MemtableLookup::Written)
         };
         self.active.size += grown;
         WriteOutcome { slot, grown, before }
@@ -265,6 +271,12 @@ impl Memtable {
     pub(crate) fn writes_in(&self, piece: &Piece) -> impl Iterator<Item = Write<'_>> {
         let pairs = self.slots.get(&piece.slot).into_iter();
         pairs.flat_map(|pairs| pairs.range(&piece.span.start, piece.span.end.as_deref()))
+    }
+
+    fn note_write(&mut self, group: GroupId) {
+        let progress = self.groups.entry(group).or_default();
+        progress.is_unmarked = true;
+        progress.is_written = true;
     }
 
     fn find(&self, slot: Slot, key: &[u8]) -> MemtableLookup {

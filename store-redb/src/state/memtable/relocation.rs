@@ -28,9 +28,11 @@ impl fmt::Debug for ReleasedRows {
 impl WorkerMemtables {
     /// Returns `true` if the runs and the group's own keys in the active memtable hold all that `group` has
     /// written. Keys that it has given up since the last freeze would stay behind, and would be stored
-    /// without its group row.
+    /// without its group row. The rows of a fork must be stored too, because moving them would hold both workers.
     pub(crate) fn may_release(&self, group: GroupId) -> bool {
-        self.frozen.is_none() && !self.active.moved.contains_key(&group)
+        self.frozen.is_none()
+            && !self.active.moved.contains_key(&group)
+            && !self.active.joined.contains(&group)
     }
 
     /// Removes `group` with its writes. Also returns the amount by which the active memtable shrank. The

@@ -1,0 +1,75 @@
+//! Holds one layer of the writes to a slot, as an arena of rows with a hash index and a key order.
+//!
+//! A lookup or an overwrite uses only the hash index. The first write to a key also inserts its row into the key
+//! order, which all iteration follows.
+
+use super::arena::Arena;
+use super::hash_index::HashIndex;
+use super::key_order::KeyOrder;
+use crate::seeded::{self, RunBug};
+use bytes::Bytes;
+
+/// A key in a memtable with its value. A value of `None` is a tombstone.
+pub(crate) type Write<'a> = (&'a [u8], &'a Option<Bytes>);
+
+/// An ordered map from the keys of one slot to their values. A value of `None` is a tombstone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Layer {
+    arena: Arena,
+    /// All rows of the arena.
+    index: HashIndex,
+    /// The rows that hold a write (invariant S14).
+    order: KeyOrder,
+}
+
+impl Layer {
+    /// Returns the newest write to `key`, if there is one.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+        let row = self.arena.row(self.index.find(&self.arena, key)?);
+        row.is_written.then_some(&row.value)
+    }
+
+    /// Records a write to `key`, and returns the write that it replaces.
+    pub(crate) fn insert(&mut self, key: &[u8], value: Option<Bytes>) -> Option<Option<Bytes>> {
+        let id = self.index.find_or_push(&mut self.arena, key);
+        let row = self.arena.row_mut(id);
+        let old = std::mem::replace(&mut row.value, value);
+        if std::mem::replace(&mut row.is_written, true) {
+            return Some(old);
+        }
+        if !(row.value.is_none() && seeded::is_on(RunBug::KeyOrderSkipsTombstones)) {
+            self.order.insert(&self.arena, id);
+        }
+        None
+    }
+
+    /// Returns the writes in `[start, end)`, in key order. `end` must not be below `start`, and `None` is
+    /// unbounded.
+    pub(crate) fn range<'a>(
+        &'a self,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = Write<'a>> {
+        let ids = self.order.range(&self.arena, start, end);
+        ids.map(|id| (self.arena.key(id), &self.arena.row(id).value))
+    }
+
+    /// Discards the writes in `[start, end)`, and frees their values. Their rows and keys stay allocated, so the
+    /// work does not depend on the number of other keys in the slot.
+    pub(crate) fn discard(&mut self, start: &[u8], end: Option<&[u8]>) {
+        for id in self.order.remove(&self.arena, start, end) {
+            let row = self.arena.row_mut(id);
+            row.value = None;
+            row.is_written = false;
+        }
+    }
+
+    /// Returns the number of writes.
+    pub(super) fn len(&self) -> usize {
+        self.order.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+}
