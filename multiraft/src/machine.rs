@@ -142,6 +142,24 @@ pub trait StateMachine {
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let _ = (group, entries, answers);
     }
+    /// Returns how many of the committed `entries`, which directly follow the applied state, the worker should apply
+    /// next. The worker calls this before each batch. The default is all of them.
+    ///
+    /// A machine returns 0 while it computes the effect of a long entry on another thread. The worker then *holds* the
+    /// group until [`take_resumed`](Self::take_resumed) names it. A held group applies nothing, and its reads wait. Its
+    /// heartbeats, replication and checkpoints continue, and it may install a snapshot, or be barred or removed.
+    fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
+        let _ = group;
+        entries.len()
+    }
+    /// Returns the held groups for which the worker should call [`applicable`](Self::applicable) again. Called at the
+    /// start and at the end of every turn. The machine must wake the worker as for [`loaded`](Self::loaded).
+    ///
+    /// Each held group must be returned at some time, even if a snapshot has replaced its state. It is harmless to
+    /// return other groups.
+    fn take_resumed(&mut self) -> Vec<GroupId> {
+        Vec::new()
+    }
     /// Starts loading from the disk whatever [`apply`](Self::apply) will read for `entries`. Must not block,
     /// and must not change the state.
     ///

@@ -270,7 +270,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.check_barred();
         self.report_unreachable();
         self.resume_deferred();
-        self.resume_loaded();
+        self.resume_applying();
 
         self.busy.groups.sort_unstable();
         let room = std::mem::take(&mut self.touched);
@@ -302,7 +302,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.advance_transfers();
         // Check for completed disk loads again after the turn has queued its last load, so that the state
         // machine wakes the worker when that load completes.
-        self.resume_loaded();
+        self.resume_applying();
         self.end(touched, clock)
     }
 

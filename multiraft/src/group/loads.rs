@@ -14,6 +14,8 @@ use raft_core::Replica;
 pub(crate) struct GroupLoads {
     /// The disk load that must complete before the replica passes more committed entries to the worker.
     pub(crate) awaited: Option<LoadId>,
+    /// Whether the state machine holds the group, because its next entry is long.
+    pub(crate) is_held: bool,
     /// The index of the last entry in the most recent batch that had to wait for a disk load.
     batch_end: Index,
     /// The number of times that the current batch of committed entries has waited for a disk load.
@@ -31,10 +33,10 @@ impl GroupLoads {
         self.awaited.is_some()
     }
 
-    /// Returns `true` if the group has needed disk loads recently, and has too many unapplied bytes to accept
-    /// more entries.
+    /// Returns `true` if the group is held or has needed disk loads recently, and has too many unapplied bytes to
+    /// accept more entries.
     pub(crate) fn is_backlogged(&self, replica: &Replica) -> bool {
-        self.prefetches > 0 && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX
+        (self.is_held || self.prefetches > 0) && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX
     }
 
     /// Returns the next batch of entries to apply. This is the batch that waited for a disk load, if there is
@@ -58,7 +60,7 @@ impl GroupLoads {
     pub(crate) fn is_one_batch(&self, committed: &[Entry]) -> bool {
         committed.len() <= BATCH_ENTRIES_MIN as usize
             && self.rounds < LOAD_ROUNDS_MAX
-            && within_bytes(committed).len() == committed.len()
+            && committed.iter().map(Entry::cost).sum::<usize>() < BATCH_BYTES_SOFT
     }
 
     pub(crate) fn batch_entries(&self) -> u32 {

@@ -37,6 +37,10 @@ pub struct Tally {
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     pub(crate) cold: Vec<Bytes>,
+    /// The commands at which their group is held.
+    pub(crate) long: Vec<Bytes>,
+    /// The groups that `take_resumed` returns next.
+    pub(crate) resumed: Vec<GroupId>,
     /// Whether `try_apply` applies the entries before the first cold one.
     pub(crate) applies_cached: bool,
     /// The ID of the last load that was queued.
@@ -169,6 +173,17 @@ impl StateMachine for Tally {
         };
         let cached = entries.iter().take_while(is_cached).count();
         self.apply(group, &entries[..cached], answers);
+    }
+
+    #[cfg(test)]
+    fn applicable(&mut self, _group: GroupId, entries: &[Entry]) -> usize {
+        let is_long = |entry: &Entry| matches!(&entry.payload, Payload::Command(_, command) if self.cache.long.contains(command));
+        entries.iter().position(is_long).unwrap_or(entries.len())
+    }
+
+    #[cfg(test)]
+    fn take_resumed(&mut self) -> Vec<GroupId> {
+        std::mem::take(&mut self.cache.resumed)
     }
 
     #[cfg(test)]

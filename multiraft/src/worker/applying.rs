@@ -18,6 +18,8 @@
 //!   that the loads overlap with replication. A group whose rows are all in memory does not pay for that.
 //!   Entries more than one batch beyond the applied state are not prefetched, because their rows could be
 //!   evicted before they are used.
+//! * **Long entries.** A batch ends where [`StateMachine::applicable`] says. If it is empty, the entries go back to
+//!   their replica until the machine resumes the group.
 //! * **Backlog.** A leader's unapplied entries are bounded by the limit on pending proposals. A follower with
 //!   a slow disk stops accepting appends at `UNAPPLIED_BYTES_MAX`.
 //! * **Time.** After [`APPLY_TIME_SOFT`], the remaining entries wait for the next turn, which starts with the
@@ -179,6 +181,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         loop {
             let group = &mut self.groups[&id];
             let batch = group.loads.batch(committed);
+            let batch = &batch[..self.machine.applicable(id, batch)];
+            if batch.is_empty() {
+                group.loads.is_held = true;
+                return take_back(touch(&mut self.busy, id, group));
+            }
             let results = &mut self.applying.results;
             let load = apply_batch(&mut self.machine, id, batch, group.loads.rounds, results);
             let entries = &batch[..results.len()];
@@ -250,8 +257,22 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
+    /// Marks the groups that no longer wait for the state machine as having work.
+    pub(super) fn resume_applying(&mut self) {
+        for id in self.machine.take_resumed() {
+            if let Some(group) = self.groups.get_mut(&id) {
+                let was_held = std::mem::take(&mut group.loads.is_held);
+                let replica = touch(&mut self.busy, id, group);
+                if was_held {
+                    replica.resume_committed();
+                }
+            }
+        }
+        self.resume_loaded();
+    }
+
     /// Marks the groups whose disk loads have completed as having work.
-    pub(super) fn resume_loaded(&mut self) {
+    fn resume_loaded(&mut self) {
         let waiting = &mut self.applying.waiting;
         if waiting.is_empty() {
             return;

@@ -17,7 +17,7 @@
 //! * **M3, log writes in flight.** Their completions go to the old worker, which drops them. The new worker
 //!   submits an empty write with the ID of the last one. The store keeps the order of all workers' batches,
 //!   so the completion of that write proves that the earlier ones are durable.
-//! * **M4, other work in flight.** A stray stays while it sends or installs a snapshot, fetches entries, or
+//! * **M4, other work in flight.** A stray stays while it sends or installs a snapshot, fetches entries, is held, or
 //!   has a request for a checkpoint, because these are rare and report to the old worker. It does not wait
 //!   for disk loads or for room on a link. It simply tries those again on the new worker. An incoming
 //!   snapshot that reaches the old worker is rejected, and a report of dropped frames may be lost. Raft
@@ -134,6 +134,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let is_member = group.uninitialized.is_none() && !group.is_removed;
         let is_waiting = group.installing.is_some()
             || group.fetches > 0
+            || group.loads.is_held
             || self.shipping.has_orders(id)
             || self.has_transfers(id)
             || self.checkpoints.has_requests(id);

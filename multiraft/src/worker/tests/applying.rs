@@ -68,6 +68,32 @@ fn a_cold_entry_holds_up_only_its_own_group_and_the_worker_sleeps() {
 }
 
 #[test]
+fn a_held_group_keeps_its_leader_and_delays_no_other_group() {
+    let mut trio = Trio::led_by_first(2);
+    let term = trio.status(0, GROUP).hard_state.term;
+    trio.nodes[0].worker.machine.cache.long = vec![Tally::add(2)];
+    let [before, long, after] = [1, 2, 4].map(|number| trio.propose(0, GROUP, Tally::add(number)));
+    trio.settle();
+    let read = trio.read(0, GROUP, b"");
+    let other = trio.propose(0, GroupId(2), Tally::add(8));
+    trio.pass(Duration::from_secs(4));
+    assert_eq!(
+        [before, long, after, read, other].map(|ticket| trio.outcome(ticket)),
+        [answered(1), None, None, None, answered(8)]
+    );
+    trio.nodes[0].worker.machine.cache.long.clear();
+    trio.end_loads(0);
+    assert_eq!(trio.sum(0), 1, "only the machine resumes the group");
+    trio.nodes[0].worker.machine.cache.resumed = vec![GroupId(99), GROUP];
+    trio.end_loads(0);
+    assert_eq!(
+        [long, after, read].map(|ticket| trio.outcome(ticket)),
+        [answered(3), answered(7), answered(7)]
+    );
+    assert_eq!(trio.status(0, GROUP).hard_state.term, term);
+}
+
+#[test]
 fn only_the_entries_from_the_first_cache_miss_on_are_prepared() {
     let mut trio = Trio::led_by_first(1);
     trio.nodes[0].worker.machine.cache.applies_cached = true;
