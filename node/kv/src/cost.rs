@@ -1,7 +1,8 @@
 //! Estimates from an encoded request how long it holds the worker of its range.
 //!
 //! The effect of a log entry never changes, so its work can be limited only where the entry is made. A gateway runs a
-//! request that is too costly as a program, whose entry holds only the resulting changes.
+//! request that is too costly as a program, whose entry holds only the resulting changes. If those are still too many, each
+//! replica applies the entry on a side thread.
 //!
 //! The estimate covers the work that follows from the request itself. Applying limits the work that depends on stored
 //! data, with `limits::EXEC_ROWS_BYTES_MAX` and with the budget for collections.
@@ -11,9 +12,11 @@
 
 use crate::command::{Command, DecodedStep};
 use crate::info::Keys;
+use crate::keyspace::change::{Change, Content};
 use crate::limits::PROGRAM_BUDGET_PARTS;
 use crate::operands::Step;
 use crate::query::Query;
+use crate::txn::protocol::{Commit, Message};
 use crate::types::hash::HashOperation;
 use crate::types::set::SetOperation;
 use crate::types::sorted_set::SortedSetOperation;
@@ -42,6 +45,23 @@ const REPEATED_MEMBER_BYTES: usize = 192;
 
 /// The size up to which a request is never too costly. No byte costs more than the empty key of a HyperLogLog.
 const CHEAP_BYTES: usize = (COST_MAX / (KEY + HYPERLOGLOG + FIELD + STEP)) as usize;
+
+/// The size below which an entry is not examined, because decoding every entry once more would slow down pipelines. A
+/// shorter entry cannot name many more rows than [`COST_MAX`] allows, and a gateway runs other costly work as a program.
+const LONG_ENTRY_BYTES_MIN: usize = 32 << 10;
+
+/// Returns the cost of applying the log entry with this payload, or 0 if the payload is short.
+pub fn of_entry(payload: &[u8]) -> u64 {
+    if payload.len() < LONG_ENTRY_BYTES_MIN {
+        return 0;
+    }
+    match Message::decode(payload) {
+        Some(Message::Commit(Commit { home: resolve, .. }) | Message::Resolve(resolve)) => {
+            of_members(&resolve.changes)
+        }
+        _ => Command::decode(payload).map_or(STEP, |command| of_command(&command, COST_MAX)),
+    }
+}
 
 /// Returns `true` if the cost of an encoded command or query exceeds [`COST_MAX`].
 pub fn is_too_costly(request: Step<'_>) -> bool {
@@ -99,6 +119,7 @@ fn of_decoded(request: &DecodedStep<'_>, limit: u64) -> u64 {
 pub fn of_command(command: &Command<'_>, limit: u64) -> u64 {
     let own = match command {
         Command::Typed(typed) => of_typed(typed),
+        Command::Install(install) => of_members(&install.changes),
         Command::String(StringCommand::AddFloat { .. }) => FLOAT,
         _ => 0,
     };
@@ -131,6 +152,15 @@ fn of_keys(keys: Keys<'_, '_>, limit: u64) -> u64 {
         // A request for a span examines a limited number of keys.
         Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => 0,
     }
+}
+
+/// Returns the cost of writing the member rows of `changes`.
+fn of_members(changes: &[Change<'_>]) -> u64 {
+    let rows = changes.iter().map(|change| match &change.content {
+        Content::Collection(collection) => collection.members.len() as u64,
+        Content::Deleted | Content::String(_) | Content::Staged { .. } => 0,
+    });
+    rows.sum::<u64>() * KEY
 }
 
 fn of_typed(typed: &Typed<'_>) -> u64 {

@@ -156,7 +156,7 @@ pub const BUDGET_PARTS_MAX: usize = 16 << 10;
 pub const BUDGET_BYTES: usize = 1 << 20;
 /// The number of parts that one command of a program may access.
 pub const PROGRAM_BUDGET_PARTS: usize = 4 << 20;
-/// The number of rows that one batch of programs may change. Every replica installs them without interruption.
+/// The number of rows that one batch of programs may change. The range's other requests wait while it installs them.
 pub const PROGRAM_CHANGED_ROWS_MAX: usize = 256 << 10;
 /// The number of elements from which a clean-up hides them instead of deleting their rows.
 pub const HIDDEN_ELEMENTS_MIN: u64 = 16 << 10;

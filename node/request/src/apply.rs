@@ -8,7 +8,8 @@
 //! Consecutive ordinary entries are applied as one batch (`batch.rs`). An entry of a split, a merge, an audit
 //! or a clock repair concerns the whole range, so the batch before it is finished first, and its own
 //! submodule then applies it. Commands are first tried on the cached rows (`flotilla_kv::trial`). `cached.rs`
-//! loads the rows that the remaining entries need, so that the worker rarely waits for the disk.
+//! loads the rows that the remaining entries need, so that the worker rarely waits for the disk. `long_entries.rs`
+//! moves the entries that change very many rows to another thread.
 
 use crate::range_clock::{RangeClock, WallClock, shown_ahead};
 use crate::range_ops::audit::Audit;
@@ -35,6 +36,7 @@ use flotilla_telemetry::metrics::Metrics;
 use flotilla_telemetry::stages::WriteTrace;
 use installs::Installs;
 use loads::RangeCounters;
+use long_entries::{LongEntries, LongEntry};
 use multiraft::host::HostClock;
 use multiraft::{
     Clock, CutId, Entry, EntryId, GroupId, Index, Instant, LoadId, NodeId, Payload, Queried, ReleasedState,
@@ -64,11 +66,15 @@ mod leases_tests;
 mod loads;
 #[cfg(test)]
 mod locks_tests;
+mod long_entries;
+#[cfg(test)]
+mod long_entries_tests;
 mod merges;
 #[cfg(test)]
 mod merges_tests;
 mod rows;
 mod samples;
+mod side_thread;
 mod splits;
 #[cfg(test)]
 mod splits_tests;
@@ -80,6 +86,7 @@ pub use cleanup::DueWork;
 pub(crate) use leases::LeasedRead;
 pub use leases::Leases;
 pub use loads::{Load, Loads};
+pub use side_thread::{SideJob, SideThread};
 
 /// The state machine of one worker's groups.
 pub struct Machine {
@@ -94,6 +101,7 @@ pub struct Machine {
     meta_cached_until: Instant,
     watch: Watch,
     installs: Installs,
+    long_entries: LongEntries,
     /// The time at which the worker's current turn began.
     now: Instant,
     /// The result of `WallClock::ahead`, cached for the current turn. `None` until it is first needed.
@@ -142,6 +150,8 @@ struct LocalGroup {
     /// The keys that the unapplied entries write, which decide whether a read may overtake those entries. Set
     /// when a read first tries to overtake them, and `None` once they are applied.
     pending: Option<Box<PendingWrites>>,
+    /// The progress of the next entry, if it is long.
+    long_entry: Option<Box<LongEntry>>,
     /// The intents and commit records of transactions across ranges.
     locks: Locks,
     /// The version of the last change that a feed has recorded, or 0.
@@ -261,19 +271,25 @@ impl Machine {
             meta_cached_until: Instant(0),
             watch,
             installs: Installs::default(),
+            long_entries: LongEntries::new(),
             now: Instant(0),
             wall_ahead: None,
         }
     }
 
+    /// Replaces the thread that chooses and runs long entries.
+    pub fn set_side_thread(&mut self, thread: Box<dyn SideThread>) {
+        self.long_entries.thread = thread;
+    }
+
     /// Applies entries that contain no clock repair. `clock_repairs.rs` must already have removed the repair
     /// count from their timestamps.
     fn apply_entries(&mut self, group: GroupId, entries: &[Entry], reads: Reads, answers: &mut Vec<Bytes>) {
-        let since = std::time::Instant::now();
         let local = self
             .groups
             .get_mut(&group)
             .expect("groups are opened before they apply");
+        let since = local.applying_since();
         let generation = local.range.generation;
         let before = (local.last_change, local.is_fenced, local.feeds.is_some());
         let mut left = entries;
@@ -381,6 +397,14 @@ impl StateMachine for Machine {
         }
     }
 
+    fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
+        self.count_applicable(group, entries)
+    }
+
+    fn take_resumed(&mut self) -> Vec<GroupId> {
+        self.resume_long()
+    }
+
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
         let Some(local) = self.groups.get(&group).filter(|_| self.state.may_miss()) else {
             return Ok(());
@@ -391,7 +415,7 @@ impl StateMachine for Machine {
             return Ok(());
         }
         let rows = CachedRows::new(&self.state, group);
-        local.prefetch(&rows, entries);
+        local.prefetch(&rows, self.long_entries.short_batch(entries));
         rows.finish()?;
         if is_large_meta {
             self.meta_cached_until = self.now + cached::META_INTERVAL;
@@ -560,6 +584,8 @@ impl StateMachine for Machine {
     fn bar(&mut self, group: GroupId, applied: EntryId) {
         let local = self.groups.get_mut(&group);
         let local = local.expect("groups are opened before they are barred");
+        // The bar changes the rows from which a long entry was computed.
+        local.long_entry = None;
         local.bar(&mut self.state, applied, &self.watch.audits);
     }
 
@@ -601,6 +627,7 @@ impl StateMachine for Machine {
             is_barred: barred.is_some(),
             frozen: None,
             pending: None,
+            long_entry: None,
             locks: Locks::load(&rows),
             last_change: 0,
             change_bytes: 0,
@@ -707,13 +734,19 @@ impl LocalGroup {
         let interests = view.interests();
         let group = self.range.group;
         let is_on = interests.journal.is_on() && group != GroupId::META;
-        let (changed, notices) = self.apply(
-            state,
-            entries,
-            reads,
-            answers,
-            is_on && view.leads(group).is_some(),
-        );
+        let keeps_notices = is_on && view.leads(group).is_some();
+        let (changed, notices) = match self.join_long(state, entries, answers) {
+            Some((changed, mut notices)) => {
+                if !keeps_notices {
+                    notices.list.clear();
+                } else if !notices.is_on {
+                    // The journal was switched on while the side thread applied the entry.
+                    interests.journal.add_gap();
+                }
+                (changed, notices)
+            }
+            None => self.apply(state, entries, reads, answers, keeps_notices),
+        };
         interests.on_change(&changed, notices);
         if is_on
             && entries

@@ -93,6 +93,8 @@ pub enum Bug {
     HostForgetsHomes,
     /// A range that moves to another worker loses the rows that it has written since the last checkpoint.
     RelocationDropsWrites,
+    /// A long entry does not see the rows that a checkpoint is storing.
+    ForkSkipsFrozen,
     /// Clients do not receive the new locations of keys after a split.
     GatewayForgetsSplits,
     /// A frozen range keeps serving reads.
@@ -263,7 +265,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 122] = [
+    pub const ALL: [Bug; 123] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -386,6 +388,7 @@ impl Bug {
         Bug::NodePledgeIgnoresDrift,
         Bug::NodeIgnoresHungWorker,
         Bug::RestingLeaderIgnoresDisk,
+        Bug::ForkSkipsFrozen,
     ];
 
     /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
@@ -430,6 +433,7 @@ impl Bug {
             | Bug::ChildWaitsForNobody
             | Bug::HostForgetsHomes
             | Bug::RelocationDropsWrites
+            | Bug::ForkSkipsFrozen
             | Bug::GatewayForgetsSplits
             | Bug::FrozenRangeAnswers
             | Bug::MergeIsDenied
@@ -618,6 +622,7 @@ impl Bug {
             Bug::MergeDropsTombstones => Some(RunBug::DropsTombstones),
             Bug::ConversionSkipsRows => Some(RunBug::ConversionSkipsRows),
             Bug::RelocationDropsWrites => Some(RunBug::ReleaseDropsWrites),
+            Bug::ForkSkipsFrozen => Some(RunBug::ForkSkipsFrozen),
             _ => None,
         }
     }

@@ -89,6 +89,11 @@ impl World {
                 self.rng.between(20 * US, most) * self.options.disk.load_factor
             }
             Work::Tidy => self.rng.between(100 * US, 20 * MS),
+            Work::LongEntry => {
+                // A few entries outlast checkpoints, elections and snapshots.
+                let most = if self.rng.chance(20) { 700 * MS } else { 5 * MS };
+                self.rng.between(20 * US, most)
+            }
         }
     }
 
@@ -128,6 +133,7 @@ impl World {
             Work::Checkpoint => self.totals.checkpoints += 1,
             Work::Fetch => self.totals.fetches += 1,
             Work::Load => self.totals.loads += 1,
+            Work::LongEntry => self.totals.long_entries += 1,
             Work::Tidy => self.count_tidying(place.node, before.flatten()),
         }
         self.transcript.note(self.now, "disk", &[place.node.0], || {

@@ -298,6 +298,14 @@ impl StateMachine for Machine {
         self.lock().try_apply(group, entries, answers);
     }
 
+    fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
+        self.lock().applicable(group, entries)
+    }
+
+    fn take_resumed(&mut self) -> Vec<GroupId> {
+        self.lock().take_resumed()
+    }
+
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
         self.lock().prepare(group, entries)
     }

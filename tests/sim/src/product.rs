@@ -23,7 +23,7 @@ use flotilla_kv::txn::locks::intent_row;
 use flotilla_kv::{self as kv, Slice, Span};
 use flotilla_meta as meta;
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_request::apply::{Expiries, Leases, Machine, Watch};
+use flotilla_request::apply::{Expiries, Leases, Machine, SideThread, Watch};
 use flotilla_request::range_ops::merge::{self, Merge};
 use flotilla_request::range_ops::split::{self, Split};
 use flotilla_request::view::View;
@@ -125,6 +125,10 @@ impl Product {
             frontier: None,
             bug,
         }
+    }
+
+    pub(super) fn set_side_thread(&mut self, thread: Box<dyn SideThread>) {
+        self.machine.set_side_thread(thread);
     }
 
     /// Deletes a key's list.
@@ -460,6 +464,14 @@ impl StateMachine for Product {
             Some(said) if self.view.frozen(group).is_some() => said.clone(),
             _ => self.machine.query(group, query, stamp),
         }
+    }
+
+    fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
+        self.machine.applicable(group, entries)
+    }
+
+    fn take_resumed(&mut self) -> Vec<GroupId> {
+        self.machine.take_resumed()
     }
 
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {

@@ -7,6 +7,7 @@
 mod ledger;
 mod model;
 mod node_file;
+mod side_jobs;
 mod tables;
 
 pub(super) use ledger::{GroupLog, Ledger, LogContents};
@@ -42,6 +43,8 @@ pub(super) enum Work {
     Load,
     /// The store takes one step of merging, converting, deleting or sweeping.
     Tidy,
+    /// A side thread applies a long entry.
+    LongEntry,
 }
 
 /// A node's disk with the store on it. Survives its processes.

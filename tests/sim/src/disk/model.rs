@@ -83,7 +83,7 @@ impl Medium for Model {
             Work::Sync => contents.synced = std::mem::take(&mut contents.syncing),
             Work::Checkpoint => contents.end_checkpoint(),
             Work::Fetch => contents.end_fetch(),
-            Work::Load | Work::Tidy => unreachable!("a model never begins {step:?}"),
+            Work::Load | Work::Tidy | Work::LongEntry => unreachable!("a model never begins {step:?}"),
         }
         true
     }

@@ -10,6 +10,7 @@
 use super::super::bugs::Bug;
 use super::super::product::Product;
 use super::ledger::Ledger;
+use super::side_jobs::SideJobs;
 use super::{Medium, Part, RecoveredState, Work};
 use flotilla_history::rng::Rng;
 use flotilla_request::view::View;
@@ -66,6 +67,7 @@ pub(crate) struct NodeFile {
     /// The number of loads whose completion is scheduled.
     loading: usize,
     tidying: BackgroundWork,
+    side_jobs: SideJobs,
     rng: Rng,
 }
 
@@ -136,6 +138,7 @@ impl NodeFile {
             is_checkpointing: false,
             loading: 0,
             tidying: BackgroundWork::Idle,
+            side_jobs: SideJobs::default(),
             rng,
         }
     }
@@ -211,6 +214,10 @@ impl Medium for NodeFile {
         }
         self.loading = 0;
         self.tidying = BackgroundWork::Due;
+        // Other seeded bugs change rows and entries in ways that a fork would not see.
+        if matches!(self.bug, None | Some(Bug::ForkSkipsFrozen)) {
+            self.side_jobs = SideJobs::draw(self.rng.fork(&format!("long entries of {}", self.node)));
+        }
         let sinks = (0..workers).map(|worker| {
             let desk = self.desk.clone();
             Arc::new(Sink { desk, worker }) as _
@@ -221,7 +228,9 @@ impl Medium for NodeFile {
         let view = View::default();
         let leases = Arc::default();
         let parts = divided.into_iter().enumerate().map(|(worker, mut restored)| {
-            let machine = Product::new(self.node, (&store, worker), &restored, (&view, &leases), self.bug);
+            let mut machine =
+                Product::new(self.node, (&store, worker), &restored, (&view, &leases), self.bug);
+            machine.set_side_thread(Box::new(self.side_jobs.clone()));
             if self.bug == Some(Bug::ChildWaitsForNobody) {
                 restored.iter_mut().for_each(|found| found.after = None);
             }
@@ -277,6 +286,7 @@ impl Medium for NodeFile {
             store.tidy_once();
         }
         self.survive(cut);
+        self.side_jobs = SideJobs::default();
         *self.desk.lock() = Notes::default();
         self.is_syncing = false;
         self.is_checkpointing = false;
@@ -295,7 +305,11 @@ impl Medium for NodeFile {
         }
         let waiting = self.store().loads_waiting();
         steps.extend((self.loading..waiting).map(|_| Work::Load));
-        self.loading = waiting;
+        self.loading = self.loading.max(waiting);
+        steps.extend(std::iter::repeat_n(
+            Work::LongEntry,
+            self.side_jobs.take_started(),
+        ));
         if self.tidying == BackgroundWork::Due {
             self.tidying = BackgroundWork::Scheduled;
             steps.push(Work::Tidy);
@@ -326,7 +340,12 @@ impl Medium for NodeFile {
             Work::Fetch => self.store().fetch_once(),
             Work::Load => {
                 self.loading -= 1;
-                assert!(self.store().load_once(), "a load was waiting");
+                // A long entry may have run the load already.
+                self.store().load_once();
+                true
+            }
+            Work::LongEntry => {
+                self.side_jobs.run_oldest();
                 true
             }
             Work::Tidy => {

@@ -123,6 +123,7 @@ finds! {
     a_child_that_does_not_wait_for_its_state_is_seen: ChildWaitsForNobody, "state machine safety", 20;
     a_child_that_is_spoken_to_on_another_worker_breaks_liveness: HostForgetsHomes, "makes progress", 40;
     a_relocation_that_drops_writes_breaks_state_machine_safety: RelocationDropsWrites, "state machine safety", 10;
+    a_long_entry_that_misses_frozen_rows_breaks_state_machine_safety: ForkSkipsFrozen, "state machine safety", 20;
     a_gateway_that_ignores_splits_breaks_liveness: GatewayForgetsSplits, "makes progress", 40;
     a_frozen_range_that_answers_breaks_linearizability: FrozenRangeAnswers, "linearizability", 40;
     a_range_that_continues_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;

@@ -1,0 +1,92 @@
+//! Tests long entries on a real store. The tests run the jobs of the side thread themselves.
+
+use super::cached_tests::{GROUP, UncachedGroup, entries, name, put};
+use super::*;
+use flotilla_kv::{Operation, Slice, StringCommand};
+use std::ops::ControlFlow;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+/// An index beyond the entries of an `UncachedGroup`.
+const FIRST: u64 = 1000;
+
+impl SideThread for Sender<SideJob> {
+    fn start(&mut self, job: SideJob) {
+        self.send(job).unwrap();
+    }
+}
+
+fn open() -> (UncachedGroup, Receiver<SideJob>) {
+    let mut group = UncachedGroup::new();
+    let (sender, jobs) = channel();
+    group.machine.set_side_thread(Box::new(sender));
+    (group, jobs)
+}
+
+/// Returns a write that replaces the stored keys, and adds more until they are `count`.
+fn write_of(count: usize) -> Bytes {
+    let keys: Vec<String> = (0..count).map(name).collect();
+    let puts = keys
+        .iter()
+        .map(|key| Operation::Put(Slice(key.as_bytes()), Slice(b"long")));
+    StringCommand::Batch {
+        operations: puts.collect(),
+    }
+    .encode()
+}
+
+fn all_rows(machine: &Machine) -> Vec<[Vec<u8>; 2]> {
+    let mut rows = Vec::new();
+    machine.state.scan(GROUP, b"", None, &mut |key, value| {
+        rows.push([key.to_vec(), value.to_vec()]);
+        ControlFlow::Continue(())
+    });
+    rows
+}
+
+#[test]
+fn a_long_entry_has_the_same_effect_on_the_side_thread() {
+    let log = entries(FIRST, [put(&name(1), 1), write_of(20_000), put(&name(2), 2)]);
+    let mut inline = UncachedGroup::new();
+    let mut expected = Vec::new();
+    inline.machine.apply(GROUP, &log, &mut expected);
+
+    let (mut group, jobs) = open();
+    let machine = &mut group.machine;
+    let mut answers = Vec::new();
+    assert_eq!(machine.applicable(GROUP, &log), 1);
+    machine.apply(GROUP, &log[..1], &mut answers);
+    assert_eq!(machine.applicable(GROUP, &log[1..]), 0);
+    assert_eq!(machine.take_resumed(), []);
+    jobs.try_recv().unwrap()();
+    assert!(all_rows(machine).len() < 1000, "no write is visible yet");
+    assert!(group.store.loads_waiting() <= 32);
+    assert_eq!(machine.take_resumed(), [GROUP]);
+    assert_eq!(machine.applicable(GROUP, &log[1..]), 1);
+    machine.apply(GROUP, &log[1..2], &mut answers);
+    machine.apply(GROUP, &log[2..], &mut answers);
+    assert_eq!(answers, expected);
+    assert!(all_rows(machine) == all_rows(&inline.machine));
+}
+
+#[test]
+fn a_group_that_is_opened_again_waits_for_the_old_job_and_discards_its_result() {
+    let log = entries(FIRST, [write_of(20_000)]);
+    let (mut group, jobs) = open();
+    let machine = &mut group.machine;
+    assert_eq!(machine.applicable(GROUP, &log), 0);
+    let old_job = jobs.try_recv().unwrap();
+    machine.open(GROUP, &machine.descriptor(GROUP), EntryId::new(1, FIRST - 1));
+    assert_eq!(machine.applicable(GROUP, &log), 0);
+    assert!(jobs.try_recv().is_err(), "one job runs at a time");
+    old_job();
+    assert!(machine.take_resumed().contains(&GROUP));
+    assert_eq!(machine.applicable(GROUP, &log), 0);
+    assert!(jobs.try_recv().is_ok());
+}
+
+#[test]
+fn entries_that_are_long_only_together_form_separate_batches() {
+    let (mut group, _jobs) = open();
+    let log = entries(FIRST, vec![write_of(5000); 8]);
+    assert_eq!(group.machine.applicable(GROUP, &log), 2);
+}
