@@ -1,4 +1,5 @@
-//! Measures for how long the costliest form of each Redis command and native request holds a thread of a node.
+//! Measures for how long the costliest form of each Redis command and native request holds a thread of a node, and checks
+//! that none causes an election.
 //!
 //! `costs/forms.txt` lists the forms, and explains their notation. A quick test checks that no command is missing
 //! there, and three tests of the stages send a third of them each. `FLOTILLA_TESTS_COSTS=scan,acl|setuser` selects the
@@ -101,7 +102,6 @@ fn every_command_and_native_request_has_a_form() {
 fn row(form: &Form, measurement: &Measurement) -> String {
     let mark = match measurement {
         Measurement { failure: Some(_), .. } => "FAIL",
-        _ if measurement.holds.longest() > HOLD_MAX => "BUG",
         _ if measurement.holds.longest() > HOLD_AIM => "slow",
         _ => "",
     };
@@ -193,12 +193,6 @@ fn measure_part(number: usize) {
         "\nSorted by the longest hold. The aim is {HOLD_AIM:?}, and the limit is {HOLD_MAX:?}.\n{HEADER}"
     );
     for (form, measurement) in &rows {
-        println!("{}", row(form, measurement));
-    }
-    println!(
-        "\nKnown faults. These forms may hold a thread for longer than {HOLD_MAX:?}, and so cause elections.\n{HEADER}"
-    );
-    for (form, measurement) in rows.iter().filter(|(form, _)| form.hold_max > HOLD_MAX) {
         println!("{}", row(form, measurement));
     }
     let failed = rows

@@ -4,7 +4,7 @@ use super::resp::tokens;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The hold above which a form fails, unless it has a limit of its own. It is the default of
+/// The hold above which a form fails. It is the default of
 /// `raft.election_timeout_max`, so every follower starts an election if its leader's worker is held for longer.
 pub(super) const HOLD_MAX: Duration = Duration::from_millis(600);
 /// The size at which the gateway queues no further command of a transaction.
@@ -42,8 +42,6 @@ pub(super) struct Form {
     pub(super) words: Vec<String>,
     /// A part of the error that the form must get, if it is never accepted.
     pub(super) error: Option<String>,
-    /// The hold above which the form fails.
-    pub(super) hold_max: Duration,
 }
 
 /// The contents of `forms.txt`.
@@ -88,12 +86,6 @@ impl Table {
 impl Form {
     fn parse(line: &str) -> Form {
         let (count, rest) = line.split_once(' ').expect("a count follows the mode");
-        let (rest, hold_max) = rest.split_once(" <= ").map_or((rest, HOLD_MAX), |(rest, limit)| {
-            (
-                rest,
-                Duration::from_millis(limit.parse().expect("the limit is a number")),
-            )
-        });
         let (text, error) = rest
             .split_once(" => ")
             .map_or((rest, None), |(text, error)| (text, Some(error)));
@@ -106,7 +98,6 @@ impl Form {
             preparation: split(preparation),
             words: split(words),
             error: error.map(str::to_owned),
-            hold_max,
         }
     }
 

@@ -1,11 +1,11 @@
-//! Sends forms to a real node, and finds the largest count with which it accepts each.
+//! Sends forms to the leader of three real nodes, and finds the largest count with which it accepts each.
 
-use super::forms::{Form, Kind, Table};
+use super::forms::{Form, HOLD_MAX, Kind, Table};
 use super::native::{self, NativeClient};
 use super::probe::{Hold, PROBE_TIMEOUT, Probe};
 use super::resp::{Connection, first_error};
 use flotilla_client::blocking;
-use flotilla_tests::cluster::Cluster;
+use flotilla_tests::cluster::{Cluster, Node, ask};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{Read, Write};
@@ -18,11 +18,14 @@ const ATTEMPTS_MAX: usize = 3;
 /// The value of `%` in a small fixture.
 const SMALL_COUNT: usize = 2;
 
-/// The flags of the node. Its only worker runs on the network thread. The ranges keep their bounds, so that the forms
+/// The flags of each node. Its only worker runs on the network thread. The ranges keep their bounds, so that the forms
 /// decide which keys share a range. The long timeout lets programs finish on a busy machine.
 const FLAGS: &str = "--split-keys n,~ --split-bytes 0 --split-requests 0 --workers 1 --threads-gateway 1 \
     --threads-network 1 --storage-ring-bytes 256MiB --storage-memtable-bytes 128MiB --storage-cache-bytes 256MiB \
-    --limits-request-timeout 20s";
+    --limits-request-timeout 20s --limits-client-bytes 2GiB";
+
+/// The IDs of the three ranges with which the cluster is founded.
+const RANGES: [u64; 3] = [2, 3, 4];
 
 /// The phrases by which an error says that a request or its reply exceeds a limit on size or work.
 const TOO_LARGE: [&str; 13] = [
@@ -91,12 +94,14 @@ impl Rejection {
     }
 }
 
-/// A node with its probes and fixtures.
+/// A cluster with the probes of its first node, and its fixtures.
 pub(super) struct Runner<'a> {
     table: &'a Table,
     gateway: Probe,
     worker: Probe,
     cluster: Cluster,
+    /// The term of each of `RANGES` after the previous form.
+    terms: [u64; 3],
     /// The count of each fixture that no form has changed since it was built.
     built: BTreeMap<String, usize>,
     /// The phase of the previous form.
@@ -105,11 +110,12 @@ pub(super) struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     pub(super) fn start(table: &'a Table) -> Runner<'a> {
-        let cluster = Cluster::start_prepared(1, 1, |node| {
+        let cluster = Cluster::start_prepared(3, 1, |node| {
             node.forget("--ranges");
             node.add_flags(&FLAGS.split(' ').collect::<Vec<_>>());
             node.add_flags(&["--resp-allow-flush=true"]);
         });
+        gather_leaders(&cluster);
         let pid = cluster.nodes[0].pid().expect("the node runs");
         let client = blocking::Client::connect(native::options(&cluster)).expect("the node accepts a client");
         let client = client.with_timeout(PROBE_TIMEOUT);
@@ -117,22 +123,25 @@ impl<'a> Runner<'a> {
             table,
             gateway: Probe::start(pid, "gateway-1", pinger(cluster.nodes[0].resp_port)),
             worker: Probe::start(pid, "network-1", move || client.get(b"~").is_ok()),
+            terms: terms(&cluster),
             cluster,
             built: BTreeMap::new(),
             phase: None,
         }
     }
 
-    /// Measures one form. The node is replaced by an empty one after it has ended, and between the phases of the run.
+    /// Measures one form. The cluster is replaced by an empty one after a node has ended, and between the phases of the run.
     pub(super) fn measure(&mut self, form: &Form) -> Measurement {
         let started = Instant::now();
         let mut measurement = Measurement::default();
         let is_new_phase = self.phase.is_some_and(|previous| previous != form.phase());
-        if is_new_phase && self.cluster.nodes[0].is_running() {
-            // Free the node's memory before the next one starts.
-            self.cluster.nodes[0].kill();
-        }
-        if !self.cluster.nodes[0].is_running() {
+        if is_new_phase || !self.cluster.nodes[0].is_running() {
+            // Free the memory of the nodes before the next ones start.
+            self.cluster
+                .nodes
+                .iter_mut()
+                .filter(|node| node.is_running())
+                .for_each(Node::kill);
             *self = Runner::start(self.table);
         }
         self.phase = Some(form.phase());
@@ -145,9 +154,23 @@ impl<'a> Runner<'a> {
             // The form reports the end of the node, so collect its status here.
             self.cluster.nodes[0].send_kill();
             let _ = self.cluster.nodes[0].wait_for_exit();
+        } else if let Err(why) = self.check_terms() {
+            measurement.failure.get_or_insert(why);
         }
         measurement.elapsed = started.elapsed();
         measurement
+    }
+
+    /// Fails if the term of a range has risen since the previous form, and then returns the leaderships to the first node.
+    fn check_terms(&mut self) -> Result<(), String> {
+        let now = terms(&self.cluster);
+        if now == self.terms {
+            return Ok(());
+        }
+        let why = format!("the terms rose from {:?} to {now:?}", self.terms);
+        gather_leaders(&self.cluster);
+        self.terms = terms(&self.cluster);
+        Err(why)
     }
 
     /// Sends the form with rising counts. After a rejection, it lowers the count until the form is accepted.
@@ -169,7 +192,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Sends the form with one count, and records the result. Fails if every attempt exceeds the form's limit.
+    /// Sends the form with one count, and records the result. Fails if every attempt exceeds `HOLD_MAX`.
     fn attempt(
         &mut self,
         form: &Form,
@@ -184,7 +207,7 @@ impl<'a> Runner<'a> {
                 .take_holds()
                 .map_err(|why| format!("{why}, at the count {count}"))?;
             attempts.push((holds, sent?));
-            if holds.longest() <= form.hold_max {
+            if holds.longest() <= HOLD_MAX {
                 break;
             }
         }
@@ -195,7 +218,7 @@ impl<'a> Runner<'a> {
         if rejection.is_none() {
             measurement.accepted = count;
         }
-        if holds.longest() > form.hold_max {
+        if holds.longest() > HOLD_MAX {
             Err(format!("it exceeded the limit {ATTEMPTS_MAX} times at the count {count}").into())
         } else {
             Ok(rejection)
@@ -286,6 +309,36 @@ impl<'a> Runner<'a> {
         }
         Ok(())
     }
+}
+
+/// Runs a command of the command line against the first node, and returns its output.
+fn command(cluster: &Cluster, line: &str) -> Vec<u8> {
+    let output = ask(
+        cluster.dir.path(),
+        &cluster.nodes[0],
+        &line.split(' ').collect::<Vec<_>>(),
+    );
+    assert!(output.status.success(), "{line}: {output:?}");
+    output.stdout
+}
+
+/// Makes the first node lead all ranges, so that its probes see the work of both the gateway and the leader.
+fn gather_leaders(cluster: &Cluster) {
+    command(cluster, "balance pause");
+    for range in RANGES {
+        command(
+            cluster,
+            &format!("range transfer-leader {range} --to 1 --wait=30s"),
+        );
+    }
+}
+
+fn terms(cluster: &Cluster) -> [u64; 3] {
+    let list: serde_json::Value =
+        serde_json::from_slice(&command(cluster, "range ls -o json")).expect("JSON");
+    let rows = list["items"].as_array().expect("a list");
+    let term = |id| rows.iter().find(|row| row["id"] == id)?["term"].as_u64();
+    RANGES.map(|id| term(id).expect("the range has a term"))
 }
 
 /// Returns a function that sends PING unless one is in flight, and returns `true` if the reply arrives in time.
