@@ -281,6 +281,8 @@ pub struct RequestLimits {
     pub key_bytes_max: usize,
     /// The maximum value size in bytes.
     pub value_bytes_max: usize,
+    /// The memory for all clients in bytes, or `None` if it follows the node's memory limit.
+    pub client_bytes: Option<u64>,
     /// The timeout for requests that do not specify their own.
     pub request_timeout: Duration,
 }

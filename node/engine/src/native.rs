@@ -17,7 +17,6 @@ mod commands;
 mod connection;
 mod databases;
 mod limited_scan;
-mod memory;
 mod rights;
 mod session;
 pub mod spans;
@@ -25,7 +24,6 @@ mod transaction;
 
 pub use collection_type::collection_type_in;
 pub use connection::Connection;
-pub use memory::{NODE_BYTES_MAX, NODE_BYTES_SOFT};
 pub use session::{Principal, Session};
 
 use crate::attribution::attribute;
@@ -43,10 +41,10 @@ use flotilla_client::protocol::{
 };
 use flotilla_config::options::RequestLimits;
 use flotilla_meta as meta;
+use flotilla_service::memory::ClientMemory;
 use flotilla_service::top::Top;
 use flotilla_service::{self as service, Kind, Service, Source, Target};
 use limited_scan::LimitedScan;
-use memory::Usage;
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Ticket};
 use rights::Need;
 use slab::Slab;
@@ -122,8 +120,7 @@ struct Inner<R> {
     databases: u16,
     top: Arc<Top>,
     waiting: Mutex<Slab<PendingRequest<R>>>,
-    /// The memory that all connections hold.
-    usage: Usage,
+    memory: Arc<ClientMemory>,
 }
 
 /// A request whose outcome is not known yet.
@@ -182,6 +179,7 @@ impl<R: Reply> Native<R> {
         limits: RequestLimits,
         databases: u16,
         top: Arc<Top>,
+        memory: Arc<ClientMemory>,
     ) -> Native<R> {
         let waiting = Mutex::new(Slab::new());
         Native(Arc::new(Inner {
@@ -191,7 +189,7 @@ impl<R: Reply> Native<R> {
             databases,
             top,
             waiting,
-            usage: Usage::default(),
+            memory,
         }))
     }
 
@@ -203,7 +201,7 @@ impl<R: Reply> Native<R> {
     /// Handles a request that has already used up `waited` of its timeout.
     fn call_after(&self, waited: Duration, session: &Arc<Session>, payload: &Bytes, reply: R) {
         let version = Version::of(payload);
-        let mut reply = CheckedReply::new(reply, session, payload, &self.0.usage);
+        let mut reply = CheckedReply::new(reply, session, payload, &self.0.memory);
         let prepared = if reply.admit() {
             self.0.prepare(session, payload, waited)
         } else {

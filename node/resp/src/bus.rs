@@ -12,6 +12,7 @@ pub(crate) mod wire;
 
 use crate::limits::{BUS_TICK, PEER_TIMEOUT};
 use bytes::Bytes;
+use flotilla_service::memory::{Charge, ClientMemory};
 use flotilla_service::{Respond, Service};
 use multiraft::NodeId;
 use outbox::{Flight, Outbox, PublishCallback};
@@ -39,13 +40,17 @@ pub(crate) struct Bus {
 
 impl Bus {
     /// Returns a bus that calls other nodes through `service`. Their calls must be passed to `on_call`.
-    pub(crate) fn new(service: Arc<dyn Service>, counters: Arc<PubSubCounters>) -> Arc<Bus> {
+    pub(crate) fn new(
+        service: Arc<dyn Service>,
+        counters: Arc<PubSubCounters>,
+        memory: &Arc<ClientMemory>,
+    ) -> Arc<Bus> {
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let epoch = u64::try_from(started.as_nanos()).unwrap_or_default();
         Arc::new(Bus {
             runtime: Handle::try_current().ok(),
-            registry: Mutex::new(Registry::new(counters.clone())),
-            outbox: Mutex::new(Outbox::new(service.node(), epoch)),
+            registry: Mutex::new(Registry::new(counters.clone(), memory)),
+            outbox: Mutex::new(Outbox::new(service.node(), epoch, Charge::new(memory, 0))),
             activity: Notify::new(),
             counters,
             service,
@@ -232,7 +237,7 @@ mod tests {
     #[test]
     fn the_outbox_is_unlocked_while_the_peers_are_listed() {
         let probe = Arc::new(Probe::default());
-        let bus = Bus::new(probe.clone(), Arc::default());
+        let bus = Bus::new(probe.clone(), Arc::default(), &ClientMemory::new(1 << 30));
         probe.bus.set(Arc::downgrade(&bus)).unwrap();
         let message = Message {
             kind: wire::Kind::Channel,

@@ -126,7 +126,7 @@ impl Connection {
             if self.session.is_evicted() {
                 let client = self.session.address();
                 let unread = self.session.out.len();
-                tracing::warn!(target: LOG_TARGET, %client, unread, "disconnected a Redis client that reads its replies too slowly, because the memory for replies is full");
+                tracing::warn!(target: LOG_TARGET, %client, unread, "disconnected a Redis client that holds large replies or commands, because the memory for clients is full: raise limits.client_bytes if this client is not at fault");
             }
             if self.session.is_aborted() {
                 return Err(ErrorKind::ConnectionAborted.into());
@@ -279,7 +279,7 @@ impl Connection {
             tracing::warn!(target: LOG_TARGET, %client, seconds, unread, input, "disconnected a Redis client that does not read its replies");
         } else if self.session.turn_deadline().is_some() {
             let client = self.session.address();
-            tracing::warn!(target: LOG_TARGET, %client, input, "disconnected a Redis client that does not finish a large command or transaction, because the memory for commands is full");
+            tracing::warn!(target: LOG_TARGET, %client, input, "disconnected a Redis client that does not finish a large command or transaction, because the memory for clients (limits.client_bytes) is short");
         }
         ErrorKind::TimedOut.into()
     }

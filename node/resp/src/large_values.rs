@@ -2,7 +2,7 @@
 //!
 //! All ranges share one log and one link to each peer, so a small write waits behind every large value that
 //! is on its way. The other large values therefore wait at their connections instead. While the node's memory
-//! for commands is full, so do the commands that may expand, whose size is not known before they start.
+//! for clients is tight, so do the commands that may expand, whose size is not known before they start.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -29,7 +29,6 @@
 //! 7. `connection` serves a socket, and keeps the commands of a pipeline in order.
 //! 8. `port` accepts connections, and `translator` runs the handlers of commands outside a node.
 
-mod backlog;
 mod blocking;
 mod bus;
 mod client;
@@ -60,7 +59,6 @@ mod program;
 mod protocol;
 mod pubsub;
 mod quiet_read;
-mod room;
 mod routine;
 mod scripts;
 mod sentinel;

@@ -7,6 +7,7 @@ use flotilla_kv::limits::{GET_MANY_BYTES_MAX, VALUE_BYTES_MAX};
 use std::time::Duration;
 
 pub use flotilla_script::CODE_BYTES_MAX;
+pub use flotilla_service::memory::ALLOWANCE_BYTES;
 
 /// The maximum length of an inline command or of a header line, in bytes.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
@@ -49,24 +50,6 @@ pub const CONNECTION_BYTES_MAX: usize = 128 << 20;
 /// The maximum size of the commands that one connection buffers while it cannot start them, in bytes. The
 /// buffer lets a client finish writing a long pipeline before it reads any reply.
 pub const INPUT_BYTES_MAX: usize = 64 << 20;
-/// The node-wide memory limit for unread replies, and separately for buffered commands, in bytes. Above this
-/// limit, each connection may use only `CONNECTION_BYTES_MIN`.
-pub const NODE_BYTES_MAX: usize = 512 << 20;
-/// The node-wide memory for unread replies above which a connection keeps its turn until its client has read the reply.
-pub(crate) const NODE_BYTES_CROWDED: usize = NODE_BYTES_MAX + (192 << 20);
-/// The memory for replies, and separately for commands, that a connection may use even if the node has
-/// reached `NODE_BYTES_MAX`, in bytes.
-pub const CONNECTION_BYTES_MIN: usize = 1 << 20;
-/// The size of the replies, in addition to one value, up to which a connection is never closed to free memory, in bytes.
-/// A connection that waits for a turn holds less, unless its command has tens of thousands of keys.
-pub(crate) const REPLY_ALLOWANCE_BYTES: usize = 3 << 20;
-/// The total size of the replies above the allowances of their connections at which the slowest connections are closed,
-/// in bytes.
-pub const BACKLOG_BYTES_SOFT: usize = 1 << 30;
-/// The limit on that total including the connections that are being closed, in bytes.
-pub(crate) const BACKLOG_BYTES_MAX: usize = BACKLOG_BYTES_SOFT + (256 << 20);
-/// The time within which a client must read `CONNECTION_BYTES_MIN` in order to keep its turn for a large reply.
-pub(crate) const REPLY_TURN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The capacity in bytes above which an empty output buffer is freed.
 pub(crate) const KEPT_OUTPUT_BYTES: usize = 512 << 10;
 /// The time after which a client is disconnected if its command buffer is full and it reads no replies. Such
@@ -100,6 +83,10 @@ pub(crate) const PARTS_MAX: usize = 1 << PARTS_BITS;
 pub(crate) const PARTS_BITS: u32 = 20;
 /// The minimum free space in the input buffer before a read from the socket, in bytes.
 pub(crate) const READ_BYTES: usize = 16 << 10;
+/// The size below which a connection's commands need no turn as long as the budget has a reserve, in bytes.
+pub(crate) const MODERATE_COMMAND_BYTES: usize = 1 << 20;
+/// The most space that the input buffer gets for an argument that the client has only announced, in bytes.
+pub(crate) const ANNOUNCED_BYTES_MAX: usize = 1 << 20;
 /// The capacity in bytes above which an empty input buffer is freed.
 pub(crate) const KEPT_BUFFER_BYTES: usize = 64 << 10;
 /// The maximum number of SCAN positions that a node caches.
@@ -175,16 +162,17 @@ pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 pub const SUBSCRIPTIONS_MAX: usize = 1 << 17;
 /// The memory that a subscription is assumed to use in addition to its name, in bytes.
 pub(crate) const SUBSCRIPTION_BYTES: usize = 512;
-/// The maximum memory for the subscriptions of one node, in bytes.
-pub const SUBSCRIPTIONS_BYTES_MAX: usize = 512 << 20;
-/// The memory for the keys that a node tracks for client-side caches, in bytes. At this limit, some are
-/// invalidated to make room.
-pub const TRACKED_BYTES_MAX: usize = 128 << 20;
+/// The subscriptions of one node may take one part in this many of `limits.client_bytes`. They and the tracked keys are
+/// never freed by waiting, so together they must not make memory tight.
+pub const SUBSCRIPTIONS_SHARE: usize = 4;
+/// The keys that a node tracks for client-side caches may take one part in this many of `limits.client_bytes`. At that
+/// limit, some are invalidated to make room.
+pub const TRACKED_SHARE: usize = 16;
 /// The maximum number of prefixes that one connection tracks with BCAST.
 pub const TRACKED_PREFIXES_MAX: usize = 256;
 
-/// The maximum number of threads that run programs. Each runs one batch at a time. This limit,
-/// `PROGRAMS_WAITING_MAX` and `PROGRAMS_BYTES_MAX` each have a reserve for other users (`sharing::admits`).
+/// The maximum number of threads that run programs. Each runs one batch at a time. This limit and
+/// `PROGRAMS_WAITING_MAX` each have a reserve for other users (`sharing::admits`).
 pub const PROGRAM_THREADS_MAX: usize = 64;
 /// The size of the stack of such a thread, in bytes. Lua's parser and its libraries recurse.
 pub(crate) const PROGRAM_STACK_BYTES: usize = 8 << 20;
@@ -207,9 +195,7 @@ pub(crate) const LATER_PROGRAM_TIME_MAX: Duration = Duration::from_millis(100);
 pub(crate) const FETCHED_KEYS_MAX: usize = 512;
 /// The maximum memory for the rows that one batch fetches, in bytes.
 pub const PROGRAM_FETCHED_BYTES_MAX: usize = 512 << 20;
-/// The maximum memory for the fetched rows, the scripts and the unread replies of all programs of a node, in bytes.
-pub const PROGRAMS_BYTES_MAX: usize = 1 << 30;
-/// The size up to which a reply, or the rows of one batch, do not count against `PROGRAMS_BYTES_MAX`.
+/// The size up to which a reply, or the rows of one batch, do not count against `limits.client_bytes`.
 pub(crate) const PROGRAM_BYTES_FREE: usize = 64 << 10;
 /// The time for which a batch waits for a read before it checks whether the range answers at all.
 pub(crate) const FETCH_PATIENCE: Duration = Duration::from_millis(500);
@@ -268,9 +254,8 @@ const _: () = assert!(
 const _: () = assert!(RETAINED_BYTES_MAX < OUTBOX_BYTES_SOFT && OUTBOX_BYTES_SOFT < OUTBOX_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX > BULK_BYTES_MAX && PAYLOAD_BYTES_MAX >= BULK_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX >= PAYLOAD_BYTES_MAX && PIPELINE_BYTES_MAX >= PAYLOAD_BYTES_MAX);
-const _: () = assert!(CONNECTION_BYTES_MAX > GATHERED_BYTES_MAX && NODE_BYTES_MAX > CONNECTION_BYTES_MAX);
-const _: () = assert!(NODE_BYTES_CROWDED + 4 * GATHERED_BYTES_MAX < BACKLOG_BYTES_SOFT);
-const _: () = assert!(INPUT_BYTES_MAX > COMMAND_BYTES_MAX && OUTPUT_BYTES_SOFT <= CONNECTION_BYTES_MIN);
+const _: () = assert!(CONNECTION_BYTES_MAX > GATHERED_BYTES_MAX);
+const _: () = assert!(INPUT_BYTES_MAX > COMMAND_BYTES_MAX);
 const _: () = assert!(GATHERED_BYTES_MAX > BULK_BYTES_MAX && OUTPUT_BYTES_SOFT < GATHERED_BYTES_MAX);
 const _: () =
     assert!(WALK_KEYS_DEFAULT <= WALK_KEYS_MAX && WALK_BYTES_SOFT + BULK_BYTES_MAX < GATHERED_BYTES_MAX);

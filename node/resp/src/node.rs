@@ -1,6 +1,5 @@
 //! The state that all Redis connections of a node share: the options, the counters and the list of clients.
 
-use crate::backlog::Backlog;
 use crate::bus::Bus;
 use crate::bus::registry::PubSubCounters;
 use crate::client::Client;
@@ -17,7 +16,6 @@ use crate::notifier::wire::Poll;
 use crate::peer_call::PeerCallKind;
 use crate::program::{ProgramCounters, Runner};
 use crate::protocol::spec::Spec;
-use crate::room::Room;
 use crate::scripts::{self, Scripts};
 use crate::sentinel::{self, Sentinel, SentinelOptions};
 use crate::standing::Standing;
@@ -28,6 +26,7 @@ use flotilla_access::{DefaultUser, Guard};
 use flotilla_kv::feature_level::WINDOW_LEVEL;
 use flotilla_service::Service;
 use flotilla_service::interests::changed_key;
+use flotilla_service::memory::ClientMemory;
 use flotilla_service::slow::SlowLog;
 use flotilla_service::top::Top;
 use std::collections::BTreeMap;
@@ -73,6 +72,8 @@ pub struct RespOptions {
     pub write_timeout: Duration,
     /// The directory in which the cache of scripts is stored. `None` keeps it only in memory.
     pub script_directory: Option<PathBuf>,
+    /// The budget for the memory of clients, which the node's other gateways share.
+    pub memory: Arc<ClientMemory>,
     /// The counters that the gateway updates.
     pub counters: Arc<RespCounters>,
     /// The log of slow requests that SLOWLOG shows.
@@ -104,6 +105,7 @@ impl Default for RespOptions {
             failed_login_delay: Duration::from_millis(100),
             write_timeout: Duration::from_secs(60),
             script_directory: None,
+            memory: ClientMemory::new(2 << 30),
             counters: Arc::default(),
             slow: Arc::default(),
             top: Arc::default(),
@@ -220,8 +222,6 @@ pub(crate) struct Node {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) options: RespOptions,
     pub(crate) cursors: Arc<Cursors>,
-    pub(crate) room: Arc<Room>,
-    pub(crate) backlog: Arc<Backlog>,
     pub(crate) workload: Arc<Workload>,
     pub(crate) runner: Arc<Runner>,
     pub(crate) scripts: Arc<Scripts>,
@@ -244,13 +244,17 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn new(service: Arc<dyn Service>, options: RespOptions) -> Node {
-        let runner = Runner::new(service.clone(), options.counters.programs.clone());
+        let runner = Runner::new(
+            service.clone(),
+            options.counters.programs.clone(),
+            &options.memory,
+        );
         let scripts = Arc::new(Scripts::open(
             service.clone(),
             runner.clone(),
             options.script_directory.clone(),
         ));
-        let bus = Bus::new(service.clone(), options.counters.pubsub.clone());
+        let bus = Bus::new(service.clone(), options.counters.pubsub.clone(), &options.memory);
         let waiters = Arc::new(Waiters::default());
         let sentinel = Arc::new(Sentinel::new(
             service.clone(),
@@ -267,8 +271,6 @@ impl Node {
             service,
             options,
             cursors: Arc::default(),
-            room: Arc::default(),
-            backlog: Arc::default(),
             workload: Arc::default(),
             directory: Arc::default(),
             key_counts: Arc::default(),

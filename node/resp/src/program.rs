@@ -23,19 +23,20 @@ mod reservations;
 mod scouting;
 
 pub(crate) use job::{Environment, Job, Limit, Program};
-pub(crate) use memory::Charge;
+pub(crate) use memory::ScriptBudget;
 
 use crate::limits::{PROGRAM_STACK_BYTES, PROGRAM_THREADS_MAX};
 use crate::sharing::{Sharing, UserLoad, admits};
 use bytes::Bytes;
 use flotilla_service::Service;
+use flotilla_service::memory::ClientMemory;
 use flotilla_service::once::{Marker, MarkerOptions};
 use memory::Memory;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Ticket};
 use pacer::Pacer;
 use queue::{Entry, Queue};
 use reservations::Holders;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -63,8 +64,7 @@ pub(crate) struct Runner {
     pub(crate) marker: Arc<Marker>,
     counters: Arc<ProgramCounters>,
     pub(crate) sharing: Arc<Sharing>,
-    /// The memory that is charged to all programs, in bytes.
-    bytes: Arc<AtomicUsize>,
+    memory: Arc<ClientMemory>,
     holders: Holders,
     pool: Mutex<Pool>,
     wake: Condvar,
@@ -96,13 +96,17 @@ impl AnswerSink for ProbeSink {
 }
 
 impl Runner {
-    pub(crate) fn new(service: Arc<dyn Service>, counters: Arc<ProgramCounters>) -> Arc<Runner> {
+    pub(crate) fn new(
+        service: Arc<dyn Service>,
+        counters: Arc<ProgramCounters>,
+        memory: &Arc<ClientMemory>,
+    ) -> Arc<Runner> {
         Arc::new(Runner {
             marker: Marker::new(service.clone(), MarkerOptions::default()),
             service,
             counters,
             sharing: Arc::default(),
-            bytes: Arc::default(),
+            memory: memory.clone(),
             holders: Holders::default(),
             pool: Mutex::default(),
             wake: Condvar::new(),
@@ -168,8 +172,8 @@ impl Runner {
     }
 
     fn memory(&self, user: Arc<UserLoad>) -> Memory {
-        let total = self.bytes.clone();
-        Memory { total, user }
+        let node = self.memory.clone();
+        Memory { node, user }
     }
 
     fn pool(&self) -> MutexGuard<'_, Pool> {

@@ -11,6 +11,7 @@ use crate::protocol::spec::Spec;
 use crate::pubsub::{self, Message};
 use crate::task::{self, Class, Task};
 use bytes::Bytes;
+use flotilla_service::memory::Charge;
 use multiraft::{Outcome, Ticket};
 use std::sync::Arc;
 use std::time::Instant;
@@ -75,6 +76,7 @@ impl Routine {
                     spec,
                     protocol,
                     reply: Bytes::new(),
+                    charge: Charge::default(),
                     publications: Publications::default(),
                     ticket,
                 }),
@@ -89,6 +91,7 @@ struct RoutineProgram {
     spec: &'static Spec,
     protocol: Protocol,
     reply: Bytes,
+    charge: Charge,
     publications: Publications,
     ticket: Ticket,
 }
@@ -97,7 +100,8 @@ impl Program for RoutineProgram {
     fn run(&mut self, environment: &mut Environment<'_, '_>) -> Result<(), Limit> {
         self.publications = Publications::default();
         let reply = (self.run)(environment, &mut self.publications)?;
-        self.reply = environment.charge(reply.len())?.attach(reply);
+        self.charge = environment.charge(reply.len())?;
+        self.reply = reply;
         Ok(())
     }
 
@@ -111,6 +115,7 @@ impl Program for RoutineProgram {
             return task::answer(&self.ticket, self.protocol, write);
         }
         self.publications.send(&self.node, |_| drop::<i64>);
+        drop(self.charge);
         self.ticket.answer(Outcome::Answered(self.reply));
     }
 }

@@ -7,8 +7,9 @@
 //! * The connections of each user take turns on the gateway's threads (`UserLoad::wait_for_turn`).
 //! * Long scripts leave cores to other users (`program/pacer.rs`).
 
+use flotilla_service::memory::OwnerUsage;
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 use tokio::runtime::Handle;
@@ -31,7 +32,7 @@ pub(crate) struct UserLoad {
     /// The number of ticks for which the user still counts as active.
     active_ticks: AtomicU8,
     /// The memory that is charged to the user's programs, in bytes.
-    pub(crate) program_bytes: AtomicUsize,
+    pub(crate) program_bytes: OwnerUsage,
     /// The threads of the user's long scripts, in the order of their turns.
     long_scripts: Mutex<VecDeque<Thread>>,
     /// One permit for each of the gateway's threads.
@@ -43,7 +44,7 @@ impl UserLoad {
         UserLoad {
             name: name.into(),
             active_ticks: AtomicU8::new(0),
-            program_bytes: AtomicUsize::new(0),
+            program_bytes: OwnerUsage::default(),
             long_scripts: Mutex::default(),
             turns: OnceLock::new(),
         }

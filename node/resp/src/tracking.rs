@@ -5,8 +5,9 @@
 //! stands for that key in all databases.
 
 use crate::client::Client;
-use crate::limits::TRACKED_BYTES_MAX;
+use crate::limits::TRACKED_SHARE;
 use bytes::Bytes;
+use flotilla_service::memory::{Charge, ClientMemory};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -61,7 +62,7 @@ struct Table {
     trackers: BTreeMap<u64, Tracker>,
     /// The sorted IDs of the clients that have read each key. Some may have gone.
     keys: BTreeMap<Bytes, SmallVec<[u64; 2]>>,
-    bytes: usize,
+    charge: Charge,
     /// The IDs of the trackers that have prefixes.
     broadcast: BTreeSet<u64>,
 }
@@ -69,7 +70,8 @@ struct Table {
 impl Table {
     fn invalidate_reads(&mut self, key: &[u8]) {
         if let Some(ids) = self.keys.remove(key) {
-            self.bytes -= KEY_BYTES + key.len() + size_of_val(&ids[..]);
+            let bytes = KEY_BYTES + key.len() + size_of_val(&ids[..]);
+            self.charge.resize(self.charge.bytes() - bytes);
             ids.iter()
                 .filter_map(|id| self.trackers.get(id))
                 .for_each(|tracker| tracker.tell(Some(key)));
@@ -136,21 +138,30 @@ impl Trackers {
 
     /// Notes that the client `id` is about to read `keys`. If they are too many, its whole cache is
     /// invalidated after the reply.
-    pub(crate) fn note_read<'k>(&self, id: u64, mut keys: impl Iterator<Item = &'k [u8]>) {
+    pub(crate) fn note_read<'k>(
+        &self,
+        memory: &Arc<ClientMemory>,
+        id: u64,
+        mut keys: impl Iterator<Item = &'k [u8]>,
+    ) {
         let table = &mut *self.table();
         let Some(tracker) = table.trackers.get_mut(&id) else {
             return;
         };
         tracker.has_cache = true;
+        if table.keys.is_empty() {
+            table.charge = Charge::new(memory, 0);
+        }
         for key in keys.by_ref().take(READ_KEYS_MAX) {
-            while table.bytes > TRACKED_BYTES_MAX
+            while table.charge.bytes() > memory.limit() / TRACKED_SHARE
                 && let Some(other) = table.keys.keys().next().cloned()
             {
                 table.invalidate_reads(&other);
             }
             let ids = table.keys.entry(Bytes::copy_from_slice(key)).or_default();
             if let Err(at) = ids.binary_search(&id) {
-                table.bytes += size_of::<u64>() + if ids.is_empty() { KEY_BYTES + key.len() } else { 0 };
+                let bytes = size_of::<u64>() + if ids.is_empty() { KEY_BYTES + key.len() } else { 0 };
+                table.charge.resize(table.charge.bytes() + bytes);
                 ids.insert(at, id);
             }
         }
@@ -202,6 +213,6 @@ impl Trackers {
             tracker.has_cache = tracker.options.mode == Mode::Broadcast;
         }
         table.keys = BTreeMap::new();
-        table.bytes = 0;
+        table.charge.resize(0);
     }
 }

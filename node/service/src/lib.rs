@@ -8,10 +8,11 @@
 //! Gateway tests use a single in-memory group instead. The crate also holds two diagnostics that all gateways
 //! share: the slow log ([`slow`]), and the sampling of the busiest keys and clients ([`top`]).
 //! [`interests`] wakes the gateways whose clients wait for a key, [`journal`] tells them about all changes,
-//! and [`once`] makes their writes safe to repeat.
+//! [`once`] makes their writes safe to repeat, and [`memory`] limits what their clients can make the node hold.
 
 pub mod interests;
 pub mod journal;
+pub mod memory;
 pub mod once;
 mod slots;
 pub mod slow;

@@ -56,6 +56,7 @@ pub fn log_estimate(options: &NodeOptions) {
             target: LOG_TARGET, node,
             running_mib,
             starting_mib,
+            clients_mib = for_clients(options) / MIB,
             "estimated memory use of this node under full load"
         ),
         Some(limit) => tracing::warn!(
@@ -78,6 +79,24 @@ pub fn needed(options: &NodeOptions) -> u64 {
 pub fn peak(options: &NodeOptions) -> u64 {
     let need = Need::of(options);
     need.running.max(need.starting)
+}
+
+/// Returns the budget for the memory of clients, in bytes.
+pub fn for_clients(options: &NodeOptions) -> u64 {
+    let automatic = || default_for_clients(allowed(), needed(options));
+    options.limits.client_bytes.unwrap_or_else(automatic)
+}
+
+/// Returns half of the spare memory. The other half covers the copies of replies that are being encoded, and the
+/// allocator's margin. The lower bound still lets one client send the largest command and read the largest reply.
+fn default_for_clients(allowed: u64, needed: u64) -> u64 {
+    let is_known = allowed > 0;
+    let spare = if is_known {
+        allowed.saturating_sub(needed)
+    } else {
+        UNLIMITED
+    };
+    (spare / 2).clamp(256 * MIB, 2048 * MIB)
 }
 
 /// Returns the resident memory of this process in bytes, or 0 if it is unknown.
@@ -158,6 +177,12 @@ fn limits_of_version_1_count_in_nested_groups_and_in_containers() {
     set("memory.stat", "cache 7\nhierarchical_memory_limit 3000\n");
     assert_eq!(limit(root.path(), nested), Some(2000));
     assert_eq!(limit(root.path(), "4:memory:/docker/1f\n"), Some(3000));
+}
+
+#[test]
+fn the_memory_for_clients_follows_the_limit_of_the_node() {
+    let budgets = [512, 1536, 65_536, 0].map(|limit| default_for_clients(limit * MIB, 864 * MIB) / MIB);
+    assert_eq!(budgets, [256, 336, 2048, 2048]);
 }
 
 #[test]

@@ -395,6 +395,8 @@ pub struct Clients {
     pub completed_programs: Counter,
     pub failed_programs: Counter,
     pub program_retries: Counter,
+    pub memory: Gauge,
+    pub memory_limit: Gauge,
     pub subscribers: Gauge,
     pub published: Counter,
     pub delivered: Counter,
@@ -945,6 +947,8 @@ impl Maker<'_> {
                 "Number of times that a batch of scripts or long commands started again because of another writer.",
             ),
             connections: APIS.map(|api| connections.with_label_values(&[api])),
+            memory: self.gauge("flotilla_client_memory_bytes", "Memory that the commands, replies, scripts and messages of all clients hold."),
+            memory_limit: self.gauge("flotilla_client_memory_limit_bytes", "Budget for the memory of clients, from `limits.client_bytes`."),
             subscribers: self.gauge(
                 "flotilla_pubsub_subscribers",
                 "Number of Redis connections that have a subscription.",

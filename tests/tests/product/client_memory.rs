@@ -1,15 +1,17 @@
 //! Tests that many Redis clients cannot make a node hold more memory than docs/operating/sizing.md states.
 //!
 //! The test adds one kind of client after the other, and keeps them all connected. After each kind, the peak of the
-//! node's resident memory must be within the manual's amounts for the kinds so far, which is stricter than their total.
+//! node's resident memory must have grown by at most twice the budget. That is stricter than the manual, which adds an
+//! amount for each connection.
 
-use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT};
+use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
-const MANUAL: &str = include_str!("../../../docs/operating/sizing.md");
+/// The budget that a node with the default options and a memory limit of 1.5 GiB chooses.
+const BUDGET_MIB: usize = 336;
 const PASSWORD: &str = "secret";
 /// The number of keys that hold 1 MiB each.
 const KEYS: usize = 32;
@@ -20,6 +22,8 @@ struct Crowd {
     unread: usize,
     /// Clients that request 32 MiB at the same time and read it.
     readers: usize,
+    /// Clients that run a transaction of short RESTORE commands, which expand to 15 MB.
+    restores: usize,
     /// Clients that send most of a command of 30 MiB.
     unfinished: usize,
     /// Clients that queue 15 MiB after MULTI.
@@ -30,17 +34,6 @@ struct Crowd {
     scripts: usize,
     /// Subscribers that do not read 24 MiB of messages.
     subscribers: usize,
-}
-
-/// Returns the fixed amount and the amount for each connection from the manual's row that starts with `name`, in MiB.
-fn documented(name: &str) -> (usize, usize) {
-    let row = MANUAL.lines().find(|line| line.starts_with(&format!("| {name}")));
-    let cells: Vec<&str> = row.expect("the manual has the row").split('|').collect();
-    let amount = |cell: &str| match cell.trim().trim_matches('*').strip_suffix(" MiB") {
-        Some(number) => number.replace(',', "").parse().expect("a number"),
-        None => 0,
-    };
-    (amount(cells[2]), amount(cells[3]))
 }
 
 fn encode(arguments: &[&str]) -> String {
@@ -83,6 +76,23 @@ fn read_values(mut client: &TcpStream, keys: usize) {
     }
 }
 
+/// Restores a compressed string of a million bytes 15 times in one transaction, and waits for its outcome.
+fn restore_values(mut client: &TcpStream) {
+    // In LZF, the payload is one literal byte and 3,800 references that each repeat it 264 times.
+    let header = r"\x00\xc3\x6c\x8a\x80\x00\x0f\x4e\xc1\x00a";
+    let references = r"\xe0\xff\x00".repeat(3800);
+    let footer = r"\x09\x00\xe8\xa9\xe8\xe1\x54\x1f\x1c\xaf";
+    let restore = format!("RESTORE restored 0 \"{header}{references}{footer}\" REPLACE\r\n");
+    let transaction = format!("MULTI\r\n{}EXEC\r\n", restore.repeat(15));
+    client.write_all(transaction.as_bytes()).expect("the node reads");
+    let reply = BufReader::new(client)
+        .lines()
+        .nth(16)
+        .expect("the node replies")
+        .expect("a line");
+    assert!(reply == "*15" || reply.starts_with("-TRYAGAIN"), "{reply}");
+}
+
 /// Sends as much of `input` as the node accepts.
 fn offer(mut client: &TcpStream, input: &str) {
     client
@@ -110,7 +120,8 @@ struct Trial {
 
 impl Trial {
     fn start() -> Trial {
-        let flags = ["--resp-password", PASSWORD, "--threads-gateway", "1"];
+        let budget = format!("--limits-client-bytes={BUDGET_MIB}MiB");
+        let flags = [&budget, "--resp-password", PASSWORD, "--threads-gateway", "1"];
         let mut trial = Trial {
             cluster: Cluster::start_prepared(1, 1, |node| {
                 node.add_flags(&flags);
@@ -127,8 +138,7 @@ impl Trial {
                 "+OK\r\n"
             );
         }
-        trial.allowed = trial.peak();
-        trial.allow("replies that are being encoded", 0);
+        trial.allowed = trial.peak() + 2 * BUDGET_MIB;
         trial
     }
 
@@ -151,12 +161,6 @@ impl Trial {
         let field = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let kilobytes = field.expect("the field").trim().trim_end_matches(" kB");
         kilobytes.parse::<usize>().expect("a number") >> 10
-    }
-
-    /// Raises the limit by the manual's amount for `row` with this number of connections, and by the allocator's margin.
-    fn allow(&mut self, row: &str, connections: usize) {
-        let (fixed, each) = documented(row);
-        self.allowed += (fixed + each * connections) * 3 / 2;
     }
 
     /// Adds `count` clients, which all perform `action` at the same time.
@@ -188,7 +192,6 @@ impl Trial {
 fn run(crowd: &Crowd) {
     let mut trial = Trial::start();
     let value = "v".repeat(MIB);
-    trial.allow("unread replies", crowd.unread + crowd.readers);
     let forms = [mget(std::iter::repeat_n(0, 60)), "GET {t}0\r\n".repeat(60)];
     trial.add(crowd.unread / 4, |client| leave_unread(client, &forms[1]));
     trial.add(crowd.unread - crowd.unread / 4, |client| {
@@ -198,7 +201,9 @@ fn run(crowd: &Crowd) {
     trial.add(crowd.readers, |client| read_values(client, KEYS));
     trial.check("clients that read large replies");
 
-    trial.allow("commands", crowd.unfinished + crowd.transactions);
+    trial.add(crowd.restores, restore_values);
+    trial.check("commands that expand");
+
     let unfinished = encode(&[&["MSET"][..], &["key", &value].repeat(30)].concat());
     trial.add(crowd.unfinished, |client| {
         offer(client, &unfinished[..unfinished.len() - 9])
@@ -207,7 +212,6 @@ fn run(crowd: &Crowd) {
     trial.add(crowd.transactions, |client| offer(client, &queued));
     trial.check("unfinished commands and transactions");
 
-    // Connections without a login get no allowance of their own, which is stricter than the manual.
     for _ in 0..crowd.anonymous {
         let client = trial.connect();
         offer(&client, &encode(&["AUTH", &value[..16 << 10]])[..16 << 10]);
@@ -215,7 +219,6 @@ fn run(crowd: &Crowd) {
     }
     trial.check("connections without a login");
 
-    trial.allow("scripts", crowd.scripts);
     let script = "local t, v = {}, string.rep('x', 2^20) for i = 1, 40 do t[i] = v .. i end return #t";
     trial.add(crowd.scripts, |client| {
         let reply = ask(client, &encode(&["EVAL", script, "0"]));
@@ -223,7 +226,6 @@ fn run(crowd: &Crowd) {
     });
     trial.check("scripts");
 
-    trial.allow("pub/sub", crowd.subscribers);
     trial.add(crowd.subscribers, |client| {
         leave_unread(client, "SUBSCRIBE news\r\n")
     });
@@ -233,25 +235,12 @@ fn run(crowd: &Crowd) {
         assert!(ask(&publisher, &message).starts_with(':'));
     }
     trial.check("subscribers that do not read");
-}
 
-#[test]
-fn the_manuals_total_is_the_sum_of_its_rows() {
-    let rows = [
-        "large replies",
-        "unread replies",
-        "replies that are being encoded",
-        "commands",
-        "scripts",
-        "pub/sub",
-        "native requests",
-        "idle buffers",
-    ];
-    let amounts = rows.map(documented).into_iter();
-    let sum = amounts.fold((0, 0), |sum, row| (sum.0 + row.0, sum.1 + row.1));
-    let margin = (sum.0.div_ceil(2), sum.1.div_ceil(2));
-    assert_eq!(margin, documented("the allocator's margin"));
-    assert_eq!((sum.0 + margin.0, sum.1 + margin.1), documented("**total**"));
+    let held = || trial.cluster.nodes[0].metric("flotilla_client_memory_bytes");
+    assert!(held() > MIB as f64);
+    drop(publisher);
+    trial.clients.clear();
+    wait_until("the clients' memory is free", || held() == 0.0);
 }
 
 #[test]
@@ -259,6 +248,7 @@ fn clients_of_all_kinds_stay_within_the_documented_memory() {
     run(&Crowd {
         unread: 64,
         readers: 2,
+        restores: 2,
         unfinished: 2,
         transactions: 2,
         anonymous: 100,
@@ -272,6 +262,7 @@ fn long_run_clients_that_exceed_every_limit_stay_within_the_documented_memory() 
     run(&Crowd {
         unread: 80,
         readers: 50,
+        restores: 40,
         unfinished: 30,
         transactions: 50,
         anonymous: 500,

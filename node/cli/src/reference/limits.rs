@@ -7,7 +7,6 @@ use crate::Arguments;
 use clap::CommandFactory;
 use flotilla_client::limits as client;
 use flotilla_config::options::{DevOptions, TABLE, boundaries, values};
-use flotilla_engine::native;
 use flotilla_kv::limits as kv;
 use flotilla_meta::limits as meta;
 use flotilla_placement::words::size;
@@ -340,11 +339,6 @@ fn scripts() -> String {
             "Further ones fail with `-TRYAGAIN`, but other users have a reserve.",
         ),
         (
-            "Memory of all scripts and long commands of a node",
-            bytes(resp::PROGRAMS_BYTES_MAX),
-            "All but small ones fail with `-TRYAGAIN`, but other users have a reserve.",
-        ),
-        (
             "Scripts in a node's cache",
             both(
                 number(resp::CACHED_SCRIPTS_MAX),
@@ -423,19 +417,14 @@ fn pipelines() -> String {
             "Further commands wait until the client reads.",
         ),
         (
-            "Commands of all connections, and separately their unread replies",
-            bytes(resp::NODE_BYTES_MAX),
-            "Connections take turns to use more than their allowance.",
+            "Memory for all clients",
+            "`limits.client_bytes`".to_owned(),
+            "Large requests [wait or fail](../operating/sizing.md#memory-for-clients), and connections are closed.",
         ),
         (
-            "Allowance of a connection while the node's memory is full",
-            bytes(resp::CONNECTION_BYTES_MIN),
-            "Larger commands and replies wait for a turn.",
-        ),
-        (
-            "Large unread replies of all connections",
-            bytes(resp::BACKLOG_BYTES_SOFT),
-            "The node closes the connections whose clients have not read for the longest time.",
+            "Allowance of a connection while that memory is short",
+            bytes(resp::ALLOWANCE_BYTES),
+            "Larger commands and replies may wait for each other.",
         ),
     ];
     section("Pipelines and their memory", "", &limits)
@@ -448,11 +437,6 @@ fn messages() -> String {
             "Unread messages of a subscriber",
             bytes(resp::SUBSCRIBER_BYTES_MAX),
             "The subscriber is disconnected.",
-        ),
-        (
-            "Unread messages of all subscribers of a node",
-            bytes(resp::NODE_BYTES_MAX),
-            "Subscribers that hold more than the allowance of a connection are disconnected.",
         ),
         (
             "Messages that a node has not sent yet",
@@ -471,7 +455,7 @@ fn messages() -> String {
         ),
         (
             "Memory for the subscriptions of a node",
-            bytes(resp::SUBSCRIPTIONS_BYTES_MAX),
+            format!("1/{} of `limits.client_bytes`", resp::SUBSCRIPTIONS_SHARE),
             "The command fails.",
         ),
         (
@@ -486,7 +470,7 @@ fn messages() -> String {
         ),
         (
             "Memory for the keys that a node tracks for caches",
-            bytes(resp::TRACKED_BYTES_MAX),
+            format!("1/{} of `limits.client_bytes`", resp::TRACKED_SHARE),
             "The node invalidates some keys to make room.",
         ),
         (
@@ -535,16 +519,6 @@ fn native_clients() -> String {
             "Native connections of a node",
             number(transport_quic::limits::CLIENTS_MAX),
             "The node refuses further connections.",
-        ),
-        (
-            "Requests and unread responses of all connections",
-            bytes(native::NODE_BYTES_SOFT),
-            "Large requests, and reads with large responses, fail with `Overloaded`.",
-        ),
-        (
-            "Memory of all connections at which writes are affected too",
-            bytes(native::NODE_BYTES_MAX),
-            "Large responses to writes are dropped, so their outcome is unknown.",
         ),
     ];
     section("The native client and the command line", "", &limits)

@@ -121,6 +121,16 @@ fn size_or_off(text: &str, least: u64, most: u64) -> Result<u64, String> {
     }
 }
 
+/// Parses a size in bytes in the range `least..=most`. Returns `None` for `auto`.
+fn size_or_auto(text: &str, least: u64, most: u64) -> Result<Option<u64>, String> {
+    if text.trim().eq_ignore_ascii_case("auto") {
+        return Ok(None);
+    }
+    size(text, least, most)
+        .map(Some)
+        .map_err(|why| format!("{why}, or auto"))
+}
+
 fn shown(bytes: u64) -> String {
     match bytes {
         _ if bytes.is_multiple_of(MIB) => format!("{}MiB", bytes / MIB),
@@ -617,6 +627,15 @@ pub const TABLE: &[OptionSpec] = &[
              `storage.ring_bytes` is less than 128MiB.",
         scope: Scope::Any,
         set: |o, v| size(v, 16, 8 * MIB).map(|n| o.limits.value_bytes_max = n as usize),
+    },
+    OptionSpec {
+        key: "limits.client_bytes",
+        form: SIZE,
+        default: "auto",
+        doc: "The memory for the commands, replies, scripts and messages of all clients, at least 256MiB. `auto` means \
+             half of what the node's memory limit leaves beside its caches, up to 2GiB.",
+        scope: Scope::Any,
+        set: |o, v| size_or_auto(v, 256 * MIB, 1 << 40).map(|n| o.limits.client_bytes = n),
     },
     OptionSpec {
         key: "limits.request_timeout",

@@ -1,16 +1,21 @@
-//! Checks the rights for a read again before its response is sent, and charges for the request and the response (see
-//! `memory`).
+//! Checks the rights for a read again before its response is sent, and charges for the request and the response.
 //!
 //! A read can wait for a change, a lock or a leader. If its user loses a right meanwhile, the response could hold
 //! values that were written afterwards. A write keeps its response, because a denial would hide that it took effect.
+//!
+//! If the node's budget has no room, requests and the responses to reads are replaced with `Overloaded`, which an application
+//! may retry. The response to a write is dropped only if the budget is full, and the client then sees an unknown outcome.
 
 use super::Reply;
-use super::memory::{Charge, NODE_BYTES_MAX, NODE_BYTES_SOFT, Usage};
 use super::rights::Need;
 use super::session::{Principal, Session};
 use bytes::Bytes;
 use flotilla_client::protocol::{Action, Envelope, Reason, Rejection, Request, Response, Version};
+use flotilla_service::memory::{Charge, ClientMemory};
 use std::sync::Arc;
+
+/// The size up to which a message is not counted, in bytes. The transport limits the number of messages.
+const UNCOUNTED_BYTES: usize = 256;
 
 /// A [`Reply`] that sends a rejection instead of the response if the client may no longer make the request.
 pub(super) struct CheckedReply<R> {
@@ -19,49 +24,54 @@ pub(super) struct CheckedReply<R> {
     request: Bytes,
     /// The client's identity when the request arrived.
     principal: Arc<Principal>,
-    /// The memory that all connections hold.
-    usage: Usage,
+    memory: Arc<ClientMemory>,
     /// The charge for `request`.
     charge: Option<Charge>,
 }
 
 impl<R> CheckedReply<R> {
     /// Wraps the reply to the encoded `request`. It must be called before the request is first checked.
-    pub(super) fn new(inner: R, session: &Arc<Session>, request: &Bytes, usage: &Usage) -> CheckedReply<R> {
+    pub(super) fn new(
+        inner: R,
+        session: &Arc<Session>,
+        request: &Bytes,
+        memory: &Arc<ClientMemory>,
+    ) -> CheckedReply<R> {
         CheckedReply {
             inner,
             session: session.clone(),
             request: request.clone(),
             principal: session.principal().clone(),
-            usage: usage.clone(),
+            memory: memory.clone(),
             charge: None,
         }
     }
 
     /// Charges for the request. Returns `false` if there is no memory for it.
     pub(super) fn admit(&mut self) -> bool {
-        if !Charge::is_needed(self.request.len()) {
+        if self.request.len() <= UNCOUNTED_BYTES {
             return true;
         }
-        self.charge = self.charge_for(&self.request, NODE_BYTES_SOFT);
+        self.charge = self.charge_for(&self.request);
         self.charge.is_some()
     }
 
-    fn charge_for(&self, message: &Bytes, limit: usize) -> Option<Charge> {
-        Charge::new(&self.session.usage, &self.usage, message.len(), limit)
+    fn charge_for(&self, message: &Bytes) -> Option<Charge> {
+        Charge::admit(&self.memory, &self.session.usage, message.len())
     }
 
     /// Returns `response` with its charge, or a rejection if there is no memory for it. Returns `None` if the response to
     /// a write must be dropped.
     fn charged(&self, response: Bytes) -> Option<Bytes> {
-        if !Charge::is_needed(response.len()) {
+        if response.len() <= UNCOUNTED_BYTES {
             return Some(response);
         }
-        if let Some(charge) = self.charge_for(&response, NODE_BYTES_SOFT) {
+        if let Some(charge) = self.charge_for(&response) {
             return Some(charge.attach(response));
         }
         if Envelope::read(&self.request).is_ok_and(|envelope| envelope.action.is_write()) {
-            return Some(self.charge_for(&response, NODE_BYTES_MAX)?.attach(response));
+            let has_room = self.memory.held() + response.len() <= self.memory.limit();
+            return has_room.then(|| Charge::new(&self.memory, response.len()).attach(response));
         }
         Some(Response::Rejected(Rejection::Refused(Reason::Overloaded)).encode_in(Version::of(&self.request)))
     }

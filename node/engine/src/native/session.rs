@@ -1,6 +1,5 @@
 //! The identity of a native client, which follows the changes of the table while the client is connected.
 
-use super::memory::Usage;
 use arc_swap::ArcSwap;
 use flotilla_access::protocol::Identity;
 use flotilla_access::{
@@ -8,6 +7,7 @@ use flotilla_access::{
 };
 use flotilla_client::protocol::{DENIED, Rejection};
 use flotilla_service::Caller;
+use flotilla_service::memory::OwnerUsage;
 use multiraft::NodeId;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct Session {
     guard: Arc<Guard>,
     principal: ArcSwap<Principal>,
     /// The memory that this connection holds.
-    pub(super) usage: Usage,
+    pub(super) usage: OwnerUsage,
 }
 
 /// A native client's identity according to one version of the table.
@@ -58,7 +58,7 @@ impl Session {
             client,
             certificate,
             guard,
-            usage: Usage::default(),
+            usage: OwnerUsage::default(),
         }
     }
 

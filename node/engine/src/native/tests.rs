@@ -221,7 +221,14 @@ impl Gateway {
         Gateway {
             session: session(&guard, "app"),
             guard,
-            native: Native::new(service.clone(), admin.clone(), limits, 300, Arc::default()),
+            native: Native::new(
+                service.clone(),
+                admin.clone(),
+                limits,
+                300,
+                Arc::default(),
+                ClientMemory::new(256 << 20),
+            ),
             admin,
             service,
         }

@@ -9,6 +9,7 @@ use crate::limits::{
     BUS_BATCH_BYTES_SOFT, BUS_TICK, OUTBOX_BYTES_MAX, OUTBOX_BYTES_SOFT, PEER_TIMEOUT, RETAINED_BYTES_MAX,
     RETAINED_TIME,
 };
+use flotilla_service::memory::Charge;
 use multiraft::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -28,7 +29,7 @@ pub(super) struct Outbox {
     /// The time at which the message before `first` was published.
     previous: Option<Instant>,
     /// The total size of `entries`, in bytes.
-    bytes: usize,
+    charge: Charge,
     links: BTreeMap<NodeId, Link>,
     /// The time at which `links` was last compared with the nodes of the cluster.
     refreshed: Option<Instant>,
@@ -61,7 +62,7 @@ pub(super) struct Flight {
 }
 
 impl Outbox {
-    pub(super) fn new(node: NodeId, epoch: u64) -> Outbox {
+    pub(super) fn new(node: NodeId, epoch: u64, charge: Charge) -> Outbox {
         Outbox {
             node,
             epoch,
@@ -69,7 +70,7 @@ impl Outbox {
             first: 0,
             unanswered: 0,
             previous: None,
-            bytes: 0,
+            charge,
             links: BTreeMap::from([(node, Link::default())]),
             refreshed: None,
         }
@@ -86,7 +87,7 @@ impl Outbox {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes >= OUTBOX_BYTES_SOFT
+        self.charge.bytes() >= OUTBOX_BYTES_SOFT
     }
 
     /// Returns `true` if every node has confirmed the latest message.
@@ -117,7 +118,7 @@ impl Outbox {
     }
 
     pub(super) fn push(&mut self, message: Message, done: PublishCallback, now: Instant) {
-        self.bytes += message.bytes();
+        self.charge.resize(self.charge.bytes() + message.bytes());
         self.entries.push_back(Entry {
             message,
             published: now,
@@ -171,13 +172,13 @@ impl Outbox {
         }
         self.unanswered = self.unanswered.max(reached_up);
         while let Some(entry) = self.entries.front_mut() {
-            let is_stale = entry.published + RETAINED_TIME <= now || self.bytes > RETAINED_BYTES_MAX;
+            let is_stale = entry.published + RETAINED_TIME <= now || self.charge.bytes() > RETAINED_BYTES_MAX;
             let is_unneeded = self.first < reached_all || (self.first < reached_up && is_stale);
-            if !is_unneeded && self.bytes <= OUTBOX_BYTES_MAX {
+            if !is_unneeded && self.charge.bytes() <= OUTBOX_BYTES_MAX {
                 break;
             }
             arrived.extend(entry.done.take().map(|done| (done, entry.receivers)));
-            self.bytes -= entry.message.bytes();
+            self.charge.resize(self.charge.bytes() - entry.message.bytes());
             self.previous = Some(entry.published);
             self.first += 1;
             self.entries.pop_front();
@@ -247,7 +248,7 @@ mod tests {
     const PEER: NodeId = NodeId(2);
 
     fn outbox(payloads: &[Bytes], now: Instant) -> Outbox {
-        let mut outbox = Outbox::new(OWN, 0);
+        let mut outbox = Outbox::new(OWN, 0, Charge::default());
         outbox.set_peers(now, vec![PEER]);
         for payload in payloads {
             let message = Message {
@@ -293,14 +294,14 @@ mod tests {
         assert_eq!(confirm(&mut outbox, now + BUS_TICK), (0, 0));
         assert_eq!(confirm(&mut outbox, now + BUS_TICK), (0, 2));
         assert_eq!(receivers(&mut outbox, now + BUS_TICK), [0; 0]);
-        assert!(outbox.is_idle() && outbox.bytes == 0);
+        assert!(outbox.is_idle() && outbox.charge.bytes() == 0);
     }
 
     #[test]
     fn a_node_that_returns_late_learns_of_the_loss() {
         let (mut outbox, now) = timed_out();
         outbox.settle(now + RETAINED_TIME);
-        assert_eq!(outbox.bytes, 0);
+        assert_eq!(outbox.charge.bytes(), 0);
         assert_eq!(confirm(&mut outbox, now + RETAINED_TIME), (2, 0));
         assert!(outbox.is_idle());
     }

@@ -7,14 +7,15 @@ use super::subscriber::{Push, SharedMessage, Subscriber};
 use super::wire::{Batch, Kind, Message, Response};
 use crate::limits::{
     DELIVERY_STEPS_SOFT, MESSAGE_BYTES_MAX, MESSAGE_STEPS_MAX, PATTERN_STEPS_MAX, PATTERN_STEPS_PER_BYTE,
-    SUBSCRIPTION_BYTES, SUBSCRIPTIONS_BYTES_MAX,
+    SUBSCRIPTION_BYTES, SUBSCRIPTIONS_SHARE,
 };
 use bytes::Bytes;
 use flotilla_kv::glob;
+use flotilla_service::memory::{Charge, ClientMemory};
 use multiraft::NodeId;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The target of this module's log lines.
@@ -61,21 +62,20 @@ type Groups<'a> = Vec<(Option<&'a Bytes>, &'a BTreeMap<u64, Subscription>)>;
 pub(crate) struct Registry {
     /// For each `Kind`, the subscriptions by name and by the ID of their connection.
     names: [HashMap<Bytes, BTreeMap<u64, Subscription>>; 3],
-    /// The memory that the subscriptions use, in bytes.
-    bytes: usize,
-    /// The memory that the queues of all subscribers use, in bytes.
-    queued: Arc<AtomicUsize>,
+    /// The memory that the subscriptions use.
+    charge: Charge,
+    memory: Arc<ClientMemory>,
     /// The epoch of each sender, and the number of its next message.
     senders: BTreeMap<NodeId, (u64, u64)>,
     counters: Arc<PubSubCounters>,
 }
 
 impl Registry {
-    pub(super) fn new(counters: Arc<PubSubCounters>) -> Registry {
+    pub(super) fn new(counters: Arc<PubSubCounters>, memory: &Arc<ClientMemory>) -> Registry {
         Registry {
             names: Default::default(),
-            bytes: 0,
-            queued: Arc::default(),
+            charge: Charge::new(memory, 0),
+            memory: memory.clone(),
             senders: BTreeMap::new(),
             counters,
         }
@@ -88,12 +88,12 @@ impl Registry {
 
     /// Returns `true` if the node has memory for subscriptions to `names`.
     pub(crate) fn has_room<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
-        self.bytes + names.map(cost).sum::<usize>() <= SUBSCRIPTIONS_BYTES_MAX
+        self.charge.bytes() + names.map(cost).sum::<usize>() <= self.memory.limit() / SUBSCRIPTIONS_SHARE
     }
 
     /// Adds a subscription that `subscriber` does not have yet.
     pub(crate) fn add(&mut self, kind: Kind, name: Bytes, subscriber: &Arc<Subscriber>) {
-        self.bytes += cost(&name);
+        self.charge.resize(self.charge.bytes() + cost(&name));
         let subscription = Subscription {
             subscriber: subscriber.clone(),
             since: Instant::now(),
@@ -104,7 +104,7 @@ impl Registry {
 
     /// Removes a subscription that `subscriber` has.
     pub(crate) fn remove(&mut self, kind: Kind, name: &[u8], subscriber: &Subscriber) {
-        self.bytes -= cost(name);
+        self.charge.resize(self.charge.bytes() - cost(name));
         let names = &mut self.names[kind as usize];
         if let Some(subscriptions) = names.get_mut(name) {
             subscriptions.remove(&subscriber.id);
@@ -314,13 +314,13 @@ impl Registry {
             return Some(0);
         }
         let receivers = groups.iter().map(|(_, subscriptions)| subscriptions.len()).sum();
-        let shared = SharedMessage::new(message.clone(), receivers, &self.queued);
+        let shared = SharedMessage::new(message.clone(), receivers, &self.memory);
         let mut delivered = 0;
         for (pattern, subscriptions) in groups {
             for Subscription { subscriber, .. } in subscriptions.values().filter(|it| is_meant(it)) {
                 let shared = shared.clone();
                 let pattern = pattern.cloned();
-                if subscriber.offer(Push { shared, pattern }) {
+                if subscriber.offer(&self.memory, Push { shared, pattern }) {
                     delivered += 1;
                 } else if subscriber.disconnect() {
                     self.counters.slow_disconnects.fetch_add(1, Ordering::Relaxed);
@@ -400,7 +400,7 @@ mod tests {
     }
 
     fn subscribed() -> (Registry, Arc<Subscriber>) {
-        let mut registry = Registry::new(Arc::default());
+        let mut registry = Registry::new(Arc::default(), &ClientMemory::new(1 << 30));
         let subscriber = Arc::new(Subscriber::new(1, Arc::default()));
         registry.add(Kind::Channel, "c".into(), &subscriber);
         (registry, subscriber)
@@ -421,7 +421,7 @@ mod tests {
         assert!(!subscriber.is_disconnected());
         assert_eq!(receive(&mut registry, (8, 2, 1), SECOND), [0]);
         assert!(subscriber.is_disconnected());
-        assert_eq!(registry.queued.load(Ordering::Relaxed), 0);
+        assert_eq!(registry.memory.held(), cost(b"c"));
     }
 
     #[test]

@@ -1,38 +1,28 @@
 //! Queues the messages of one subscribed connection until its task writes them.
 
 use super::wire::{Kind, Message};
-use crate::limits::{CONNECTION_BYTES_MIN, NODE_BYTES_MAX, SUBSCRIBER_BYTES_MAX};
+use crate::limits::SUBSCRIBER_BYTES_MAX;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
+use flotilla_service::memory::{Charge, ClientMemory};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// A message that several queues share. It counts towards the node's memory until the last one has written it.
 pub(super) struct SharedMessage {
     message: Message,
-    bytes: usize,
-    /// The memory that the queues of all subscribers use, in bytes.
-    total: Arc<AtomicUsize>,
+    _charge: Charge,
 }
 
 impl SharedMessage {
-    pub(super) fn new(message: Message, receivers: usize, total: &Arc<AtomicUsize>) -> Arc<SharedMessage> {
+    pub(super) fn new(message: Message, receivers: usize, memory: &Arc<ClientMemory>) -> Arc<SharedMessage> {
         let bytes = message.bytes() + receivers * size_of::<Push>();
-        let total = total.clone();
-        total.fetch_add(bytes, Ordering::Relaxed);
         Arc::new(SharedMessage {
             message,
-            bytes,
-            total,
+            _charge: Charge::new(memory, bytes),
         })
-    }
-}
-
-impl Drop for SharedMessage {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -111,11 +101,9 @@ impl Subscriber {
     }
 
     /// Queues `push`. Returns `false` if the queue is full or the subscriber is disconnected.
-    pub(super) fn offer(&self, push: Push) -> bool {
+    pub(super) fn offer(&self, memory: &ClientMemory, push: Push) -> bool {
         let mut queue = self.queue();
-        let is_node_full = push.shared.total.load(Ordering::Relaxed) > NODE_BYTES_MAX;
-        let is_full = queue.bytes + push.bytes() > SUBSCRIBER_BYTES_MAX
-            || (is_node_full && queue.bytes > CONNECTION_BYTES_MIN);
+        let is_full = queue.bytes + push.bytes() > SUBSCRIBER_BYTES_MAX || !memory.admits(queue.bytes, 0);
         if is_full || self.is_disconnected() {
             return false;
         }

@@ -407,7 +407,7 @@ impl<'a> Call<'a> {
         if self.spec.flags.contains(&"write") {
             trackers.note_write(id, self.keys());
         } else if is_cached && self.spec.flags.contains(&"readonly") {
-            trackers.note_read(id, self.keys());
+            trackers.note_read(&self.node.options.memory, id, self.keys());
         }
     }
 

@@ -8,7 +8,7 @@ use crate::fanout::exec::Exec;
 use crate::fanout::part::Part;
 use crate::limits::GATHERED_BYTES_MAX;
 use crate::node::Node;
-use crate::program::{Charge, Environment, Job, Limit, Program};
+use crate::program::{Environment, Job, Limit, Program};
 use crate::protocol::reply::{Protocol, Reply};
 use crate::pubsub::Message;
 use crate::routine::{Publications, Routine};
@@ -16,6 +16,7 @@ use crate::task::{Class, Task};
 use bytes::{Bytes, BytesMut};
 use flotilla_kv::{Answer, Query, Slice, Step, Watched};
 use flotilla_service::Kind;
+use flotilla_service::memory::Charge;
 use multiraft::{Outcome, Refusal, Ticket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -226,8 +227,9 @@ impl Drop for PendingReply {
                 out: &mut out,
                 protocol,
             });
-            std::mem::take(&mut self.charge).attach(out.freeze())
+            out.freeze()
         });
+        self.charge = Charge::default();
         self.ticket.sink.answer(
             self.ticket.number,
             reply.map_or(Outcome::Unknown, Outcome::Answered),

@@ -10,13 +10,13 @@ use super::call::{Call, Outcome, QueuedCommand, SessionState, Work};
 use crate::database::user_key;
 use crate::limits::SCRIPT_BYTES_MAX;
 use crate::node::Node;
-use crate::program::{Environment, Job, Limit};
+use crate::program::{Environment, Job, Limit, ScriptBudget};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::value::write_value;
 use crate::routine::{Publications, Routine};
 use crate::task::{Class, Task};
 use bytes::{Bytes, BytesMut};
-use flotilla_script::{Budget, Limits, Script, Stop, Value};
+use flotilla_script::{Limits, Script, Stop, Value};
 pub(crate) use host::Lookup;
 use host::ScriptHost;
 use std::rc::Rc;
@@ -117,7 +117,7 @@ impl Invocation {
         &mut self,
         environment: &mut Environment<'_, '_>,
         publications: &mut Publications,
-        budget: &Rc<dyn Budget>,
+        budget: &Rc<ScriptBudget>,
     ) -> Result<Value, Limit> {
         let node = self.session.login.node().clone();
         let script = match self.script(&node) {
@@ -148,7 +148,7 @@ impl Invocation {
             Stop::Interrupted => host.limit.unwrap_or(Limit::Interrupted),
             Stop::TimedOut => Limit::Time,
             Stop::OutOfMemory => Limit::Memory,
-            Stop::Overloaded => Limit::Overloaded,
+            Stop::Overloaded => host.environment.refusal_of(budget),
             Stop::Killed => Limit::Killed,
         })
     }

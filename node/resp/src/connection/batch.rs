@@ -8,12 +8,12 @@
 //! such as a lock, a split or a full disk, they are sent again individually, each with a full timeout.
 
 use super::group_order::{QueuedRequest, joined_command};
-use crate::backlog::is_discarded;
 use crate::fanout::part::Keys;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_TYPED_READS_MAX};
 use flotilla_kv::answer::{is_failed, parts};
 use flotilla_kv::program::{Involvement, involvement};
 use flotilla_kv::{Slice, read_batch};
+use flotilla_service::memory::Account;
 use flotilla_service::{Kind, Request, Target};
 use multiraft::{Outcome, Refusal};
 
@@ -62,7 +62,7 @@ pub(super) fn request(members: &[QueuedRequest]) -> Request {
 /// effect and must be sent individually. The iterator never ends.
 pub(super) fn outcomes(kind: Kind, outcome: Outcome) -> impl Iterator<Item = Option<Outcome>> {
     let (answers, others) = match outcome {
-        _ if kind == Kind::Read && is_discarded(&outcome) => (None, Some(outcome)),
+        _ if kind == Kind::Read && Account::is_discarded(&outcome) => (None, Some(outcome)),
         Outcome::Answered(answer) if is_failed(&answer) => (None, None),
         Outcome::Answered(answer) => (parts(answer), (kind == Kind::Write).then_some(Outcome::Unknown)),
         Outcome::Refused(Refusal::NoSpace | Refusal::NoSuchGroup | Refusal::TooLarge) => (None, None),

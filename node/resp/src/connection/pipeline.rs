@@ -39,8 +39,8 @@
 //! Replies use memory until the client reads them, and requests in flight will need memory for their answers.
 //! A read therefore waits until there is space for its largest possible answer, and earlier commands go
 //! first. If no request is in flight and the next reply is still incomplete, the first waiting request is
-//! sent anyway, because the connection would otherwise deadlock. At the node's limit, a large reply continues in that
-//! way only during a turn (see `room`). A read whose answer was discarded for lack of memory waits again (see `backlog`).
+//! sent anyway, because the connection would otherwise deadlock. While the node's memory is tight, a large reply
+//! continues in that way only during a turn, and so does a read whose answer was discarded (`flotilla_service::memory`).
 
 mod outgoing;
 
@@ -50,21 +50,20 @@ use super::group_order::{
 use super::lane::Lane;
 use super::slot::{FollowUp, ReplyFormat, Slot, Start, payload_bytes};
 use super::window::{Cost, REQUEST_WEIGHT, Windows};
-use crate::backlog::{ReplyMemory, is_discarded};
 use crate::client::Client;
 use crate::commands::call::Work;
 use crate::dispatch::{self, Origin};
 use crate::fanout::part::Part;
 use crate::limits::{
-    CONNECTION_BYTES_MIN, JOINED_STRING_WRITES_MAX, OUTPUT_BYTES_SOFT, PARTS_BITS, PIPELINE_BYTES_MAX,
-    PIPELINE_COMMANDS_MAX, REPLY_ALLOWANCE_BYTES, RESERVED_VALUE_BYTES_MAX,
+    ALLOWANCE_BYTES, CONNECTION_BYTES_MAX, JOINED_STRING_WRITES_MAX, OUTPUT_BYTES_SOFT, PARTS_BITS,
+    PIPELINE_BYTES_MAX, PIPELINE_COMMANDS_MAX, RESERVED_VALUE_BYTES_MAX,
 };
 use crate::long_work::{self, SHORT_BYTES_MAX};
 use crate::node::Node;
-use crate::room::{Share, Turn};
 use crate::task::{Class, Task};
 use crate::workload::WorkloadShare;
 use bytes::{Bytes, BytesMut};
+use flotilla_service::memory::{Account, STALLED_AFTER, Turn};
 use flotilla_service::{Kind, Request, Service, Source};
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
 use std::collections::{BTreeMap, VecDeque};
@@ -119,6 +118,8 @@ pub(crate) struct Pipeline {
     /// Whether `waiting` has had a read whose answer was discarded. Its requests are then sent one at a time until it is
     /// empty, because further answers would be discarded too.
     has_discarded: bool,
+    /// The number of the read whose answer is never discarded, so that the connection makes progress.
+    assured: Option<u64>,
     /// The number of requests that are outgoing or in flight. Each member of a batch counts.
     under_way: usize,
     /// The maximum total size of the answers to the requests in flight, in bytes.
@@ -133,9 +134,8 @@ pub(crate) struct Pipeline {
     unsent: usize,
     /// The number of pending commands that still wait for answers.
     incomplete: usize,
-    share: Share,
-    memory: ReplyMemory,
-    /// The connection's request to continue a large reply although the node has reached its limit.
+    memory: Account,
+    /// The connection's request to continue a large reply although the node's memory is tight.
     turn: Option<Turn>,
     /// The sequence number of the command for whose reply `turn` was requested.
     turn_command: u64,
@@ -156,8 +156,7 @@ struct HeldCommand {
 
 impl Pipeline {
     pub(crate) fn new(node: &Arc<Node>, client: Arc<Client>, sink: Arc<dyn AnswerSink>) -> Pipeline {
-        let allowance = REPLY_ALLOWANCE_BYTES + node.options.value_bytes_max;
-        let memory = ReplyMemory::new(node.backlog.clone(), allowance, client.wake.clone());
+        let memory = Account::open(&node.options.memory, client.wake.clone());
         Pipeline {
             node: node.clone(),
             service: node.service.clone(),
@@ -185,6 +184,7 @@ impl Pipeline {
             outgoing: Vec::new(),
             batches: BTreeMap::new(),
             has_discarded: false,
+            assured: None,
             under_way: 0,
             expected: 0,
             usual: 0,
@@ -192,7 +192,6 @@ impl Pipeline {
             kept: 0,
             unsent: 0,
             incomplete: 0,
-            share: Share::new(node.room.clone()),
             windows: Windows::new(
                 node.options.request_timeout,
                 WorkloadShare::new(node.workload.clone()),
@@ -237,13 +236,13 @@ impl Pipeline {
 
     /// Records that the client has read `bytes` of its output.
     pub(crate) fn note_read(&mut self, bytes: usize) {
-        self.memory.note_output(true, true);
+        self.memory.note_unread(false);
         if let Some(turn) = &mut self.turn {
             turn.note_transferred(bytes);
         }
     }
 
-    /// Returns `true` if the connection must be closed, because the node holds too many unread replies.
+    /// Returns `true` if the connection must be closed, because the node's memory for clients is full.
     pub(crate) fn is_evicted(&self) -> bool {
         self.memory.is_closed()
     }
@@ -255,34 +254,40 @@ impl Pipeline {
 
     /// Updates the node's memory accounting for this connection, which holds `input` bytes of commands and an output
     /// buffer of `output` bytes, and begins to measure the commands in flight.
-    ///
-    /// Requests in flight are counted at the size of recent answers. Few answers reach their maximum size, so
-    /// counting the maximum would make other connections wait needlessly. Only the first requests count in full.
     pub(crate) fn settle(&mut self, input: usize, output: usize) {
-        let coming = if self.has_usual {
-            self.expected.min(self.under_way * self.usual)
-        } else {
-            self.expected
-        };
         let parked: usize = self.orders.values().map(GroupOrder::parked_bytes).sum();
-        let held = self.kept + parked + output;
-        self.share.set(held + coming, input);
-        self.memory.set(held);
-        self.memory.note_output(self.unsent > 0, false);
+        let coming = self.likely_bytes(self.under_way, self.expected);
+        self.memory.set_requests(self.request_bytes());
+        self.memory.set(input + self.kept + parked + output, coming);
+        self.memory.note_unread(self.unsent > 0);
         self.settle_turn();
         self.windows
             .settle(self.first + self.slots.len() as u64, Instant::now);
     }
 
-    /// Ends the connection's turn if it is no longer needed, if its reply is complete, or if the client does not read. On a
-    /// crowded node, the client must also have read that reply.
+    /// Returns the likely size of the answers to `count` requests, which can have up to `bytes_max`.
+    ///
+    /// Few answers reach their maximum size, so counting that would make connections wait needlessly. Only the first
+    /// requests of a connection count in full, and later ones at the size of recent answers.
+    fn likely_bytes(&self, count: usize, bytes_max: usize) -> usize {
+        if self.has_usual {
+            bytes_max.min(count * self.usual)
+        } else {
+            bytes_max
+        }
+    }
+
+    fn is_tight(&self) -> bool {
+        self.node.options.memory.is_tight()
+    }
+
+    /// Ends the connection's turn if it is no longer needed, if the client has read its reply, or if it reads too slowly.
     fn settle_turn(&mut self) {
         let Some(turn) = &mut self.turn else { return };
         turn.poll();
         let now = tokio::time::Instant::now();
-        let is_done = self.first > self.turn_command
-            && (self.unsent < CONNECTION_BYTES_MIN || !self.node.room.replies.is_crowded());
-        if is_done || !self.needs_turn() || self.turn_deadline().is_some_and(|deadline| deadline <= now) {
+        let is_done = self.first > self.turn_command && self.unsent < ALLOWANCE_BYTES;
+        if is_done || !self.is_tight() || self.turn_deadline().is_some_and(|deadline| deadline <= now) {
             self.turn = None;
             // A request may have been waiting for the turn.
             self.client.wake.notify_one();
@@ -290,7 +295,7 @@ impl Pipeline {
     }
 
     fn needs_turn(&self) -> bool {
-        self.kept + self.unsent >= CONNECTION_BYTES_MIN && self.node.room.replies.is_full()
+        (self.has_discarded || self.kept + self.unsent >= ALLOWANCE_BYTES) && self.is_tight()
     }
 
     /// Returns `true` if the connection may send a request for whose answer it has no room. Requests a turn if only that
@@ -305,8 +310,9 @@ impl Pipeline {
             return false;
         }
         self.turn_command = self.first;
-        let request = || Turn::request(&self.node.room.replies, &self.client.wake);
-        self.unsent == 0 && self.turn.get_or_insert_with(request).poll()
+        let queue = &self.node.options.memory.replies;
+        let join = || queue.join(&self.client.wake, STALLED_AFTER);
+        self.unsent == 0 && self.turn.get_or_insert_with(join).poll()
     }
 
     /// Returns the memory used for replies in bytes, including the space reserved for requests in flight.
@@ -319,7 +325,14 @@ impl Pipeline {
     }
 
     fn has_room(&self, bytes: usize) -> bool {
-        self.replies() + bytes <= self.share.replies_max()
+        let likely = self.kept + self.unsent + self.likely_bytes(self.under_way + 1, self.expected + bytes);
+        // One client's unread replies must not make memory tight, or it could not finish writing its pipeline.
+        let likely_max = if self.is_tight() {
+            ALLOWANCE_BYTES
+        } else {
+            self.node.options.memory.limit() / 8
+        };
+        self.replies() + bytes <= CONNECTION_BYTES_MAX && likely <= likely_max
     }
 
     /// Times the command that is queued next, until its reply is written.
@@ -494,7 +507,7 @@ impl Pipeline {
         if claim.kind == Kind::Write || !matches!(outcome, Outcome::Answered(_)) {
             return self.on_usable(number, outcome);
         }
-        if is_discarded(&outcome) {
+        if Account::is_discarded(&outcome) {
             self.expected -= claim.answer_bytes;
             let request = self.order(claim.group).request_of(number);
             self.waiting.insert(number, self.repeated(number, request));
@@ -695,6 +708,9 @@ impl Pipeline {
                 return;
             }
             if let Some((_, next)) = self.waiting.pop_first() {
+                if self.has_discarded || self.turn.as_ref().and_then(Turn::deadline).is_some() {
+                    self.assured = Some(next.number);
+                }
                 self.hand_over(next);
             }
         }

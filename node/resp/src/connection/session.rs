@@ -18,8 +18,9 @@ use crate::commands::transaction::{is_done_at_once, queue};
 use crate::commands::{permission, pubsub, users};
 use crate::large_values::{SMALL_BYTES_MAX, ValueTurn};
 use crate::limits::{
-    CONNECTION_BYTES_MIN, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES, KEPT_OUTPUT_BYTES,
-    OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
+    ALLOWANCE_BYTES, ANNOUNCED_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES,
+    KEPT_OUTPUT_BYTES, MODERATE_COMMAND_BYTES, OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
+    STALL_TIMEOUT,
 };
 use crate::login::Login;
 use crate::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
@@ -27,11 +28,11 @@ use crate::node::Node;
 use crate::protocol::codec::{Decoder, INVALID_BULK_LENGTH, ProtocolError};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
-use crate::room::Turn;
 use crate::sharing::UserLink;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flotilla_access::{Certificate, CommandId};
+use flotilla_service::memory::Turn;
 use multiraft::{AnswerSink, Outcome};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -89,7 +90,7 @@ pub(crate) struct Session {
 enum CommandMemory {
     /// The connection may hold more.
     Available,
-    /// The node has reached its limit, and the connection holds at least `CONNECTION_BYTES_MIN`.
+    /// The node's memory is tight, and the connection holds too much to continue without a turn.
     Exhausted,
 }
 
@@ -147,7 +148,7 @@ impl Session {
         // A blocked command must notice the end of its input, however much memory it holds.
         let has_memory = self.memory == CommandMemory::Available
             || (self.turn_deadline().is_some() && self.needs_turn())
-            || (self.blocked.is_some() && self.input.len() < CONNECTION_BYTES_MIN);
+            || (self.blocked.is_some() && self.input.len() < ALLOWANCE_BYTES);
         !self.has_ended && has_memory && (self.wants_input() || (is_kept && !self.state.closing))
     }
 
@@ -158,13 +159,28 @@ impl Session {
 
     /// Returns the time at which the connection must be closed because it has stalled during its turn.
     pub(crate) fn turn_deadline(&self) -> Option<Instant> {
-        self.turn.as_ref().and_then(Turn::deadline)
+        self.turn.as_ref().filter(|_| !self.waits_for_node())?.deadline()
+    }
+
+    /// Returns `true` if a complete command waits for its answer or for its start, and nothing waits for the client.
+    fn waits_for_node(&self) -> bool {
+        let awaits_start = self.value_turn.as_ref().is_some_and(|turn| turn.is_awaited);
+        (awaits_start || !self.pipeline.is_answered()) && self.blocked.is_none() && self.out.is_empty()
+    }
+
+    /// Restarts the timeout of the turn if the client was not the reason for the wait that has just ended.
+    fn excuse_wait(&mut self) {
+        let is_excused = self.turn.is_some() && self.waits_for_node();
+        if let Some(turn) = self.turn.as_mut().filter(|_| is_excused) {
+            turn.extend();
+        }
     }
 
     /// Joins the queue for a turn unless the connection is in it. Returns `true` if the connection has its turn.
     fn take_turn(&mut self) -> bool {
-        let request = || Turn::request(&self.node.room.input, &self.state.client.wake);
-        self.turn.get_or_insert_with(request).poll()
+        let queue = &self.node.options.memory.commands;
+        let join = || queue.join(&self.state.client.wake, STALL_TIMEOUT);
+        self.turn.get_or_insert_with(join).poll()
     }
 
     /// Returns the memory that the open transaction uses, in bytes.
@@ -172,29 +188,37 @@ impl Session {
         self.state.transaction.as_ref().map_or(0, |open| open.memory)
     }
 
+    /// Returns `true` if a connection that holds `bytes` of commands needs a turn to take more.
+    fn is_too_much(&self, bytes: usize) -> bool {
+        let memory = &self.node.options.memory;
+        // Each client that stalls in its turn delays the queue for seconds, so moderate commands use the reserve instead.
+        let fits_reserve = || bytes < MODERATE_COMMAND_BYTES && memory.admits(bytes, 0);
+        bytes >= ALLOWANCE_BYTES && memory.is_tight() && !fits_reserve()
+    }
+
     /// Returns `true` if the next command must wait for a turn, because it may enlarge a large transaction.
     fn awaits_turn(&mut self) -> bool {
-        self.transaction_bytes() >= CONNECTION_BYTES_MIN
-            && self.node.room.input.is_full()
-            && !self.take_turn()
+        self.is_too_much(self.transaction_bytes()) && !self.take_turn()
     }
 
     /// Adds the connection's memory to that of the node, and requests or ends a turn.
     fn count_memory(&mut self) {
         let watched = self.state.watches.iter().flat_map(|watch| &watch.keys);
-        let held = self.input_allocated
+        let buffered = self.input_allocated
             + self.decoder.memory()
             + self.transaction_bytes()
-            + watched.map(|key| key.len() + WATCHED_KEY_BYTES).sum::<usize>()
-            + self.pipeline.request_bytes();
-        self.pipeline.settle(held, self.out_sent + self.out.len());
-        self.memory = if held >= CONNECTION_BYTES_MIN && self.node.room.input.is_full() {
+            + watched.map(|key| key.len() + WATCHED_KEY_BYTES).sum::<usize>();
+        self.pipeline.settle(buffered, self.out_sent + self.out.len());
+        let held = buffered + self.pipeline.request_bytes();
+        self.memory = if self.is_too_much(held) {
             CommandMemory::Exhausted
         } else {
             CommandMemory::Available
         };
-        let continues_transaction = self.turn.is_some() && self.transaction_bytes() >= CONNECTION_BYTES_MIN;
-        if self.memory == CommandMemory::Exhausted && (continues_transaction || self.needs_turn()) {
+        // A complete command keeps the turn until it is answered, because only that frees its memory.
+        let keeps_turn =
+            self.turn.is_some() && (self.transaction_bytes() >= ALLOWANCE_BYTES || self.waits_for_node());
+        if self.memory == CommandMemory::Exhausted && (keeps_turn || self.needs_turn()) {
             self.take_turn();
         } else if self.turn.take().is_some() {
             // Buffered commands may have been waiting for the turn.
@@ -245,7 +269,7 @@ impl Session {
         self.state.subscriptions.has_missed() || self.is_evicted() || self.state.client.is_dismissed()
     }
 
-    /// Returns `true` if the connection must be closed, because the node holds too many unread replies.
+    /// Returns `true` if the connection must be closed, because the node's memory for clients is full.
     pub(crate) fn is_evicted(&self) -> bool {
         self.pipeline.is_evicted()
     }
@@ -288,11 +312,11 @@ impl Session {
         self.state.closing = true;
     }
 
-    /// Makes space in the input buffer, and returns how many bytes may be read into it. Returns 0 if the node has
-    /// reached its limit while the connection waited for input, so that the connection must not be read now.
+    /// Makes space in the input buffer, and returns how many bytes may be read into it. Returns 0 if memory has
+    /// become tight while the connection waited for input, so that the connection must not be read now.
     pub(crate) fn prepare_read(&mut self) -> usize {
-        let is_node_full = self.node.room.input.is_full();
-        if is_node_full {
+        let is_tight = self.node.options.memory.is_tight();
+        if is_tight {
             self.count_memory();
             if !self.takes_input() {
                 return 0;
@@ -300,17 +324,17 @@ impl Session {
         }
         let length = self.input.len();
         // A client can announce a long argument without sending it, so its length is believed only up to a limit.
-        let wanted = if is_node_full && self.turn.is_none() {
+        let wanted = if is_tight && self.turn.is_none() {
             READ_BYTES
         } else {
-            READ_BYTES + self.decoder.wanted(length).min(CONNECTION_BYTES_MIN)
+            READ_BYTES + self.decoder.wanted(length).min(ANNOUNCED_BYTES_MAX)
         };
         if !self.input.try_reclaim(READ_BYTES) {
             self.move_input(length + wanted.max(length / 2));
         }
         let space = self.input.capacity() - length;
-        // At the node's limit, a connection must not read far beyond its current command.
-        if is_node_full { space.min(wanted) } else { space }
+        // While memory is tight, a connection must not read far beyond its current command.
+        if is_tight { space.min(wanted) } else { space }
     }
 
     /// Records that `bytes` have been read into the input buffer.
@@ -330,6 +354,7 @@ impl Session {
 
     /// Passes the outcome of request `number` to the pipeline.
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
+        self.excuse_wait();
         let is_long = matches!(&outcome, Outcome::Answered(answer) if answer.len() > SHORT_BYTES_MAX);
         long_work::run(is_long, || self.pipeline.on_answer(number, outcome));
     }
@@ -340,6 +365,7 @@ impl Session {
         if self.is_evicted() || self.state.client.is_dismissed() {
             return;
         }
+        self.excuse_wait();
         self.state.settle_select();
         self.settle_edit();
         self.drain();
@@ -406,8 +432,8 @@ impl Session {
         if length > SMALL_BYTES_MAX && arguments.iter().any(|argument| argument.len() > SMALL_BYTES_MAX) {
             return true;
         }
-        // A full node still reads short commands, so each connection could otherwise add megabytes.
-        self.node.room.input.is_full() && arguments.len() > 0 && self.may_expand(arguments.get(0))
+        // Short commands are still read while memory is tight, so each connection could otherwise add megabytes.
+        self.node.options.memory.is_tight() && arguments.len() > 0 && self.may_expand(arguments.get(0))
     }
 
     /// Returns `true` if executing the command `name` now can create requests far larger than its arguments.

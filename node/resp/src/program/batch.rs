@@ -6,7 +6,7 @@
 
 use super::indexing;
 use super::job::{Environment, Limit};
-use super::memory::{Charge, Memory};
+use super::memory::Memory;
 use super::pacer::Pacer;
 use super::pending::Pending;
 use super::queue::Entry;
@@ -23,6 +23,7 @@ use flotilla_kv::limits::KEYS_AT_ONCE_MAX;
 use flotilla_kv::notices::News;
 use flotilla_kv::program::{BulkSizes, Workspace};
 use flotilla_kv::{Answer, Command, Install, Slice, Watched};
+use flotilla_service::memory::Charge;
 use flotilla_service::once::Marker;
 use flotilla_service::{Kind, Request, Service, Source, Target};
 use multiraft::{Outcome, Refusal};
@@ -176,7 +177,7 @@ impl Batch<'_> {
                 }
                 Fault::Failed(Outcome::Unknown) => return Err(Outcome::Unknown),
                 // The script may not need all the keys that it has named while it was scouting.
-                Fault::Stalled(_) | Fault::Failed(_) | Fault::TooMuch
+                Fault::Stalled(_) | Fault::Failed(_) | Fault::TooMuch | Fault::OverBudget
                     if self.has_scouted() && Instant::now() < self.jobs[0].job.deadline =>
                 {
                     self.round_trips_max = None;
@@ -192,12 +193,13 @@ impl Batch<'_> {
                     self.defer_from(1);
                     return Err(Limit::Time.outcome());
                 }
-                Fault::Failed(_) | Fault::TooMuch if self.jobs.len() > 1 => {
+                Fault::Failed(_) | Fault::TooMuch | Fault::OverBudget if self.jobs.len() > 1 => {
                     self.defer_from(self.jobs.len() / 2);
                     self.found_keys.clear();
                 }
                 Fault::Failed(outcome) => return Err(outcome),
                 Fault::TooMuch => return Err(Limit::Fetched.outcome()),
+                Fault::OverBudget => return Err(Limit::Budget.outcome()),
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The interface between a program and the threads that run it.
 
-use super::memory::Charge;
+use super::memory::ScriptBudget;
 use super::remote::RemoteRows;
 use crate::limits::{
     GATHERED_BYTES_MAX, PROGRAM_CHANGED_BYTES_MAX, PROGRAM_FETCHED_BYTES_MAX, PUBLISHED_BYTES_MAX,
@@ -11,8 +11,8 @@ use flotilla_kv::cost::repetition_bytes;
 use flotilla_kv::limits::{PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::Workspace;
 use flotilla_kv::{Answer, Step, Tree};
-use flotilla_script::Budget;
 use flotilla_service::Target;
+use flotilla_service::memory::Charge;
 use multiraft::{Outcome, Refusal};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -92,13 +92,15 @@ pub(crate) enum Limit {
     Changes,
     /// The program has fetched too much.
     Fetched,
+    /// The program needs more of the clients' memory than even an idle node could give it.
+    Budget,
     /// The reply is too long.
     Reply,
     /// The program has published too much.
     Messages,
     /// Staging a large copy has used up much of a time to live.
     Lifetime,
-    /// The node has too many messages on their way, or its programs hold too much memory.
+    /// The node has too many messages on their way, or its clients hold too much memory.
     Overloaded,
     /// SCRIPT KILL has stopped the script.
     Killed,
@@ -135,6 +137,7 @@ impl Limit {
                     PROGRAM_FETCHED_BYTES_MAX >> 20
                 )
             }
+            Limit::Budget => "exceeds the memory that the option limits.client_bytes allows".to_owned(),
             Limit::Reply => format!("has a reply of more than {} MiB", GATHERED_BYTES_MAX >> 20),
         };
         error(format!(
@@ -156,8 +159,12 @@ pub(crate) struct Environment<'e, 's> {
 }
 
 impl Environment<'_, '_> {
-    /// Charges the node for a reply of this size.
+    /// Charges the node for a reply of this size. The charge must end before the reply is passed to its connection, which
+    /// counts it again.
     pub(crate) fn charge(&self, bytes: usize) -> Result<Charge, Limit> {
+        if !self.remote.has_budget_for(bytes) {
+            return Err(Limit::Budget);
+        }
         self.remote.memory.charge(bytes).ok_or(Limit::Overloaded)
     }
 
@@ -171,8 +178,17 @@ impl Environment<'_, '_> {
     }
 
     /// Returns the budget for one run of a script.
-    pub(crate) fn script_budget(&self) -> Rc<dyn Budget> {
+    pub(crate) fn script_budget(&self) -> Rc<ScriptBudget> {
         self.remote.memory.budget()
+    }
+
+    /// Returns the reason why `budget` has refused memory. A retry helps only if an idle node would have granted it.
+    pub(crate) fn refusal_of(&self, budget: &ScriptBudget) -> Limit {
+        if self.remote.has_budget_for(budget.wanted.get()) {
+            Limit::Overloaded
+        } else {
+            Limit::Budget
+        }
     }
 
     /// Pauses a long script until its next turn among those of its user.

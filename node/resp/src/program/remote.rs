@@ -6,7 +6,7 @@
 //! **Unavailable ranges.** If a request takes long, a probe shows whether its range answers at all. If not, the attempt ends,
 //! and the batch gives up its thread and its keys (`queue.rs`).
 
-use super::memory::{Charge, Memory};
+use super::memory::Memory;
 use super::pacer::Pacer;
 use super::pending::{Pending, probe};
 use super::reservations::Reservations;
@@ -19,6 +19,7 @@ use flotilla_kv::program::{FetchedHead, Source, Workspace};
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, Command, Query, Slice, Stage};
+use flotilla_service::memory::Charge;
 use flotilla_service::once::now_ms;
 use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{Outcome, Refusal};
@@ -49,6 +50,8 @@ pub(super) enum Fault {
     Unindexed(Bytes),
     /// The attempt has fetched too much.
     TooMuch,
+    /// The fetched rows exceed the node's budget for clients.
+    OverBudget,
     /// The attempt has used up its time while its ranges were answering.
     TimedOut,
     /// The range of this key does not answer.
@@ -317,10 +320,18 @@ impl<'s> RemoteRows<'s> {
         }
     }
 
+    /// Returns `true` if an idle node would have memory for the fetched rows and for `more` bytes.
+    pub(super) fn has_budget_for(&self, more: usize) -> bool {
+        self.bytes.get() + more <= self.memory.node.charge_max()
+    }
+
     fn count(&self, bytes: usize) -> Option<()> {
         self.bytes.set(self.bytes.get() + bytes);
         if self.bytes.get() > PROGRAM_FETCHED_BYTES_MAX || self.keys.borrow().len() > TRANSACTION_KEYS_MAX {
             return self.fail(Fault::TooMuch);
+        }
+        if !self.has_budget_for(0) {
+            return self.fail(Fault::OverBudget);
         }
         self.charge.take();
         let charge = self

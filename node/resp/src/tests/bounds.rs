@@ -2,14 +2,11 @@
 //! client that does not read, and what happens at the limit.
 
 use super::*;
-use crate::backlog::{ReplyMemory, is_discarded};
 use crate::limits::{
-    BACKLOG_BYTES_MAX, BACKLOG_BYTES_SOFT, CONNECTION_BYTES_MIN, NODE_BYTES_CROWDED, NODE_BYTES_MAX,
-    REPLY_ALLOWANCE_BYTES,
+    ALLOWANCE_BYTES, CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, MODERATE_COMMAND_BYTES,
 };
-use crate::limits::{CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX};
-use crate::room::{Share, TURNS_MAX};
 use crate::testing::Gateway;
+use flotilla_service::memory::{Account, Charge};
 use std::io::{Read, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -17,6 +14,22 @@ use std::time::Duration;
 const MIB: usize = 1 << 20;
 /// The size of the largest answer that one node can forward to another, in bytes.
 const FORWARDED_MAX: usize = transport_quic::limits::CALL_BYTES_MAX;
+/// The number of connections that have a turn at the same time with the default budget.
+const TURNS_MAX: usize = 12;
+
+impl Rig {
+    /// Returns a charge that makes the node's memory tight.
+    pub(super) fn make_tight(&self) -> Charge {
+        let memory = &self.node.options.memory;
+        Charge::new(memory, memory.limit() / 2)
+    }
+
+    /// Returns the most memory that one user's programs can still take.
+    pub(super) fn room_for_programs(&self) -> usize {
+        let memory = &self.node.options.memory;
+        memory.charge_max() - memory.held()
+    }
+}
 
 fn set(key: &str, value: &str) -> String {
     let key_bytes = key.len();
@@ -163,11 +176,10 @@ fn offer<'i>(rig: &mut Rig, mut input: &'i str) -> (&'i str, String) {
     (input, replies)
 }
 
-/// Returns a share that holds all of a node's memory for commands, and `count` connections to that node.
-fn full_node(count: usize) -> (Share, Vec<Rig>) {
+/// Returns a charge that makes a node's memory tight, and `count` connections to that node.
+fn full_node(count: usize) -> (Charge, Vec<Rig>) {
     let rig = Rig::new(RespOptions::default());
-    let mut share = Share::new(rig.node.room.clone());
-    share.set(0, NODE_BYTES_MAX);
+    let share = rig.make_tight();
     (share, (0..count).map(|_| connect(&rig)).collect())
 }
 
@@ -188,9 +200,12 @@ fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_command() {
         for (at, (rig, rest)) in rigs[1..].iter().zip(&rests).enumerate() {
             assert_eq!(rig.session.turn_deadline().is_some(), at < TURNS_MAX);
             assert_eq!(rest.is_empty(), at < TURNS_MAX);
-            assert!(rest.is_empty() || start.len() - rest.len() < CONNECTION_BYTES_MIN * 3 / 2);
+            assert!(rest.is_empty() || start.len() - rest.len() < MODERATE_COMMAND_BYTES * 3 / 2);
         }
-        assert_eq!(offer(&mut rigs[0], "SET small 1\n").1, "+OK\r\n");
+        assert_eq!(
+            offer(&mut rigs[0], &set("moderate", &"v".repeat(MIB / 2))).1,
+            "+OK\r\n"
+        );
 
         // A complete command passes the turn on to the next connection.
         assert!(offer(&mut rigs[1], end).1.ends_with(reply));
@@ -203,6 +218,17 @@ fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_command() {
         assert_eq!(offer(last, rests[TURNS_MAX + 1]).0, "");
         assert!(offer(last, end).1.ends_with(reply));
     }
+}
+
+#[test]
+fn a_large_command_keeps_its_turn_until_it_is_answered() {
+    let pair = format!("$1\r\na\r\n${MIB}\r\n{}\r\n", "v".repeat(MIB));
+    let command = format!("*5\r\n$4\r\nMSET\r\n{pair}{pair}");
+    let (_share, mut rigs) = full_node(TURNS_MAX + 1);
+    rigs[0].service.hold();
+    let read = rigs.iter_mut().map(|rig| offer(rig, &command).0.is_empty());
+    assert_eq!(read.filter(|is_read| *is_read).count(), TURNS_MAX);
+    assert!(rigs.iter().all(|rig| rig.session.turn_deadline().is_none()));
 }
 
 /// Advances the session until no answer is left, without reading its output.
@@ -223,18 +249,10 @@ fn connect(rig: &Rig) -> Rig {
     Rig::connect(rig.service.clone(), rig.node.clone(), Ipv4Addr::LOCALHOST, None)
 }
 
-/// Returns the account of a connection that holds `excess` bytes above its allowance.
-fn holder(rig: &Rig, excess: usize) -> ReplyMemory {
-    let mut memory = ReplyMemory::new(rig.node.backlog.clone(), 0, Arc::default());
-    memory.set(excess);
-    memory
-}
-
 #[test]
 fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_reply() {
     let mut rig = filled(8, "v");
-    let mut share = Share::new(rig.node.room.clone());
-    share.set(NODE_BYTES_CROWDED, 0);
+    let share = rig.make_tight();
     let mut rigs: Vec<Rig> = (0..TURNS_MAX + 2).map(|_| connect(&rig)).collect();
     let length = 4 + 8 * (MIB + 12);
     for (at, rig) in rigs.iter_mut().enumerate() {
@@ -242,9 +260,13 @@ fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_reply() {
         run_unread(rig);
         assert_eq!(rig.session.out.len(), if at < TURNS_MAX { length } else { 0 });
         assert_eq!(rig.session.delayed_until().is_some(), at < TURNS_MAX);
-        assert!(at < TURNS_MAX || rig.session.held() < REPLY_ALLOWANCE_BYTES);
+        assert!(at < TURNS_MAX || rig.session.held() < ALLOWANCE_BYTES);
     }
-    assert_eq!(rig.send("GET {t}0\n").len(), MIB + 12, "one value needs no turn");
+    assert_eq!(
+        rig.send("GETRANGE {t}0 0 99999\n").len(),
+        100_011,
+        "a small reply needs no turn"
+    );
 
     // A client that has read its reply passes the turn on.
     rigs[0].session.note_sent(length);
@@ -256,24 +278,19 @@ fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_reply() {
 }
 
 #[test]
-fn a_turn_ends_with_a_complete_reply_until_the_node_is_crowded() {
-    let rig = filled(8, "v");
-    let mut share = Share::new(rig.node.room.clone());
-    share.set(NODE_BYTES_CROWDED - 20 * MIB, 0);
-    let mut rigs: Vec<Rig> = (0..TURNS_MAX + 4).map(|_| connect(&rig)).collect();
-    for rig in &mut rigs {
-        rig.session.input.extend_from_slice(mget(8).as_bytes());
-        run_unread(rig);
-    }
-    let served = rigs.iter().filter(|rig| !rig.session.out.is_empty());
-    assert_eq!(served.count(), 2 + TURNS_MAX);
+fn a_pipeline_of_small_reads_stays_in_flight_while_memory_is_tight() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.send("GET a\nGET b\n");
+    let _share = rig.make_tight();
+    rig.service.hold();
+    rig.send(&"GET a\n".repeat(16));
+    assert!(rig.session.input.is_empty() && rig.session.wants_input());
 }
 
 #[test]
 fn a_pipeline_of_large_reads_does_not_keep_its_turn() {
     let rig = filled(8, "v");
-    let mut share = Share::new(rig.node.room.clone());
-    share.set(NODE_BYTES_CROWDED, 0);
+    let _share = rig.make_tight();
     // The state of this many keys needs a turn before any value has arrived.
     let absent: String = (0..20_000)
         .map(|number| format!("$9\r\n{{t}}a{number:05}\r\n"))
@@ -297,15 +314,15 @@ fn a_pipeline_of_large_reads_does_not_keep_its_turn() {
 #[test]
 fn the_first_writes_of_a_connection_count_at_their_largest_answers() {
     let rig = filled(1, "v");
-    let mut share = Share::new(rig.node.room.clone());
-    share.set(NODE_BYTES_MAX - 8 * MIB, 0);
+    let mut share = rig.make_tight();
+    share.resize(share.bytes() - 8 * MIB);
     let mut writer = connect(&rig);
     let commands: String = (0..16).map(|number| format!("GETDEL k{number}\n")).collect();
     writer.session.input.extend_from_slice(commands.as_bytes());
     writer.session.advance();
-    assert!(rig.node.room.replies.is_full());
+    assert!(rig.node.options.memory.is_tight());
     run_unread(&mut writer);
-    assert!(!rig.node.room.replies.is_full());
+    assert!(!rig.node.options.memory.is_tight());
 }
 
 #[test]
@@ -319,16 +336,18 @@ fn pipelined_reads_are_repeated_if_their_answers_find_no_memory() {
         commands += &format!("GET {letter}\nGET a\n");
         replies += &format!("${MIB}\r\n{value}\r\n${MIB}\r\n{}\r\n", "a".repeat(MIB));
     }
-    let _other = holder(&rig, NODE_BYTES_MAX);
     rig.session.input.extend_from_slice(commands.as_bytes());
     rig.session.advance();
     // The batch answers only its first read, after which the others are sent individually.
     let (number, outcome) = rig.answers.0.lock().unwrap().remove(0);
     rig.session.on_answer(number, outcome);
+    let _share = rig.make_tight();
     rig.session.advance();
     let answers = rig.answers.0.lock().unwrap();
-    let kept = answers.iter().filter(|(_, outcome)| !is_discarded(outcome));
-    assert_eq!((1 + answers.len(), 1 + kept.count()), (24, 3));
+    let kept = answers
+        .iter()
+        .filter(|(_, outcome)| !Account::is_discarded(outcome));
+    assert_eq!((1 + answers.len(), 1 + kept.count()), (24, 1));
     drop(answers);
     let mut received = String::new();
     for _ in 0..100 {
@@ -338,42 +357,35 @@ fn pipelined_reads_are_repeated_if_their_answers_find_no_memory() {
 }
 
 #[test]
-fn the_hard_limit_closes_the_connection_that_has_not_read_for_the_longest_time() {
+fn a_full_budget_closes_the_connection_with_the_largest_reply() {
     let mut rig = filled(1, "v");
-    let large = format!("MGET{}\n", " {t}0".repeat(14));
-    let _other = holder(&rig, BACKLOG_BYTES_SOFT - 25 * MIB);
-    let mut rigs: Vec<Rig> = (0..3).map(|_| connect(&rig)).collect();
-    for at in 0..3 {
-        rigs[at].session.input.extend_from_slice(large.as_bytes());
-        run_unread(&mut rigs[at]);
-        rigs[0].session.note_sent(1);
-    }
-    let aborted: Vec<bool> = rigs.iter().map(|rig| rig.session.is_aborted()).collect();
-    assert_eq!(aborted, [false, true, false]);
-
-    // Closed connections count until they are dropped. A connection within its allowance is served regardless.
-    let closed = holder(&rig, BACKLOG_BYTES_MAX);
-    assert!(closed.is_closed());
+    let memory = rig.node.options.memory.clone();
+    let mut large = connect(&rig);
+    let command = format!("MGET{}\n", " {t}0".repeat(14));
+    large.session.input.extend_from_slice(command.as_bytes());
+    run_unread(&mut large);
+    let _others = Charge::new(&memory, memory.limit() - memory.held());
+    assert_eq!(rig.send("SET a 1\nGET a\n"), "+OK\r\n$1\r\n1\r\n");
+    assert!(!large.session.is_aborted());
     assert_eq!(rig.send("GET {t}0\n").len(), MIB + 12);
-    assert!(!rig.session.is_aborted() && holder(&rig, 1).is_closed());
-    drop(closed);
-    assert!(!holder(&rig, 1).is_closed());
+    assert!(large.session.is_aborted() && !rig.session.is_aborted());
+}
+
+#[test]
+fn a_command_that_the_budget_can_never_hold_names_the_option() {
+    let mut rig = Rig::new(RespOptions {
+        memory: flotilla_service::memory::ClientMemory::new(256 * MIB),
+        ..RespOptions::default()
+    });
+    let reply = rig.send("SADD s a\nSRANDMEMBER s -4190000\n");
+    assert!(reply.contains("limits.client_bytes"), "{reply}");
 }
 
 #[test]
 fn repeated_members_count_towards_the_memory_of_programs() {
     let mut rig = filled(1, "v");
     rig.send("SADD s a\nZADD z 1 a\nHSET h a 1\n");
-    // The unread replies of scripts take 288 MiB.
-    let mut readers: Vec<Rig> = (0..6).map(|_| connect(&rig)).collect();
-    for reader in &mut readers {
-        let script = "EVAL \"local v = redis.call('GET', KEYS[1]) local t = {} for i = 1, 48 do t[i] = v end return t\" 1 {t}0\n";
-        reader.session.input.extend_from_slice(script.as_bytes());
-        reader.session.advance();
-        while !rig.node.runner.is_idle() {
-            std::thread::yield_now();
-        }
-    }
+    let _share = rig.make_tight();
     for command in ["SRANDMEMBER s", "ZRANDMEMBER z", "HRANDFIELD h"] {
         let reply = rig.send(&format!("{command} -4190000\n"));
         assert!(reply.starts_with("-TRYAGAIN "), "{command}: {}", &reply[..20]);

@@ -2,8 +2,6 @@
 
 use super::Rig;
 use crate::RespOptions;
-use crate::limits::{NODE_BYTES_MAX, PROGRAMS_BYTES_MAX};
-use crate::room::Share;
 
 const TOO_LARGE: &str = "-ERR the command exceeds the size limit";
 
@@ -47,8 +45,7 @@ fn a_full_node_expands_one_command_at_a_time() {
     let restore = format!("RESTORE a 0 {} REPLACE\n", compressed_payload());
     for input in [format!("MULTI\n{restore}EXEC\n"), restore] {
         let mut other = Rig::new(RespOptions::default());
-        let mut share = Share::new(other.node.room.clone());
-        share.set(0, NODE_BYTES_MAX);
+        let share = other.make_tight();
         other.service.hold();
         let mut rigs = [8, 9, 10].map(|id| other.neighbour(id));
         for rig in &mut rigs {
@@ -70,7 +67,7 @@ fn a_script_is_charged_for_the_value_that_it_restores() {
     let eval = format!("EVAL \"{script}\" 0 {}\n", compressed_payload());
     let mut rig = Rig::new(RespOptions::default());
     let others = rig.script_budget();
-    assert!(others.reserve(PROGRAMS_BYTES_MAX));
+    assert!(others.reserve(rig.room_for_programs()));
     assert!(rig.send(&eval).starts_with("-TRYAGAIN overloaded"));
     drop(others);
     assert_eq!(rig.send(&eval), "+OK\r\n");

@@ -221,10 +221,10 @@ fn a_node_whose_programs_hold_all_memory_runs_only_small_scripts() {
     const LARGE: &str = "redis.call('incr', 'a') local t = {} for i = 1, 1e5 do t[i] = {} end return #t";
     let mut rig = rig();
     let others = rig.script_budget();
-    assert!(others.reserve(crate::limits::PROGRAMS_BYTES_MAX));
+    assert!(others.reserve(rig.room_for_programs()));
     assert!(eval(&mut rig, LARGE).starts_with("-TRYAGAIN overloaded"));
     assert_eq!(eval(&mut rig, "return redis.call('exists', 'a')"), ":0");
     drop(others);
     assert_eq!(eval(&mut rig, LARGE), ":100000");
-    assert!(rig.script_budget().reserve(crate::limits::PROGRAMS_BYTES_MAX));
+    assert!(rig.script_budget().reserve(rig.room_for_programs()));
 }

@@ -3,7 +3,7 @@
 use super::Rig;
 use super::program_faults::wait_until;
 use crate::RespOptions;
-use crate::limits::{PROGRAM_THREADS_MAX, PROGRAMS_BYTES_MAX, PROGRAMS_WAITING_MAX};
+use crate::limits::{PROGRAM_THREADS_MAX, PROGRAMS_WAITING_MAX};
 use crate::program::Job;
 use crate::sharing::ACTIVE_TICKS;
 use flotilla_script::Budget;
@@ -129,7 +129,7 @@ fn a_large_script_runs_although_another_user_holds_all_memory() {
     let mut light = rig();
     let mut heavy = light.login(8, "heavy");
     let held = heavy.script_budget();
-    assert!(held.reserve(PROGRAMS_BYTES_MAX));
+    assert!(held.reserve(heavy.room_for_programs()));
     assert!(heavy.reply_to(LARGE).starts_with("-TRYAGAIN"));
     assert_eq!(light.reply_to(LARGE), ":4000000\r\n");
 }

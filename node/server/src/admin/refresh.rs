@@ -7,6 +7,7 @@ use flotilla_placement::health::Verdict;
 use flotilla_request::time::wall_clock;
 use flotilla_request::view::{LeaderInfo, View};
 use flotilla_resp::RespCounters;
+use flotilla_service::memory::ClientMemory;
 use flotilla_telemetry::memory;
 use flotilla_telemetry::metrics::{Api, Metrics, Raft, raise};
 use multiraft::GroupId;
@@ -41,12 +42,14 @@ pub(crate) fn parts(metrics: &Metrics, (view, turns): (&View, &Turns), transport
     refusals.for_each(|(counter, total)| raise(counter, total));
 }
 
-/// Updates the number of open client connections of each gateway, and the statistics of programs and of pub/sub.
-pub(crate) fn clients(metrics: &Metrics, transport: &Transport, resp: &RespCounters) {
+/// Updates the clients' connections and memory, and the statistics of programs and of pub/sub.
+pub(crate) fn clients(metrics: &Metrics, transport: &Transport, resp: &RespCounters, memory: &ClientMemory) {
     let open = |api, count: u64| metrics.clients.connections(api).set(count.cast_signed());
     open(Api::Native, transport.stats().clients);
     open(Api::Resp, resp.connections_open.load(Ordering::Relaxed));
     let clients = &metrics.clients;
+    clients.memory.set(memory.held() as i64);
+    clients.memory_limit.set(memory.limit() as i64);
     let pubsub = &resp.pubsub;
     clients
         .subscribers

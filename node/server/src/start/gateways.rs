@@ -27,6 +27,7 @@ impl Core {
             overview.options.limits.clone(),
             overview.options.resp.databases,
             overview.top.clone(),
+            self.client_memory.clone(),
         ));
         self.calls.set_overview(overview);
     }
@@ -70,7 +71,7 @@ impl Core {
         let until = stopped(stopping.clone());
         gateways.spawn(http::serve(http, https, pages, until));
         let service = self.requests.service(Api::Resp);
-        let resp_options = sinks::resp_options(overview, &self.resp_counters);
+        let resp_options = sinks::resp_options(overview, &self.resp_counters, &self.client_memory);
         flotilla_engine::redis::spawn(gateways, resp, service, resp_options, stopping.clone());
         Ok(())
     }
@@ -79,10 +80,11 @@ impl Core {
         let overview = overview.clone();
         let turns = self.turns.clone();
         let resp = self.resp_counters.clone();
+        let memory = self.client_memory.clone();
         Arc::new(move || {
             if let (Some(transport), Some(store)) = (overview.transport.upgrade(), overview.store.upgrade()) {
                 refresh::parts(&overview.metrics, (&overview.view, &turns), &transport, &store);
-                refresh::clients(&overview.metrics, &transport, &resp);
+                refresh::clients(&overview.metrics, &transport, &resp, &memory);
             }
             overview.refresh();
         })

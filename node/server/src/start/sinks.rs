@@ -19,6 +19,7 @@ use flotilla_engine::usage::UsageSource;
 use flotilla_request::call_kind::CallKind;
 use flotilla_request::requests::{Requests, refusal};
 use flotilla_resp::{RespCounters, RespOptions, SentinelOptions};
+use flotilla_service::memory::ClientMemory;
 use multiraft::host::Rafts;
 use multiraft::{NodeId, Refusal};
 use rustls::pki_types::CertificateDer;
@@ -160,7 +161,11 @@ impl ClientSink for Clients {
 }
 
 /// Builds the Redis gateway's options from the node's options.
-pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) -> RespOptions {
+pub(crate) fn resp_options(
+    overview: &Overview,
+    counters: &Arc<RespCounters>,
+    memory: &Arc<ClientMemory>,
+) -> RespOptions {
     let options = &overview.options;
     RespOptions {
         guard: overview.guard.clone(),
@@ -174,6 +179,7 @@ pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) ->
         clients_max: options.resp.connections_max,
         request_timeout: options.limits.request_timeout,
         script_directory: Some(options.data_dir.join("scripts")),
+        memory: memory.clone(),
         counters: counters.clone(),
         slow: overview.slow.clone(),
         top: overview.top.clone(),

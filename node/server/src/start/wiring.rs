@@ -25,6 +25,7 @@ use flotilla_request::apply::{Audits, Expiries, Loads, Machine, Watch};
 use flotilla_request::requests::{LevelCheck, Requests, Wiring};
 use flotilla_request::view::View;
 use flotilla_resp::RespCounters;
+use flotilla_service::memory::ClientMemory;
 use flotilla_service::slow::SlowLog;
 use flotilla_telemetry::metrics::Metrics;
 use flotilla_telemetry::stages::WriteTrace;
@@ -78,6 +79,7 @@ pub(super) struct Core {
     pub(super) heartbeater: Arc<Heartbeater>,
     pub(super) store: Arc<Store>,
     pub(super) resp_counters: Arc<RespCounters>,
+    pub(super) client_memory: Arc<ClientMemory>,
     pub(super) network: Runtime,
 }
 
@@ -261,8 +263,7 @@ impl Core {
         });
         requests.use_leases(watch.leases, move || clock.now());
         let store = Arc::new(opened.store);
-        let time = (&expiries, clock);
-        let heartbeater = cluster_info.heartbeater(&transport, &store, &cluster_file, time);
+        let heartbeater = cluster_info.heartbeater(&transport, &store, &cluster_file, (&expiries, clock));
         let usage = cluster_info.usage_source(id, &watch.loads, &watch.audits, &view);
         let calls = incoming.calls;
         let gossip = cluster_info.gossip_source(&transport);
@@ -292,6 +293,7 @@ impl Core {
             heartbeater,
             store,
             resp_counters: Arc::default(),
+            client_memory: ClientMemory::new(flotilla_telemetry::memory::for_clients(&plan.options) as usize),
             network,
         })
     }

@@ -1,7 +1,7 @@
 //! Tests the limits on the memory of all native clients.
 
-use super::super::memory::{Charge, NODE_BYTES_MAX, NODE_BYTES_SOFT};
 use super::*;
+use flotilla_service::memory::Charge;
 
 const MIB: usize = 1 << 20;
 
@@ -18,7 +18,7 @@ fn respond(gateway: &Gateway, session: &Arc<Session>, request: Request<'_>) -> O
     let (sender, receiver) = mpsc::channel();
     Envelope::new(1000, Action::Request(request)).encode_frame_in(Version::Two, 1, &mut frame);
     let request = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
-    CheckedReply::new(ReplySender(sender), session, &request, &gateway.native.0.usage)
+    CheckedReply::new(ReplySender(sender), session, &request, &gateway.native.0.memory)
         .send(vec![1; MIB].into());
     receiver.try_recv().ok()
 }
@@ -28,9 +28,10 @@ fn at_the_limit_of_the_node_only_connections_that_hold_little_get_large_response
     let gateway = Gateway::new();
     let own = &gateway.session;
     let other = &session(&gateway.guard, "other");
-    let fill = |bytes| Charge::new(&Usage::default(), &gateway.native.0.usage, bytes, 0);
+    let memory = &gateway.native.0.memory;
     let length = |session, request| respond(&gateway, session, request).map(|response| response.len());
-    let _soft = fill(NODE_BYTES_SOFT);
+    // This leaves a reserve for a connection that holds 1 MiB.
+    let _others = Charge::new(memory, memory.limit() / 8 * 7 - 3 * MIB);
     let unread = respond(&gateway, own, get(b"k")).expect("a response");
     assert_eq!(unread.len(), MIB);
 
@@ -44,9 +45,10 @@ fn at_the_limit_of_the_node_only_connections_that_hold_little_get_large_response
     assert_eq!(gateway.ask(put(b"small")), "Done");
     assert_eq!(length(own, put(b"v")), Some(MIB));
 
-    let _hard = fill(NODE_BYTES_MAX - NODE_BYTES_SOFT);
+    let rest = Charge::new(memory, memory.limit() - memory.held());
     assert_eq!(length(own, put(b"v")), None);
-    assert_eq!(length(other, get(b"k")), Some(MIB));
+    assert!(Charge::admit(memory, &other.usage, MIB / 4).is_some());
+    drop(rest);
     drop(unread);
     assert_eq!(length(own, get(b"k")), Some(MIB));
 }

@@ -26,9 +26,6 @@ impl Pipeline {
         self.outgoing.sort_by_key(|next| next.claim.group);
         self.recall_writes();
         let mut outgoing = std::mem::take(&mut self.outgoing);
-        // If nothing is in flight, the answer to the first single request is never discarded, so that the connection
-        // makes progress. The members of a discarded batch are repeated as single requests.
-        let mut is_alone = self.under_way == outgoing.len();
         let mut left = outgoing.drain(..);
         while let Some(first) = left.as_slice().first() {
             let length = batch::length(left.as_slice(), self.usual);
@@ -36,7 +33,7 @@ impl Pipeline {
                 self.submit_batch(left.by_ref().take(length).collect());
             } else {
                 for next in left.by_ref().take(length.max(1)) {
-                    self.submit_single(next, std::mem::take(&mut is_alone));
+                    self.submit_single(next);
                 }
             }
         }
@@ -69,14 +66,14 @@ impl Pipeline {
         }
     }
 
-    fn submit_single(&self, next: QueuedRequest, is_alone: bool) {
+    fn submit_single(&self, next: QueuedRequest) {
         let QueuedRequest {
             number,
             claim,
             request,
             ..
         } = next;
-        let may_discard = !is_alone && claim.answer_bytes > 0 && claim.kind == Kind::Read;
+        let may_discard = self.assured != Some(number) && claim.answer_bytes > 0 && claim.kind == Kind::Read;
         let slot = &self.slots[self.position(number)];
         let origin = self.origin(slot.format, slot.is_whole());
         let ticket = self.ticket(number, may_discard);
