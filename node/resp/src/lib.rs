@@ -16,8 +16,7 @@
 //!    keys that a user may read.
 //! 3. `fanout` spreads one command over several ranges or steps, and combines the answers.
 //!    `dispatch` sends a request to its range, marks it for retries (`once`), or runs it as a `program`.
-//!    `quiet_read` and `large_read` repeat an MGET that a write has disturbed.
-//!    `costly` also runs a request as a program if it would hold its range for too long.
+//!    `quiet_read` repeats an MGET that a write has disturbed.
 //!    `scripts` is the cache of Lua scripts.
 //! 4. `login` determines the user of a connection, and `directory` finds the `client`s of all nodes.
 //! 5. `bus` carries published messages between nodes, and `pubsub` holds the subscriptions of a connection.
@@ -34,7 +33,6 @@ mod bus;
 mod client;
 mod commands;
 mod connection;
-mod costly;
 mod database;
 mod denials;
 mod directory;
@@ -44,7 +42,6 @@ mod fanout;
 pub mod fuzzing;
 mod invalidations;
 mod key_counts;
-mod large_read;
 mod large_values;
 pub mod limits;
 mod lobby;

@@ -13,7 +13,7 @@
 //! * Requests to several ranges are *dated*: each answer says how long ago a transaction across ranges may have
 //!   changed its keys. That must have been before the command began.
 //!
-//! The repetition is a transaction, or a program if its values are too large for one (`large_read.rs`). A short
+//! The repetition is a transaction, or a program if its values are too large for one (`dispatch.rs`). A short
 //! read first tries to do without locks (`quiet_read.rs`). A command with more keys or ranges than a transaction
 //! can lock is not repeated, so each value is one that its key held at some time during the command. Keys that share
 //! a tag must still belong together, so such a command fails if the check finds that one of them has changed.
@@ -85,7 +85,7 @@ enum Repetition {
     /// Passes without locks, and a transaction if they fail (`quiet_read.rs`).
     Passes,
     Transaction,
-    /// A program, which can return more bytes than a transaction (`large_read.rs`).
+    /// A program, which can return more bytes than a transaction (`dispatch.rs`).
     Program,
 }
 
@@ -325,7 +325,6 @@ impl MultiKeyRead {
             group: self.courses[course].group,
             target: Target::Keys(Bytes::copy_from_slice(self.courses[0].name(0))),
             kind: Kind::Read,
-            // A request without an estimate passes `costly::submit`, which starts the program.
             estimate: None,
             payload,
             answer_bytes: if values { answer_bytes } else { 0 },

@@ -3,9 +3,9 @@
 use super::Pipeline;
 use crate::connection::batch;
 use crate::connection::group_order::QueuedRequest;
+use crate::dispatch;
 use crate::limits::{BATCH_COMMANDS_MAX, JOINED_BYTES_MAX};
 use crate::long_work::{self, SHORT_BYTES_MAX};
-use crate::{costly, dispatch};
 use flotilla_kv::feature_level::WINDOW_LEVEL;
 use flotilla_service::Kind;
 use multiraft::{Outcome, Ticket};
@@ -77,11 +77,8 @@ impl Pipeline {
         let slot = &self.slots[self.position(number)];
         let origin = self.origin(slot.format, slot.is_whole());
         let ticket = self.ticket(number, may_discard);
-        if claim.weight < JOINED_BYTES_MAX && !costly::has_events(&self.node, &request) {
-            dispatch::submit(&self.node, origin, request, ticket);
-        } else {
-            costly::submit(&self.node, origin, request, ticket);
-        }
+        let is_light = claim.weight < JOINED_BYTES_MAX;
+        dispatch::submit(&self.node, origin, request, is_light, ticket);
     }
 
     fn submit_batch(&mut self, members: Vec<QueuedRequest>) {
@@ -90,7 +87,7 @@ impl Pipeline {
         let origin = self.origin(self.slots[self.position(number)].format, false);
         let ticket = self.ticket(number, request.kind == Kind::Read);
         self.batches.insert(number, members);
-        dispatch::submit(&self.node, origin, request, ticket);
+        dispatch::submit(&self.node, origin, request, true, ticket);
     }
 
     fn ticket(&self, number: u64, may_discard: bool) -> Ticket {

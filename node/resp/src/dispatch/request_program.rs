@@ -1,0 +1,107 @@
+//! The program that consists of one request.
+
+use crate::limits::GATHERED_BYTES_MAX;
+use crate::program::{Environment, Limit, Program};
+use crate::protocol::reply::Protocol;
+use crate::protocol::shape::prerendered;
+use bytes::Bytes;
+use flotilla_kv::{Answer, MultiGet, Query, Slice, Step};
+use flotilla_service::memory::Charge;
+use flotilla_service::{Kind, Request, is_wanted};
+use multiraft::{Outcome, Refusal, Ticket};
+use std::time::Instant;
+
+/// Sends a request in another way, because it has exceeded the limits of a program.
+pub(super) type Alternative = Box<dyn FnOnce(Request, Ticket) + Send>;
+
+pub(super) struct RequestProgram {
+    request: Request,
+    /// The protocol in which a long answer is encoded beforehand.
+    protocol: Option<Protocol>,
+    ticket: Ticket,
+    pub(super) deadline: Instant,
+    pub(super) alternative: Option<Alternative>,
+    answer: Bytes,
+    charge: Charge,
+}
+
+impl RequestProgram {
+    pub(super) fn new(request: Request, protocol: Option<Protocol>, ticket: Ticket) -> RequestProgram {
+        RequestProgram {
+            deadline: Instant::now() + request.timeout,
+            request,
+            protocol,
+            ticket,
+            alternative: None,
+            answer: Bytes::new(),
+            charge: Charge::default(),
+        }
+    }
+}
+
+impl Program for RequestProgram {
+    fn run(&mut self, environment: &mut Environment<'_, '_>) -> Result<(), Limit> {
+        // Release the memory of an earlier run first.
+        self.answer = Bytes::new();
+        self.charge = Charge::default();
+        let Request { kind, payload, .. } = &self.request;
+        let mut answer = match MultiGet::decode(payload) {
+            Ok(read) if *kind == Kind::Read => read_values(environment, read.keys)?,
+            _ => environment.run(super::step_of(*kind, payload))?,
+        };
+        if let Some(protocol) = self.protocol {
+            answer = prerendered(answer, protocol);
+        }
+        self.charge = environment.charge(answer.len())?;
+        self.answer = answer;
+        Ok(())
+    }
+
+    fn is_wanted(&self) -> bool {
+        is_wanted(&self.ticket)
+    }
+
+    fn finish(mut self: Box<Self>, result: Result<(), Outcome>) {
+        self.charge = Charge::default();
+        let Err(outcome) = result else {
+            return self.ticket.answer(Outcome::Answered(self.answer));
+        };
+        let timeout = self.deadline.saturating_duration_since(Instant::now());
+        match self.alternative {
+            Some(send) if exceeds_a_program(&outcome) && !timeout.is_zero() => send(
+                Request {
+                    timeout,
+                    ..self.request
+                },
+                self.ticket,
+            ),
+            _ => self.ticket.answer(outcome),
+        }
+    }
+}
+
+/// Returns `true` if a program has changed nothing because of a limit that a log entry does not have.
+fn exceeds_a_program(outcome: &Outcome) -> bool {
+    let limits = [Limit::Changes, Limit::Fetched, Limit::Budget, Limit::Overloaded];
+    limits.map(Limit::outcome).contains(outcome) || *outcome == Outcome::Refused(Refusal::TooLarge)
+}
+
+/// Returns the answer to a `Query::GetMany` of `keys`, without the limit that this query has in a transaction.
+///
+/// Smaller reads are not repeated in this way. A program fetches its keys with one request after the other, must
+/// then lock them anyway to check their versions, and would fetch the values for EXISTS too.
+fn read_values(environment: &mut Environment<'_, '_>, keys: Vec<Slice<'_>>) -> Result<Bytes, Limit> {
+    let mut values = Vec::with_capacity(keys.len());
+    for key in keys {
+        let answer = environment.run(Step::Read(Slice(&Query::Get { key }.encode())))?;
+        values.push(match Answer::decode(answer) {
+            Some(Answer::Record(record)) => Some(record.value),
+            // The key is absent, or holds a collection.
+            _ => None,
+        });
+    }
+    if values.iter().flatten().map(Bytes::len).sum::<usize>() > GATHERED_BYTES_MAX {
+        return Err(Limit::Reply);
+    }
+    Ok(Answer::Values(values).encode())
+}
