@@ -45,7 +45,9 @@ impl Disk {
     }
 
     fn resize(&self, size: &str) {
-        mount(&["-o", &format!("remount,size={size}")], &self.0);
+        // By default, `mount` repeats the old options. They name the real user, whose ID is invalid in the namespace.
+        let options = format!("remount,size={size}");
+        mount(&["--options-mode", "ignore", "-o", &options], &self.0);
     }
 }
 
