@@ -71,6 +71,10 @@ fn each_command_needs_its_role_and_no_more() {
     cli.ok("access strict");
     for (line, permitted, denied) in COMMANDS {
         let line = line.replace("{}", &cluster.dir.path().display().to_string());
+        if line.starts_with("range transfer-leader") {
+            // A transfer to the current leader changes nothing, and so needs no role.
+            user("operator").ok("range transfer-leader 2 --to 3 --wait");
+        }
         user(denied).fails(&line, 77, &format!("the user {denied} "));
         wait_until(&line, || {
             let output = user(permitted).output(&line);
