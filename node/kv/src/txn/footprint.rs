@@ -37,6 +37,14 @@ impl Footprint {
         Some(Footprint::of(Command::decode(payload).ok()?.info().keys))
     }
 
+    /// Returns the spans of a command, and those of its keys for which `is_wanted` holds. Copying all keys of the
+    /// largest command would take longer than an election timeout.
+    pub fn of_wanted(command: &Command<'_>, is_wanted: &dyn Fn(&[u8]) -> bool) -> Footprint {
+        let mut footprint = Footprint::default();
+        footprint.add(command.info().keys, is_wanted);
+        footprint
+    }
+
     /// Returns the footprint of an encoded read. It is empty for a read that ignores locks.
     pub fn of_read(payload: &[u8]) -> Footprint {
         if let Ok(multi_get) = MultiGet::decode(payload) {
@@ -56,7 +64,7 @@ impl Footprint {
 
     pub(crate) fn of(keys: Keys<'_, '_>) -> Footprint {
         let mut footprint = Footprint::default();
-        footprint.add(keys);
+        footprint.add(keys, &|_| true);
         footprint
     }
 
@@ -66,23 +74,25 @@ impl Footprint {
         footprint
     }
 
-    fn add(&mut self, keys: Keys<'_, '_>) {
+    fn add(&mut self, keys: Keys<'_, '_>, is_wanted: &dyn Fn(&[u8]) -> bool) {
         match keys {
             Keys::Named(keys) => keys
                 .iter()
+                .filter(|(key, _)| is_wanted(key.0))
                 .for_each(|(key, access)| self.add_key(key, access.reads_value())),
             Keys::Within(span) | Keys::Exactly(span) | Keys::From(span) => self.add_span(span),
             Keys::All => self.add_span(Span::ALL),
             Keys::Steps(watched, steps) => {
                 watched
                     .iter()
+                    .filter(|watched| is_wanted(watched.key.0))
                     .for_each(|watched| self.add_key(watched.key, false));
                 let steps = steps.iter().filter_map(|step| step.decode().ok());
-                steps.for_each(|step| self.add(step.keys()));
+                steps.for_each(|step| self.add(step.keys(), is_wanted));
             }
             Keys::Once(command) => {
                 if let Ok(command) = Command::decode_once(command) {
-                    self.add(command.info().keys);
+                    self.add(command.info().keys, is_wanted);
                 }
             }
         }

@@ -318,9 +318,11 @@ impl Shared {
         let may_be = self.transactions.reserving.load(Ordering::Relaxed) & group_bit(group) != 0;
         may_be
             && !is_install(payload)
-            && Footprint::of_write(payload).is_some_and(|keys| {
+            && flotilla_kv::Command::decode(payload).is_ok_and(|command| {
                 self.change_queue(group, |queue| {
-                    queue.holdings.reservations.holders(&keys).next().is_some()
+                    let reservations = &queue.holdings.reservations;
+                    let keys = Footprint::of_wanted(&command, &|key| reservations.is_reserved(key));
+                    reservations.holders(&keys).next().is_some()
                 })
             })
     }

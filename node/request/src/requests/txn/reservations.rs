@@ -36,6 +36,10 @@ impl Reservations {
         self.holders.is_empty() && self.pauses.is_empty()
     }
 
+    pub(super) fn is_reserved(&self, key: &[u8]) -> bool {
+        self.holder_of.contains_key(key)
+    }
+
     pub(super) fn pause(&mut self, reader: u64, keys: Footprint, now: Instant) {
         if self.pauses.len() < PAUSING_READERS_MAX {
             self.pauses.insert(reader, (keys, now));
