@@ -27,6 +27,7 @@ use crate::requests::{Shared, event, group_bit};
 use crate::view::Need;
 use bytes::Bytes;
 use flotilla_kv::answer::{failed, is_locked};
+use flotilla_kv::cost;
 use flotilla_kv::program::{ReservationEffect, is_install, reserving};
 use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::txn::footprint::Footprint;
@@ -375,6 +376,11 @@ impl Shared {
                 }
                 footprint => (footprint, Need::Read, payload),
             },
+            // Listing the keys of a long entry would hold this thread beyond an election timeout. Such an entry will hold
+            // its whole range anyway, so it waits for all keys.
+            Kind::Write if cost::of_entry(&payload) > cost::COST_MAX && !is_install(&payload) => {
+                (Footprint::all(), Need::Write, payload)
+            }
             Kind::Write => match Footprint::of_write(&payload) {
                 Some(footprint) => (footprint, Need::Write, payload),
                 None => (Footprint::all(), Need::Drained, payload),
