@@ -8,7 +8,7 @@
 //! state. New behaviour needs a new command with a new feature level (`feature_level.rs`).
 
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
-use crate::feature_level::{BASE_LEVEL, WINDOW_LEVEL};
+use crate::feature_level::BASE_LEVEL;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::install::{INSTALL, Install};
 use crate::keyspace::span::Span;
@@ -210,7 +210,7 @@ impl<'a> Command<'a> {
                     keys: Keys::one(stage.key, Access::Write),
                     growth: Growth::Payload,
                     answer: AnswerSize::Short,
-                    level: WINDOW_LEVEL,
+                    level: BASE_LEVEL,
                 };
             }
             // The command names no key, so neither a lock nor a fence delays it.
@@ -219,12 +219,12 @@ impl<'a> Command<'a> {
                     keys: Keys::list(&[], Access::Write),
                     growth: Growth::None,
                     answer: AnswerSize::Short,
-                    level: WINDOW_LEVEL,
+                    level: BASE_LEVEL,
                 };
             }
             Command::Transaction { watched, steps } => (Keys::Steps(watched, steps), BASE_LEVEL),
             Command::Once { command, .. } => (Keys::Once(*command), BASE_LEVEL),
-            Command::Windowed { command, .. } => (Keys::Once(*command), WINDOW_LEVEL),
+            Command::Windowed { command, .. } => (Keys::Once(*command), BASE_LEVEL),
             Command::Exec { watched, steps, .. } => (Keys::Steps(watched, steps), BASE_LEVEL),
             Command::Atomic { steps, .. } => (Keys::Steps(&[], steps), BASE_LEVEL),
         };

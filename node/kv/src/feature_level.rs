@@ -7,13 +7,12 @@
 //! A release that adds commands adds one level here, and makes it [`CURRENT_LEVEL`]. `cluster.json` and the
 //! heartbeats store the level in fields named `rules`.
 
-/// The level of release 0.1.2. Every node that can run in a cluster with this one has at least this level, so
-/// commands of this level can be proposed without a check.
-pub const BASE_LEVEL: u16 = 8;
+/// The level of release 0.1.3. A node rejects peers with a lower level from its start, so commands of this level
+/// can be proposed without a check.
+pub const BASE_LEVEL: u16 = 9;
 
-/// The level of release 0.1.3, which adds `Command::Windowed`, `Command::CleanUp`, batches of reads, DUMP and
-/// RESTORE, staged collections, heads with a due time, and the entries of `spans/mirror.rs`.
-pub const WINDOW_LEVEL: u16 = 9;
+/// The level of release 0.1.4, which adds fields for the meanings that earlier levels encode in other fields.
+pub const FIELDS_LEVEL: u16 = 10;
 
 /// The highest level that this build can apply.
-pub const CURRENT_LEVEL: u16 = WINDOW_LEVEL;
+pub const CURRENT_LEVEL: u16 = FIELDS_LEVEL;

@@ -13,7 +13,7 @@ use multiraft::Queried;
 /// The first byte of a batch. All other reads begin with other bytes.
 const FORMAT: u8 = 6;
 
-/// Encodes a batch of encoded queries. Sending it needs `feature_level::WINDOW_LEVEL`.
+/// Encodes a batch of encoded queries.
 pub fn encode(queries: &[Slice<'_>]) -> Bytes {
     encoding::encode_as(FORMAT, &queries)
 }

@@ -164,6 +164,9 @@ struct Shared {
     /// Set by [`Requests::keep_writes_on_silent_paths`].
     #[cfg(feature = "testing")]
     keeps_silent_writes: OnceLock<()>,
+    /// Set by [`Requests::let_locks_pass_reservations`].
+    #[cfg(feature = "testing")]
+    passes_reservations: OnceLock<()>,
 }
 
 impl Requests {
@@ -213,6 +216,8 @@ impl Requests {
             without_fences: OnceLock::new(),
             #[cfg(feature = "testing")]
             keeps_silent_writes: OnceLock::new(),
+            #[cfg(feature = "testing")]
+            passes_reservations: OnceLock::new(),
         });
         shared.deliver_notifications();
         let hears = Arc::downgrade(&shared);
@@ -269,6 +274,12 @@ impl Requests {
     #[cfg(feature = "testing")]
     pub fn keep_writes_on_silent_paths(&self) {
         self.shared.keeps_silent_writes.get_or_init(|| ());
+    }
+
+    /// Lets transactions lock keys that a program has reserved. The simulator must find this as a seeded bug.
+    #[cfg(feature = "testing")]
+    pub fn let_locks_pass_reservations(&self) {
+        self.shared.passes_reservations.get_or_init(|| ());
     }
 
     /// Installs the check that decides whether commands of a newer feature level may be sent (see

@@ -23,7 +23,6 @@ use crate::waiters::Waiters;
 use crate::workload::Workload;
 use bytes::Bytes;
 use flotilla_access::{DefaultUser, Guard};
-use flotilla_kv::feature_level::WINDOW_LEVEL;
 use flotilla_service::Service;
 use flotilla_service::interests::changed_key;
 use flotilla_service::memory::ClientMemory;
@@ -326,14 +325,6 @@ impl Node {
         // change.
         client.uses_cluster.store(true, Ordering::Relaxed);
         !self.is_cut_off()
-    }
-
-    /// Returns `true` if the command `spec` should wait, because the node has just started and does not know
-    /// yet that all nodes support it.
-    pub(crate) fn awaits_level(&self, spec: &Spec) -> bool {
-        (spec.has_fields_argument() || spec.group == "geo" || matches!(spec.name, "dump" | "restore"))
-            && !self.service.allows(WINDOW_LEVEL)
-            && self.started.elapsed() < self.options.request_timeout
     }
 
     /// Closes the connections that use keys or channels, if the node is cut off.

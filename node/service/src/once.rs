@@ -5,8 +5,8 @@
 //!
 //! There are three ways to send a write. The gateway falls back to the next way only if no earlier copy can take effect.
 //!
-//! 1. **With a slot** in this gateway's window (`node/kv/src/txn/window.rs`). All nodes must support that, the window must
-//!    have room, and the keys must lie in one range.
+//! 1. **With a slot** in this gateway's window (`node/kv/src/txn/window.rs`). The window must have room, and the
+//!    keys must lie in one range.
 //! 2. **With a row of its own** for its answer (`node/kv/src/txn/once.rs`). The range's clock must roughly agree with this
 //!    node's, and the write must not be one that the service may have to divide.
 //! 3. **Without a mark.** The write is then not repeated.
@@ -17,7 +17,6 @@ use crate::slots::TakenSlots;
 use crate::{Request, Service, Source, Target, is_wanted};
 use bytes::Bytes;
 use flotilla_kv::answer::{failed, failure_in};
-use flotilla_kv::feature_level::WINDOW_LEVEL;
 use flotilla_kv::program::{Involvement, count_reads, involvement};
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::{Command, Failure, KeyCommand, Mark, Slice, Step, WindowMark};
@@ -139,9 +138,6 @@ impl Marker {
             Target::Key(key) | Target::Keys(key) => service.group_of(key),
             Target::Group(group) | Target::Batch { group, .. } => *group,
         };
-        if !service.allows(WINDOW_LEVEL) {
-            return None;
-        }
         // The number is drawn after the slot, so it is higher than that of the slot's previous write.
         let slot = lock(&self.slots).take(group.0)?;
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);

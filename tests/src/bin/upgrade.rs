@@ -1,7 +1,7 @@
-//! `upgrade BINARY`: replaces the nodes of release 0.1.3 (f5ec6cca) one by one under load, returns them to that
-//! release, and upgrades them again. It checks that no write and no second of service is lost. The command lines
-//! of both versions are used at every step, and the module `features` checks the commands that involve several
-//! ranges or nodes.
+//! `upgrade BINARY`: replaces all nodes of release 0.1.3 (f5ec6cca) but one under load, returns them to that
+//! release, and then upgrades all of them, which raises the feature level. It checks that no write and no second
+//! of service is lost. The command lines of both versions are used at every step, and the module `features`
+//! checks the commands that involve several ranges or nodes.
 //!
 //! The test needs the release's own binary, which `tests/run --stage upgrade` builds. A recorded exchange could
 //! not show how that version handles this version's messages and files.
@@ -11,6 +11,7 @@ mod features;
 
 use clap::Parser;
 use features::Bank;
+use flotilla_kv::feature_level::{BASE_LEVEL, CURRENT_LEVEL};
 use flotilla_tests::cluster::{Cluster, Node, ask_with, flotilla, wait_until};
 use redis::Commands;
 use std::path::{Path, PathBuf};
@@ -98,10 +99,10 @@ fn upgrade_under_load(binary: &Path) {
             scope.spawn(|| bank.run(&ports, &is_over));
         }
         check(&cluster, 0);
-        // This version has the feature level and the data format of the release, so even a cluster that was
-        // upgraded completely can return.
-        let versions = [None, Some(binary), None].into_iter();
-        let steps = versions.flat_map(|version| (0..ports.len()).map(move |at| (at, version)));
+        // The way back is open only while one node still runs the release.
+        let all = ports.len();
+        let rounds = [(all - 1, None), (all - 1, Some(binary)), (all, None)].into_iter();
+        let steps = rounds.flat_map(|(nodes, version)| (0..nodes).map(move |at| (at, version)));
         for (step, (at, version)) in steps.enumerate() {
             let id = cluster.nodes[at].id.to_string();
             succeed(
@@ -111,6 +112,7 @@ fn upgrade_under_load(binary: &Path) {
                 &["node", "safe-to-stop", &id, "--wait=60s"],
             );
             restart(&mut cluster.nodes[at], version);
+            check_feature_level(&cluster);
             check(&cluster, step + 1);
         }
         drop(over);
@@ -120,6 +122,7 @@ fn upgrade_under_load(binary: &Path) {
     println!("{written} writes, the slowest took {longest:?}");
     let transfers = banks.each_ref().map(Bank::transfers);
     println!("transfers in one range and across ranges: {transfers:?}");
+    check_return_is_refused(&mut cluster.nodes[0], binary);
     for port in ports {
         let mut connection = connect(port).expect("a ready node");
         let is_kept = |number: &u64| connection.get(key(*number)) == Ok(Some(*number));
@@ -129,6 +132,39 @@ fn upgrade_under_load(binary: &Path) {
         }
     }
     assert!(longest < Duration::from_secs(1), "a write took {longest:?}");
+}
+
+/// Checks that the level of the release stays while one node runs it. Otherwise waits until all nodes use the newest.
+fn check_feature_level(cluster: &Cluster) {
+    let is_mixed = cluster.nodes.iter().any(|node| node.binary.is_some());
+    for node in &cluster.nodes {
+        if is_mixed {
+            assert_eq!(node.required_level(cluster.dir.path()), u64::from(BASE_LEVEL));
+        } else {
+            wait_until("the node uses the newest level", || {
+                logged_level(node) == Some(CURRENT_LEVEL)
+            });
+        }
+    }
+}
+
+/// Returns the last feature level that a process of `node` has started to use, according to its log.
+fn logged_level(node: &Node) -> Option<u16> {
+    let log = std::fs::read_to_string(&node.log).expect("a log");
+    let (_, rest) = log.rsplit_once("feature_level")?;
+    rest.split(|it: char| !it.is_ascii_digit())
+        .find_map(|digits| digits.parse().ok())
+}
+
+/// Checks that the release refuses the data of a node whose level has risen, and that this version still opens it.
+fn check_return_is_refused(node: &mut Node, binary: &Path) {
+    assert!(node.stop().success());
+    node.binary = Some(binary.to_owned());
+    node.spawn();
+    assert_eq!(node.wait_for_exit().code(), Some(73));
+    node.binary = None;
+    node.spawn();
+    node.wait_ready();
 }
 
 /// Upgrades a cluster of the release that does not use its own feature level yet, because one founder has never

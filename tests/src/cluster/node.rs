@@ -216,6 +216,15 @@ impl Node {
         status.unwrap_or_else(|| panic!("node {} still runs after {WAIT_TIMEOUT:?}", self.id))
     }
 
+    /// Returns the feature level below which the node rejects peers. `dir` is the cluster's directory.
+    pub fn required_level(&self, dir: &Path) -> u64 {
+        let path = dir.join(format!("data-{}/cluster.json", self.id));
+        let text = std::fs::read(path).expect("the node has started");
+        let notes: serde_json::Value =
+            serde_json::from_slice(&text).expect("the file is replaced atomically");
+        notes["rules"].as_u64().expect("the file has a level")
+    }
+
     /// Returns the exit status if the process has exited. The node counts as running until this returns one.
     #[must_use = "the status shows whether the node has crashed"]
     pub fn ended(&mut self) -> Option<ExitStatus> {

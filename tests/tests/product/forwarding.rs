@@ -144,10 +144,6 @@ fn writes_of_strings_get_their_replies_although_their_leader_dies_before_it_resp
     let leader = rig.replicas[0];
     let follower = rig.replicas[1];
     let gateway = rig.gateway;
-    wait_until("the gateway uses windows", || {
-        let log = std::fs::read_to_string(&rig.cluster.nodes[gateway].log).expect("a log");
-        log.contains("support the newest feature level")
-    });
     rig.lead(rig.range, leader);
     let mut client = rig.connect(gateway);
     let mut observer = rig.connect(follower);

@@ -13,18 +13,10 @@ use std::sync::mpsc::{TryRecvError, channel};
 
 const REDIS_7_0: &str = "redis-server";
 
-/// Starts a cluster with several ranges, and waits until it uses its feature level.
+/// Starts a cluster with several ranges.
 pub(crate) fn start(nodes: usize) -> Site {
     let site = Site::start(nodes);
     site.split("i,l9,s,x");
-    for node in &site.cluster.nodes {
-        wait_until("DUMP works", || {
-            redis::cmd("DUMP")
-                .arg("")
-                .exec(&mut connect(node.resp_port))
-                .is_ok()
-        });
-    }
     site
 }
 

@@ -248,16 +248,20 @@ fn keeps_its_data_until_the_old_nodes_have_stopped(release: Release, identity: I
             .is_ok()
     });
     assert_eq!(redis(&nodes[1]).hset("hash:new", "field", 1), Ok(1));
-    // Node 4 has left, so it does not count towards the majority.
     wait_until("the majority uses the newer commands", || {
         nodes[..2].iter().all(|node| uses_level_of_0_1_3(node.resp_port))
     });
+    assert_eq!(nodes[0].required_level(&dir), 9, "node 3 may return with 0.1.3");
     nodes[2].spawn();
     for node in &nodes {
         node.wait_ready();
         require_all(node.resp_port, &promised(folder.path()));
         assert_eq!(redis(node).hget("hash:new", "field"), Ok(1));
     }
+    // Node 4 has left with an old release, which must not hold the level back.
+    wait_until("the level rises", || {
+        nodes.iter().all(|node| node.required_level(&dir) == 10)
+    });
 }
 
 #[test]
@@ -306,30 +310,25 @@ fn the_link_of_an_old_node_is_rejected_with_advice_for_both_sides() {
 }
 
 #[test]
-fn a_node_of_0_1_3_is_accepted_and_its_commands_wait_for_its_heartbeat() {
+fn a_node_of_0_1_3_is_accepted_and_its_commands_need_no_heartbeat() {
     let mut cluster = Cluster::unstarted(3, 1);
-    // After a start, a command waits this long for its feature level before it is refused.
-    cluster.nodes[0].add_flags(&["--limits-request-timeout", "2s"]);
     cluster.nodes[0].spawn();
     let origin = origin(&cluster.nodes[0], cluster.dir.path());
     let old = OldNode::start(OF_0_1_3, &cluster.nodes[2], cluster.dir.path(), origin);
     old.dial(&cluster.nodes[0]);
     wait_until("the link is up", || matches!(old.link(), LinkState::Up { .. }));
 
-    // Node 1 cannot know whether node 3 still has a link to a node of 0.1.2. Node 2 has no link to node 3.
     cluster.nodes[1].spawn();
-    wait_until("node 2 uses the level", || {
-        uses_level_of_0_1_3(cluster.nodes[1].resp_port)
+    for node in &cluster.nodes[..2] {
+        wait_until("the node serves the commands of 0.1.3", || {
+            uses_level_of_0_1_3(node.resp_port)
+        });
+        assert_eq!(node.required_level(cluster.dir.path()), 9);
+    }
+    wait_until("the accepted node receives a message", || {
+        old.sink.messages.load(Ordering::Relaxed) > 0
     });
-    let dumped = redis::cmd("DUMP")
-        .arg("absent")
-        .exec(&mut redis(&cluster.nodes[0]));
-    let refusal = dumped.unwrap_err().to_string();
-    assert!(refusal.contains("until all nodes are upgraded"), "{refusal}");
-    assert!(old.stop() > 0, "the accepted node received no message");
-    wait_until("node 1 uses the level", || {
-        uses_level_of_0_1_3(cluster.nodes[0].resp_port)
-    });
+    old.stop();
 }
 
 #[test]

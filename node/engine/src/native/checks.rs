@@ -126,11 +126,6 @@ impl Checks<'_> {
                 named_span(span, restore.as_deref().unwrap_or("import"))?;
                 self.records(records)?;
             }
-            SpanRequest::WriteRows(_) | SpanRequest::ReadRows(_)
-                if !self.service.allows(kv::feature_level::WINDOW_LEVEL) =>
-            {
-                return Err(bad_request(UNSUPPORTED));
-            }
             SpanRequest::ReadRows(query) if query.len() > ADMIN_BYTES_MAX => {
                 return Err(bad_request(format!(
                     "a read of rows may have at most {ADMIN_BYTES_MAX} bytes"
@@ -157,15 +152,6 @@ impl Checks<'_> {
     /// Checks the keys and the strings that a restore or an import writes.
     fn records(&self, records: &[Record]) -> CheckResult {
         for record in records {
-            if record.collection.is_some()
-                && kv::head::has_due_time(&record.value)
-                && !self.service.allows(kv::feature_level::WINDOW_LEVEL)
-            {
-                return Err(bad_request(
-                    "a collection needs release 0.1.3 on all nodes: finish the upgrade, or wait a few seconds if \
-                     the nodes have just started, and repeat the command",
-                ));
-            }
             let (database, key) = kv::database::split(&record.key);
             let keys = KeyChecks {
                 limits: self.limits,

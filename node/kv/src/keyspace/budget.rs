@@ -43,7 +43,7 @@ pub(crate) struct Budget {
     parts: Cell<usize>,
     bytes: Cell<usize>,
     is_program: bool,
-    /// The sizes of a program whose cluster has the feature level for hiding and staging.
+    /// The sizes from which a program hides and stages rows.
     pub(crate) bulk: Option<BulkSizes>,
 }
 

@@ -203,7 +203,7 @@ pub fn with_shifted_fields(head: &[u8], by_ms: i64) -> Option<Bytes> {
     }))
 }
 
-/// Returns `true` if `head` has a due time, so that storing it needs `WINDOW_LEVEL`.
+/// Returns `true` if `head` has a due time.
 pub fn has_due_time(head: &[u8]) -> bool {
     Summary::decode(head).is_some_and(|summary| summary.due.is_some())
 }

@@ -47,8 +47,7 @@ pub struct Workspace<'s> {
     /// The notices of the commands, and their state at the last checkpoint.
     pub notices: Notices,
     noticed: NoticesMark,
-    /// The sizes from which commands hide and stage rows. It must be `None` unless the cluster has
-    /// `WINDOW_LEVEL`.
+    /// The sizes from which commands hide and stage rows. With `None`, they do neither.
     pub bulk: Option<BulkSizes>,
     /// Whether a command has renamed or copied a key.
     pub has_copied: bool,

@@ -31,7 +31,6 @@ impl Reservation {
     }
 
     /// Returns the reservation of a read that only delays new transactions across ranges, given a random number.
-    /// A leader of 0.1.2 takes it for a program's reservation, which also delays other writes.
     pub fn of_reader(random: u64) -> Reservation {
         Reservation {
             holder: Self::new_holder(random) | 1 << (u64::BITS - Self::ZERO_BITS - 1),
@@ -42,12 +41,6 @@ impl Reservation {
     /// Returns `true` if the reservation comes from [`Self::of_reader`].
     pub fn is_of_reader(&self) -> bool {
         self.holder.leading_zeros() == Self::ZERO_BITS
-    }
-
-    /// Returns `true` if transactions across ranges must wait for the reservations of `holder`. A node of 0.1.2 draws
-    /// all bits of its IDs, and would wait for its own reservations when it installs a program's changes.
-    pub fn holds_back_locks(holder: u64) -> bool {
-        holder.leading_zeros() >= Self::ZERO_BITS
     }
 }
 

@@ -7,7 +7,6 @@ use super::elements::ElementReader;
 use crate::answer::Failure;
 use crate::collection::{Context, Effect, Interval, Operate, Outcome, Stop};
 use crate::encoding::Slice;
-use crate::feature_level::WINDOW_LEVEL;
 use crate::keyspace::change::{CollectionChange, Content};
 use crate::keyspace::head::decode_head;
 use crate::keyspace::state::Direction;
@@ -41,10 +40,6 @@ impl Operate for DumpOperation<'_> {
             Self::Dump => Effect::Reads,
             Self::Restore { .. } => Effect::Grows,
         }
-    }
-
-    fn level(&self) -> u16 {
-        WINDOW_LEVEL
     }
 
     fn run(&self, context: &Context<'_>) -> Outcome {

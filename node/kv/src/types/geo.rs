@@ -9,7 +9,6 @@ use super::sorted_set::order;
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome, Stop};
 use crate::encoding::Slice;
-use crate::feature_level::WINDOW_LEVEL;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
 use crate::tree::Tree;
@@ -226,10 +225,6 @@ impl Operate for GeoOperation<'_> {
             }) => Effect::Grows,
             _ => Effect::Reads,
         }
-    }
-
-    fn level(&self) -> u16 {
-        WINDOW_LEVEL
     }
 
     fn run(&self, context: &Context<'_>) -> Outcome {

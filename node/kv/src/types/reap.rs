@@ -6,7 +6,6 @@
 use super::hash::deadlines;
 use super::sorted_set::removal::reap_names;
 use crate::collection::{Context, Effect, Operate, Outcome};
-use crate::feature_level::WINDOW_LEVEL;
 use crate::keyspace::head::{Kind, has_due_time};
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
@@ -23,10 +22,6 @@ pub enum ReapOperation {
 impl Operate for ReapOperation {
     fn effect(&self) -> Effect {
         Effect::Shrinks
-    }
-
-    fn level(&self) -> u16 {
-        WINDOW_LEVEL
     }
 
     fn run(&self, context: &Context<'_>) -> Outcome {

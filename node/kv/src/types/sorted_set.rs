@@ -19,7 +19,6 @@ use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
-use crate::feature_level::{BASE_LEVEL, WINDOW_LEVEL};
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
 use crate::limits::PACKED_PARTS_MAX;
@@ -131,14 +130,6 @@ impl Operate for SortedSetOperation<'_> {
             | Self::Scan { .. }
             | Self::Combine(_)
             | Self::RejectCombine { .. } => Effect::Reads,
-        }
-    }
-
-    fn level(&self) -> u16 {
-        if matches!(self, Self::Index) {
-            WINDOW_LEVEL
-        } else {
-            BASE_LEVEL
         }
     }
 

@@ -34,7 +34,7 @@ pub struct Captured {
     pub bytes: Option<u64>,
     /// The leader's time.
     pub time_ms: u64,
-    /// The names of the restores that have fenced keys of the cut's span. A node of 0.1.2 reports only the first.
+    /// The names of the restores that have fenced keys of the cut's span.
     pub fence: Option<String>,
     /// The range's intents.
     pub intents: Vec<OpenIntent>,

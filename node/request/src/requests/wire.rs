@@ -73,8 +73,7 @@ const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 pub(super) struct Item {
     pub(super) kind: Kind,
     pub(super) group: GroupId,
-    /// The fence of a write. `None` for a read, and for a write from a node of 0.1.2 that has not
-    /// yet learned that all nodes support fences.
+    /// The fence of a write. `None` for a read, and for a write from a test that disables fences.
     pub(super) fence: Option<Fence>,
     pub(super) payload: Bytes,
 }

@@ -281,7 +281,7 @@ fn ask_deadline(call: &Call<'_>, shape: Shape) -> Outcome {
 }
 
 /// Returns the argument at index `at` as a pattern for stored keys, or an error if matching it against one key could hold
-/// up a worker. The gateway must decide this without the keys, because a leader of 0.1.2 does not limit its steps.
+/// up a worker.
 fn key_pattern(call: &Call<'_>, at: usize) -> Result<Bytes, Refused> {
     let key_bytes_max = call.node.options.key_bytes_max;
     // Longer keys may remain from a time when the option was higher.

@@ -42,9 +42,6 @@ use tokio::time::Instant;
 /// The memory that a watched key uses in addition to its name, in bytes.
 const WATCHED_KEY_BYTES: usize = 64;
 
-/// The pause after which a command that waits for the feature level is tried again.
-const LEVEL_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
-
 /// The state of one Redis connection, without its socket.
 pub(crate) struct Session {
     node: Arc<Node>,
@@ -572,12 +569,9 @@ impl Session {
             self.edit = Some(EditProgress::Postponed);
             return;
         }
-        let awaits_level = self.node.awaits_level(spec);
-        if awaits_level || (!self.pipeline.is_empty() && affects_messages(spec, &self.state)) {
+        if !self.pipeline.is_empty() && affects_messages(spec, &self.state) {
             self.pipeline.drain(&mut self.out);
-            self.state.delayed_until =
-                (awaits_level && self.pipeline.is_empty()).then(|| Instant::now() + LEVEL_PAUSE);
-            self.awaits_replies = awaits_level || !self.pipeline.is_empty();
+            self.awaits_replies = !self.pipeline.is_empty();
             if self.awaits_replies {
                 return;
             }

@@ -18,7 +18,6 @@ use crate::limits::{
     LATER_PROGRAM_TIME_MAX,
 };
 use bytes::Bytes;
-use flotilla_kv::feature_level::WINDOW_LEVEL;
 use flotilla_kv::limits::KEYS_AT_ONCE_MAX;
 use flotilla_kv::notices::News;
 use flotilla_kv::program::{BulkSizes, Workspace};
@@ -235,7 +234,7 @@ impl Batch<'_> {
             .collect();
         keys.extend(std::mem::take(&mut self.found_keys));
         let mut workspace = Workspace::new(&remote, &keys);
-        workspace.bulk = self.service.allows(WINDOW_LEVEL).then_some(self.bulk);
+        workspace.bulk = Some(self.bulk);
         if self.jobs.len() > 1 {
             workspace.sample(&self.jobs[0].job.keys);
         }

@@ -23,10 +23,7 @@ pub(super) fn build(service: &dyn Service, key: &Bytes, deadline: Instant) -> bo
     });
     let [unfinished, complete] =
         [false, true].map(|is_last| Outcome::Answered(Answer::Tree(Tree::from(is_last)).encode()));
-    while let Some(timeout) = deadline
-        .checked_duration_since(Instant::now())
-        .filter(|_| service.allows(step.info().level))
-    {
+    while let Some(timeout) = deadline.checked_duration_since(Instant::now()) {
         let request = Request {
             target: Target::Key(key.clone()),
             kind: Kind::Write,

@@ -32,12 +32,6 @@ impl Spec {
         takes(self.arity, arguments)
     }
 
-    /// Returns `true` if this is a command on hashes that takes `FIELDS count field...`, such as HTTL.
-    pub(crate) fn has_fields_argument(&self) -> bool {
-        // The shortest form, `HTTL key FIELDS 1 field`, has five words. All other hash commands need fewer.
-        self.group == "hash" && self.arity <= -5
-    }
-
     /// Returns the keys among `arguments`. The number of arguments must already have been checked.
     pub(crate) fn keys_of<'a>(&self, arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let arguments = *arguments;

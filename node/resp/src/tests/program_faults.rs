@@ -220,15 +220,3 @@ fn a_long_read_finds_a_key_that_is_renamed_back_and_forth() {
     }
     assert_eq!(reply, ":1\r\n");
 }
-
-#[test]
-fn a_script_sets_no_deadline_of_a_field_beside_an_old_node() {
-    let mut rig = rig();
-    rig.service.hold();
-    for (has_old_node, start) in [(true, "-ERR HSETEX is not available"), (false, ":1")] {
-        rig.service.has_old_node.store(has_old_node, Ordering::Relaxed);
-        rig.send("EVAL \"return redis.call('hsetex', 'a', 'fnx', 'ex', 900, 'fields', 1, 'f', 'v')\" 1 a\n");
-        let reply = rig.serve(None);
-        assert!(reply.starts_with(start), "{reply}");
-    }
-}

@@ -5,7 +5,7 @@
 
 use crate::cluster::disk_history::short;
 use crate::cluster::messages::Welcome;
-use crate::cluster::old_releases::{self, OLDEST_LEVEL};
+use crate::cluster::old_releases;
 use crate::cluster::placement::Placement;
 use flotilla_client::protocol::starts::{NodeStarts, ProcessStart, StartReport};
 use flotilla_config::exit::{Code, Failure};
@@ -286,7 +286,7 @@ impl ClusterFile {
     /// Records a process start at which the store's log ends at `record`. Returns the most recent starts,
     /// including this one.
     ///
-    /// It also records that the cluster requires `OLDEST_LEVEL`. The heartbeats pass that on to nodes of
+    /// It also records that the cluster requires `BASE_LEVEL`. The heartbeats pass that on to nodes of
     /// 0.1.3, which then reject older nodes too.
     ///
     /// # Errors
@@ -328,12 +328,12 @@ impl ClusterFile {
         starts.push(start);
         starts.drain(..starts.len().saturating_sub(OWN_STARTS_MAX));
         // A node with a full disk must still start and serve reads. A start that is missing from the file
-        // does no harm, and neither does a missing `OLDEST_LEVEL`, because the next start assumes it again.
-        self.rules.fetch_max(OLDEST_LEVEL, Ordering::Relaxed);
+        // does no harm, and neither does a missing `BASE_LEVEL`, because the next start assumes it again.
+        self.rules.fetch_max(BASE_LEVEL, Ordering::Relaxed);
         let written = self.change(|notes| {
             notes.starts.clone_from(&starts);
             notes.format = FORMAT;
-            notes.rules = notes.rules.max(OLDEST_LEVEL);
+            notes.rules = notes.rules.max(BASE_LEVEL);
         });
         if let Err(error) = written {
             tracing::warn!(%error, path = %self.path.display(), "cannot record this start of the node");
@@ -414,11 +414,11 @@ impl ClusterFile {
     pub(crate) fn may_be_too_old(&self, node: NodeId) -> bool {
         let notes = self.lock();
         let level = notes.met.get(&node.0).map_or(0, |met| met.rules).max(notes.rules);
-        notes.belongs() && level < OLDEST_LEVEL && node != self.node && !notes.left.contains(&node.0)
+        notes.belongs() && level < BASE_LEVEL && node != self.node && !notes.left.contains(&node.0)
     }
 
     /// Returns the feature level that the cluster requires. Before `begin`, it is the level that the previous process
-    /// recorded, which can be below `OLDEST_LEVEL`.
+    /// recorded, which can be below `BASE_LEVEL`.
     pub fn needed_level(&self) -> u16 {
         self.rules.load(Ordering::Relaxed)
     }
@@ -453,7 +453,7 @@ impl ClusterFile {
     /// Returns the reason to reject a node that supports only the feature level `rules`, or `None` if that
     /// level suffices.
     pub(crate) fn too_old(&self, rules: u16) -> Option<String> {
-        if rules < OLDEST_LEVEL {
+        if rules < BASE_LEVEL {
             return Some(old_releases::REJECTION.to_owned());
         }
         let needed = self.needed_level();
@@ -928,9 +928,10 @@ mod tests {
         let started = open();
         started.begin(1, 0).unwrap();
         for cluster_file in [started, open()] {
-            assert_eq!(cluster_file.needed_level(), OLDEST_LEVEL);
+            assert_eq!(cluster_file.needed_level(), BASE_LEVEL);
+            assert!(cluster_file.uses_level(BASE_LEVEL));
             assert!(
-                !cluster_file.uses_level(OLDEST_LEVEL),
+                !cluster_file.uses_level(CURRENT_LEVEL),
                 "only heartbeats permit that"
             );
             assert_eq!(cluster_file.lock().format, FORMAT);

@@ -3,20 +3,16 @@
 //! Safety rests on `admission.rs`, which rejects their links. The checks here catch the operator's mistake
 //! earlier, while it is still free to undo: before a member converts its data, and before a new node joins.
 //! Both look only at nodes that are running, so a cluster that was stopped completely starts with this version.
+//!
+//! A peer of 0.1.3 may still have a link to a node of 0.1.2 that these checks have missed. It ends that link in the
+//! round of heartbeats after this node's first one, and can replicate newer entries over it until then.
 
 use crate::cluster::addresses::resolve;
 use flotilla_client::Tls;
 use flotilla_client::protocol::{NodeRow, Status};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_kv::feature_level::WINDOW_LEVEL;
 use std::time::Duration;
 use tokio::task::JoinSet;
-
-/// The feature level of 0.1.3, which is the oldest release that can run beside this one.
-///
-/// A node rejects lower levels from its start, but it does not use this level before `levels.rs` permits it. A
-/// peer of 0.1.3 may still have a link to a node of 0.1.2, and would replicate the newer commands to that node.
-pub(super) const OLDEST_LEVEL: u16 = WINDOW_LEVEL;
 
 /// The versions that the older releases report. The binary of 0.1.1 reports 0.1.0.
 const OLD_VERSIONS: [&str; 2] = ["0.1.0", "0.1.2"];

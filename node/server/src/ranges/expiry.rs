@@ -15,7 +15,7 @@
 //! collections, which also delays the range's other collections.
 
 use bytes::Bytes;
-use flotilla_kv::limits::{CLEANED_KEYS_MAX, PURGE_KEYS_MAX, REAPED_ELEMENTS_MAX};
+use flotilla_kv::limits::{CLEANED_KEYS_MAX, REAPED_ELEMENTS_MAX};
 use flotilla_kv::{Answer, Command, StringCommand};
 use flotilla_request::apply::{DueWork, Expiries};
 use flotilla_request::time::every;
@@ -48,14 +48,8 @@ const STEPPING_RANGES_MAX: usize = 2;
 /// The number of entries in one turn. A worker may apply them without interruption, so together they change
 /// no more rows than the largest write does.
 const TURN_ENTRIES_MAX: usize = 64;
-/// The number of entries in one turn while the cluster's feature level lacks `Command::CleanUp`. An empty
-/// batch purges few keys, but deletes as many members.
-const TURN_BATCHES_MAX: usize = 16;
 /// The number of entries in one turn that reap the same collection.
 const TURN_REAPS_MAX: usize = 16;
-/// The number of turns after which a range waits for the next search, while the cluster's feature level lacks
-/// `Command::CleanUp`. The answer to an empty batch does not show whether it has made progress.
-const BATCH_TURNS_MAX: usize = 100;
 
 /// The task that proposes upkeep entries.
 pub(crate) struct Cleaner {
@@ -157,26 +151,15 @@ impl Cleaner {
 
     /// Cleans up a range until it has no backlog. `covered` is its count of cleanable rows at the start.
     async fn clean_up(self: Arc<Self>, group: GroupId, mut covered: u64, turns: Arc<Semaphore>) {
-        let (payload, keys_each, turns_max) = if self.service.allows(Command::CleanUp.info().level) {
-            (Command::CleanUp.encode(), CLEANED_KEYS_MAX, usize::MAX)
-        } else {
-            (empty_batch(), PURGE_KEYS_MAX, BATCH_TURNS_MAX)
-        };
-        for _ in 0..turns_max {
+        loop {
             let _turn = turns.acquire().await;
             let Some(work) = self.due_in(group).filter(needs_cleanup) else {
                 return;
             };
-            let entries = entries_for(work.cleanable_rows.saturating_sub(covered), keys_each);
-            let entries = if payload != empty_batch() {
-                entries
-            } else if work.is_counting {
-                // Each empty batch would also count keys.
-                1
-            } else {
-                entries.min(TURN_BATCHES_MAX)
-            };
-            let answers = self.propose(group, vec![payload.clone(); entries]).await;
+            let entries = entries_for(work.cleanable_rows.saturating_sub(covered), CLEANED_KEYS_MAX);
+            let answers = self
+                .propose(group, vec![Command::CleanUp.encode(); entries])
+                .await;
             covered = work.cleanable_rows;
             if answers.contains(&Answer::Integer(0)) {
                 return;

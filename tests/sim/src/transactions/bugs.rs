@@ -1,15 +1,14 @@
 //! The seeded bugs of transactions. Each rewrites the entries that the product's state machine applies, or its
 //! answers. The checkers see the original entry with the rewritten answer, as they would with a faulty machine.
 //!
-//! A rewrite depends only on the entry and the state, so the replicas of a range still agree. The bugs of reservations
-//! rewrite the reads of programs instead, on their way to a router.
+//! A rewrite depends only on the entry and the state, so the replicas of a range still agree. The bug of renewals
+//! rewrites the reads of programs instead, on their way to a router.
 
 use super::indexed::BOARD;
 use super::operation::is_list;
 use crate::bugs::Bug;
 use bytes::Bytes;
 use flotilla_kv::answer::failed;
-use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::txn::locks::Locks;
 use flotilla_kv::txn::protocol::{Message, Reply, Resolve};
@@ -260,18 +259,6 @@ pub(crate) fn delete_windows(rows: &mut WorkerState, group: GroupId) {
 pub(super) fn rewrite_read(bug: Bug, query: &[u8]) -> Option<Bytes> {
     let mut query = Query::decode(query).ok()?;
     match (bug, &mut query) {
-        // A leader lets transactions pass a holder with such an ID, which it takes for a program of an old version.
-        (
-            Bug::LocksPassReservations,
-            Query::Heads {
-                reservation: Some(Reservation { holder, .. }),
-                ..
-            }
-            | Query::Members(Members {
-                holder: Some(holder), ..
-            })
-            | Query::Release { holder, .. },
-        ) => *holder |= 1 << 63,
         (Bug::RenewalsAreIgnored, Query::Members(members)) => members.holder = None,
         _ => return None,
     }

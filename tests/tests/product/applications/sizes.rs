@@ -19,14 +19,11 @@ impl Twins {
             node.forget("--ranges");
             node.add_flags(&["--split-keys=job:5", "--storage-ring-bytes=256MiB"]);
         });
-        let mut twins = Twins {
+        Twins {
             links: [redis.port, cluster.nodes[0].resp_port].map(connect),
             redis,
             cluster,
-        };
-        // DUMP waits until the node uses its feature level.
-        twins.run("DUMP none");
-        twins
+        }
     }
 
     fn node(&self) -> &Node {

@@ -4,7 +4,6 @@ use super::{deadlines, order};
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
-use crate::feature_level::WINDOW_LEVEL;
 use crate::keyspace::head::Kind;
 use crate::limits::FIELD_DEADLINE_MAX;
 use crate::operands::Lifetime;
@@ -56,10 +55,6 @@ impl Operate for FieldOperation<'_> {
             (FieldAction::Set(..), _) | (_, Lifetime::After(1..) | Lifetime::Until(1..)) => Effect::Grows,
             _ => Effect::Shrinks,
         }
-    }
-
-    fn level(&self) -> u16 {
-        WINDOW_LEVEL
     }
 
     fn run(&self, context: &Context<'_>) -> Outcome {

@@ -7,8 +7,7 @@
 //!
 //! **A set gets its index when a command first walks far into it** (`program/cache.rs`), so queues pay
 //! nothing. The index begins as one leaf, from which each `SortedSetOperation::Index` cuts a few others.
-//! Writes keep the counts up to date meanwhile. That operation needs a feature level, so no replica of 0.1.2
-//! has to maintain an index.
+//! Writes keep the counts up to date meanwhile.
 //!
 //! **An index belongs to one generation of one key.** A copy, such as a restored set, may have passed through
 //! a release that does not maintain it. Its index is therefore ignored, and built again when it is needed.

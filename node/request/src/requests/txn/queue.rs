@@ -430,14 +430,15 @@ impl Shared {
                 Role::Other => false,
                 Role::Write => holders().next().is_some(),
                 Role::Lock { attempt, is_install } => {
-                    // The `Install` of a program on a node of 0.1.2 looks like any other transaction.
-                    let passes = is_install || holders().any(|holder| !Reservation::holds_back_locks(holder));
-                    let is_behind = if passes {
+                    #[cfg(feature = "testing")]
+                    let is_install = is_install
+                        || (self.passes_reservations.get().is_some() && holders().next().is_some());
+                    let is_behind = if is_install {
                         rivals.is_draining
                     } else {
                         rivals.is_claimed
                     };
-                    (!passes && holders().next().is_some())
+                    (!is_install && holders().next().is_some())
                         || (is_behind() && !self.view.locks().has_intent(waiter.group, attempt))
                 }
                 Role::Reserve(Reservation { holder, waits }) => {

@@ -6,7 +6,6 @@ use crate::connection::group_order::QueuedRequest;
 use crate::dispatch;
 use crate::limits::{BATCH_COMMANDS_MAX, JOINED_BYTES_MAX};
 use crate::long_work::{self, SHORT_BYTES_MAX};
-use flotilla_kv::feature_level::WINDOW_LEVEL;
 use flotilla_service::Kind;
 use multiraft::{Outcome, Ticket};
 
@@ -27,14 +26,12 @@ impl Pipeline {
         self.recall_writes();
         let mut outgoing = std::mem::take(&mut self.outgoing);
         let mut left = outgoing.drain(..);
-        while let Some(first) = left.as_slice().first() {
+        while !left.as_slice().is_empty() {
             let length = batch::length(left.as_slice(), self.usual);
-            if length > 1 && (first.claim.kind == Kind::Write || self.service.allows(WINDOW_LEVEL)) {
+            if length > 1 {
                 self.submit_batch(left.by_ref().take(length).collect());
-            } else {
-                for next in left.by_ref().take(length.max(1)) {
-                    self.submit_single(next);
-                }
+            } else if let Some(next) = left.next() {
+                self.submit_single(next);
             }
         }
         drop(left);

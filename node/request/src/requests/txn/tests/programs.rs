@@ -110,17 +110,6 @@ fn a_key_whose_lock_is_on_its_way_into_the_log_cannot_be_reserved() {
 }
 
 #[test]
-fn a_transaction_passes_the_reservation_of_a_node_of_the_previous_release() {
-    let mut cluster = Cluster::new(&["m"]);
-    cluster.run(GATEWAY, Read, &reserve("a", u64::MAX, true));
-    let mut plain = cluster.submit(GATEWAY, Write, &add("a", 1));
-    cluster.pass(10 * STEP);
-    cluster.run(GATEWAY, Write, &transfer("a", "z"));
-    assert!(cluster.elapsed() < LOCK_WAIT_MAX && plain.try_recv().is_err());
-    cluster.settle();
-}
-
-#[test]
 fn a_reader_pauses_only_the_transactions_that_begin_after_it() {
     let mut cluster = Cluster::new(&["m"]);
     let reader = |number: u64| Reservation::of_reader(number << 40).holder;
