@@ -340,8 +340,9 @@ impl Medium for NodeFile {
             Work::Fetch => self.store().fetch_once(),
             Work::Load => {
                 self.loading -= 1;
-                // A long entry may have run the load already.
-                self.store().load_once();
+                // Only a long entry may have run the load already.
+                let was_waiting = self.store().load_once();
+                assert!(was_waiting || self.side_jobs.has_run_any(), "a load was waiting");
                 true
             }
             Work::LongEntry => {

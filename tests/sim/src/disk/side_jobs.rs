@@ -26,6 +26,7 @@ struct JobQueue {
     jobs: VecDeque<SideJob>,
     /// The number of jobs whose end the world has not scheduled yet.
     unscheduled: usize,
+    has_run_any: bool,
 }
 
 impl SideJobs {
@@ -46,6 +47,12 @@ impl SideJobs {
     pub(super) fn run_oldest(&self) {
         let job = self.queue().jobs.pop_front();
         job.expect("a job was started")();
+        self.queue().has_run_any = true;
+    }
+
+    /// Returns `true` once this process has run a job.
+    pub(super) fn has_run_any(&self) -> bool {
+        self.queue().has_run_any
     }
 
     fn queue(&self) -> MutexGuard<'_, JobQueue> {
