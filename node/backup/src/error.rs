@@ -111,6 +111,12 @@ impl Error {
     }
 }
 
+/// The message for a request that a node does not know.
+pub const TOO_OLD: &str = "a node of the cluster is too old for this request";
+/// The advice that accompanies [`TOO_OLD`].
+pub const TOO_OLD_HINT: &str = "this command line needs release 0.1.3 or later on all nodes: upgrade them, \
+    use the command line of their release, or try again if a node has just started";
+
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Error {
         let new = |kind| Error::new(kind, error.to_string());
@@ -122,6 +128,7 @@ impl From<ClientError> for Error {
                 new(ErrorKind::CannotConnect)
             }
             ClientError::BadRequest(why) if error.is_denied() => Error::new(ErrorKind::Denied, why),
+            _ if error.is_unsupported() => Error::new(ErrorKind::Conflict, TOO_OLD).with_hint(TOO_OLD_HINT),
             _ if error.is_loading() => Error::new(ErrorKind::Conflict, "some of the keys are being restored")
                 .with_hint("run `flotilla status` to see the restore, and try again when it has finished"),
             _ => new(ErrorKind::Failed),

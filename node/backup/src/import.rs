@@ -32,7 +32,7 @@ impl Import {
     ///
     /// # Errors
     ///
-    /// Fails if some nodes are too old for collections, or if the client is not an admin.
+    /// Fails if the client is not an admin.
     pub async fn check_cluster(&self, cluster: &Cluster) -> Result<()> {
         if self.summary.has_collections {
             let unsupported =

@@ -7,7 +7,7 @@ use crate::lock::{self, Lock};
 use crate::stop::Stop;
 use crate::{Encryption, Progress, RateLimit, Repository};
 use flotilla_client::protocol::spans::Position;
-use flotilla_client::{Client, SpanError, Witness};
+use flotilla_client::{Client, Witness};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
@@ -126,13 +126,7 @@ impl Job {
             .cluster
             .retry(None, describe)
             .await
-            .map_err(|error| match error {
-                SpanError::Request(error) if error.is_unsupported() => {
-                    Error::new(ErrorKind::Conflict, "some nodes are too old for online backups, or have not reported their version")
-                        .with_hint("upgrade the nodes that `flotilla node ls` shows as old, or try again if the cluster has just started")
-                }
-                error => Error::from(error).context("a range does not respond"),
-            })?;
+            .map_err(|error| Error::from(error).context("a range does not respond"))?;
         let Some(restore) = fences::covering(segments, &self.scope) else {
             return Ok(());
         };

@@ -67,7 +67,7 @@ mod testing;
 pub mod verify;
 
 pub use encryption::{Encryption, Identity};
-pub use error::{Error, ErrorKind, Result};
+pub use error::{Error, ErrorKind, Result, TOO_OLD, TOO_OLD_HINT};
 pub use findings::Findings;
 pub use folder::Folder;
 pub use job::{Job, UserSource};

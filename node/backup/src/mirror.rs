@@ -41,17 +41,9 @@ impl Mirror {
 
     /// Raises the fence. If a range refuses that, no part of the fence stays.
     pub(crate) async fn raise(&self, may_have_keys: bool) -> Result<()> {
-        let unsupported = |error: SpanError| match error {
-            SpanError::Request(error) if error.is_unsupported() => Error::new(
-                ErrorKind::Conflict,
-                "some nodes are too old for --follow and --replace, so nothing was changed",
-            )
-            .with_hint("upgrade all nodes first; `flotilla node ls` shows their versions"),
-            other => Error::from(other).context("cannot import behind a fence, so nothing was changed"),
-        };
-        rows::check_support(&self.rows.cluster)
-            .await
-            .map_err(unsupported)?;
+        rows::check_support(&self.rows.cluster).await.map_err(|error| {
+            Error::from(error).context("cannot import behind a fence, so nothing was changed")
+        })?;
         let fence = |span| SpanRequest::Fence {
             span,
             restore: self.name.clone(),

@@ -56,7 +56,7 @@ pub(crate) fn member_bytes((part, value): &(Slice<'_>, Option<Slice<'_>>)) -> us
 impl RowClient {
     pub(crate) fn new(cluster: &Cluster) -> RowClient {
         RowClient {
-            cluster: cluster.awaiting_level(),
+            cluster: cluster.clone(),
             routes: RefCell::default(),
         }
     }

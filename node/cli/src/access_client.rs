@@ -79,23 +79,13 @@ pub(super) fn warn_if_stale(copy: &TableCopy) {
 }
 
 async fn ask(client: &Client, request: &Request) -> Result<Response, Failure> {
-    let response = client.inquire(&request.encode()).await.map_err(request_failure)?;
+    let response = client.inquire(&request.encode()).await.map_err(failure)?;
     match Response::decode(&response).map_err(|_| not_understood())? {
         Response::TableMissing => {
             let message = "the connected node has no copy of the users, and the meta group does not respond";
             Err(Failure::new(Code::NotHealthy, message).hint("run `flotilla status` to see what is wrong"))
         }
         response => Ok(response),
-    }
-}
-
-fn request_failure(error: Error) -> Failure {
-    match error {
-        // An older node rejects the request as unknown or as malformed.
-        Error::BadRequest(_) if !error.is_denied() => {
-            Failure::new(Code::Failed, "the connected node is too old for users and roles").hint(UPGRADE)
-        }
-        error => failure(error),
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::profile::{DEV_DIRECTORY, Profile};
 use clap::Args;
+use flotilla_backup::{TOO_OLD, TOO_OLD_HINT};
 use flotilla_client::protocol::DENIED;
 use flotilla_client::{Client, ClientOptions, ConnectCause, ConnectError, Error, NodeRow, Pool, Reason, Tls};
 use flotilla_config::exit::{Code, Failure};
@@ -233,6 +234,7 @@ pub(super) fn failure(error: Error) -> Failure {
     let text = error.to_string();
     match error {
         Error::BadRequest(why) if why.starts_with(DENIED) => denied(why),
+        _ if error.is_unsupported() => Failure::new(Code::Failed, TOO_OLD).hint(TOO_OLD_HINT),
         _ if error.is_loading() => Failure::new(Code::NotHealthy, "the keys are being restored")
             .hint("nothing was changed; wait for `flotilla restore`, or repeat it if it was interrupted"),
         Error::Refused(Reason::NoLeader) => {
@@ -324,6 +326,15 @@ mod tests {
                 "{endpoint}"
             );
         }
+    }
+
+    #[test]
+    fn an_unsupported_request_names_the_release_that_the_cluster_needs() {
+        let failure = failure(Error::BadRequest(
+            flotilla_client::protocol::UNSUPPORTED.to_owned(),
+        ));
+        assert!(failure.message.contains("too old"));
+        assert!(failure.hint.unwrap().contains("0.1.3"));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::connect::{ConnectArguments, failure, with_client};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
 use clap::{Args, Subcommand};
 use flotilla_client::protocol::spans::SpanRefusal;
-use flotilla_client::{Error, Feed, FeedError, FeedOptions, FeedStatus, SpanError};
+use flotilla_client::{Feed, FeedError, FeedOptions, FeedStatus, SpanError};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use flotilla_placement::words::size;
@@ -146,22 +146,12 @@ fn not_completed(error: SpanError) -> Failure {
 
 fn span_failure(error: SpanError) -> Failure {
     match error {
-        SpanError::Request(error) => request_failure(error),
+        SpanError::Request(error) => failure(error),
         SpanError::Refused(SpanRefusal::TooMany) => Failure::new(Code::Conflict, error.to_string()).hint(
             "the feed may now be incomplete; remove feeds with `flotilla feed rm`, and let one feed cover several \
              prefixes",
         ),
         other => Failure::new(Code::Failed, other.to_string()),
-    }
-}
-
-/// Converts the error of a request for a feed into a failure.
-pub(super) fn request_failure(error: Error) -> Failure {
-    if error.is_unsupported() {
-        Failure::new(Code::Failed, "some node of the cluster is too old for feeds")
-            .hint("upgrade all nodes; `flotilla node ls` shows their versions")
-    } else {
-        failure(error)
     }
 }
 

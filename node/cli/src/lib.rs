@@ -30,7 +30,6 @@ mod init;
 mod inquire;
 mod inspect;
 mod kv;
-mod legacy_report;
 mod merge;
 mod meta;
 mod moves;

@@ -147,15 +147,9 @@ impl Channel for ClientChannel<'_> {
         }
     }
 
-    async fn send(&self, command: &Command) -> Result<Option<Answer>, Failure> {
-        match self.client.order(&command.encode()).await {
-            Ok(answer) => Answer::decode(&answer).map(Some).map_err(|_| not_understood()),
-            Err(error) if error.is_denied() => Err(failure(error)),
-            // The cluster does not support this command yet. An older node cannot decode it, and a newer node
-            // rejects it while older nodes run.
-            Err(Error::BadRequest(_)) if command.is_new_in_0_1_2() => Ok(None),
-            Err(error) => Err(unanswered(error)),
-        }
+    async fn send(&self, command: &Command) -> Result<Answer, Failure> {
+        let answer = self.client.order(&command.encode()).await.map_err(unanswered)?;
+        Answer::decode(&answer).map_err(|_| not_understood())
     }
 
     async fn record(&self, refusal: &Command) {
@@ -174,7 +168,7 @@ pub(super) async fn send(client: &Client, command: &Command) -> Result<Option<u6
 
 fn unanswered(error: Error) -> Failure {
     match error {
-        error if error.is_denied() => failure(error),
+        error if error.is_denied() || error.is_unsupported() => failure(error),
         Error::BadRequest(why) => Failure::new(Code::Failed, why),
         Error::Unknown => failure(error).hint("it is safe to run the command again"),
         error => failure(error),

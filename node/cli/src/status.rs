@@ -78,7 +78,7 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
     let asked = client.status().await.map_err(failure)?;
     let verdict = verdict?;
     let now = meta::now();
-    // Default to empty lists, because an older node reports neither statistics nor clocks.
+    // The verdict is of use even if the requests for statistics and clocks have failed.
     let stats = stats.unwrap_or_default();
     let mut warnings = warnings(&stats, now);
     warnings.extend(backups::warnings(backups.as_deref().unwrap_or_default(), now));
@@ -100,7 +100,7 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
         restores,
         feeds: FeedSummary::of(&stats),
         clocks: clocks.unwrap_or_default(),
-        outlook: cluster_state.and_then(|cluster_state| outlook(&cluster_state.ok()?, &verdict)),
+        outlook: cluster_state.and_then(|cluster_state| outlook(&cluster_state, &verdict)),
         verdict,
         asked,
         backups,

@@ -187,21 +187,6 @@ impl Command {
         BASE_LEVEL
     }
 
-    /// Returns `true` for the commands that a cluster rejects while one of its nodes runs 0.1.0 or 0.1.1. The
-    /// command line can still reach such a cluster.
-    pub fn is_new_in_0_1_2(&self) -> bool {
-        matches!(
-            self,
-            Command::Conditional { .. }
-                | Command::Maintain { .. }
-                | Command::EndMaintenance { .. }
-                | Command::Stay { .. }
-                | Command::NoteBackup(_)
-                | Command::ForgetBackup { .. }
-                | Command::SetAccess { .. }
-        )
-    }
-
     /// Returns `true` if this is an admin request, which a client may send for an operator. Only nodes send
     /// the other commands.
     pub fn is_order(&self) -> bool {

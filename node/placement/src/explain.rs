@@ -220,7 +220,7 @@ impl<'a> View<'a> {
     fn absence(&self, range: u64, node: u64, state: ReplicaState) -> Option<String> {
         let transfer = self.transfer(range, node);
         let why = match state {
-            ReplicaState::Current | ReplicaState::Unreported => return None,
+            ReplicaState::Current => return None,
             ReplicaState::Lagging => transfer.unwrap_or("is catching up"),
             ReplicaState::Snapshot => transfer.unwrap_or("waits for a snapshot"),
             ReplicaState::Silent => "does not answer the leader",

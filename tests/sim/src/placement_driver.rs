@@ -342,9 +342,9 @@ impl Channel for Operator<'_> {
         cluster_state(self.0, None).await.map_err(|why| unanswered(&why))
     }
 
-    async fn send(&self, command: &Command) -> Result<Option<Answer>, exit::Failure> {
+    async fn send(&self, command: &Command) -> Result<Answer, exit::Failure> {
         let answer = self.0.client.order(command).await;
-        answer.map(Some).map_err(|why| unanswered(&why))
+        answer.map_err(|why| unanswered(&why))
     }
 }
 

@@ -32,8 +32,6 @@ pub struct Cluster {
     direct: Arc<Mutex<BTreeMap<u64, DirectConnection>>>,
     /// The witness that checks the responses, if a rollback of the cluster must be detected.
     witness: Option<Witness>,
-    /// Whether a request that a node does not support is retried.
-    awaits_level: bool,
 }
 
 /// The direct connection to one node.
@@ -57,7 +55,6 @@ impl Cluster {
             options,
             direct: Arc::default(),
             witness: None,
-            awaits_level: false,
         };
         cluster.refresh().await;
         cluster
@@ -67,15 +64,6 @@ impl Cluster {
     pub(crate) fn with_witness(&self, witness: Witness) -> Cluster {
         Cluster {
             witness: Some(witness),
-            ..self.clone()
-        }
-    }
-
-    /// Returns the same connections, which also retry unsupported requests. For a moment after its start, a
-    /// node does not know that all nodes support them.
-    pub(crate) fn awaiting_level(&self) -> Cluster {
-        Cluster {
-            awaits_level: true,
             ..self.clone()
         }
     }
@@ -158,7 +146,6 @@ impl Cluster {
             }
             let error = match request(client).await {
                 Err(error) if error.is_transient() => error,
-                Err(SpanError::Request(error)) if self.awaits_level && error.is_unsupported() => error.into(),
                 outcome => return outcome,
             };
             if first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT {

@@ -21,10 +21,10 @@ pub(crate) async fn attempt(
     may_leave_out: bool,
 ) -> Result<(Cut, Vec<LeftOut>), SpanError> {
     let span = scope.hull();
-    let refusal = match client.cut(span.clone(), pin).await {
-        Err(refusal @ SpanError::Refused(SpanRefusal::Fenced(_))) => refusal,
+    match client.cut(span.clone(), pin).await {
+        Err(SpanError::Refused(SpanRefusal::Fenced(_))) => {}
         outcome => return Ok((outcome?, Vec::new())),
-    };
+    }
     let fences = joined(client.segments(&span).await?);
     let left_out = within(&fences, scope);
     if let Some(first) = left_out
@@ -43,7 +43,6 @@ pub(crate) async fn attempt(
     let cut = match client.span_call(request).await {
         Ok(SpanResponse::Cut(cut)) => cut,
         Ok(_) => return Err(Error::Protocol("the response to CutAround is not a cut".to_owned()).into()),
-        Err(SpanError::Request(error)) if error.is_unsupported() => return Err(refusal),
         Err(SpanError::Refused(SpanRefusal::Fenced(_))) => return Err(changed()),
         Err(error) => return Err(error),
     };

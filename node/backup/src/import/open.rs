@@ -14,17 +14,14 @@ use flotilla_client::{Client, SpanError, Transaction};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::{Duration, Instant};
 
-/// The time in which a new cluster learns that all its nodes accept rows.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
-
 pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress) -> Result<()> {
     clear_fences(&import, cluster).await?;
     let rows = RowClient::new(cluster);
     let fencing = Fencing::new(Instant::now());
-    let takes_rows = match tokio::time::timeout(LEVEL_TIMEOUT, check_support(&rows.cluster)).await {
-        Ok(Err(SpanError::Request(error))) if error.is_denied() => false,
-        Ok(outcome) => outcome.map(|()| true)?,
-        Err(_) => false,
+    let takes_rows = match check_support(cluster).await {
+        // A node of 0.1.3 does not accept rows in the first seconds after its start.
+        Err(SpanError::Request(error)) if error.is_denied() || error.is_unsupported() => false,
+        outcome => outcome.map(|()| true)?,
     };
     let write = async |window: Window| {
         match &window.records[..] {
@@ -58,7 +55,7 @@ async fn clear_fences(import: &Import, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Writes whole keys with the requests that nodes of 0.1.2 accept. Strings need no admin then.
+/// Writes whole keys without `WriteRows`, so that an import of strings does not need the role admin.
 async fn write_without_rows(rows: &RowClient, records: &[Record]) -> Result<()> {
     let cluster = &rows.cluster;
     let routes = rows.routes().await?;

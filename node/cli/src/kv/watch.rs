@@ -7,8 +7,7 @@ mod cursor_file;
 mod lines;
 
 use super::Shared;
-use crate::connect::{connect, runtime};
-use crate::feed::request_failure;
+use crate::connect::{connect, failure, runtime};
 use crate::output::{self, Format, KeyFormat};
 use clap::Args;
 use flotilla_client::{Cursor, Watch, WatchError, WatchEvent, WatchStart};
@@ -119,7 +118,7 @@ impl WatchArguments {
             WatchError::Restoring(_) => {
                 Failure::new(Code::NotHealthy, message).hint("try again when the restore has finished")
             }
-            WatchError::Request(error) => request_failure(error),
+            WatchError::Request(error) => failure(error),
             _ => Failure::new(Code::Failed, message),
         }
     }

@@ -97,9 +97,6 @@ pub struct NodeReport {
     /// The nodes that answered a call from the reporting node during the survey. A call needs both
     /// directions, so a link that fails in only one direction is missing too.
     pub links: BTreeSet<u64>,
-    /// Whether this node reports missing or lagging replicas that other nodes do not see. Set only by the
-    /// command line, when it builds the facts from the statistics of an older node that cannot run a survey.
-    pub misses_nodes: bool,
     /// The condition that keeps other nodes from relying on this node, if there is one.
     pub impairment: Option<Impairment>,
     /// Set if files of the node were deleted or moved. Its data may be gone once it stops.
@@ -170,8 +167,6 @@ pub struct Replicas {
 pub enum ReplicaState {
     /// The replica has stored all entries of its leader's log, or stores them within a second.
     Current,
-    /// The replica's leader runs a version that does not report on followers at all.
-    Unreported,
     /// The replica lacks entries.
     Lagging,
     /// The replica is waiting for a snapshot.

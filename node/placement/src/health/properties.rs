@@ -18,8 +18,7 @@ fn range() -> impl Strategy<Value = (Option<u64>, Replicas)> {
     let state = prop_oneof![
         Just(ReplicaState::Lagging),
         Just(ReplicaState::Snapshot),
-        Just(ReplicaState::Unconfirmed),
-        Just(ReplicaState::Unreported)
+        Just(ReplicaState::Unconfirmed)
     ];
     let members = (
         btree_set(node(), 1..=5),
@@ -76,11 +75,7 @@ fn serves_without(cluster: &Cluster, stopped: &BTreeSet<u64>) -> bool {
             let set: BTreeSet<u64> = (1..=NODES).filter(|node| bits >> (node - 1) & 1 == 1).collect();
             let is_able = |node: &u64| {
                 let is_drained = cluster.nodes[node].state == NodeState::Draining;
-                match replicas.behind.get(node) {
-                    _ if stopped.contains(node) || (is_hit && is_drained) => false,
-                    Some(state) => *state == ReplicaState::Unreported && !is_hit,
-                    None => true,
-                }
+                !(stopped.contains(node) || (is_hit && is_drained) || replicas.behind.contains_key(node))
             };
             let is_majority =
                 |of: &BTreeSet<u64>| of.is_empty() || of.intersection(&set).count() * 2 > of.len();

@@ -76,7 +76,7 @@ impl RangeHealth {
         range.voters = replicas.voters.clone();
         range.outgoing = replicas.outgoing.clone();
         range.leader = Some(leader);
-        let is_present = |state| matches!(state, ReplicaState::Current | ReplicaState::Unreported);
+        let is_present = |state| state == ReplicaState::Current;
         let is_linked = |state| {
             !matches!(
                 state,
@@ -155,7 +155,7 @@ impl RangeHealth {
                 .get(node)
                 .is_some_and(|it| it.state == NodeState::Draining);
             let report = facts.report(*node);
-            !is_drained && report.is_some_and(|it| it.impairment.is_none() && !it.misses_nodes)
+            !is_drained && report.is_some_and(|it| it.impairment.is_none())
         };
         let current = self.nodes(|state| state == ReplicaState::Current).into_iter();
         self.reliable = current

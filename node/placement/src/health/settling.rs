@@ -120,7 +120,7 @@ struct Observer {
 impl Observer {
     /// Returns the reason why range `id` keeps this node from settling, if it does.
     fn wait(&self, id: u64, range: &RangeHealth) -> Option<Wait> {
-        use ReplicaState::{Barred, Current, Down, Unreported};
+        use ReplicaState::{Barred, Current, Down};
         match range.service {
             Service::NoMajority if !self.is_connecting => return None,
             Service::NoMajority | Service::NoLeader | Service::Unknown => return Some(Wait::Leader),
@@ -133,7 +133,7 @@ impl Observer {
         // The number of voters stays odd, so one of an even number of replicas remains a learner.
         let lacks_voter = voters + usize::from(possible.is_multiple_of(2)) < possible;
         let own = range.states.get(&self.id);
-        let is_behind = !matches!(own, None | Some(Current | Unreported | Barred));
+        let is_behind = !matches!(own, None | Some(Current | Barred));
         // A learner that only rebalances a complete range adds no redundancy, so it need not catch up.
         if is_behind && (range.votes(self.id) || running.len() <= wanted || lacks_voter) {
             return Some(Wait::CatchUp);

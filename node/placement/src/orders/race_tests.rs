@@ -142,8 +142,8 @@ struct Race<'a> {
     meta: &'a Meta,
     between: &'a dyn Fn(u64),
     attempts: Cell<u64>,
-    /// Whether the cluster has nodes that cannot apply conditional commands.
-    is_mixed: bool,
+    /// Whether requests are applied without their conditions, which shows the races that those prevent.
+    drops_conditions: bool,
 }
 
 impl<'a> Race<'a> {
@@ -152,7 +152,7 @@ impl<'a> Race<'a> {
             meta,
             between,
             attempts: Cell::new(0),
-            is_mixed: false,
+            drops_conditions: false,
         }
     }
 
@@ -175,9 +175,13 @@ impl Channel for Race<'_> {
         Ok(cluster_state)
     }
 
-    async fn send(&self, command: &Command) -> Result<Option<Answer>, AdminError> {
-        let is_known = !self.is_mixed || !command.is_new_in_0_1_2();
-        Ok(is_known.then(|| self.meta.apply(command)))
+    async fn send(&self, command: &Command) -> Result<Answer, AdminError> {
+        Ok(match command {
+            Command::Conditional { order, .. } if self.drops_conditions => {
+                self.meta.apply(&Command::decode(order).unwrap())
+            }
+            _ => self.meta.apply(command),
+        })
     }
 }
 
@@ -235,7 +239,7 @@ fn orders() -> Vec<AdminRequest> {
 
 /// Returns the pairs of requests whose result differs between running concurrently and running one after the
 /// other.
-fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)> {
+fn differences(start: &Meta, drops_conditions: bool) -> Vec<(AdminRequest, AdminRequest)> {
     let orders = orders();
     let mut found = Vec::new();
     let pairs = orders
@@ -255,7 +259,7 @@ fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)
             }
         };
         let race = Race {
-            is_mixed,
+            drops_conditions,
             ..Race::new(&racing, &between)
         };
         if race.submit_order(loser).map(|it| it.operation) != expected
@@ -389,29 +393,23 @@ fn begin_planned(meta: &Meta, cluster_state: &ClusterState) -> Vec<Answer> {
 
 #[test]
 fn cancelling_a_decommission_stops_its_moves_and_those_that_were_only_planned() {
-    for is_mixed in [false, true] {
-        let meta = Meta::new();
-        meta.submit_order(&rules(|rules| rules.is_paused = Some(true)))
-            .unwrap();
-        let unrelated = meta.submit_order(&of_range(2, Change::Move { from: 1, to: Some(4) }));
-        meta.submit_order(&of_node(5, NodeAction::Decommission)).unwrap();
-        let leaving = meta.cluster_state();
-        begin_planned(&meta, &leaving);
-        assert_eq!(meta.cluster_state().running.len(), 4, "node 5 has three replicas");
-        let race = Race {
-            is_mixed,
-            ..Race::new(&meta, &|_| {})
-        };
-        race.submit_order(&of_node(5, NodeAction::Stay)).unwrap();
-        let late = begin_planned(&meta, &leaving);
-        assert!(
-            late.iter()
-                .all(|it| matches!(it, Answer::Refused(Refused::Changed(_))))
-        );
-        let running: Vec<u64> = meta.cluster_state().running.iter().map(|it| it.id).collect();
-        assert_eq!(running, [unrelated.unwrap().operation.unwrap()]);
-        assert_eq!(meta.cluster_state().nodes[&5].state, NodeState::Joined);
-    }
+    let meta = Meta::new();
+    meta.submit_order(&rules(|rules| rules.is_paused = Some(true)))
+        .unwrap();
+    let unrelated = meta.submit_order(&of_range(2, Change::Move { from: 1, to: Some(4) }));
+    meta.submit_order(&of_node(5, NodeAction::Decommission)).unwrap();
+    let leaving = meta.cluster_state();
+    begin_planned(&meta, &leaving);
+    assert_eq!(meta.cluster_state().running.len(), 4, "node 5 has three replicas");
+    meta.submit_order(&of_node(5, NodeAction::Stay)).unwrap();
+    let late = begin_planned(&meta, &leaving);
+    assert!(
+        late.iter()
+            .all(|it| matches!(it, Answer::Refused(Refused::Changed(_))))
+    );
+    let running: Vec<u64> = meta.cluster_state().running.iter().map(|it| it.id).collect();
+    assert_eq!(running, [unrelated.unwrap().operation.unwrap()]);
+    assert_eq!(meta.cluster_state().nodes[&5].state, NodeState::Joined);
 }
 
 #[test]
@@ -456,7 +454,7 @@ fn a_plain_drain_keeps_an_announced_maintenance_and_reports_its_end() {
 }
 
 #[test]
-fn maintenance_ends_with_the_drain_and_needs_all_nodes_to_be_new() {
+fn maintenance_ends_with_the_drain_and_has_a_longest_duration() {
     let meta = Meta::new();
     for order in [
         maintain(5, 60),
@@ -469,17 +467,6 @@ fn maintenance_ends_with_the_drain_and_needs_all_nodes_to_be_new() {
     assert_eq!(
         meta.submit_order(&maintain(5, 31 * 86_400)).unwrap_err().kind,
         ErrorKind::Usage
-    );
-    let mixed = Race {
-        is_mixed: true,
-        ..Race::new(&meta, &|_| {})
-    };
-    assert!(
-        mixed
-            .submit_order(&maintain(5, 60))
-            .unwrap_err()
-            .message
-            .contains("upgrade")
     );
 }
 

@@ -5,10 +5,9 @@
 //! the node and the simulator share this code.
 
 use super::conditions::condition_for;
-use super::{AdminError, AdminRequest, BY_HAND, Decision, ErrorKind, refusal, weigh};
+use super::{AdminError, AdminRequest, Decision, ErrorKind, refusal, weigh};
 use crate::cluster_state::ClusterState;
-use flotilla_meta::{Answer, Command, Ending, Failed, NodeState, Refused};
-use multiraft::NodeId;
+use flotilla_meta::{Answer, Command, Failed, Refused};
 
 /// The maximum number of times that an admin request is checked and sent before it fails. An attempt is
 /// repeated only after a conflicting change was applied, so up to this many simultaneous requests all get an
@@ -23,9 +22,8 @@ pub trait Channel {
     /// Returns the current cluster state.
     fn cluster_state(&self) -> impl Future<Output = Result<ClusterState, Self::Error>>;
 
-    /// Sends `command`, and returns the meta group's answer. Returns `None` if the command was not sent
-    /// because a node is too old for it.
-    fn send(&self, command: &Command) -> impl Future<Output = Result<Option<Answer>, Self::Error>>;
+    /// Sends `command`, and returns the meta group's answer.
+    fn send(&self, command: &Command) -> impl Future<Output = Result<Answer, Self::Error>>;
 
     /// Writes a refusal to the journal. Errors are ignored, because the operator gets the refusal in any
     /// case.
@@ -61,7 +59,10 @@ pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<Sub
             }
         };
         let answer = match &decision.command {
-            Some(command) => send_checked(channel, &cluster_state, command).await?,
+            Some(command) => {
+                let conditional = command.only_if(condition_for(&cluster_state, command));
+                channel.send(&conditional).await?
+            }
             None => Answer::Done,
         };
         match answer {
@@ -79,46 +80,6 @@ pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<Sub
     let failure =
         AdminError::new(ErrorKind::TimedOut, why).hint("nothing was changed; run the command again");
     Err(failure.into())
-}
-
-/// Sends `command` with its condition, or without it while some node has an older version.
-async fn send_checked<C: Channel>(
-    channel: &C,
-    cluster_state: &ClusterState,
-    command: &Command,
-) -> Result<Answer, C::Error> {
-    let conditional = command.only_if(condition_for(cluster_state, command));
-    let answer = match (channel.send(&conditional).await?, command) {
-        (Some(answer), _) => Some(answer),
-        (None, Command::Stay { node }) => stay_in_steps(channel, *node).await?,
-        (None, _) => channel.send(command).await?,
-    };
-    answer.ok_or_else(|| AdminError::new(ErrorKind::Failed, Failed::Outdated.to_string()).into())
-}
-
-/// Cancels a decommission like `Command::Stay`, but with separate commands that older nodes support.
-async fn stay_in_steps<C: Channel>(channel: &C, node: NodeId) -> Result<Option<Answer>, C::Error> {
-    let stay = Command::SetNode {
-        node,
-        state: NodeState::Joined,
-        reason: BY_HAND.to_owned(),
-    };
-    let answer = channel.send(&stay).await?;
-    if answer != Some(Answer::Done) {
-        return Ok(answer);
-    }
-    for operation in channel.cluster_state().await?.running {
-        if operation.planned.takes_replica_off(node) {
-            let cancel = Command::End {
-                id: operation.id,
-                ending: Ending::Cancelled,
-                reason: format!("an operator cancelled the decommission of node {}", node.0),
-            };
-            // Ignore a refusal by the meta group, because it means that the operation has ended already.
-            channel.send(&cancel).await?;
-        }
-    }
-    Ok(answer)
 }
 
 /// Returns the ID of the operation that the meta group started, if `answer` reports one.

@@ -77,12 +77,8 @@ impl Channel for NodeChannel {
         })
     }
 
-    async fn send(&self, command: &Command) -> Result<Option<Answer>, SubmitError> {
-        match self.propose(command).await {
-            Ok(answer) => Ok(Some(answer)),
-            Err(Failed::Outdated) => Ok(None),
-            Err(why) => Err(SubmitError::Meta(why)),
-        }
+    async fn send(&self, command: &Command) -> Result<Answer, SubmitError> {
+        self.propose(command).await.map_err(SubmitError::Meta)
     }
 }
 

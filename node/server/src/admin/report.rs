@@ -41,7 +41,6 @@ impl Overview {
         let loads = LazyCell::new(|| self.loads.rates());
         NodeReport {
             links,
-            misses_nodes: false,
             transfers: self.transfers.described(|group| loads.get(&group)?.bytes),
             impairment: is_stalled
                 .then_some(Impairment::Stalled)

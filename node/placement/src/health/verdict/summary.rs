@@ -123,7 +123,6 @@ fn node_problems(troubled: &RangesByReplica, id: u64, report: &NodeReport) -> Ve
     let problems = [
         report.has_lost_files.then(|| lost_files(id)),
         report.impairment.map(|impairment| impaired(id, impairment)),
-        report.misses_nodes.then(|| misses_nodes(id)),
         troubled.get(&(id, ReplicaState::Barred)).map(|barred| {
             format!(
                 "node {id} has a quarantined replica of {} (`flotilla range check`)",
@@ -149,10 +148,6 @@ fn node_problems(troubled: &RangesByReplica, id: u64, report: &NodeReport) -> Ve
 
 fn lost_files(id: u64) -> String {
     format!("node {id} has lost files, and must not stop")
-}
-
-fn misses_nodes(id: u64) -> String {
-    format!("node {id} reports missing or lagging replicas that other nodes do not see")
 }
 
 fn impaired(id: u64, impairment: Impairment) -> String {
@@ -315,7 +310,6 @@ impl Verdict {
                     ..
                 }),
             ) => return Some((impaired(id, *impairment), remedy_for(*impairment))),
-            (_, Some(report)) if report.misses_nodes => return Some((misses_nodes(id), REPAIR_LINKS)),
             _ if is_drained => (
                 "is draining",
                 "end the other drain first (`flotilla node undrain`)",
@@ -324,9 +318,7 @@ impl Verdict {
             (ReplicaState::Lagging, _) => ("is catching up", AWAIT_CATCH_UP),
             (ReplicaState::Snapshot, _) => ("waits for a snapshot", AWAIT_CATCH_UP),
             (ReplicaState::Silent, _) => ("does not answer its leader", REPAIR_LINKS),
-            (ReplicaState::Unconfirmed | ReplicaState::Unreported, _) => {
-                ("is not known to have caught up", AWAIT_CATCH_UP)
-            }
+            (ReplicaState::Unconfirmed, _) => ("is not known to have caught up", AWAIT_CATCH_UP),
         };
         Some((format!("node {id} {why}"), remedy))
     }
