@@ -29,6 +29,10 @@ pub(super) trait Document: DeserializeOwned {
 
 impl Document for Info {
     fn check(&self) -> Result<(), String> {
+        require(
+            self.notes.is_some(),
+            "a release before 0.1.2 has collected it, so run `collect` again with this version",
+        )?;
         distinct("range", self.items.iter().map(|item| item.id))?;
         for (id, lowest) in &self.tombstones {
             numbers(
@@ -61,13 +65,7 @@ fn replica(found: &Replica) -> Result<(), String> {
             unborn.id > META && unborn.id != found.id,
             "a split reuses the ID of a range",
         )?;
-        numbers(
-            "id",
-            unborn
-                .members
-                .iter()
-                .flat_map(|members| members.nodes.keys().copied()),
-        )?;
+        numbers("id", unborn.members.nodes.keys().copied())?;
         numbers("index", [unborn.index])?;
         range(unborn.id, &unborn.range)?;
     }

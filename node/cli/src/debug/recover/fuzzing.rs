@@ -121,7 +121,8 @@ const FIRST_INFO: &str = r#"{"kind":"RecoveryInfo","cluster":"07","node":1,"file
 "unborn":[{"id":9,"index":4,"range":{"start":{"utf8":"m"},"end":{"utf8":"t"},"generation":3},
 "members":{"voters":[10,11],"outgoing":[],"learners":[],"nodes":{"10":1,"11":3}}}]}]}"#;
 
-const SECOND_INFO: &str = r#"{"kind":"RecoveryInfo","cluster":"07","node":2,"file":"02","lastRecord":5,"tombstones":{},"items":[
+const SECOND_INFO: &str = r#"{"kind":"RecoveryInfo","cluster":"07","node":2,"file":"02","lastRecord":5,"tombstones":{},
+"notes":{"nodes":[2,3],"left":[],"lost":[],"metaGeneration":1},"items":[
 {"id":5,"replica":2,"term":2,"last":{"term":2,"index":7},"commit":7,"applied":7,"hasState":true,"isBarred":true,"unborn":[],"absorbs":[],
 "members":{"voters":[2,3],"outgoing":[],"learners":[],"nodes":{"2":2,"3":3}},"generations":{},
 "range":{"start":{"utf8":"t"},"end":null,"generation":2}},

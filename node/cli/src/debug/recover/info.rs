@@ -35,8 +35,7 @@ pub(super) struct Info {
     /// The lowest replica ID that may still be created on the node, by range ID.
     pub(super) tombstones: BTreeMap<u64, u64>,
     pub(super) items: Vec<Replica>,
-    /// Information from the node's `cluster.json`. `None` in a file from an older version, which also lacks
-    /// the other fields that have defaults.
+    /// Information from the node's `cluster.json`. A file of a release before 0.1.2 lacks it, and is rejected.
     #[serde(default)]
     pub(super) notes: Option<Notes>,
 }
@@ -182,7 +181,7 @@ pub(super) struct Unborn {
     #[serde(default)]
     pub(super) index: u64,
     #[serde(default)]
-    pub(super) members: Option<Members>,
+    pub(super) members: Members,
 }
 
 impl Info {
@@ -241,7 +240,7 @@ impl Replica {
             id: child.range.group.0,
             range: Range::of(&child.range),
             index: index.0,
-            members: Some(Members::of(&child.membership)),
+            members: Members::of(&child.membership),
         });
         item.unborn = unborn.collect();
         item.range = Some(Range::of(&replay.range));

@@ -40,8 +40,7 @@ pub(super) struct Plan {
     /// The initial state of the meta group, if the recovery creates a new one.
     #[serde(default)]
     pub(super) new_meta: Option<NewMeta>,
-    /// Whether an older version collected some of the files, in which case the plan lacks the range map and
-    /// the state of merges.
+    /// Always `false`. It remains for programs that read the JSON of a plan.
     #[serde(default)]
     pub(super) has_old_files: bool,
     /// Copies of lost keys on remaining nodes that the recovery cannot use, and therefore deletes or overwrites.
@@ -99,8 +98,7 @@ pub(super) struct Item {
     pub(super) verdict: Verdict,
     /// The replica that becomes the only voter, if the range is recovered or trimmed.
     pub(super) survivor: Option<Survivor>,
-    /// The ranges that a split in the log will create without a majority. Empty unless an older version
-    /// collected the files.
+    /// The ranges that a split in the log will create without a usable replica.
     pub(super) unborn: Vec<u64>,
     /// The range's first replica, if the recovery creates the range.
     #[serde(default)]

@@ -18,7 +18,7 @@
 use super::info::{Info, Replica, Unborn};
 use super::plan::{Host, IDS_PER_RANGE, Item, Loss, Missing, NewMeta, Plan, Seen, TERMS, Verdict};
 use super::replay::Absorb;
-use super::span::{Key, Range, Span};
+use super::span::{Range, Span};
 use super::survey::Survey;
 use super::unused;
 use flotilla_config::exit::{Code, Failure};
@@ -97,7 +97,7 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: boo
             survey.next_id()
         },
         new_meta,
-        has_old_files: !survey.is_detailed,
+        has_old_files: false,
         unused_copies,
         may_miss_ranges: !survey.has_current_map(),
         items: planner.items.into_values().collect(),
@@ -247,7 +247,7 @@ impl<'a> Planner<'a> {
     fn resolve_overlaps(&mut self, drop_merged: bool) -> Result<(), Failure> {
         let survey = self.survey;
         let absorbed = self.absorbed();
-        let is_certain = survey.is_complete && survey.is_detailed;
+        let is_certain = survey.is_complete;
         let is_active = |id: u64| {
             let is_frozen = survey
                 .best(id)
@@ -340,21 +340,9 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Returns the children of unapplied splits that the plan cannot recover, because a file of an older version lacks their members.
-    fn unplanned(&self) -> Vec<&'a Unborn> {
-        let survey = self.survey;
-        let best = self.served().filter_map(|(id, _)| survey.best(id));
-        best.flat_map(|(_, found)| &found.unborn)
-            .filter(|unborn| unborn.members.is_none() && !self.items.contains_key(&unborn.id))
-            .collect()
-    }
-
     /// Returns the keys that no range serves.
     fn gaps(&self) -> Vec<Span> {
-        let mut spans: Vec<&Span> = self.served().map(|(_, range)| &range.span).collect();
-        for unborn in self.unplanned() {
-            spans.push(&unborn.range.span);
-        }
+        let spans: Vec<&Span> = self.served().map(|(_, range)| &range.span).collect();
         Span::default().without(spans)
     }
 
@@ -369,7 +357,7 @@ impl<'a> Planner<'a> {
             let takes_effect = |unborn: &Unborn| {
                 let child = self.items.get(&unborn.id).and_then(|item| item.survivor.as_ref());
                 let is_needed = child.is_some_and(|child| child.node == *node && child.parent.is_some());
-                unborn.members.is_some() && (unborn.index <= found.commit || is_needed)
+                unborn.index <= found.commit || is_needed
             };
             let is_settled = found.parent.is_none()
                 && found.unborn.iter().all(takes_effect)
@@ -438,12 +426,6 @@ impl<'a> Planner<'a> {
     /// Recovers each range with a majority whose merge partner is changed by the plan, so that `apply` can
     /// abort the merge in both logs.
     fn end_merges(&mut self) -> Result<(), Failure> {
-        // Files of an older version do not show a freeze, so any range whose left neighbour is gone may be frozen.
-        let created = self
-            .items
-            .values()
-            .filter(|item| item.host.is_some() && !self.survey.is_detailed);
-        let may_be_frozen: BTreeSet<Key> = created.filter_map(|item| item.range.clone()?.span.end).collect();
         loop {
             let is_stuck = |best: &&Replica| {
                 let is_frozen_into = |right| {
@@ -457,10 +439,6 @@ impl<'a> Planner<'a> {
                         .is_some_and(|right| !self.works(right) || !is_frozen_into(right))
                     || uncommitted.any(|absorb| !self.works(absorb.id))
                     || self.revived.contains(&best.id)
-                    || best
-                        .range
-                        .as_ref()
-                        .is_some_and(|range| may_be_frozen.contains(&range.span.start))
             };
             let Some(stuck) = self.working().into_iter().find(is_stuck) else {
                 return Ok(());
@@ -474,9 +452,6 @@ impl<'a> Planner<'a> {
     fn list_gone_ranges(&mut self, gaps: Option<&[Span]>) {
         let survey = self.survey;
         let Some(gaps) = gaps else { return };
-        // The next start creates the `unplanned` ranges by applying a split, so they must not be marked as
-        // gone. A tombstone would make the split drop their rows.
-        let unplanned: BTreeSet<u64> = self.unplanned().iter().map(|unborn| unborn.id).collect();
         for mapped in survey.meta().iter().flat_map(|meta| &meta.map) {
             // An outdated range map may list a range that has since been merged into a newer one. Such a
             // range has lost no keys, so it is skipped.
@@ -488,7 +463,7 @@ impl<'a> Planner<'a> {
                 .span
                 .without(newer.map(|(_, range)| &range.span))
                 .is_empty();
-            if survey.best(mapped.id).is_none() && !is_replaced && !unplanned.contains(&mapped.id) {
+            if survey.best(mapped.id).is_none() && !is_replaced {
                 let item = Item::new(mapped.id, Some(mapped.range.clone()), Verdict::Gone);
                 self.items.insert(mapped.id, item);
             }
@@ -496,7 +471,7 @@ impl<'a> Planner<'a> {
         if survey.meta().is_none() {
             for (id, _) in survey
                 .generations()
-                .filter(|(id, generation)| generation.is_some() && !unplanned.contains(id))
+                .filter(|(_, generation)| generation.is_some())
             {
                 self.items
                     .entry(id)
@@ -527,10 +502,10 @@ impl<'a> Planner<'a> {
              the last copy",
             merged.join(", ")
         );
-        let hint = if self.survey.is_complete && self.survey.is_detailed {
+        let hint = if self.survey.is_complete {
             "copy the data directories, then add --drop-merged to give up these keys"
         } else {
-            "collect on all remaining nodes with this version, which may keep the keys; or add --drop-merged to give them up"
+            "collect on all remaining nodes, which may keep the keys; or add --drop-merged to give them up"
         };
         Err(Failure::new(Code::Conflict, message).hint(hint))
     }
@@ -703,7 +678,7 @@ struct History {
     /// The highest known generation of each range, including the meta group, by range ID.
     generations: BTreeMap<u64, u64>,
     /// The highest generation among the ranges that have no replica left and whose keys are unknown. Their
-    /// keys are unknown if an older version collected the range map.
+    /// keys are unknown if no file has the range map.
     unplaced: u64,
 }
 

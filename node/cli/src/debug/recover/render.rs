@@ -278,14 +278,6 @@ fn completeness_remarks(plan: &Plan) -> Vec<String> {
             listed(plan.nodes.iter().map(|seen| seen.node))
         ));
     }
-    if plan.has_old_files {
-        text.push(
-            "An older version collected some of the files. They lack the map and the state of merges, so more writes may be missing \
-             than this plan shows, and some merges may stay unfinished. They also omit nodes that share no range with theirs, so keys that \
-             only such nodes hold would get an empty range. Collect with this version if you can."
-                .to_owned(),
-        );
-    }
     text
 }
 

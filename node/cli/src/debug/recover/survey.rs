@@ -29,8 +29,6 @@ pub(super) struct Survey<'a> {
     pub(super) left: BTreeSet<u64>,
     /// Whether every known node is either lost or has a collected file.
     pub(super) is_complete: bool,
-    /// Whether all files have the full details, which is not the case if an older version collected one.
-    pub(super) is_detailed: bool,
     /// All collected replicas, by range ID and then by node ID.
     replicas: BTreeMap<u64, BTreeMap<u64, Replica>>,
 }
@@ -71,7 +69,6 @@ impl<'a> Survey<'a> {
         lost.extend(earlier.difference(&left));
         let mut survey = Survey {
             is_complete: silent.is_subset(&lost),
-            is_detailed: notes().count() == infos.len(),
             infos: by_node,
             lost,
             left,
@@ -98,7 +95,7 @@ impl<'a> Survey<'a> {
         for (node, parent) in self.all().filter(|(_, parent)| !parent.is_barred) {
             let best = self.best(parent.id);
             for unborn in &parent.unborn {
-                let Some(members) = &unborn.members else { continue };
+                let members = &unborn.members;
                 let Some((&replica, _)) = members.nodes.iter().find(|(_, home)| **home == node) else {
                     continue;
                 };

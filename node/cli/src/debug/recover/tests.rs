@@ -323,17 +323,14 @@ fn the_recovered_meta_group_skips_all_ids_of_the_plan() {
 }
 
 #[test]
-fn files_and_plans_of_the_previous_release_are_read() {
-    let info = r#"{"cluster":"07","node":1,"file":"01","lastRecord":9,"tombstones":{},"items":[{"id":2,"replica":1,"term":1,
+fn a_file_of_0_1_1_is_rejected_but_its_plan_is_applied() {
+    let info = r#"{"kind":"RecoveryInfo","cluster":"07","node":1,"file":"01","lastRecord":9,"tombstones":{},"items":[{"id":2,"replica":1,"term":1,
         "last":{"term":1,"index":3},"commit":3,"applied":0,"hasState":true,"isBarred":false,"absorbs":[],"generations":{},
         "members":{"voters":[1,2,3],"outgoing":[],"learners":[],"nodes":{"1":1,"2":2,"3":3}},
         "range":{"start":{"utf8":""},"end":{"utf8":"m"},"generation":2},
         "unborn":[{"id":9,"range":{"start":{"utf8":"m"},"end":{"utf8":"t"},"generation":2}}]}]}"#;
-    let plan = planner::plan(&[serde_json::from_str(info).unwrap()], None, false).unwrap();
-    let text = render::plan(&plan, KeyFormat::Escaped);
-    for said in ["Keys from `t` on are lost", "new parts (9)", "An older version"] {
-        assert!(text.contains(said), "{text}");
-    }
+    let why = parse::<Info>(INFO, info.as_bytes()).unwrap_err();
+    assert!(why.contains("run `collect` again"), "{why}");
     let left = SurvivorDirectory::new();
     let info = left.info();
     let plan = json!({

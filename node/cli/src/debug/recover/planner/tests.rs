@@ -4,6 +4,7 @@ use super::super::check::Document;
 use super::super::info::{MappedRange, Members, MetaState, Notes, Parent, Place, Unborn};
 use super::super::plan::{End, Obstacle, Survivor};
 use super::super::render;
+use super::super::span::Key;
 use super::*;
 use crate::output::KeyFormat;
 
@@ -365,13 +366,11 @@ fn a_range_rises_above_its_lost_children_even_if_an_earlier_recovery_gave_it_a_m
 }
 
 #[test]
-fn files_of_an_older_version_raise_ranges_above_all_gone_ones() {
+fn without_a_map_the_ranges_rise_above_all_gone_ones() {
     let mut old_meta = meta(&[1], &[(2, span("", Some("m"), 2)), (7, span("m", None, 30))]);
     old_meta.meta = None;
-    let mut old = info(1, vec![old_meta, holding(2, &[1, 2, 3], span("", Some("t"), 1))]);
-    old.notes = None;
+    let old = info(1, vec![old_meta, holding(2, &[1, 2, 3], span("", Some("t"), 1))]);
     let found = plan(&[old], None).unwrap();
-    assert!(found.has_old_files);
     assert_eq!(
         losses(&found),
         [("", Missing::LastWrites), ("t", Missing::Everything)]
@@ -382,20 +381,6 @@ fn files_of_an_older_version_raise_ranges_above_all_gone_ones() {
             .iter()
             .all(|loss| generation(item(&found, loss.range)) > 30)
     );
-}
-
-#[test]
-fn with_files_of_an_older_version_the_right_neighbour_of_a_gone_range_thaws() {
-    let mut old = info(
-        1,
-        vec![
-            holding(3, &[1], span("g", Some("m"), 1)),
-            holding(4, &[1], span("m", None, 1)),
-        ],
-    );
-    old.notes = None;
-    let found = plan(&[old], None).unwrap();
-    assert!(survivor(&found, 3).unwrap().thaws && survivor(&found, 4).is_none());
 }
 
 #[test]
@@ -440,7 +425,7 @@ fn the_child_of_an_unapplied_split_is_recovered_with_its_parent() {
         id: 7,
         range: span("m", None, 2),
         index: 9,
-        members: Some(parent.members.clone()),
+        members: parent.members.clone(),
     }];
     let found = plan(&[info(1, vec![parent.clone()])], None).unwrap();
     assert_eq!(
@@ -605,28 +590,6 @@ fn writes_that_only_a_barred_replica_has_are_named_as_lost() {
     assert!(may_miss(10) && !may_miss(9));
 }
 
-#[test]
-fn the_child_of_an_unapplied_split_in_an_older_file_is_not_deleted() {
-    for has_map in [false, true] {
-        let mut known = meta(&[1], &[(2, span("", Some("m"), 2)), (9, span("m", None, 2))]);
-        if !has_map {
-            known.meta = None;
-        }
-        let mut parent = holding(2, &[1, 2, 3], span("", Some("m"), 2));
-        parent.unborn = vec![Unborn {
-            id: 9,
-            range: span("m", None, 2),
-            index: 0,
-            members: None,
-        }];
-        let mut old = info(1, vec![known, parent]);
-        old.notes = None;
-        let found = super::plan(&[old], None, false).unwrap();
-        assert_eq!(verdicts(&found), [(1, Verdict::Works), (2, Verdict::Recovered)]);
-        assert_eq!(item(&found, 2).unborn, [9]);
-    }
-}
-
 /// Splits and merges ranges at random, keeps replicas and a map from random moments, and checks the plan.
 #[test]
 fn any_mix_of_outdated_replicas_gives_one_range_per_key_that_the_map_accepts() {
@@ -741,7 +704,7 @@ fn a_barred_or_removed_copy_is_named_if_it_is_the_last_or_the_newest() {
 fn an_outdated_replica_with_an_unapplied_split_is_used_or_named() {
     let planned = |index| {
         let mut old = holding(2, &[1, 3, 4], span("", Some("t"), 2));
-        let members = Some(old.members.clone());
+        let members = old.members.clone();
         old.unborn = vec![Unborn {
             id: 7,
             range: span("t", None, 2),
