@@ -7,6 +7,7 @@
 //! A cluster that returns to an earlier state uses its versions again. The cursor of a watch therefore also holds
 //! the sightings of a witness (`witness.rs`).
 
+mod sightings_in_key;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
@@ -40,10 +41,10 @@ pub struct Cursor {
 #[non_exhaustive]
 pub enum CursorError {
     /// The text does not start as a cursor does.
-    #[error("the text is not a cursor, which starts with `fc1_`")]
+    #[error("the text is not a cursor, which starts with `fc1_` or `fc2_`")]
     NotACursor,
     /// The text has the format with this number, which a later release introduced.
-    #[error("the cursor has format {0}, but this program reads only format 1: upgrade it")]
+    #[error("the cursor has format {0}, but this program reads only formats 1 and 2: upgrade it")]
     NewerFormat(u32),
     /// The text was truncated or changed.
     #[error("the cursor is incomplete or was changed")]

@@ -103,14 +103,25 @@ fn the_text_of_format_1_never_changes() {
     assert_eq!(cursor.to_string(), "fc1_AQcBAQABAQMBrAIAAQEFAQIAAAAYCM8N");
 }
 
-/// Release 0.1.2 reads the first two entries as positions, which it joins.
 #[test]
-fn the_sightings_are_a_key_between_two_entries_with_one_version() {
+fn format_2_has_the_sightings_before_the_entries() {
+    let mut cursor = Cursor::from_positions([at(span(5, 6), 9)]).unwrap();
+    cursor.sightings = sightings();
+    let body = [&[0_u8][..], &[1, 1, 2, 3, 4], &[1, 1, 5, 1, 1, 6, 1, 9]];
+    assert_eq!(text::encode_body(&cursor), body.concat());
+    assert!(cursor.to_string().starts_with("fc2_"));
+}
+
+#[test]
+fn the_sightings_of_0_1_3_are_read_from_a_key_between_two_entries_with_one_version() {
     let mut cursor = Cursor::from_positions([at(span(5, 6), 9)]).unwrap();
     cursor.sightings = sightings();
     let key = [5, 0, b'w', 1, 1, 2, 3, 4];
     let entries = [&[0, 1, 1, 5, 1, 8][..], &key, &[1, 9], &[0, 1, 1, 6, 1, 9]];
-    assert_eq!(text::encode_body(&cursor), entries.concat());
+    assert_eq!(
+        text::decode_body(text::PLAIN_FORMAT, &entries.concat()),
+        Ok(cursor.clone())
+    );
 
     let mut with_real_key = Cursor::from_positions(cursor.positions().to_vec()).unwrap();
     with_real_key.advance(&[5], Some(&key), 10);
@@ -134,7 +145,7 @@ fn a_truncated_or_changed_text_is_rejected() {
         assert_eq!(changed.parse::<Cursor>(), Err(CursorError::Damaged));
         assert_eq!(text[..at].parse::<Cursor>(), Err(CursorError::Damaged));
     }
-    assert_eq!("fc2_AAAA".parse::<Cursor>(), Err(CursorError::NewerFormat(2)));
+    assert_eq!("fc3_AAAA".parse::<Cursor>(), Err(CursorError::NewerFormat(3)));
     for text in ["", "17", "fc_", "fc0_AAAA"] {
         assert_eq!(text.parse::<Cursor>(), Err(CursorError::NotACursor));
     }

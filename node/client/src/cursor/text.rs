@@ -1,14 +1,15 @@
 //! The text form of a [`Cursor`]. Programs store it, so every later release must read it.
 //!
 //! The text is `fc`, the number of the format, `_`, and then a body and its CRC-32 (big-endian) in URL-safe
-//! Base64 without padding. The body is a sequence of postcard values: the optional checksum of the cluster's ID,
-//! and then one `Entry` for each position and for each unlisted span.
+//! Base64 without padding. The body is a sequence of postcard values:
 //!
-//! Release 0.1.2 must read the text too, and accepts no further value in the body. So the sightings are stored in a
-//! key. The first span that has room is written as two entries with the same version, and the key between them is
-//! the span's start, [`SIGHTINGS_MARK`] and the sightings. To 0.1.2, the two entries mean the same as the whole span.
+//! 1. the optional checksum of the cluster's ID,
+//! 2. only in format 2, the sightings,
+//! 3. one `Entry` for each position and for each unlisted span.
+//!
+//! A cursor without sightings is written in format 1, which all releases read.
 
-use super::{Cursor, CursorError};
+use super::{Cursor, CursorError, sightings_in_key};
 use crate::protocol::Slice;
 use crate::protocol::spans::{KeySpan, Position};
 use crate::witness::Sightings;
@@ -20,9 +21,8 @@ use std::fmt;
 use std::str::FromStr;
 
 const MAGIC: &str = "fc";
-const FORMAT: u32 = 1;
-/// The bytes before the sightings in a key. They sort low, so that the key lies within all but the smallest spans.
-const SIGHTINGS_MARK: &[u8] = b"\0w";
+pub(crate) const PLAIN_FORMAT: u32 = 1;
+pub(crate) const SIGHTINGS_FORMAT: u32 = 2;
 
 /// One span of a cursor.
 #[derive(Serialize, Deserialize)]
@@ -39,7 +39,12 @@ impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = encode_body(self);
         bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
-        write!(f, "{MAGIC}{FORMAT}_{}", URL_SAFE_NO_PAD.encode(bytes))
+        let format = if self.sightings.is_empty() {
+            PLAIN_FORMAT
+        } else {
+            SIGHTINGS_FORMAT
+        };
+        write!(f, "{MAGIC}{format}_{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 }
 
@@ -50,14 +55,16 @@ impl FromStr for Cursor {
     fn from_str(text: &str) -> Result<Cursor, CursorError> {
         let parts = (text.trim().strip_prefix(MAGIC)).and_then(|rest| rest.split_once('_'));
         let (format, encoded) = parts.ok_or(CursorError::NotACursor)?;
-        match format.parse() {
-            Ok(FORMAT) => {}
-            Ok(newer) if newer > FORMAT => return Err(CursorError::NewerFormat(newer)),
+        let format = match format.parse::<u32>() {
+            Ok(known @ (PLAIN_FORMAT | SIGHTINGS_FORMAT)) => known,
+            Ok(newer) if newer > SIGHTINGS_FORMAT => return Err(CursorError::NewerFormat(newer)),
             _ => return Err(CursorError::NotACursor),
-        }
+        };
         let bytes = URL_SAFE_NO_PAD.decode(encoded).or(Err(CursorError::Damaged))?;
         match bytes.split_last_chunk() {
-            Some((body, &sum)) if crc32fast::hash(body) == u32::from_be_bytes(sum) => decode_body(body),
+            Some((body, &sum)) if crc32fast::hash(body) == u32::from_be_bytes(sum) => {
+                decode_body(format, body)
+            }
             _ => Err(CursorError::Damaged),
         }
     }
@@ -69,76 +76,66 @@ fn spans(cursor: &Cursor) -> impl Iterator<Item = (&KeySpan, Option<u64>)> {
     listed.chain(cursor.unlisted.iter().map(|span| (span, None)))
 }
 
-/// Returns the key that holds the sightings of `cursor`, or `None` if it has none or no span has room. The spans of
-/// a prefix always have room.
-fn key_of_sightings(cursor: &Cursor) -> Option<Vec<u8>> {
-    let sightings = Some(cursor.sightings.encode()).filter(|bytes| !bytes.is_empty())?;
-    spans(cursor).find_map(|(span, _)| {
-        Some([&span.start[..], SIGHTINGS_MARK, &sightings].concat()).filter(|key| span.contains(key))
-    })
-}
-
-/// Returns the sightings in the end of `span`, if it has any.
-fn sightings_in(span: &KeySpan) -> Option<Sightings> {
-    let suffix = span.end.as_ref()?.strip_prefix(&span.start[..])?;
-    Sightings::decode(suffix.strip_prefix(SIGHTINGS_MARK)?)
-}
-
 pub(crate) fn encode_body(cursor: &Cursor) -> Vec<u8> {
     const INFALLIBLE: &str = "a vector accepts any number of bytes";
     let mut body = postcard::to_stdvec(&cursor.cluster).expect(INFALLIBLE);
-    let key = key_of_sightings(cursor);
+    if !cursor.sightings.is_empty() {
+        body = postcard::to_extend(&cursor.sightings, body).expect(INFALLIBLE);
+    }
     let mut previous_end = None;
     for (span, version) in spans(cursor) {
-        let mut start = Some(Slice(&span.start)).filter(|start| Some(*start) != previous_end);
-        let border = key.as_deref().filter(|key| span.contains(key));
-        previous_end = span.end.as_deref().map(Slice);
-        for end in border
-            .map(|key| Some(Slice(key)))
-            .into_iter()
-            .chain([previous_end])
-        {
-            let start = start.take();
-            body = postcard::to_extend(&Entry { start, end, version }, body).expect(INFALLIBLE);
-        }
+        let start = Some(Slice(&span.start)).filter(|start| Some(*start) != previous_end);
+        let end = span.end.as_deref().map(Slice);
+        body = postcard::to_extend(&Entry { start, end, version }, body).expect(INFALLIBLE);
+        previous_end = end;
     }
     body
 }
 
-pub(crate) fn decode_body(body: &[u8]) -> Result<Cursor, CursorError> {
-    let (cluster, mut rest) = postcard::take_from_bytes(body).or(Err(CursorError::Damaged))?;
+pub(crate) fn decode_body(format: u32, mut body: &[u8]) -> Result<Cursor, CursorError> {
+    let cluster: Option<u32> = take(&mut body)?;
+    let field: Option<Sightings> = if format == SIGHTINGS_FORMAT {
+        Some(take(&mut body)?)
+    } else {
+        None
+    };
+    let entries = decode_entries(body)?;
+    let sightings = field.or_else(|| sightings_in_key::find(&entries));
     let mut positions = Vec::new();
     let mut unlisted = Vec::new();
+    for (span, version) in entries {
+        match version {
+            Some(version) => positions.push(Position { span, version }),
+            None => unlisted.push(span),
+        }
+    }
+    Ok(Cursor {
+        cluster,
+        sightings: sightings.unwrap_or_default(),
+        ..Cursor::from_parts(positions, unlisted)?
+    })
+}
+
+/// Returns the span and the version of each entry in `bytes`.
+fn decode_entries(mut bytes: &[u8]) -> Result<Vec<(KeySpan, Option<u64>)>, CursorError> {
+    let mut entries = Vec::new();
     let mut previous_end = None;
-    let mut sightings = Sightings::default();
-    let mut candidate = None;
-    while !rest.is_empty() {
-        let entry: Entry<'_>;
-        (entry, rest) = postcard::take_from_bytes(rest).or(Err(CursorError::Damaged))?;
+    while !bytes.is_empty() {
+        let entry: Entry<'_> = take(&mut bytes)?;
         let start = entry.start.or(previous_end).ok_or(CursorError::Damaged)?;
         previous_end = entry.end;
         let span = KeySpan {
             start: Bytes::copy_from_slice(start.0),
             end: entry.end.map(|end| Bytes::copy_from_slice(end.0)),
         };
-        // A real key can look like sightings, but never lies between two entries with the same version.
-        if let Some((found, version)) = candidate
-            && entry.start.is_none()
-            && entry.version == version
-        {
-            sightings = found;
-        }
-        candidate = sightings_in(&span).map(|found| (found, entry.version));
-        match entry.version {
-            Some(version) => positions.push(Position { span, version }),
-            None => unlisted.push(span),
-        }
+        entries.push((span, entry.version));
     }
-    let cursor = Cursor {
-        cluster,
-        sightings,
-        ..Cursor::from_parts(positions, unlisted)?
-    };
-    let can_be_written = cursor.sightings.is_empty() || key_of_sightings(&cursor).is_some();
-    can_be_written.then_some(cursor).ok_or(CursorError::Damaged)
+    Ok(entries)
+}
+
+/// Removes the first value from `bytes`, and returns it.
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, CursorError> {
+    let (value, rest) = postcard::take_from_bytes(bytes).or(Err(CursorError::Damaged))?;
+    *bytes = rest;
+    Ok(value)
 }

@@ -52,13 +52,16 @@ pub fn span_response(data: &[u8]) -> bool {
 /// Panics if the cursor changes when it is written and parsed again.
 pub fn cursor(data: &[u8]) -> bool {
     Witness::from_bytes(data);
-    let parsed = str::from_utf8(data).ok().and_then(|text| text.parse().ok());
-    let Some(cursor) = parsed.or_else(|| text::decode_body(data).ok()) else {
-        return false;
-    };
-    let again = cursor.to_string().parse();
-    assert_eq!(again, Ok(cursor), "a decoded cursor must survive a round trip");
-    true
+    let parsed: Option<Cursor> = str::from_utf8(data).ok().and_then(|text| text.parse().ok());
+    let bodies =
+        [text::PLAIN_FORMAT, text::SIGHTINGS_FORMAT].map(|format| text::decode_body(format, data).ok());
+    let mut is_valid = false;
+    for cursor in bodies.into_iter().flatten().chain(parsed) {
+        let again = cursor.to_string().parse();
+        assert_eq!(again, Ok(cursor), "a decoded cursor must survive a round trip");
+        is_valid = true;
+    }
+    is_valid
 }
 
 /// Returns a seed corpus for [`cursor`], with a cursor in the middle of a list, without and with sightings.

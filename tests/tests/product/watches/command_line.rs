@@ -62,7 +62,7 @@ impl Drop for Watcher {
 }
 
 fn cursor_in(errors: &str) -> &str {
-    let cursor = errors.split_whitespace().find(|word| word.starts_with("fc1_"));
+    let cursor = errors.split_whitespace().find(|word| word.starts_with("fc2_"));
     cursor.unwrap_or_else(|| panic!("no cursor in `{errors}`"))
 }
 
