@@ -7,13 +7,13 @@
 //! **The effect of a command never changes**, because replicas of different versions must reach the same
 //! state. New behaviour needs a new command with a new feature level (`feature_level.rs`).
 
-use crate::encoding::{Slice, Undecodable, body, decode, encode};
-use crate::feature_level::BASE_LEVEL;
+use crate::encoding::{Slice, Undecodable, body, decode, decode_with_flag, encode};
+use crate::feature_level::{BASE_LEVEL, FIELDS_LEVEL};
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::install::{INSTALL, Install};
 use crate::keyspace::span::Span;
 use crate::keyspace::staged::Stage;
-use crate::limits::JOINED_ANSWER_BYTES_MAX;
+use crate::level_9;
 use crate::operands::{Mark, Step, Watched, WindowMark};
 use crate::query::Query;
 use crate::types::keys::KeyCommand;
@@ -101,6 +101,8 @@ pub enum Command<'a> {
         /// The maximum total size of the answers in bytes, capped at `limits::GET_MANY_BYTES_MAX`. The limit
         /// is part of the command so that a release can change it without adding a new command.
         bytes_max: u64,
+        /// Whether the steps are the independent commands of a pipeline, which need not be atomic together.
+        is_pipeline: bool,
     },
     /// Runs its steps as `Exec` does, but stops at the first one that answers `Failed` or `Mismatch`, and then
     /// changes nothing. Answers `Many` with the answers up to and including that step.
@@ -125,7 +127,7 @@ impl<'a> From<KeyCommand<'a>> for Command<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// Returns the payload of a log entry that holds this command.
+    /// Returns the payload of a log entry that holds this command, in the form that every node can read.
     pub fn encode(&self) -> Bytes {
         match self {
             Command::String(command) => command.encode(),
@@ -142,8 +144,22 @@ impl<'a> Command<'a> {
                 watched,
                 steps,
                 bytes_max,
-            } => encode(&(EXEC, watched, steps, bytes_max)),
+                is_pipeline,
+            } => encode(&(EXEC, watched, steps, level_9::bytes_max(*bytes_max, *is_pipeline))),
             Command::Atomic { steps, bytes_max } => encode(&(ATOMIC, steps, bytes_max)),
+        }
+    }
+
+    /// Encodes the command in its newest form whose feature level the cluster `allows`.
+    pub fn encode_for(&self, allows: impl Fn(u16) -> bool) -> Bytes {
+        match self {
+            Command::Exec {
+                watched,
+                steps,
+                bytes_max,
+                is_pipeline,
+            } if allows(FIELDS_LEVEL) => encode(&(EXEC, watched, steps, bytes_max, is_pipeline)),
+            _ => self.encode(),
         }
     }
 
@@ -173,10 +189,11 @@ impl<'a> Command<'a> {
             TRANSACTION => decode(fields).map(|(watched, steps)| Command::Transaction { watched, steps }),
             ONCE => decode(fields).map(|(mark, command)| Command::Once { mark, command }),
             WINDOWED => decode(fields).map(|(mark, command)| Command::Windowed { mark, command }),
-            EXEC => decode(fields).map(|(watched, steps, bytes_max)| Command::Exec {
+            EXEC => decode_with_flag(fields).map(|((watched, steps, bytes_max), flag)| Command::Exec {
                 watched,
                 steps,
                 bytes_max,
+                is_pipeline: flag.unwrap_or(level_9::is_pipeline(bytes_max)),
             }),
             ATOMIC => decode(fields).map(|(steps, bytes_max)| Command::Atomic { steps, bytes_max }),
             TYPED => decode(fields).map(Command::Typed),
@@ -239,9 +256,11 @@ impl<'a> Command<'a> {
     /// Returns the number of steps if the command joins those of a pipeline, which need not be atomic together.
     pub(crate) fn pipelined(&self) -> Option<usize> {
         match self {
-            Command::Exec { steps, bytes_max, .. } if *bytes_max == JOINED_ANSWER_BYTES_MAX as u64 => {
-                Some(steps.len())
-            }
+            Command::Exec {
+                steps,
+                is_pipeline: true,
+                ..
+            } => Some(steps.len()),
             _ => None,
         }
     }

@@ -70,6 +70,18 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Undec
     }
 }
 
+/// Decodes all of `bytes` as a value, and the flag that follows it if there is one (`level_9.rs`).
+#[inline]
+pub(crate) fn decode_with_flag<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+) -> Result<(T, Option<bool>), Undecodable> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok((value, None)),
+        Ok((value, flag)) => Ok((value, Some(decode(flag)?))),
+        Err(_) => Err(Undecodable),
+    }
+}
+
 /// Returns `key`, which the encoded command or query `payload` names, as `Bytes`.
 ///
 /// The key is nearly always near the start of the payload, and the result then shares the payload's buffer.

@@ -11,7 +11,8 @@
 /// can be proposed without a check.
 pub const BASE_LEVEL: u16 = 9;
 
-/// The level of release 0.1.4, which adds fields for the meanings that earlier levels encode in other fields.
+/// The level of release 0.1.4, which adds fields for the meanings that earlier levels encode in other fields
+/// (`level_9.rs`).
 pub const FIELDS_LEVEL: u16 = 10;
 
 /// The highest level that this build can apply.

@@ -30,7 +30,7 @@ pub fn command(data: &[u8]) -> bool {
         return false;
     };
     assert!(crate::growth::peek(data).is_none_or(|growth| growth == command.info().growth));
-    let again = command.encode();
+    let again = command.encode_for(|_| true);
     assert_eq!(
         Command::decode(&again),
         Ok(command),
@@ -100,7 +100,7 @@ pub fn query(data: &[u8]) -> bool {
     let Ok(query) = Query::decode(data) else {
         return false;
     };
-    let again = query.encode();
+    let again = query.encode_for(|_| true);
     assert_eq!(
         Query::decode(&again),
         Ok(query),
@@ -323,6 +323,7 @@ fn exec(bytes_max: u64) -> Command<'static> {
         watched: Vec::new(),
         steps: vec![Step::Write(Slice(ADD)); 2],
         bytes_max,
+        is_pipeline: false,
     }
 }
 

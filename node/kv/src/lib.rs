@@ -77,6 +77,7 @@ pub mod growth;
 pub mod info;
 mod install;
 mod keyspace;
+mod level_9;
 pub mod limits;
 mod operands;
 pub mod pending;

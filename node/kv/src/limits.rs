@@ -58,8 +58,7 @@ pub const GET_AT_ONCE_BYTES_MAX: usize = 31 << 19;
 /// The maximum size in bytes of the values that a `Query::GetMany` returns within a transaction, and of the
 /// answers of all steps together.
 pub const GET_MANY_BYTES_MAX: usize = 32 << 20;
-/// The `bytes_max` of a `Command::Exec` that joins the independent commands of a pipeline. Load samples
-/// recognize such a command by this value (`touched.rs`), so a transaction must use another.
+/// The `bytes_max` of a `Command::Exec` that joins the independent commands of a pipeline.
 pub const JOINED_ANSWER_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of row bytes that the steps of one `Command::Exec` may read and write. Above it, the
 /// command changes nothing. The limit exists because every replica applies the command without interruption.

@@ -9,8 +9,8 @@ pub mod fetch;
 pub mod multi_get;
 
 use crate::answer::{self, Failure, Page};
-use crate::encoding::{Slice, Undecodable, body, decode, encode};
-use crate::feature_level::BASE_LEVEL;
+use crate::encoding::{Slice, Undecodable, body, decode_with_flag, encode};
+use crate::feature_level::{BASE_LEVEL, FIELDS_LEVEL};
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::budget::Budget;
 use crate::keyspace::head::{Kind, Summary, weight};
@@ -18,6 +18,7 @@ use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, user_key, user_row, user_rows};
 use crate::keyspace::{glob, split};
+use crate::level_9;
 use crate::limits::{
     GET_AT_ONCE_BYTES_MAX, GET_MANY_BYTES_MAX, KEYS_AT_ONCE_MAX, LOOKED_BYTES_MAX, SCAN_BYTES_MAX,
     SCAN_EXAMINED_MAX,
@@ -177,9 +178,20 @@ pub struct Scan<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Encodes the query as the payload of a read request.
+    /// Encodes the query as the payload of a read request, in the form that every node can read.
     pub fn encode(&self) -> Bytes {
         encode(self)
+    }
+
+    /// Encodes the query in its newest form whose feature level the cluster `allows`.
+    pub fn encode_for(&self, allows: impl Fn(u16) -> bool) -> Bytes {
+        match self {
+            Query::Heads {
+                reservation: Some(reservation),
+                ..
+            } if allows(FIELDS_LEVEL) => encode(&(self, reservation.is_reader)),
+            _ => self.encode(),
+        }
     }
 
     /// Decodes the payload of a read request.
@@ -188,7 +200,17 @@ impl<'a> Query<'a> {
     ///
     /// Fails if the payload is not exactly one query that this version knows.
     pub fn decode(payload: &'a [u8]) -> Result<Query<'a>, Undecodable> {
-        decode(body(payload)?)
+        let (mut query, flag) = decode_with_flag::<Query<'a>>(body(payload)?)?;
+        if let Query::Heads {
+            reservation: Some(reservation),
+            ..
+        } = &mut query
+        {
+            reservation.is_reader = flag.unwrap_or(level_9::is_reader(reservation.holder));
+        } else if flag.is_some() {
+            return Err(Undecodable);
+        }
+        Ok(query)
     }
 
     /// Returns the query's keys, answer size and feature level as a `CommandInfo`.

@@ -73,6 +73,7 @@ fn commands(ready: Vec<(Bytes, Summary)>) -> Vec<Option<Bytes>> {
             watched: Vec::new(),
             steps,
             bytes_max: JOINED_ANSWER_BYTES_MAX as u64,
+            is_pipeline: true,
         }
         .encode()
     };

@@ -166,7 +166,6 @@ fn index(draw: u64, length: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::JOINED_ANSWER_BYTES_MAX;
     use crate::txn::protocol::{Attempt, Lock};
     use crate::{StringCommand, Watched};
 
@@ -202,6 +201,7 @@ mod tests {
             watched: vec![],
             steps: vec![Step::Read(Slice(&get)), Step::Write(Slice(&put))],
             bytes_max: 1,
+            is_pipeline: false,
         };
         for (draw, wanted) in [(0, b"a"), (1, b"b"), (2, b"a")] {
             assert_eq!(
@@ -220,12 +220,13 @@ mod tests {
         let many = StringCommand::PutMany { pairs, absent: false }.encode();
         assert_eq!(TouchedKeys::by_command(&many, 0), write(b"m", b"c", b"p"));
         let take = StringCommand::Take { key: Slice(b"x") }.encode();
-        let exec = |watched, bytes_max| {
+        let exec = |watched, is_pipeline| {
             let steps = vec![Step::Write(Slice(&many)), Step::Write(Slice(&take))];
             Command::Exec {
                 watched,
                 steps,
-                bytes_max,
+                bytes_max: 1,
+                is_pipeline,
             }
             .encode()
         };
@@ -234,10 +235,10 @@ mod tests {
             version: None,
         }];
         assert_eq!(
-            TouchedKeys::by_command(&exec(watched, 1), 1),
+            TouchedKeys::by_command(&exec(watched, false), 1),
             write(b"x", b"a", b"x")
         );
-        let joined = exec(Vec::new(), JOINED_ANSWER_BYTES_MAX as u64);
+        let joined = exec(Vec::new(), true);
         assert_eq!(TouchedKeys::by_command(&joined, 0), write(b"m", b"c", b"p"));
         assert_eq!(TouchedKeys::by_command(&joined, 1), write(b"x", b"x", b"x"));
     }
@@ -259,6 +260,7 @@ mod tests {
             values_max: 0,
             waits: false,
             age_us: 0,
+            is_install: false,
             extent: (home, Slice(b"z")),
         });
         assert_eq!(

@@ -90,6 +90,7 @@ fn exec(commands: &[Bytes]) -> Bytes {
             .map(|command| Step::Write(Slice(command)))
             .collect(),
         bytes_max: u64::MAX,
+        is_pipeline: false,
     };
     exec.encode()
 }

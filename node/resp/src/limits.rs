@@ -263,4 +263,3 @@ const _: () = assert!(LINE_BYTES_MAX <= KEPT_BUFFER_BYTES && READ_BYTES <= KEPT_
 // A transaction that took effect must get its reply, so the limit on its answers must be below the limit on
 // the size of a reply.
 const _: () = assert!(EXEC_BYTES_MAX + (1 << 20) < GATHERED_BYTES_MAX);
-const _: () = assert!(EXEC_BYTES_MAX != JOINED_ANSWER_BYTES_MAX);

@@ -55,7 +55,8 @@ pub(crate) fn submit(service: Arc<dyn Service>, source: Source, request: Request
             keys: slices(keys),
             reservation: Some(read.reservation),
         };
-        read.send(keys, pause.encode(), PAUSE_TIMEOUT, discarding_ticket());
+        let payload = pause.encode_for(|level| read.service.allows(level));
+        read.send(keys, payload, PAUSE_TIMEOUT, discarding_ticket());
     }
     Pass::begin(Arc::new(read), 1);
 }

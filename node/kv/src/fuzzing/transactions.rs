@@ -33,7 +33,10 @@ pub fn transaction(data: &[u8]) -> bool {
     let message = Message::decode(data);
     let reply = Reply::decode(data);
     if let Some(message) = &message {
-        assert_eq!(Message::decode(&message.encode()).as_ref(), Some(message));
+        assert_eq!(
+            Message::decode(&message.encode_for(|_| true)).as_ref(),
+            Some(message)
+        );
     }
     if let Some(reply) = &reply {
         assert_eq!(Reply::decode(&reply.encode()).as_ref(), Some(reply));
@@ -67,6 +70,7 @@ fn lock(key: Slice<'_>) -> Message<'_> {
         values_max: 1000,
         waits: true,
         age_us: 400,
+        is_install: false,
         extent: (KEY, key),
     })
 }

@@ -45,6 +45,7 @@ fn exec(steps: &[Step<'_>]) -> Bytes {
         watched: Vec::new(),
         steps: steps.to_vec(),
         bytes_max: 100,
+        is_pipeline: false,
     };
     exec.encode()
 }

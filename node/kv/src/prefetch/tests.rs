@@ -260,6 +260,7 @@ fn steps_and_kept_answers_are_prefetched() {
         watched,
         steps,
         bytes_max: 1000,
+        is_pipeline: false,
     };
     for command in [exec, once(1, &take), once(2, &take), once(SWEEP_EVERY, &take)] {
         filled().compare(1000, &command);

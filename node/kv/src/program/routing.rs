@@ -154,6 +154,7 @@ mod tests {
                 watched: Vec::new(),
                 steps: vec![step],
                 bytes_max: 1,
+                is_pipeline: false,
             }
             .encode()
         };
@@ -186,6 +187,7 @@ mod tests {
         let reservation = Reservation {
             holder: 7,
             waits: true,
+            is_reader: false,
         };
         let heads = Query::Heads {
             keys: vec![key],

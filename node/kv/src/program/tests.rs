@@ -189,6 +189,7 @@ fn transaction(commands: &[Bytes]) -> Bytes {
             .map(|command| Step::Write(Slice(command)))
             .collect(),
         bytes_max: u64::MAX,
+        is_pipeline: false,
     }
     .encode()
 }

@@ -6,41 +6,39 @@ use crate::encoding::Slice;
 use crate::keyspace::head::Summary;
 use crate::keyspace::members;
 use crate::keyspace::state::{Direction, State, Visit};
+use crate::level_9;
 use crate::limits::{LOOK_BYTES_MAX, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX};
 use crate::query::{AdvanceClock, Reader};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
 
-/// A program's request to reserve the keys of a read.
+/// The request of a program or a reader to reserve the keys of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
-    /// The ID of the program's batch. See [`Reservation::new_holder`].
+    /// The ID of the program's batch, or of the reader.
     pub holder: u64,
     /// Whether the read waits for other holders. If not, it answers `Nil` while one of them has a key.
     pub waits: bool,
+    /// Whether the holder only reads, and therefore delays nothing but new transactions across ranges.
+    /// `Query::encode_for` appends it to the query.
+    #[serde(skip)]
+    pub is_reader: bool,
 }
 
 impl Reservation {
-    /// The number of high bits that are zero in the ID of a holder whose reservations hold back transactions.
-    const ZERO_BITS: u32 = 20;
-
-    /// Returns the ID of a new holder, given a random number.
+    /// Returns the ID of a program's new batch, given a random number.
     pub fn new_holder(random: u64) -> u64 {
-        random >> (Self::ZERO_BITS + 1)
+        level_9::holder(random, false)
     }
 
-    /// Returns the reservation of a read that only delays new transactions across ranges, given a random number.
+    /// Returns the reservation of a new reader, given a random number.
     pub fn of_reader(random: u64) -> Reservation {
         Reservation {
-            holder: Self::new_holder(random) | 1 << (u64::BITS - Self::ZERO_BITS - 1),
+            holder: level_9::holder(random, true),
             waits: false,
+            is_reader: true,
         }
-    }
-
-    /// Returns `true` if the reservation comes from [`Self::of_reader`].
-    pub fn is_of_reader(&self) -> bool {
-        self.holder.leading_zeros() == Self::ZERO_BITS
     }
 }
 

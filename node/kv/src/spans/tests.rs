@@ -136,6 +136,7 @@ fn lock(key: &str) -> Bytes {
         grows: true,
         waits: false,
         age_us: 0,
+        is_install: false,
         extent: (key, key),
     })
     .encode()
@@ -384,6 +385,7 @@ fn a_transaction_records_its_changes_only_if_it_takes_effect() {
                 watched: Vec::new(),
                 steps,
                 bytes_max,
+                is_pipeline: false,
             }
             .encode(),
         );

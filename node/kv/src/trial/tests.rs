@@ -121,6 +121,7 @@ fn forms(command: &[u8]) -> [(Bytes, usize); 8] {
         watched: Vec::new(),
         steps,
         bytes_max: 1 << 20,
+        is_pipeline: false,
     }
     .encode();
     [

@@ -3,8 +3,10 @@
 //!
 //! An entry that a range cannot apply gets an ordinary `Answer::Failed`, such as `WrongRange` or `Locked`.
 
-use crate::encoding::{Slice, decode};
+use crate::encoding::{Slice, decode, decode_with_flag};
+use crate::feature_level::FIELDS_LEVEL;
 pub use crate::keyspace::change::{Change, Content};
+use crate::level_9;
 use crate::operands::Mark;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -77,17 +79,14 @@ pub struct Lock<'a> {
     /// Whether the request may wait in the leader's queue. Applying the entry ignores this and the following
     /// fields.
     pub waits: bool,
-    /// The time since the transaction reached its coordinator, in microseconds. Older transactions go first. See also
-    /// [`Lock::INSTALL_AGE_US`].
+    /// The time since the transaction reached its coordinator, in microseconds. Older transactions go first.
     pub age_us: u64,
     /// The least and the greatest key of the whole transaction.
     pub extent: (Slice<'a>, Slice<'a>),
-}
-
-impl Lock<'_> {
-    /// The age of the transaction that installs a program's changes. It goes before all others, because its turn came
-    /// when the program reserved its keys.
-    pub const INSTALL_AGE_US: u64 = u64::MAX;
+    /// Whether the transaction installs a program's changes. It then goes before all others, because its turn came
+    /// when the program reserved its keys. [`Message::encode_for`] appends it to the message.
+    #[serde(skip)]
+    pub is_install: bool,
 }
 
 /// The conditions under which the home grants its lock.
@@ -191,14 +190,38 @@ pub fn is_lock(payload: &[u8]) -> bool {
 }
 
 impl<'a> Message<'a> {
-    /// Returns the payload of a log entry that holds this message.
+    /// Returns the payload of a log entry that holds this message, in the form that every node can read.
     pub fn encode(&self) -> Bytes {
-        encode(self)
+        match self {
+            Message::Lock(lock) if lock.is_install => encode(&Message::Lock(Lock {
+                age_us: level_9::INSTALL_AGE_US,
+                ..lock.clone()
+            })),
+            _ => encode(self),
+        }
+    }
+
+    /// Encodes the message in its newest form whose feature level the cluster `allows`.
+    pub fn encode_for(&self, allows: impl Fn(u16) -> bool) -> Bytes {
+        match self {
+            Message::Lock(lock) if allows(FIELDS_LEVEL) => encode(&(self, lock.is_install)),
+            _ => self.encode(),
+        }
     }
 
     /// Decodes the payload of a log entry. Returns `None` if it is not exactly one message.
     pub fn decode(payload: &'a [u8]) -> Option<Message<'a>> {
-        decode(payload.strip_prefix(&[FORMAT])?).ok()
+        let (mut message, flag) = decode_with_flag::<Message<'a>>(payload.strip_prefix(&[FORMAT])?).ok()?;
+        match (&mut message, flag) {
+            (Message::Lock(lock), Some(is_install)) => lock.is_install = is_install,
+            (Message::Lock(lock), None) if lock.age_us == level_9::INSTALL_AGE_US => {
+                lock.is_install = true;
+                lock.age_us = 0;
+            }
+            (_, Some(_)) => return None,
+            (_, None) => {}
+        }
+        Some(message)
     }
 
     /// Returns the key that routes the message, or `None` for a `Lock` without keys.

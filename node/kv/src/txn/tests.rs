@@ -94,6 +94,7 @@ fn lock(number: u64, key: &str) -> Lock<'_> {
         values_max: 1000,
         waits: false,
         age_us: 0,
+        is_install: false,
         extent: (slice(key), slice(key)),
     }
 }

@@ -29,6 +29,7 @@ fn transaction(key: &str) -> [Bytes; 3] {
         values_max: 1000,
         waits: false,
         age_us: 0,
+        is_install: false,
         extent: (key, key),
     };
     let changes = vec![Change {

@@ -119,7 +119,8 @@ impl Shared {
     /// Sends a message to the range of its key.
     fn send_message(&self, message: &Message<'_>, timeout: Duration) -> Response {
         let key = message.routing_key().expect("a branch has a key");
-        self.send_write(Bytes::copy_from_slice(key), message.encode(), timeout)
+        let payload = message.encode_for(|level| self.allows(level));
+        self.send_write(Bytes::copy_from_slice(key), payload, timeout)
     }
 
     /// Sends the `Resolve` of each of `branches` at once. Returns the responses, each with the branch's key.

@@ -14,9 +14,7 @@ use crate::database::Database;
 use crate::fanout::exec::{Exec, Stage, StepReply};
 use crate::fanout::gather::Gather;
 use crate::fanout::part::Part;
-use crate::limits::{
-    EXEC_BYTES_MAX, EXEC_SEPARATE_MAX, GATHERED_BYTES_MAX, JOINED_ANSWER_BYTES_MAX, PAYLOAD_BYTES_MAX,
-};
+use crate::limits::{EXEC_BYTES_MAX, EXEC_SEPARATE_MAX, GATHERED_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::shape::failure_text;
 use crate::protocol::spec::Spec;
@@ -157,9 +155,7 @@ impl Plan {
 
     /// Returns the size that remains for the answers of the atomic part, in bytes.
     pub(crate) fn answer_bytes_max(&self) -> usize {
-        let left = EXEC_BYTES_MAX - self.ready_bytes;
-        // That limit would mark the request as a joined pipeline.
-        left - usize::from(left == JOINED_ANSWER_BYTES_MAX)
+        EXEC_BYTES_MAX - self.ready_bytes
     }
 
     fn add_step(&mut self, call: &Call<'_>, spec: &Spec, part: Part) -> Result<(), Refused> {

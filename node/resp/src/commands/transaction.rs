@@ -218,6 +218,7 @@ fn exec_part(
         watched,
         steps: parts.iter().copied().map(step_of).collect(),
         bytes_max: bytes_max as u64,
+        is_pipeline: false,
     })?;
     let routing_keys = parts.iter().map(|part| &part.routing_key()[..]);
     let mut exec = call.atomic(exec, routing_keys.chain(watched_keys));

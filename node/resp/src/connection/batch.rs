@@ -14,7 +14,7 @@ use flotilla_kv::answer::{is_failed, parts};
 use flotilla_kv::program::{Involvement, involvement};
 use flotilla_kv::{Slice, read_batch};
 use flotilla_service::memory::Account;
-use flotilla_service::{Kind, Request, Target};
+use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{Outcome, Refusal};
 
 /// Returns how many of the first `requests` fit into one batch. `usual` is the expected size of one answer in bytes.
@@ -36,7 +36,7 @@ pub(super) fn length(requests: &[QueuedRequest], usual: usize) -> usize {
 }
 
 /// Returns the request that combines the `members` of a batch.
-pub(super) fn request(members: &[QueuedRequest]) -> Request {
+pub(super) fn request(service: &dyn Service, members: &[QueuedRequest]) -> Request {
     let Request { kind, timeout, .. } = members[0].request;
     let payload = match kind {
         Kind::Read => {
@@ -46,7 +46,7 @@ pub(super) fn request(members: &[QueuedRequest]) -> Request {
                 .collect();
             read_batch::encode(&queries)
         }
-        Kind::Write => joined_command(members),
+        Kind::Write => joined_command(service, members),
     };
     let group = members[0].claim.group;
     let commands = members.len() as u64;

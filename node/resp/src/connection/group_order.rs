@@ -21,7 +21,7 @@ use bytes::Bytes;
 use flotilla_kv::answer::{failure_in, is_failed, is_locked, is_wrong_range, parts};
 use flotilla_kv::cost::COST_MAX;
 use flotilla_kv::{Command, Failure, Slice, Step};
-use flotilla_service::{Kind, Request, Target};
+use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{GroupId, Outcome, Refusal};
 use std::collections::VecDeque;
 
@@ -83,13 +83,14 @@ impl QueuedRequest {
 }
 
 /// Returns the encoded command that runs the requests of `members` in order.
-pub(crate) fn joined_command(members: &[QueuedRequest]) -> Bytes {
+pub(crate) fn joined_command(service: &dyn Service, members: &[QueuedRequest]) -> Bytes {
     let command = Command::Exec {
         watched: Vec::new(),
         steps: members.iter().map(QueuedRequest::step).collect(),
         bytes_max: JOINED_ANSWER_BYTES_MAX as u64,
+        is_pipeline: true,
     };
-    command.encode()
+    command.encode_for(|level| service.allows(level))
 }
 
 /// The waiting requests that have become ready to send, and the way to send them.
@@ -490,7 +491,7 @@ impl JoinedRequests {
     /// Returns the one request that combines all members. It is addressed to the group instead of a key. If
     /// one of the keys has moved to another group, the whole request has no effect, and its members are then
     /// routed individually. The service therefore never divides it, even if a member must be atomic.
-    pub(crate) fn request(&self) -> Request {
+    pub(crate) fn request(&self, service: &dyn Service) -> Request {
         let group = self.claim.group;
         let commands = self.members.len() as u64;
         Request {
@@ -499,7 +500,7 @@ impl JoinedRequests {
                 _ => Target::Batch { group, commands },
             },
             kind: Kind::Write,
-            payload: joined_command(&self.members),
+            payload: joined_command(service, &self.members),
             timeout: self.members[0].request.timeout,
         }
     }

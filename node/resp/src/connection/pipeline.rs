@@ -748,7 +748,7 @@ impl Pipeline {
             ReadyRequests::Joined(members) => {
                 let number = members[0].number;
                 let joined = JoinedRequests::new(members, recalled);
-                let request = joined.request();
+                let request = joined.request(&*self.service);
                 let claim = joined.claim;
                 self.joined.insert(number, joined);
                 self.submit(QueuedRequest {

@@ -198,7 +198,8 @@ impl<'s> RemoteRows<'s> {
     pub(super) fn read(&self, query: &Query<'_>) -> Option<Answer> {
         let target = Target::Keys(Bytes::copy_from_slice(query.routing_key()?));
         let sent = Instant::now();
-        let outcome = self.request(target, query.encode(), Duration::MAX)?;
+        let payload = query.encode_for(|level| self.service.allows(level));
+        let outcome = self.request(target, payload, Duration::MAX)?;
         let is_late = self.deadline() < sent + TELLING_TIMEOUT_MIN && self.was_slow_at(sent);
         match &outcome {
             Outcome::Answered(bytes) => match Answer::decode(bytes.clone()) {
@@ -353,6 +354,7 @@ impl<'s> RemoteRows<'s> {
             Reservation {
                 holder: reservations.holder,
                 waits,
+                is_reader: false,
             }
         });
         let keys = together.map(|key| Slice(key)).collect::<Vec<_>>();

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use flotilla_kv::answer::is_failed;
 use flotilla_kv::program::is_install;
 use flotilla_kv::txn::footprint::Footprint;
-use flotilla_kv::txn::protocol::{Lock, Message, Reply};
+use flotilla_kv::txn::protocol::{Message, Reply};
 use flotilla_request::requests::limits::RESERVATION_LIFE;
 use multiraft::{GroupId, Term};
 use std::collections::BTreeMap;
@@ -100,9 +100,7 @@ impl Reservations {
         };
         let (kind, sent) = match (Message::decode(&entry.payload), Reply::decode(&entry.answer)) {
             // A leader grants no reservation while a `Lock` on the key is on its way through the log.
-            (Some(Message::Lock(lock)), Some(Reply::Granted { .. }))
-                if lock.age_us != Lock::INSTALL_AGE_US =>
-            {
+            (Some(Message::Lock(lock)), Some(Reply::Granted { .. })) if !lock.is_install => {
                 ("a transaction locks", now)
             }
             _ => match self.writes.get(&entry.payload) {

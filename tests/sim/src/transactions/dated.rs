@@ -78,7 +78,8 @@ impl Gateway {
                 keys: keys_of(part),
                 reservation: Some(pause),
             };
-            service.submit(request(part, heads.encode()), discarding_ticket());
+            let payload = heads.encode_for(|level| service.allows(level));
+            service.submit(request(part, payload), discarding_ticket());
             releases.push(request(part, Query::Release { key, holder }.encode()));
         }
         let progress = Progress {

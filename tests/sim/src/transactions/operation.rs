@@ -306,6 +306,7 @@ fn exec(steps: impl IntoIterator<Item = (Kind, Bytes)>) -> (Bytes, (Kind, Bytes)
         watched: Vec::new(),
         steps: steps.collect(),
         bytes_max: u64::MAX,
+        is_pipeline: false,
     };
     let key = command.routing_key().expect("every step names a key");
     (Bytes::copy_from_slice(key), (Kind::Write, command.encode()))

@@ -159,7 +159,11 @@ impl Source for Run<'_> {
     fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
         let waits = !self.has_keys.get();
         self.has_keys.set(!waits || !keys.is_empty());
-        let reservation = self.program.holder.map(|holder| Reservation { holder, waits });
+        let reservation = self.program.holder.map(|holder| Reservation {
+            holder,
+            waits,
+            is_reader: false,
+        });
         let head = |key: &Bytes| {
             let keys = vec![Slice(key)];
             let Answer::Values(rows) = self.read(&Query::Heads { keys, reservation })? else {

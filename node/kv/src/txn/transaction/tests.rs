@@ -34,6 +34,7 @@ fn exec(steps: &[Bytes], bytes_max: u64) -> Command<'_> {
         watched: Vec::new(),
         steps: steps.iter().map(|step| Step::Write(Slice(step))).collect(),
         bytes_max,
+        is_pipeline: false,
     }
 }
 
@@ -86,6 +87,7 @@ fn a_proposer_cannot_ask_for_answers_without_end() {
         watched: Vec::new(),
         steps,
         bytes_max: u64::MAX,
+        is_pipeline: false,
     };
     assert_eq!(apply(&mut rows, &command), Answer::Failed(Failure::AnswerTooLong));
 }
@@ -111,6 +113,7 @@ fn many_steps_over_a_long_value_do_nothing() {
             watched: Vec::new(),
             steps: vec![step; count],
             bytes_max: ROOM,
+            is_pipeline: false,
         };
         assert!(matches!(apply(&mut rows, &exec(few)), Answer::Many(_)));
         let before = rows.clone();
@@ -208,7 +211,7 @@ proptest! {
                 GeneratedStep::Write(bytes) => Step::Write(Slice(bytes)),
                 GeneratedStep::Read(bytes) => Step::Read(Slice(bytes)),
             }).collect();
-            let exec = Command::Exec { watched: Vec::new(), steps: steps.clone(), bytes_max: ROOM };
+            let exec = Command::Exec { watched: Vec::new(), steps: steps.clone(), bytes_max: ROOM, is_pipeline: false };
             let transaction = Command::Transaction { watched: Vec::new(), steps };
             prop_assert_eq!(apply(&mut one, &exec), apply(&mut other, &transaction));
             prop_assert_eq!(&one, &other);

@@ -325,11 +325,8 @@ impl<'t> Coordinator<'t> {
             grows: self.transaction.grows(),
             waits,
             values_max,
-            age_us: if self.is_install {
-                Lock::INSTALL_AGE_US
-            } else {
-                ((self.shared.now)() - self.submitted).as_micros() as u64
-            },
+            age_us: ((self.shared.now)() - self.submitted).as_micros() as u64,
+            is_install: self.is_install,
             extent: (Slice(&all[0].0), Slice(&all[all.len() - 1].0)),
         };
         let timeout = self.lock_timeout.min(self.time_left());

@@ -282,7 +282,7 @@ impl Shared {
             Kind::Write => self.is_reserved(group, &payload),
             Kind::Read => match reserving(&payload) {
                 Some(ReservationEffect::Take(reader, _))
-                    if reader.is_of_reader() && self.view.leads(group).is_some() =>
+                    if reader.is_reader && self.view.leads(group).is_some() =>
                 {
                     let keys = Footprint::of_read(&payload);
                     let now = (self.now)();
@@ -441,7 +441,7 @@ impl Shared {
                     (!is_install && holders().next().is_some())
                         || (is_behind() && !self.view.locks().has_intent(waiter.group, attempt))
                 }
-                Role::Reserve(Reservation { holder, waits }) => {
+                Role::Reserve(Reservation { holder, waits, .. }) => {
                     holders().any(|other| other != holder)
                         || holdings
                             .locking
@@ -628,7 +628,7 @@ fn role_of(kind: Kind, need: Need, payload: &[u8], message: Option<&Lock<'_>>) -
     match (message, kind) {
         (Some(lock), _) => Role::Lock {
             attempt: lock.attempt,
-            is_install: lock.age_us == Lock::INSTALL_AGE_US,
+            is_install: lock.is_install,
         },
         (None, Kind::Write) if need == Need::Write && !is_install(payload) => Role::Write,
         (None, Kind::Write) => Role::Other,

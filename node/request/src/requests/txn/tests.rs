@@ -44,6 +44,7 @@ fn transfer(from: &str, to: &str) -> Bytes {
         watched: Vec::new(),
         steps,
         bytes_max: 1000,
+        is_pipeline: false,
     }
     .encode()
 }
@@ -268,6 +269,7 @@ fn a_commit_does_not_store_a_long_read_and_still_takes_effect_once() {
             watched: Vec::new(),
             steps,
             bytes_max: 1 << 20,
+            is_pipeline: false,
         }
         .encode(),
     );

@@ -80,7 +80,7 @@ impl Pipeline {
 
     fn submit_batch(&mut self, members: Vec<QueuedRequest>) {
         let number = members[0].number;
-        let request = batch::request(&members);
+        let request = batch::request(&*self.service, &members);
         let origin = self.origin(self.slots[self.position(number)].format, false);
         let ticket = self.ticket(number, request.kind == Kind::Read);
         self.batches.insert(number, members);

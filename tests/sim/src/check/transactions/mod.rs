@@ -170,7 +170,7 @@ impl Transactions {
             number,
             attempt: lock.attempt,
             read: keys.zip(values).collect(),
-            is_install: lock.age_us == Lock::INSTALL_AGE_US,
+            is_install: lock.is_install,
             committed: None,
         });
         Ok(())

@@ -246,6 +246,7 @@ fn with_transaction(steps: &[&str]) -> RestoredGroup {
             values_max: 0,
             waits: false,
             age_us: 0,
+            is_install: false,
             extent: (key, key),
         })
         .encode(),

@@ -15,7 +15,11 @@ use std::sync::{Arc, OnceLock};
 
 fn reserve(key: &str, holder: u64, waits: bool) -> Bytes {
     let keys = vec![slice(key)];
-    let reservation = Some(Reservation { holder, waits });
+    let reservation = Some(Reservation {
+        holder,
+        waits,
+        is_reader: false,
+    });
     Query::Heads { keys, reservation }.encode()
 }
 
@@ -112,17 +116,22 @@ fn a_key_whose_lock_is_on_its_way_into_the_log_cannot_be_reserved() {
 #[test]
 fn a_reader_pauses_only_the_transactions_that_begin_after_it() {
     let mut cluster = Cluster::new(&["m"]);
-    let reader = |number: u64| Reservation::of_reader(number << 40).holder;
-    assert_eq!(
-        cluster.run(GATEWAY, Read, &reserve("a", reader(1), false)),
-        Answer::Nil
-    );
+    let pause = |holder| {
+        let keys = vec![slice("a")];
+        let reservation = Some(Reservation {
+            holder,
+            waits: false,
+            is_reader: true,
+        });
+        Query::Heads { keys, reservation }.encode_for(|_| true)
+    };
+    assert_eq!(cluster.run(GATEWAY, Read, &pause(1)), Answer::Nil);
     let mut paused = cluster.submit(GATEWAY, Write, &transfer("a", "z"));
     cluster.pass(15 * STEP);
     cluster.run(GATEWAY, Write, &add("a", 5));
-    cluster.run(GATEWAY, Read, &reserve("a", reader(2), false));
+    cluster.run(GATEWAY, Read, &pause(2));
     assert!(paused.try_recv().is_err());
-    cluster.run(GATEWAY, Read, &release("a", reader(1)));
+    cluster.run(GATEWAY, Read, &release("a", 1));
     answer(cluster.wait(paused));
     assert!(cluster.elapsed() < crate::requests::limits::READER_PAUSE_MAX);
     assert_eq!(cluster.values(&["a", "z"]), ["4", "1"]);
