@@ -24,4 +24,4 @@ mod stored;
 pub(crate) use context::{Context, Outcome, Stop};
 pub(crate) use map::{Collection, Interval, TIMED_FAMILY, time_in};
 pub use operate::Effect;
-pub(crate) use operate::Operate;
+pub(crate) use operate::{HasEffect, Operate, operations};

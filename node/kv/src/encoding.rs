@@ -102,13 +102,17 @@ pub fn key_in(payload: &Bytes, key: &[u8]) -> Bytes {
 /// The number after each variant identifies the command in the log, and is followed there by the fields in the
 /// order of their declaration. Neither may ever change. `command.rs` checks at compile time that no number is
 /// used twice.
+///
+/// The command's `Growth` follows the arrow. If it depends on fields, `with { field, .. }` binds them. Otherwise a
+/// replica finds it without decoding the command.
 macro_rules! commands {
     (
         $(#[$meta:meta])*
         pub enum $name:ident<$life:lifetime> {
             $(
                 $(#[$variant_meta:meta])*
-                $variant:ident $({ $($(#[$field_meta:meta])* $field:ident: $type:ty,)* })? = $number:literal,
+                $variant:ident $({ $($(#[$field_meta:meta])* $field:ident: $type:ty,)* })?
+                    = $number:literal $(with $bound:tt)? => $growth:expr,
             )*
         }
     ) => {
@@ -121,6 +125,22 @@ macro_rules! commands {
         impl<$life> $name<$life> {
             /// The numbers that identify this data type's commands in the log.
             pub(crate) const NUMBERS: &'static [u32] = &[$($number),*];
+
+            /// Returns the effect of the command on the size of the state.
+            #[inline]
+            fn growth(&self) -> Growth {
+                match self {
+                    $($crate::encoding::variant_pattern!($variant $($bound)?) => $growth,)*
+                }
+            }
+
+            /// Returns the growth of the command that `number` identifies, unless it depends on the fields.
+            pub(crate) fn fixed_growth(number: u32) -> Option<Growth> {
+                match number {
+                    $($number => $crate::encoding::unless_bound!($growth $(, $bound)?),)*
+                    _ => None,
+                }
+            }
 
             /// Returns the payload of a log entry that holds this command.
             pub fn encode(&self) -> bytes::Bytes {
@@ -148,4 +168,20 @@ macro_rules! commands {
     };
 }
 
-pub(crate) use commands;
+/// Expands to the pattern for a variant of `Self`, with the bindings that its declaration has after `with`.
+macro_rules! variant_pattern {
+    ($variant:ident) => { Self::$variant { .. } };
+    ($variant:ident $bound:tt) => { Self::$variant $bound };
+}
+
+/// Expands to `Some(value)`, or to `None` if the value needs bindings.
+macro_rules! unless_bound {
+    ($value:expr) => {
+        Some($value)
+    };
+    ($value:expr, $bound:tt) => {
+        None
+    };
+}
+
+pub(crate) use {commands, unless_bound, variant_pattern};

@@ -1,8 +1,8 @@
 //! Estimates from an encoded command how much it makes the state grow. The estimate decides which commands are
 //! rejected while disk space or memory is short.
 //!
-//! Every replica makes the estimate for every command that arrives. The growth of most commands follows from the
-//! number that identifies them in the log, so only the others are decoded.
+//! Every replica makes the estimate for every command that arrives. Most commands declare a growth that does not
+//! depend on their arguments (`commands!` and `operations!`), so only the others are decoded.
 //!
 //! A replica therefore decodes `SETRANGE`, `SETBIT`, `BITFIELD`, `SORT`, `ZUNIONSTORE` and its relatives,
 //! `XGROUP`, `XREADGROUP`, and the native client's batches and compare-and-set more than once.
@@ -10,9 +10,11 @@
 use crate::command::{Command, DecodedStep, TYPED};
 use crate::encoding::{Slice, body};
 use crate::info::{Growth, Keys};
-use crate::install::INSTALL;
+use crate::install::{INSTALL, Install};
 use crate::operands::Step;
-use crate::types::hyperloglog::STRING_BYTES_MAX;
+use crate::types::keys::KeyCommand;
+use crate::types::string::StringCommand;
+use crate::types::typed::Typed;
 use postcard::take_from_bytes;
 
 /// Returns an upper bound for the bytes by which applying `payload` makes the state grow, without the overhead
@@ -33,49 +35,14 @@ pub fn rewrites(payload: &[u8]) -> u64 {
     Cost::of(payload, || Command::decode(payload).ok()).rewrites
 }
 
-/// Returns the growth of an encoded command without decoding its arguments, or `None` if that is not possible. Leaving a
-/// command out only costs time. The fuzz target for commands compares the result with the command's description.
+/// Returns the growth of an encoded command without decoding its arguments, or `None` if that is not possible.
 pub(crate) fn peek(payload: &[u8]) -> Option<Growth> {
     let (number, fields) = take_from_bytes::<u32>(body(payload).ok()?).ok()?;
-    Some(match number {
-        0 | 1 | 5..=7 => Growth::Payload, // Put, Set, PutMany, Add and AddFloat
-        2 | 3 | 13 | 16 => Growth::None,  // Delete, Take, Flush and FlushSpan
-        4 | 10 | 15 => Growth::Rewrite,   // Touch, Expire and Rename
-        8 | 19 | 21 => Growth::Extend(0), // Append, Copy and Combine
-        INSTALL if fields.starts_with(&[1]) => Growth::Payload, // The first field is `grows`.
-        INSTALL => Growth::None,
-        TYPED => return peek_typed(fields),
-        _ => return None,
-    })
-}
-
-/// Returns the growth of an encoded `Typed`, given by the positions of its data type and its operation in their enums.
-fn peek_typed(fields: &[u8]) -> Option<Growth> {
-    const HASH: u32 = 0;
-    const LIST: u32 = 1;
-    const SORTED_SET: u32 = 2;
-    const SET: u32 = 4;
-    const HYPERLOGLOG: u32 = 5;
-    const STREAM: u32 = 7;
-    let (keys, mut rest) = take_from_bytes::<usize>(fields).ok()?;
-    for _ in 0..keys {
-        rest = take_from_bytes::<Slice<'_>>(rest).ok()?.1;
+    match number {
+        INSTALL => Install::peek_growth(fields),
+        TYPED => Typed::peek_growth(fields),
+        _ => StringCommand::fixed_growth(number).or_else(|| KeyCommand::fixed_growth(number)),
     }
-    let ((_seed, data_type, operation), _) = take_from_bytes::<(u16, u32, u32)>(rest).ok()?;
-    Some(match (data_type, operation) {
-        (HASH, 0 | 3 | 4 | 6 | 7) => Growth::Payload, // Set, SetMany, SetIfAbsent and the increments
-        (HASH, 5) => Growth::None,                    // Delete
-        (LIST, 0 | 1 | 4 | 7 | 10) => Growth::Payload, // Push, PushExisting, Move, Set and Insert
-        (LIST, 2 | 3 | 9 | 11) => Growth::None,       // Pop, PopFirst, Trim and Remove
-        (SORTED_SET, 0 | 11) => Growth::Payload,      // Add and StoreRange
-        (SORTED_SET, 1..=4) => Growth::None,          // Remove, RemoveRange, Pop and PopFirst
-        (SET, 0 | 2 | 13) => Growth::Payload,         // Add, Move and Store
-        (SET, 1 | 3 | 4) => Growth::None,             // Remove, PopOne and Pop
-        (STREAM, 0 | 5 | 10 | 11) => Growth::Payload, // Add, SetId, Claim and AutoClaim
-        (STREAM, 3 | 4 | 8) => Growth::None,          // Delete, Trim and Acknowledge
-        (HYPERLOGLOG, 0 | 2) => Growth::Extend(STRING_BYTES_MAX), // Add and Merge
-        _ => return None,
-    })
 }
 
 #[derive(Clone, Copy, Default)]
@@ -167,9 +134,7 @@ impl Cost {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::KeyCommand;
     use crate::Operation;
-    use crate::StringCommand;
     use crate::encoding::FORMAT;
     use crate::{Condition, Expect, ExpireCondition, Lifetime};
 

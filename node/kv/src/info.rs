@@ -11,9 +11,6 @@
 //! | `level` | withholding the command until every node can apply it |
 //!
 //! No field has a default, so a command without a complete description does not compile.
-//!
-//! `growth::peek` has a second list of common commands, so that it can find their growth without decoding
-//! them. It must agree with their descriptions, which the fuzz target for commands checks.
 
 use crate::encoding::Slice;
 use crate::keyspace::span::Span;

@@ -46,11 +46,16 @@ impl<'a> Install<'a> {
         encode(&(INSTALL, install))
     }
 
+    /// Returns the growth of the command with these encoded `fields`, of which it decodes only the first.
+    pub(crate) fn peek_growth(fields: &[u8]) -> Option<Growth> {
+        postcard::from_bytes(fields).ok().map(growth)
+    }
+
     /// Returns the command's keys, growth, answer size and feature level.
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         CommandInfo {
             keys: Keys::Named(NamedKeys::Checked(&self.checks)),
-            growth: if self.grows { Growth::Payload } else { Growth::None },
+            growth: growth(self.grows),
             answer: AnswerSize::Short,
             level: BASE_LEVEL,
         }
@@ -98,4 +103,8 @@ impl<'a> Install<'a> {
         self.changes.iter().for_each(|change| applier.install(change));
         Ok(answer::done())
     }
+}
+
+fn growth(grows: bool) -> Growth {
+    if grows { Growth::Payload } else { Growth::None }
 }

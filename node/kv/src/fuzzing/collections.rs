@@ -104,7 +104,7 @@ fn encode<'a>(keys: &[Slice<'a>], operation: impl Into<TypedOperation<'a>>) -> B
     };
     match typed.effect() {
         Effect::Reads => Query::Typed(typed).encode(),
-        Effect::Shrinks | Effect::Grows => Command::Typed(typed).encode(),
+        Effect::Shrinks | Effect::Grows | Effect::Extends(_) => Command::Typed(typed).encode(),
     }
 }
 

@@ -4,7 +4,7 @@
 //! behind the end of the string are zero.
 
 use crate::answer::Failure;
-use crate::collection::{Context, Effect, Operate, Outcome};
+use crate::collection::{Context, Effect, HasEffect, Operate, Outcome};
 use crate::keyspace::applier::check_length;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
@@ -63,15 +63,15 @@ impl BitfieldOperation {
     }
 }
 
-impl Operate for BitfieldOperation {
+impl HasEffect for BitfieldOperation {
     fn effect(&self) -> Effect {
-        self.written_length().map_or(Effect::Reads, |_| Effect::Grows)
+        self.written_length().map_or(Effect::Reads, |length| {
+            Effect::Extends(length.min(self.bytes_max))
+        })
     }
+}
 
-    fn string_length(&self) -> Option<u64> {
-        self.written_length().map(|length| length.min(self.bytes_max))
-    }
-
+impl Operate for BitfieldOperation {
     fn run(&self, context: &Context<'_>) -> Outcome {
         if !self.accesses.iter().all(|(field, _)| field.is_valid()) {
             return Err(Failure::Undecodable.into());

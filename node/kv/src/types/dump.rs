@@ -5,7 +5,7 @@
 
 use super::elements::ElementReader;
 use crate::answer::Failure;
-use crate::collection::{Context, Effect, Interval, Operate, Outcome, Stop};
+use crate::collection::{Context, Effect, HasEffect, Interval, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::change::{CollectionChange, Content};
 use crate::keyspace::head::decode_head;
@@ -34,14 +34,16 @@ pub enum DumpOperation<'a> {
     },
 }
 
-impl Operate for DumpOperation<'_> {
+impl HasEffect for DumpOperation<'_> {
     fn effect(&self) -> Effect {
         match self {
             Self::Dump => Effect::Reads,
             Self::Restore { .. } => Effect::Grows,
         }
     }
+}
 
+impl Operate for DumpOperation<'_> {
     fn run(&self, context: &Context<'_>) -> Outcome {
         let key = context.key(0)?;
         let Self::Restore {

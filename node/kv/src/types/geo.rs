@@ -7,7 +7,7 @@
 use super::sorted_set::Score;
 use super::sorted_set::order;
 use crate::answer::Failure;
-use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome, Stop};
+use crate::collection::{Collection, Context, Effect, HasEffect, Interval, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
@@ -216,7 +216,7 @@ pub enum GeoOperation<'a> {
     Search(Search<'a>),
 }
 
-impl Operate for GeoOperation<'_> {
+impl HasEffect for GeoOperation<'_> {
     fn effect(&self) -> Effect {
         match self {
             Self::Search(Search {
@@ -226,7 +226,9 @@ impl Operate for GeoOperation<'_> {
             _ => Effect::Reads,
         }
     }
+}
 
+impl Operate for GeoOperation<'_> {
     fn run(&self, context: &Context<'_>) -> Outcome {
         let points = |names: &[Slice<'_>]| -> Result<Vec<Option<Point>>, Stop> {
             let set = context.open(context.key(0)?, Kind::SortedSet)?;

@@ -13,7 +13,7 @@ use super::member_scan::MemberScan;
 use super::string::{float, number};
 use crate::answer::Failure;
 use crate::collection::named::Member;
-use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
+use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
 
@@ -21,48 +21,50 @@ use crate::tree::Tree;
 
 use serde::{Deserialize, Serialize};
 
-/// An operation on one hash. New variants must be appended, because their order defines the log's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HashOperation<'a> {
-    /// Sets fields, and answers with the number of new ones.
-    Set(#[serde(borrow)] Vec<(Slice<'a>, Slice<'a>)>),
-    /// Answers with the value of a field.
-    Get(Slice<'a>),
-    /// Answers with all fields and their values.
-    GetAll,
-    /// Sets fields, and answers `Done`.
-    SetMany(Vec<(Slice<'a>, Slice<'a>)>),
-    /// Sets a field to a value unless the field exists, and answers whether it did.
-    SetIfAbsent(Slice<'a>, Slice<'a>),
-    /// Deletes fields, and answers with the number of those that existed.
-    Delete(Vec<Slice<'a>>),
-    /// Adds to the integer in a field, and answers with the sum.
-    Increment(Slice<'a>, i64),
-    /// Adds a floating-point number, which is given as text, to a field. Answers with the sum as text.
-    IncrementFloat(Slice<'a>, Slice<'a>),
-    /// Answers with the value of each of these fields.
-    GetMany(Vec<Slice<'a>>),
-    /// Answers whether a field exists.
-    Exists(Slice<'a>),
-    /// Answers with the length of a field's value.
-    ValueLength(Slice<'a>),
-    /// Answers with the number of fields.
-    Length,
-    /// Answers with all fields.
-    Fields,
-    /// Answers with all values.
-    Values,
-    /// Answers with one random field.
-    RandomField,
-    /// Answers with random fields.
-    RandomFields {
-        /// The number of fields. If it is negative, they may repeat.
-        count: i64,
-        /// Whether the answer includes the values.
-        with_values: bool,
-    },
-    /// Answers with a cursor and a page of fields and values.
-    Scan(MemberScan<'a>),
+operations! {
+    /// An operation on one hash. New variants must be appended, because their order defines the log's format.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum HashOperation<'a> {
+        /// Sets fields, and answers with the number of new ones.
+        Set(#[serde(borrow)] Vec<(Slice<'a>, Slice<'a>)>) => Effect::Grows,
+        /// Answers with the value of a field.
+        Get(Slice<'a>) => Effect::Reads,
+        /// Answers with all fields and their values.
+        GetAll => Effect::Reads,
+        /// Sets fields, and answers `Done`.
+        SetMany(Vec<(Slice<'a>, Slice<'a>)>) => Effect::Grows,
+        /// Sets a field to a value unless the field exists, and answers whether it did.
+        SetIfAbsent(Slice<'a>, Slice<'a>) => Effect::Grows,
+        /// Deletes fields, and answers with the number of those that existed.
+        Delete(Vec<Slice<'a>>) => Effect::Shrinks,
+        /// Adds to the integer in a field, and answers with the sum.
+        Increment(Slice<'a>, i64) => Effect::Grows,
+        /// Adds a floating-point number, which is given as text, to a field. Answers with the sum as text.
+        IncrementFloat(Slice<'a>, Slice<'a>) => Effect::Grows,
+        /// Answers with the value of each of these fields.
+        GetMany(Vec<Slice<'a>>) => Effect::Reads,
+        /// Answers whether a field exists.
+        Exists(Slice<'a>) => Effect::Reads,
+        /// Answers with the length of a field's value.
+        ValueLength(Slice<'a>) => Effect::Reads,
+        /// Answers with the number of fields.
+        Length => Effect::Reads,
+        /// Answers with all fields.
+        Fields => Effect::Reads,
+        /// Answers with all values.
+        Values => Effect::Reads,
+        /// Answers with one random field.
+        RandomField => Effect::Reads,
+        /// Answers with random fields.
+        RandomFields {
+            /// The number of fields. If it is negative, they may repeat.
+            count: i64,
+            /// Whether the answer includes the values.
+            with_values: bool,
+        } => Effect::Reads,
+        /// Answers with a cursor and a page of fields and values.
+        Scan(MemberScan<'a>) => Effect::Reads,
+    }
 }
 
 impl HashOperation<'_> {
@@ -92,28 +94,6 @@ impl HashOperation<'_> {
 }
 
 impl Operate for HashOperation<'_> {
-    fn effect(&self) -> Effect {
-        match self {
-            Self::Set(_)
-            | Self::SetMany(_)
-            | Self::SetIfAbsent(..)
-            | Self::Increment(..)
-            | Self::IncrementFloat(..) => Effect::Grows,
-            Self::Delete(_) => Effect::Shrinks,
-            Self::Get(_)
-            | Self::GetAll
-            | Self::GetMany(_)
-            | Self::Exists(_)
-            | Self::ValueLength(_)
-            | Self::Length
-            | Self::Fields
-            | Self::Values
-            | Self::RandomField
-            | Self::RandomFields { .. }
-            | Self::Scan(_) => Effect::Reads,
-        }
-    }
-
     fn run(&self, context: &Context<'_>) -> Outcome {
         let mut hash = context.open(context.key(0)?, Kind::Hash)?;
         self.drop_expired(context, &mut hash)?;

@@ -12,7 +12,7 @@
 //! MurmurHash64A, and the improved estimator from Otmar Ertl's "New cardinality estimation algorithms for HyperLogLog
 //! sketches".
 
-use crate::collection::{Context, Effect, Operate, Outcome, Stop};
+use crate::collection::{Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
@@ -28,44 +28,35 @@ const REGISTER_MASK: u32 = (1 << REGISTER_BITS) - 1;
 const HEADER: [u8; 16] = *b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80";
 const DENSE_BYTES: usize = REGISTERS * REGISTER_BITS / 8;
 /// The length to which an operation may extend its string.
-pub(crate) const STRING_BYTES_MAX: u64 = (HEADER.len() + DENSE_BYTES) as u64;
+const STRING_BYTES_MAX: u64 = (HEADER.len() + DENSE_BYTES) as u64;
 const HASH_SEED: u64 = 0xadc8_3b19;
 
 const INVALID: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
 const CORRUPTED: &str = "INVALIDOBJ Corrupted HLL object detected";
 
-/// An operation on HyperLogLogs. New variants must be appended, because their order defines the log's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HyperLogLogOperation<'a> {
-    /// Adds elements, and answers whether that has changed or created the key.
-    Add {
-        /// The elements.
-        #[serde(borrow)]
-        elements: Vec<Slice<'a>>,
-        /// The maximum length of a value.
-        bytes_max: u64,
-    },
-    /// Answers with the estimated size of the union of all keys.
-    Count,
-    /// Stores the union of all keys in the first one.
-    Merge {
-        /// The maximum length of a value.
-        bytes_max: u64,
-    },
+operations! {
+    /// An operation on HyperLogLogs. New variants must be appended, because their order defines the log's format.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum HyperLogLogOperation<'a> {
+        /// Adds elements, and answers whether that has changed or created the key.
+        Add {
+            /// The elements.
+            #[serde(borrow)]
+            elements: Vec<Slice<'a>>,
+            /// The maximum length of a value.
+            bytes_max: u64,
+        } => Effect::Extends(STRING_BYTES_MAX),
+        /// Answers with the estimated size of the union of all keys.
+        Count => Effect::Reads,
+        /// Stores the union of all keys in the first one.
+        Merge {
+            /// The maximum length of a value.
+            bytes_max: u64,
+        } => Effect::Extends(STRING_BYTES_MAX),
+    }
 }
 
 impl Operate for HyperLogLogOperation<'_> {
-    fn effect(&self) -> Effect {
-        match self {
-            Self::Add { .. } | Self::Merge { .. } => Effect::Grows,
-            Self::Count => Effect::Reads,
-        }
-    }
-
-    fn string_length(&self) -> Option<u64> {
-        Some(STRING_BYTES_MAX)
-    }
-
     fn run(&self, context: &Context<'_>) -> Outcome {
         let key = context.key(0)?;
         let stored = Sketch::open(context, key)?;

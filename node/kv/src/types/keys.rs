@@ -30,7 +30,7 @@ commands! {
         Delete {
             /// The keys to delete.
             keys: Vec<Slice<'a>>,
-        } = 2,
+        } = 2 => Growth::None,
         /// Sets or removes a key's deadline. Answers `Integer`: 1 if the deadline was changed, and 0
         /// otherwise.
         Expire {
@@ -40,10 +40,10 @@ commands! {
             lifetime: Lifetime,
             /// The condition under which the deadline changes.
             condition: ExpireCondition,
-        } = 10,
+        } = 10 => Growth::Rewrite,
         /// Deletes up to `limits::FLUSH_KEYS_MAX` keys of the range. Answers `Integer` with the number of
         /// remaining keys. The caller repeats the command until that number is 0.
-        Flush = 13,
+        Flush = 13 => Growth::None,
         /// Renames a key, keeping its value and deadline. Answers `Integer`: 1 on success, or 0 if `absent`
         /// is set and the destination exists. Answers `Nil` if the source does not exist.
         Rename {
@@ -53,7 +53,7 @@ commands! {
             to: Slice<'a>,
             /// Whether to rename only if the destination does not exist.
             absent: bool,
-        } = 15,
+        } = 15 => Growth::Rewrite,
         /// Deletes up to `limits::FLUSH_KEYS_MAX` keys of a span. Answers `Integer`: 1 if more keys may
         /// remain, and 0 otherwise. The caller repeats the command until it answers 0.
         FlushSpan {
@@ -61,7 +61,7 @@ commands! {
             start: Slice<'a>,
             /// The exclusive upper bound of the span, or `None` for the end of the key space.
             end: Option<Slice<'a>>,
-        } = 16,
+        } = 16 => Growth::None,
         /// Copies a key's value and deadline to another key. Answers `Integer`: 1 on success, or 0 if the
         /// source does not exist, or the destination exists and may not be replaced.
         Copy {
@@ -71,7 +71,7 @@ commands! {
             to: Slice<'a>,
             /// Whether to overwrite the destination if it exists.
             replace: bool,
-        } = 19,
+        } = 19 => Growth::Extend(0),
     }
 }
 
@@ -99,22 +99,19 @@ impl<'a> KeyCommand<'a> {
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         use Access::{Read, Update, Write};
         use AnswerSize::Short;
-        use Growth::{Extend, Rewrite};
-        let (keys, growth, answer, level) = match *self {
-            Self::Delete { ref keys } => (Keys::list(keys, Write), Growth::None, Short, BASE_LEVEL),
-            Self::Expire { key, .. } => (Keys::one(key, Update), Rewrite, Short, BASE_LEVEL),
-            Self::Flush => (Keys::All, Growth::None, Short, BASE_LEVEL),
+        let (keys, answer, level) = match *self {
+            Self::Delete { ref keys } => (Keys::list(keys, Write), Short, BASE_LEVEL),
+            Self::Expire { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
+            Self::Flush => (Keys::All, Short, BASE_LEVEL),
             Self::Rename { key, ref to, .. } => {
-                (Keys::one_and((key, Update), (slice::from_ref(to), Write)), Rewrite, Short, BASE_LEVEL)
+                (Keys::one_and((key, Update), (slice::from_ref(to), Write)), Short, BASE_LEVEL)
             }
-            Self::FlushSpan { start, end } => {
-                (Keys::Within(Span::new(start, end)), Growth::None, Short, BASE_LEVEL)
-            }
+            Self::FlushSpan { start, end } => (Keys::Within(Span::new(start, end)), Short, BASE_LEVEL),
             Self::Copy { key, ref to, .. } => {
-                (Keys::one_and((key, Read), (slice::from_ref(to), Write)), Extend(0), Short, BASE_LEVEL)
+                (Keys::one_and((key, Read), (slice::from_ref(to), Write)), Short, BASE_LEVEL)
             }
         };
-        CommandInfo { keys, growth, answer, level }
+        CommandInfo { keys, growth: self.growth(), answer, level }
     }
 
     /// Applies the command, and returns its encoded answer.

@@ -6,7 +6,7 @@
 
 use super::ranks::{Row, ranks_between};
 use crate::answer::Failure;
-use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome, Stop};
+use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
@@ -64,60 +64,50 @@ pub struct Search<'a> {
     pub compared_max: u64,
 }
 
-/// An operation on lists. New variants must be appended, because their order defines the log's format.
-///
-/// A negative index counts from the tail. An index of `None` stands for an argument that is not an integer, which is
-/// an error only if the list exists.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ListOperation<'a> {
-    /// Adds elements one after the other, and answers with the new length.
-    Push(End, #[serde(borrow)] Vec<Slice<'a>>),
-    /// Adds elements as `Push` does, but only if the list exists.
-    PushExisting(End, Vec<Slice<'a>>),
-    /// Removes one element and answers with it, or removes up to a number of elements and answers with an array.
-    Pop(End, Option<u64>),
-    /// Pops from the first key that exists, and answers with that key and the answer of `Pop`.
-    PopFirst(End, Option<u64>),
-    /// Pops an element from the first key, pushes it to the second key, and answers with it.
-    Move(End, End),
-    /// Answers with the number of elements.
-    Length,
-    /// Answers with the element at an index.
-    Get(Option<i64>),
-    /// Replaces the element at an index.
-    Set(Option<i64>, Slice<'a>),
-    /// Answers with the elements between two inclusive indexes.
-    Range(i64, i64),
-    /// Removes the elements outside two inclusive indexes.
-    Trim(i64, i64),
-    /// Inserts an element next to another one. Answers with the new length, or with -1 if the pivot is missing.
-    Insert {
-        /// The side of the pivot on which the element is placed.
-        side: End,
-        /// The value whose first occurrence is the new element's neighbour.
-        pivot: Slice<'a>,
-        /// The new element.
-        element: Slice<'a>,
-    },
-    /// Removes up to a number of occurrences of an element, starting at one end. Answers with their number.
-    Remove(End, u64, Slice<'a>),
-    /// Answers with the indexes of an element.
-    Find(Search<'a>),
+operations! {
+    /// An operation on lists. New variants must be appended, because their order defines the log's format.
+    ///
+    /// A negative index counts from the tail. An index of `None` stands for an argument that is not an integer, which is
+    /// an error only if the list exists.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum ListOperation<'a> {
+        /// Adds elements one after the other, and answers with the new length.
+        Push(End, #[serde(borrow)] Vec<Slice<'a>>) => Effect::Grows,
+        /// Adds elements as `Push` does, but only if the list exists.
+        PushExisting(End, Vec<Slice<'a>>) => Effect::Grows,
+        /// Removes one element and answers with it, or removes up to a number of elements and answers with an array.
+        Pop(End, Option<u64>) => Effect::Shrinks,
+        /// Pops from the first key that exists, and answers with that key and the answer of `Pop`.
+        PopFirst(End, Option<u64>) => Effect::Shrinks,
+        /// Pops an element from the first key, pushes it to the second key, and answers with it.
+        Move(End, End) => Effect::Grows,
+        /// Answers with the number of elements.
+        Length => Effect::Reads,
+        /// Answers with the element at an index.
+        Get(Option<i64>) => Effect::Reads,
+        /// Replaces the element at an index.
+        Set(Option<i64>, Slice<'a>) => Effect::Grows,
+        /// Answers with the elements between two inclusive indexes.
+        Range(i64, i64) => Effect::Reads,
+        /// Removes the elements outside two inclusive indexes.
+        Trim(i64, i64) => Effect::Shrinks,
+        /// Inserts an element next to another one. Answers with the new length, or with -1 if the pivot is missing.
+        Insert {
+            /// The side of the pivot on which the element is placed.
+            side: End,
+            /// The value whose first occurrence is the new element's neighbour.
+            pivot: Slice<'a>,
+            /// The new element.
+            element: Slice<'a>,
+        } => Effect::Grows,
+        /// Removes up to a number of occurrences of an element, starting at one end. Answers with their number.
+        Remove(End, u64, Slice<'a>) => Effect::Shrinks,
+        /// Answers with the indexes of an element.
+        Find(Search<'a>) => Effect::Reads,
+    }
 }
 
 impl Operate for ListOperation<'_> {
-    fn effect(&self) -> Effect {
-        match self {
-            Self::Push(..)
-            | Self::PushExisting(..)
-            | Self::Move(..)
-            | Self::Set(..)
-            | Self::Insert { .. } => Effect::Grows,
-            Self::Pop(..) | Self::PopFirst(..) | Self::Trim(..) | Self::Remove(..) => Effect::Shrinks,
-            Self::Length | Self::Get(_) | Self::Range(..) | Self::Find(_) => Effect::Reads,
-        }
-    }
-
     fn run(&self, context: &Context<'_>) -> Outcome {
         let mut key = context.key(0)?;
         let mut list = context.open(key, Kind::List)?;

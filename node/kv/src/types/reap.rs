@@ -5,7 +5,7 @@
 
 use super::hash::deadlines;
 use super::sorted_set::removal::reap_names;
-use crate::collection::{Context, Effect, Operate, Outcome};
+use crate::collection::{Context, Effect, HasEffect, Operate, Outcome};
 use crate::keyspace::head::{Kind, has_due_time};
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
@@ -19,11 +19,13 @@ pub enum ReapOperation {
     ExpiredFields,
 }
 
-impl Operate for ReapOperation {
+impl HasEffect for ReapOperation {
     fn effect(&self) -> Effect {
         Effect::Shrinks
     }
+}
 
+impl Operate for ReapOperation {
     fn run(&self, context: &Context<'_>) -> Outcome {
         let Some((kind, mut collection)) = context.open_any(context.key(0)?)? else {
             return Ok(Tree::Done);

@@ -7,7 +7,7 @@ use super::member_scan::MemberScan;
 use super::string::number;
 use crate::answer::Failure;
 use crate::collection::named::Member;
-use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
+use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
 use crate::limits::{ORDERED_INTEGERS_MAX, SCANNED_PER_LOOKUP_MAX};
@@ -16,39 +16,41 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// An operation on sets. New variants must be appended, because their order defines the log's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SetOperation<'a> {
-    /// Adds members, and answers with the number of new ones.
-    Add(#[serde(borrow)] Vec<Slice<'a>>),
-    /// Removes members, and answers with the number of those that existed.
-    Remove(Vec<Slice<'a>>),
-    /// Moves a member from the first key to the second, and answers whether the first key had it.
-    Move(Slice<'a>),
-    /// Removes one random member, and answers with it.
-    PopOne,
-    /// Removes up to this many random members, and answers with them.
-    Pop(i64),
-    /// Answers with the number of members.
-    Length,
-    /// Answers whether the set has this member.
-    Contains(Slice<'a>),
-    /// Answers for each of these members whether the set has it.
-    ContainsEach(Vec<Slice<'a>>),
-    /// Answers with all members.
-    Members,
-    /// Answers with one random member.
-    RandomMember,
-    /// Answers with this many random members. If the number is negative, they may repeat.
-    RandomMembers(i64),
-    /// Answers with a cursor and a page of members.
-    Scan(MemberScan<'a>),
-    /// Answers with the combination of all keys.
-    Combine(Combination),
-    /// Replaces the first key with the combination of the others, and answers with its size.
-    Store(Combination),
-    /// Answers with the size of the intersection of all keys, but at most with this limit unless it is 0.
-    CountIntersection(u64),
+operations! {
+    /// An operation on sets. New variants must be appended, because their order defines the log's format.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum SetOperation<'a> {
+        /// Adds members, and answers with the number of new ones.
+        Add(#[serde(borrow)] Vec<Slice<'a>>) => Effect::Grows,
+        /// Removes members, and answers with the number of those that existed.
+        Remove(Vec<Slice<'a>>) => Effect::Shrinks,
+        /// Moves a member from the first key to the second, and answers whether the first key had it.
+        Move(Slice<'a>) => Effect::Grows,
+        /// Removes one random member, and answers with it.
+        PopOne => Effect::Shrinks,
+        /// Removes up to this many random members, and answers with them.
+        Pop(i64) => Effect::Shrinks,
+        /// Answers with the number of members.
+        Length => Effect::Reads,
+        /// Answers whether the set has this member.
+        Contains(Slice<'a>) => Effect::Reads,
+        /// Answers for each of these members whether the set has it.
+        ContainsEach(Vec<Slice<'a>>) => Effect::Reads,
+        /// Answers with all members.
+        Members => Effect::Reads,
+        /// Answers with one random member.
+        RandomMember => Effect::Reads,
+        /// Answers with this many random members. If the number is negative, they may repeat.
+        RandomMembers(i64) => Effect::Reads,
+        /// Answers with a cursor and a page of members.
+        Scan(MemberScan<'a>) => Effect::Reads,
+        /// Answers with the combination of all keys.
+        Combine(Combination) => Effect::Reads,
+        /// Replaces the first key with the combination of the others, and answers with its size.
+        Store(Combination) => Effect::Grows,
+        /// Answers with the size of the intersection of all keys, but at most with this limit unless it is 0.
+        CountIntersection(u64) => Effect::Reads,
+    }
 }
 
 /// A way to combine sets. New variants must be appended, because their order defines the log's format.
@@ -63,22 +65,6 @@ pub enum Combination {
 }
 
 impl Operate for SetOperation<'_> {
-    fn effect(&self) -> Effect {
-        match self {
-            Self::Add(_) | Self::Move(_) | Self::Store(_) => Effect::Grows,
-            Self::Remove(_) | Self::PopOne | Self::Pop(_) => Effect::Shrinks,
-            Self::Length
-            | Self::Contains(_)
-            | Self::ContainsEach(_)
-            | Self::Members
-            | Self::RandomMember
-            | Self::RandomMembers(_)
-            | Self::Scan(_)
-            | Self::Combine(_)
-            | Self::CountIntersection(_) => Effect::Reads,
-        }
-    }
-
     fn run(&self, context: &Context<'_>) -> Outcome {
         let open = || context.open(context.key(0)?, Kind::Set);
         Ok(match self {

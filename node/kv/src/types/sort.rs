@@ -7,7 +7,7 @@ use super::hash::deadlines::has_expired;
 use super::list::{self, End};
 use super::sorted_set::{names_at_ranks, parse_lenient};
 use crate::answer::Failure;
-use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
+use crate::collection::{Collection, Context, Effect, HasEffect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::database;
 use crate::keyspace::head::Kind;
@@ -51,11 +51,13 @@ pub enum Weights<'a> {
     None,
 }
 
-impl Operate for SortOperation<'_> {
+impl HasEffect for SortOperation<'_> {
     fn effect(&self) -> Effect {
         if self.stores { Effect::Grows } else { Effect::Reads }
     }
+}
 
+impl Operate for SortOperation<'_> {
     fn run(&self, context: &Context<'_>) -> Outcome {
         let mut values = Vec::new();
         let outputs: Vec<_> = self

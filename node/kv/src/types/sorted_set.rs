@@ -17,7 +17,7 @@ pub use selection::{NameBound, ScoreBound, Selection, Window};
 
 use crate::answer::Failure;
 use crate::collection::named::Member;
-use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
+use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
@@ -45,60 +45,64 @@ pub struct AddOptions {
     pub increments: bool,
 }
 
-/// An operation on sorted sets. New variants must be appended, because their order defines the log's format.
-///
-/// A `Direction` of `Forward` starts at the lowest score.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SortedSetOperation<'a> {
-    /// Sets the scores of members, and answers with the number of new ones.
-    Add(AddOptions, #[serde(borrow)] Vec<(Score, Slice<'a>)>),
-    /// Removes members, and answers with their number.
-    Remove(Vec<Slice<'a>>),
-    /// Removes the members in a window, and answers with their number.
-    RemoveRange(Window<'a>),
-    /// Removes one member and answers with a flat array, or removes up to a number of members and answers with pairs.
-    Pop(Direction, Option<u64>),
-    /// Pops from the first key that exists, and answers as BZPOPMIN does or, with a count, as ZMPOP does.
-    PopFirst(Direction, Option<u64>),
-    /// Answers with the number of members.
-    Length,
-    /// Answers with the score of a member.
-    Score(Slice<'a>),
-    /// Answers with the scores of several members.
-    Scores(Vec<Slice<'a>>),
-    /// Answers with the number of members that precede a member.
-    Rank(Direction, Slice<'a>),
-    /// Answers with the number of members in a window.
-    Count(Window<'a>),
-    /// Answers with some members, and with their scores if the flag is set.
-    Range(Selection<'a>, bool),
-    /// Replaces the first key with some members of the second key, and answers with their number.
-    StoreRange(Selection<'a>),
-    /// Answers with a random member.
-    Random,
-    /// Answers with random members, and with their scores if the flag is set. A negative count allows repetitions.
-    Sample(i64, bool),
-    /// Answers with the next cursor, and with the members that it has passed.
-    Scan {
-        /// The position at which the scan continues.
-        cursor: u64,
-        /// The pattern that the returned names match.
-        pattern: Option<Slice<'a>>,
-        /// The approximate number of members to examine.
-        count: u64,
-    },
-    /// Computes a union, an intersection or a difference.
-    Combine(Combination),
-    /// Checks the types of the inputs of a `Combine`, and then answers with an error. Redis reports a wrong type before
-    /// an invalid option.
-    RejectCombine {
-        /// The index of the first input among the keys.
-        first: usize,
-        /// The error for the invalid option.
-        error: Slice<'a>,
-    },
-    /// Takes one step of building the index of ranks, and answers whether that was the last one.
-    Index,
+operations! {
+    /// An operation on sorted sets. New variants must be appended, because their order defines the log's format.
+    ///
+    /// A `Direction` of `Forward` starts at the lowest score.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum SortedSetOperation<'a> {
+        /// Sets the scores of members, and answers with the number of new ones.
+        Add(AddOptions, #[serde(borrow)] Vec<(Score, Slice<'a>)>) => Effect::Grows,
+        /// Removes members, and answers with their number.
+        Remove(Vec<Slice<'a>>) => Effect::Shrinks,
+        /// Removes the members in a window, and answers with their number.
+        RemoveRange(Window<'a>) => Effect::Shrinks,
+        /// Removes one member and answers with a flat array, or removes up to a number of members and answers with pairs.
+        Pop(Direction, Option<u64>) => Effect::Shrinks,
+        /// Pops from the first key that exists, and answers as BZPOPMIN does or, with a count, as ZMPOP does.
+        PopFirst(Direction, Option<u64>) => Effect::Shrinks,
+        /// Answers with the number of members.
+        Length => Effect::Reads,
+        /// Answers with the score of a member.
+        Score(Slice<'a>) => Effect::Reads,
+        /// Answers with the scores of several members.
+        Scores(Vec<Slice<'a>>) => Effect::Reads,
+        /// Answers with the number of members that precede a member.
+        Rank(Direction, Slice<'a>) => Effect::Reads,
+        /// Answers with the number of members in a window.
+        Count(Window<'a>) => Effect::Reads,
+        /// Answers with some members, and with their scores if the flag is set.
+        Range(Selection<'a>, bool) => Effect::Reads,
+        /// Replaces the first key with some members of the second key, and answers with their number.
+        StoreRange(Selection<'a>) => Effect::Grows,
+        /// Answers with a random member.
+        Random => Effect::Reads,
+        /// Answers with random members, and with their scores if the flag is set. A negative count allows repetitions.
+        Sample(i64, bool) => Effect::Reads,
+        /// Answers with the next cursor, and with the members that it has passed.
+        Scan {
+            /// The position at which the scan continues.
+            cursor: u64,
+            /// The pattern that the returned names match.
+            pattern: Option<Slice<'a>>,
+            /// The approximate number of members to examine.
+            count: u64,
+        } => Effect::Reads,
+        /// Computes a union, an intersection or a difference.
+        Combine(Combination) with (combination) => {
+            if combination.output == CombinedOutput::Stored { Effect::Grows } else { Effect::Reads }
+        },
+        /// Checks the types of the inputs of a `Combine`, and then answers with an error. Redis reports a wrong type before
+        /// an invalid option.
+        RejectCombine {
+            /// The index of the first input among the keys.
+            first: usize,
+            /// The error for the invalid option.
+            error: Slice<'a>,
+        } => Effect::Reads,
+        /// Takes one step of building the index of ranks, and answers whether that was the last one.
+        Index => Effect::Grows,
+    }
 }
 
 impl SortedSetOperation<'_> {
@@ -114,25 +118,6 @@ impl SortedSetOperation<'_> {
 }
 
 impl Operate for SortedSetOperation<'_> {
-    fn effect(&self) -> Effect {
-        match self {
-            Self::Add(..) | Self::StoreRange(_) | Self::Index => Effect::Grows,
-            Self::Combine(combination) if combination.output == CombinedOutput::Stored => Effect::Grows,
-            Self::Remove(_) | Self::RemoveRange(_) | Self::Pop(..) | Self::PopFirst(..) => Effect::Shrinks,
-            Self::Length
-            | Self::Score(_)
-            | Self::Scores(_)
-            | Self::Rank(..)
-            | Self::Count(_)
-            | Self::Range(..)
-            | Self::Random
-            | Self::Sample(..)
-            | Self::Scan { .. }
-            | Self::Combine(_)
-            | Self::RejectCombine { .. } => Effect::Reads,
-        }
-    }
-
     fn run(&self, context: &Context<'_>) -> Outcome {
         let open = || context.open(context.key(0)?, Kind::SortedSet);
         let update = |change: &dyn Fn(&mut Collection<'_>) -> Outcome| {

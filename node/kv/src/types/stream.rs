@@ -28,7 +28,7 @@ pub use manage::GroupChange;
 pub use read::{Attempt, Position, Read, Reader};
 pub use storage::ParsedArguments;
 
-use crate::collection::{Context, Effect, Operate, Outcome};
+use crate::collection::{Context, Effect, Operate, Outcome, operations};
 use crate::encoding::Slice;
 use crate::keyspace::state::Direction;
 use crate::tree::Tree;
@@ -37,88 +37,71 @@ use storage::{Stream, accept};
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 
-/// An operation on streams. New variants must be appended, because their order defines the log's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StreamOperation<'a> {
-    /// Appends an entry, and answers with its ID.
-    Add {
-        /// The ID of the entry.
-        id: NewId,
-        /// The entry's fields, each followed by its value.
-        #[serde(borrow)]
-        fields: Vec<Slice<'a>>,
-        /// The rule by which the stream is trimmed afterwards.
-        trim: Option<Trim>,
-        /// Whether a missing stream is created. Otherwise the answer is `Nil`.
-        creates: bool,
-    },
-    /// Answers with the number of entries.
-    Length,
-    /// Answers with the entries in a range.
-    Range {
-        /// The IDs of the entries.
-        ids: IdRange,
-        /// The maximum number of entries.
-        count: u64,
-        /// Whether the newest entry comes first.
-        is_reversed: bool,
-    },
-    /// Deletes entries, and answers with their number.
-    Delete(ParsedArguments<'a, Vec<Id>>),
-    /// Deletes the oldest entries, and answers with their number.
-    Trim(Trim),
-    /// Sets the stream's last ID and its counters.
-    SetId {
-        /// The ID after which new entries are added.
-        last: Id,
-        /// The number of entries that were ever added.
-        added: Option<u64>,
-        /// The greatest deleted ID. `Id::MIN` keeps the present one.
-        max_deleted: Id,
-    },
-    /// Reads from each stream that the request names.
-    Read(Read<'a>),
-    /// Changes the named group or one of its consumers.
-    ChangeGroup(Slice<'a>, GroupChange<'a>),
-    /// Removes pending entries of the named group, and answers with their number.
-    Acknowledge(Slice<'a>, ParsedArguments<'a, Vec<Id>>),
-    /// Answers with a summary of the named group's pending entries, or with those that a query selects.
-    Pending(Slice<'a>, Option<PendingQuery<'a>>),
-    /// Gives the listed pending entries of the named group to a consumer.
-    Claim(Slice<'a>, ParsedArguments<'a, Claim<'a>>),
-    /// Gives the next idle pending entries of the named group to a consumer.
-    AutoClaim(Slice<'a>, AutoClaim<'a>),
-    /// Describes the stream. With a count, it also lists the groups and up to that many items of each list.
-    Describe(ParsedArguments<'a, Option<u64>>),
-    /// Describes the groups.
-    DescribeGroups,
-    /// Describes the consumers of the named group.
-    DescribeConsumers(Slice<'a>),
+operations! {
+    /// An operation on streams. New variants must be appended, because their order defines the log's format.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum StreamOperation<'a> {
+        /// Appends an entry, and answers with its ID.
+        Add {
+            /// The ID of the entry.
+            id: NewId,
+            /// The entry's fields, each followed by its value.
+            #[serde(borrow)]
+            fields: Vec<Slice<'a>>,
+            /// The rule by which the stream is trimmed afterwards.
+            trim: Option<Trim>,
+            /// Whether a missing stream is created. Otherwise the answer is `Nil`.
+            creates: bool,
+        } => Effect::Grows,
+        /// Answers with the number of entries.
+        Length => Effect::Reads,
+        /// Answers with the entries in a range.
+        Range {
+            /// The IDs of the entries.
+            ids: IdRange,
+            /// The maximum number of entries.
+            count: u64,
+            /// Whether the newest entry comes first.
+            is_reversed: bool,
+        } => Effect::Reads,
+        /// Deletes entries, and answers with their number.
+        Delete(ParsedArguments<'a, Vec<Id>>) => Effect::Shrinks,
+        /// Deletes the oldest entries, and answers with their number.
+        Trim(Trim) => Effect::Shrinks,
+        /// Sets the stream's last ID and its counters.
+        SetId {
+            /// The ID after which new entries are added.
+            last: Id,
+            /// The number of entries that were ever added.
+            added: Option<u64>,
+            /// The greatest deleted ID. `Id::MIN` keeps the present one.
+            max_deleted: Id,
+        } => Effect::Grows,
+        /// Reads from each stream that the request names.
+        Read(Read<'a>) with (read) => if read.reader.is_some() { Effect::Grows } else { Effect::Reads },
+        /// Changes the named group or one of its consumers.
+        ChangeGroup(Slice<'a>, GroupChange<'a>) with (_, change) => match change {
+            GroupChange::Destroy | GroupChange::DeleteConsumer(_) => Effect::Shrinks,
+            _ => Effect::Grows,
+        },
+        /// Removes pending entries of the named group, and answers with their number.
+        Acknowledge(Slice<'a>, ParsedArguments<'a, Vec<Id>>) => Effect::Shrinks,
+        /// Answers with a summary of the named group's pending entries, or with those that a query selects.
+        Pending(Slice<'a>, Option<PendingQuery<'a>>) => Effect::Reads,
+        /// Gives the listed pending entries of the named group to a consumer.
+        Claim(Slice<'a>, ParsedArguments<'a, Claim<'a>>) => Effect::Grows,
+        /// Gives the next idle pending entries of the named group to a consumer.
+        AutoClaim(Slice<'a>, AutoClaim<'a>) => Effect::Grows,
+        /// Describes the stream. With a count, it also lists the groups and up to that many items of each list.
+        Describe(ParsedArguments<'a, Option<u64>>) => Effect::Reads,
+        /// Describes the groups.
+        DescribeGroups => Effect::Reads,
+        /// Describes the consumers of the named group.
+        DescribeConsumers(Slice<'a>) => Effect::Reads,
+    }
 }
 
 impl Operate for StreamOperation<'_> {
-    fn effect(&self) -> Effect {
-        match self {
-            Self::Length
-            | Self::Range { .. }
-            | Self::Read(Read { reader: None, .. })
-            | Self::Pending(..)
-            | Self::Describe(_)
-            | Self::DescribeGroups
-            | Self::DescribeConsumers(_) => Effect::Reads,
-            Self::Delete(_)
-            | Self::Trim(_)
-            | Self::Acknowledge(..)
-            | Self::ChangeGroup(_, GroupChange::Destroy | GroupChange::DeleteConsumer(_)) => Effect::Shrinks,
-            Self::Add { .. }
-            | Self::SetId { .. }
-            | Self::Read(_)
-            | Self::ChangeGroup(..)
-            | Self::Claim(..)
-            | Self::AutoClaim(..) => Effect::Grows,
-        }
-    }
-
     fn run(&self, context: &Context<'_>) -> Outcome {
         if let Self::Read(read) = self {
             return read.run(context);

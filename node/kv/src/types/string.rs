@@ -26,7 +26,7 @@ commands! {
             key: Slice<'a>,
             /// The key's new value.
             value: Slice<'a>,
-        } = 0,
+        } = 0 => Growth::Payload,
         /// Writes a value with an expiry if a condition holds. Answers `Done`, or `Nil` if the condition does
         /// not hold. With `get`, answers with the old value or `Nil`, whether the condition holds or not.
         Set {
@@ -40,19 +40,19 @@ commands! {
             lifetime: Lifetime,
             /// Whether to answer with the old value.
             get: bool,
-        } = 1,
+        } = 1 => Growth::Payload,
         /// Deletes a key, and answers with its value (`Value` or `Nil`).
         Take {
             /// The key to read and delete.
             key: Slice<'a>,
-        } = 3,
+        } = 3 => Growth::None,
         /// Changes a key's expiry, and answers with its value (`Value` or `Nil`).
         Touch {
             /// The key to read and update.
             key: Slice<'a>,
             /// The key's new expiry. `Forever` removes the deadline.
             lifetime: Lifetime,
-        } = 4,
+        } = 4 => Growth::Rewrite,
         /// Writes several keys atomically and removes their deadlines. Answers `Integer`: 1 on success, or 0
         /// if `absent` is set and one of the keys exists.
         PutMany {
@@ -60,14 +60,14 @@ commands! {
             pairs: Vec<(Slice<'a>, Slice<'a>)>,
             /// Whether to write only if none of the keys exists.
             absent: bool,
-        } = 5,
+        } = 5 => Growth::Payload,
         /// Increments an integer value. A missing key counts as 0. Answers `Integer` with the sum.
         Add {
             /// The key to increment.
             key: Slice<'a>,
             /// The increment, which may be negative.
             delta: i64,
-        } = 6,
+        } = 6 => Growth::Payload,
         /// Increments a floating-point value. A missing key counts as 0. Answers `Value` with the sum as
         /// text.
         AddFloat {
@@ -75,7 +75,7 @@ commands! {
             key: Slice<'a>,
             /// The increment as decimal text.
             delta: Slice<'a>,
-        } = 7,
+        } = 7 => Growth::Payload,
         /// Appends bytes to a value. Answers `Integer` with the new length.
         Append {
             /// The key to append to.
@@ -84,7 +84,7 @@ commands! {
             value: Slice<'a>,
             /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
-        } = 8,
+        } = 8 => Growth::Extend(0),
         /// Overwrites part of a value, padding with zero bytes. Answers `Integer` with the new length.
         SetRange {
             /// The key to modify.
@@ -95,7 +95,7 @@ commands! {
             value: Slice<'a>,
             /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
-        } = 9,
+        } = 9 with { offset, bytes_max, .. } => Growth::Extend(u64::min(*offset, *bytes_max)),
         /// Writes or deletes a key if it is in the expected state. Answers `Integer` with the new version, or
         /// `Mismatch`.
         CompareAndSet {
@@ -107,13 +107,16 @@ commands! {
             value: Option<Slice<'a>>,
             /// The expiry of the new value.
             lifetime: Lifetime,
-        } = 11,
+        } = 11 with { value, .. } => if value.is_some() { Growth::Payload } else { Growth::None },
         /// Writes and deletes several keys atomically. Answers `Done`. An empty batch advances background
         /// work: the recount after a split or a merge, a clock repair, or the sweep of deleted collections.
         Batch {
             /// The writes and deletes, which are applied in order.
             operations: Vec<Operation<'a>>,
-        } = 12,
+        } = 12 with { operations } => {
+            let puts = operations.iter().any(|operation| matches!(operation, Operation::Put(..)));
+            if puts { Growth::Payload } else { Growth::None }
+        },
         /// Sets or clears one bit of a value, padding with zero bytes. Answers `Integer` with the bit's old
         /// value.
         SetBit {
@@ -125,7 +128,7 @@ commands! {
             bit: bool,
             /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
-        } = 20,
+        } = 20 with { offset, bytes_max, .. } => Growth::Extend(u64::min(*offset / 8, *bytes_max)),
         /// Combines values bit by bit and stores the result (BITOP). Shorter values are padded with zero
         /// bytes, and an empty result deletes the destination. Answers `Integer` with the length of the
         /// result.
@@ -136,7 +139,7 @@ commands! {
             to: Slice<'a>,
             /// The source keys.
             keys: Vec<Slice<'a>>,
-        } = 21,
+        } = 21 => Growth::Extend(0),
     }
 }
 
@@ -158,40 +161,30 @@ impl<'a> StringCommand<'a> {
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         use Access::{Read, Update, Write};
         use AnswerSize::{Short, Value};
-        use Growth::{Extend, Payload, Rewrite};
-        let (keys, growth, answer, level) = match *self {
-            Self::Put { key, .. } => (Keys::one(key, Write), Payload, Short, BASE_LEVEL),
-            Self::Set { key, get: false, .. } => (Keys::one(key, Write), Payload, Short, BASE_LEVEL),
-            Self::Set { key, get: true, .. } => (Keys::one(key, Update), Payload, Value, BASE_LEVEL),
-            Self::Take { key } => (Keys::one(key, Update), Growth::None, Value, BASE_LEVEL),
-            Self::Touch { key, .. } => (Keys::one(key, Update), Rewrite, Value, BASE_LEVEL),
-            Self::PutMany { ref pairs, .. } => {
-                (Keys::Named(NamedKeys::Pairs(pairs)), Payload, Short, BASE_LEVEL)
-            }
-            Self::Add { key, .. } => (Keys::one(key, Update), Payload, Short, BASE_LEVEL),
-            Self::AddFloat { key, .. } => (Keys::one(key, Update), Payload, Short, BASE_LEVEL),
-            Self::Append { key, .. } => (Keys::one(key, Update), Extend(0), Short, BASE_LEVEL),
-            Self::SetRange { key, offset, bytes_max, .. } => {
-                (Keys::one(key, Update), Extend(offset.min(bytes_max)), Short, BASE_LEVEL)
-            }
-            Self::CompareAndSet { key, expect, value, .. } => {
+        let (keys, answer, level) = match *self {
+            Self::Put { key, .. } => (Keys::one(key, Write), Short, BASE_LEVEL),
+            Self::Set { key, get: false, .. } => (Keys::one(key, Write), Short, BASE_LEVEL),
+            Self::Set { key, get: true, .. } => (Keys::one(key, Update), Value, BASE_LEVEL),
+            Self::Take { key } => (Keys::one(key, Update), Value, BASE_LEVEL),
+            Self::Touch { key, .. } => (Keys::one(key, Update), Value, BASE_LEVEL),
+            Self::PutMany { ref pairs, .. } => (Keys::Named(NamedKeys::Pairs(pairs)), Short, BASE_LEVEL),
+            Self::Add { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
+            Self::AddFloat { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
+            Self::Append { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
+            Self::SetRange { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
+            Self::CompareAndSet { key, expect, .. } => {
                 let access = if matches!(expect, Expect::Value(_)) { Update } else { Write };
-                let growth = if value.is_some() { Payload } else { Growth::None };
-                (Keys::one(key, access), growth, Short, BASE_LEVEL)
+                (Keys::one(key, access), Short, BASE_LEVEL)
             }
             Self::Batch { ref operations } => {
-                let puts = operations.iter().any(|operation| matches!(operation, Operation::Put(..)));
-                let growth = if puts { Payload } else { Growth::None };
-                (Keys::Named(NamedKeys::Operations(operations)), growth, Short, BASE_LEVEL)
+                (Keys::Named(NamedKeys::Operations(operations)), Short, BASE_LEVEL)
             }
-            Self::SetBit { key, offset, bytes_max, .. } => {
-                (Keys::one(key, Update), Extend((offset / 8).min(bytes_max)), Short, BASE_LEVEL)
-            }
+            Self::SetBit { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
             Self::Combine { to, ref keys, .. } => {
-                (Keys::one_and((to, Write), (keys, Read)), Extend(0), Short, BASE_LEVEL)
+                (Keys::one_and((to, Write), (keys, Read)), Short, BASE_LEVEL)
             }
         };
-        CommandInfo { keys, growth, answer, level }
+        CommandInfo { keys, growth: self.growth(), answer, level }
     }
 
     /// Applies the command, and returns its encoded answer.

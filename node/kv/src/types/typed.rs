@@ -15,7 +15,7 @@ use super::sort::SortOperation;
 use super::sorted_set::SortedSetOperation;
 use super::stream::StreamOperation;
 use crate::answer::{self, Failure};
-use crate::collection::{Context, Effect, Operate, Outcome, Stop};
+use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::applier::Applier;
@@ -23,6 +23,7 @@ use crate::keyspace::budget::Budget;
 use crate::keyspace::state::{Counters, ReadOnly, State};
 use crate::tree::Tree;
 use bytes::Bytes;
+use postcard::take_from_bytes;
 use serde::{Deserialize, Serialize};
 
 /// An operation with its keys.
@@ -47,7 +48,13 @@ macro_rules! data_types {
             $($(#[$meta])* $variant($operation),)*
         }
 
-        impl TypedOperation<'_> {
+        impl<'a> TypedOperation<'a> {
+            /// Returns the effect of an operation, given the positions of its data type and its variant.
+            fn fixed_effect(data_type: usize, variant: usize) -> Option<Effect> {
+                let lookups: &[fn(usize) -> Option<Effect>] = &[$(<$operation as HasEffect>::fixed_effect),*];
+                lookups.get(data_type).and_then(|lookup| lookup(variant))
+            }
+
             pub(crate) fn inner(&self) -> &dyn Operate {
                 match self {
                     $(Self::$variant(operation) => operation,)*
@@ -96,19 +103,27 @@ impl<'a> Typed<'a> {
         self.operation.inner().effect()
     }
 
+    /// Returns the growth of the request with these encoded `fields`, unless it depends on the operation's arguments.
+    pub(crate) fn peek_growth(fields: &[u8]) -> Option<Growth> {
+        let (keys, mut rest) = take_from_bytes::<usize>(fields).ok()?;
+        for _ in 0..keys {
+            rest = take_from_bytes::<Slice<'_>>(rest).ok()?.1;
+        }
+        let ((_seed, data_type, variant), _) = take_from_bytes::<(u16, usize, usize)>(rest).ok()?;
+        TypedOperation::fixed_effect(data_type, variant).map(Effect::growth)
+    }
+
     /// Returns the request's keys, growth, answer size and feature level.
     pub fn info(&self) -> CommandInfo<'_, 'a> {
-        let (access, growth) = match self.effect() {
-            Effect::Reads => (Access::Read, Growth::None),
-            Effect::Shrinks => (Access::Update, Growth::None),
-            Effect::Grows => {
-                let length = self.operation.inner().string_length();
-                (Access::Update, length.map_or(Growth::Payload, Growth::Extend))
-            }
+        let effect = self.effect();
+        let access = if effect == Effect::Reads {
+            Access::Read
+        } else {
+            Access::Update
         };
         CommandInfo {
             keys: Keys::list(&self.keys, access),
-            growth,
+            growth: effect.growth(),
             answer: AnswerSize::Tree,
             level: self.operation.inner().level(),
         }

@@ -83,7 +83,7 @@ impl<'a> Call<'a> {
         }
         let part = match typed.effect() {
             Effect::Reads => self.read_part(&Query::Typed(typed))?,
-            Effect::Shrinks | Effect::Grows => self.write_part(Command::Typed(typed))?,
+            Effect::Shrinks | Effect::Grows | Effect::Extends(_) => self.write_part(Command::Typed(typed))?,
         };
         Ok(self.atomic(part, self.keys()))
     }

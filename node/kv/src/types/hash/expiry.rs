@@ -2,7 +2,7 @@
 
 use super::{deadlines, order};
 use crate::answer::Failure;
-use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
+use crate::collection::{Collection, Context, Effect, HasEffect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
 use crate::limits::FIELD_DEADLINE_MAX;
@@ -48,7 +48,7 @@ pub enum FieldAction<'a> {
     },
 }
 
-impl Operate for FieldOperation<'_> {
+impl HasEffect for FieldOperation<'_> {
     fn effect(&self) -> Effect {
         match (&self.action, self.lifetime) {
             (FieldAction::Inspect { .. }, _) | (FieldAction::Get, Lifetime::Keep) => Effect::Reads,
@@ -56,7 +56,9 @@ impl Operate for FieldOperation<'_> {
             _ => Effect::Shrinks,
         }
     }
+}
 
+impl Operate for FieldOperation<'_> {
     fn run(&self, context: &Context<'_>) -> Outcome {
         let mut hash = context.open(context.key(0)?, Kind::Hash)?;
         let deadline = self
