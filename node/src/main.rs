@@ -5,7 +5,8 @@
 use std::process::ExitCode;
 
 /// Uses mimalloc, because the system allocator took a third of the CPU time per put with 1,000 clients.
-/// Neither jemalloc nor transparent huge pages are faster.
+/// jemalloc is not faster. mimalloc requests transparent huge pages, which take more memory, but speed up nodes
+/// with many ranges.
 #[global_allocator]
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
