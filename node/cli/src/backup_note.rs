@@ -6,7 +6,7 @@ use super::survey::GLANCE;
 use super::{meta, order};
 use flotilla_client::Client;
 use flotilla_config::exit::Failure;
-use flotilla_meta::{Answer, BackupFault, BackupState, Command, Query, Refused};
+use flotilla_meta::{Answer, BackupFault, BackupState, Command, Query, fault_records};
 
 /// Returns the state of each repository, or `None` if the meta group does not respond promptly.
 pub(super) async fn fetch_quickly(client: &Client) -> Option<Vec<BackupState>> {
@@ -15,21 +15,48 @@ pub(super) async fn fetch_quickly(client: &Client) -> Option<Vec<BackupState>> {
 
 /// Returns the state of each repository.
 pub(super) async fn recorded(client: &Client) -> Result<Vec<BackupState>, Failure> {
-    let answer = client.meta(&Query::Backups.encode()).await;
-    match Answer::decode(&answer.map_err(failure)?) {
-        Ok(Answer::Backups(records)) => Ok(BackupState::of_records(&records)),
-        // The leader has an older version, so no backup can have been recorded.
-        Ok(Answer::Refused(Refused::Undecodable)) => Ok(Vec::new()),
+    // The meta group's leader may run 0.1.3 although the connected node does not.
+    if knows_faults(client).await?
+        && let Answer::BackupStates(states) = ask(client, &Query::BackupStates).await?
+    {
+        return Ok(states);
+    }
+    match ask(client, &Query::Backups).await? {
+        Answer::Backups(records) => Ok(fault_records::states(&records)),
         _ => Err(meta::not_understood()),
     }
+}
+
+async fn ask(client: &Client, query: &Query) -> Result<Answer, Failure> {
+    let answer = client.meta(&query.encode()).await.map_err(failure)?;
+    Answer::decode(&answer).map_err(|_| meta::not_understood())
+}
+
+/// Returns `true` if the connected node can decode the query and the command for faults. A node that cannot would
+/// deny them to the role backup, and record that in its security log.
+async fn knows_faults(client: &Client) -> Result<bool, Failure> {
+    let version = client.status().await.map_err(failure)?.version;
+    Ok(!matches!(version.as_str(), "0.1.0" | "0.1.2" | "0.1.3"))
+}
+
+/// Sends `command` to the meta group. Sends a fault in the form of 0.1.3 if the cluster does not accept it
+/// otherwise. The state is the same if both forms take effect.
+async fn send(client: &Client, command: &Command) -> Result<(), Failure> {
+    let Some(substitute) = fault_records::substitute(command) else {
+        return order::send(client, command).await.map(drop);
+    };
+    if knows_faults(client).await? && order::send(client, command).await.is_ok() {
+        return Ok(());
+    }
+    order::send(client, &substitute).await.map(drop)
 }
 
 /// Changes the record of a repository from `old` to `new`, and returns the first failure.
 pub(super) async fn update(client: &Client, old: &BackupState, new: &BackupState) -> Result<(), Failure> {
     let mut outcome = Ok(());
     // A failed deletion may still have taken effect, so the commands after it must be sent too.
-    for command in commands(old, new, meta::now()) {
-        outcome = outcome.and(order::send(client, &command).await.map(drop));
+    for command in commands(old, new) {
+        outcome = outcome.and(send(client, &command).await);
     }
     outcome
 }
@@ -38,7 +65,7 @@ pub(super) async fn update(client: &Client, old: &BackupState, new: &BackupState
 pub(super) async fn forget(client: &Client, state: &BackupState) -> Result<(), Failure> {
     let repository = state.last.repository.clone();
     for fault in &state.faults {
-        order::send(client, &resolve(*fault, &repository)).await?;
+        send(client, &set_fault(&repository, *fault, false)).await?;
     }
     order::send(client, &Command::ForgetBackup { repository })
         .await
@@ -50,12 +77,10 @@ pub(super) async fn forget(client: &Client, state: &BackupState) -> Result<(), F
 /// The meta group never lowers the time of a record, so an earlier time requires deleting the record first. New
 /// faults are recorded before that, and old ones are removed last. So an alert still fires if the process dies in
 /// between.
-fn commands(old: &BackupState, new: &BackupState, now_ms: u64) -> Vec<Command> {
+fn commands(old: &BackupState, new: &BackupState) -> Vec<Command> {
     let repository = &new.last.repository;
     let raised = new.faults.difference(&old.faults);
-    let mut commands: Vec<Command> = raised
-        .map(|fault| Command::NoteBackup(fault.record(repository, now_ms)))
-        .collect();
+    let mut commands: Vec<Command> = raised.map(|fault| set_fault(repository, *fault, true)).collect();
     if new.last.time_ms < old.last.time_ms {
         let repository = repository.clone();
         commands.push(Command::ForgetBackup { repository });
@@ -64,41 +89,41 @@ fn commands(old: &BackupState, new: &BackupState, now_ms: u64) -> Vec<Command> {
         commands.push(Command::NoteBackup(new.last.clone()));
     }
     let resolved = old.faults.difference(&new.faults);
-    commands.extend(resolved.map(|fault| resolve(*fault, repository)));
+    commands.extend(resolved.map(|fault| set_fault(repository, *fault, false)));
     commands
 }
 
-fn resolve(fault: BackupFault, repository: &str) -> Command {
-    Command::ForgetBackup {
-        repository: fault.record(repository, 0).repository,
+fn set_fault(repository: &str, fault: BackupFault, is_present: bool) -> Command {
+    Command::SetBackupFault {
+        repository: repository.to_owned(),
+        fault,
+        is_present,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flotilla_meta::LastBackup;
 
     #[test]
     fn a_time_is_lowered_only_while_a_fault_is_recorded() {
-        let record = |repository: &str, time_ms, every| LastBackup {
-            repository: repository.to_owned(),
-            time_ms,
-            expect_every_ms: Some(every),
+        let state = |time_ms, fault| {
+            let mut state = BackupState::empty("r");
+            state.last.time_ms = time_ms;
+            state.set(fault, true);
+            state
         };
-        let forget = |repository: &str| Command::ForgetBackup {
-            repository: repository.to_owned(),
-        };
-        let state = |records: &[LastBackup]| BackupState::of_records(records).remove(0);
-        let old = state(&[record("r", 9, 60), record("r [fault: clock]", 1, 1)]);
-        let new = state(&[record("r", 5, 60), record("r [fault: damaged]", 1, 1)]);
+        let old = state(9, BackupFault::Clock);
+        let new = state(5, BackupFault::Damaged);
         let expected = [
-            Command::NoteBackup(record("r [fault: damaged]", 20, 1)),
-            forget("r"),
-            Command::NoteBackup(record("r", 5, 60)),
-            forget("r [fault: clock]"),
+            set_fault("r", BackupFault::Damaged, true),
+            Command::ForgetBackup {
+                repository: "r".to_owned(),
+            },
+            Command::NoteBackup(new.last.clone()),
+            set_fault("r", BackupFault::Clock, false),
         ];
-        assert_eq!(commands(&old, &new, 20), expected);
-        assert_eq!(commands(&new, &new, 20), []);
+        assert_eq!(commands(&old, &new), expected);
+        assert_eq!(commands(&new, &new), []);
     }
 }

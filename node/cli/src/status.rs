@@ -334,11 +334,16 @@ mod tests {
                 warnings: vec!["node 2: its clock is wrong".to_owned()],
                 exposures: vec!["nodes 1, 2: listen.http serves other hosts in plain text".to_owned()],
                 strict_access: Some(true),
-                backups: Some(BackupState::of_records(&[
-                    backup("/backups", 4, None),
-                    BackupFault::Damaged.record("/backups", 1),
-                    backup("s3://bucket/prod", 97, Some(24 * HOUR_MS)),
-                ])),
+                backups: Some(vec![
+                    BackupState {
+                        last: backup("/backups", 4, None),
+                        faults: [BackupFault::Damaged].into(),
+                    },
+                    BackupState {
+                        last: backup("s3://bucket/prod", 97, Some(24 * HOUR_MS)),
+                        faults: BTreeSet::new(),
+                    },
+                ]),
                 restores: ["backup 20261226T140200.000Z-full-5f3a9c01 into database 1".to_owned()].into(),
                 feeds: FeedSummary {
                     names: ["cart:".to_owned()].into(),

@@ -1,5 +1,6 @@
 //! The meta group's answers to commands and queries, and their encoding.
 
+use crate::backup_state::BackupState;
 use crate::encoding::{self, Described, Undecodable, node_id};
 use crate::record::{JournalEntry, LastBackup, NodeRecord, Operation, Settings, StoredAccess};
 use bytes::Bytes;
@@ -57,6 +58,8 @@ pub enum Answer {
     Backups(Vec<LastBackup>),
     /// The table of users.
     Access(StoredAccess),
+    /// The state of each backup repository, ordered by the repository's name.
+    BackupStates(Vec<BackupState>),
 }
 
 /// The state that is needed to move replicas: the running operations and the placement rules.

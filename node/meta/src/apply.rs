@@ -116,6 +116,11 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             Command::Stay { node } => self.stay(node),
             Command::NoteBackup(backup) => self.note_backup(backup),
             Command::ForgetBackup { repository } => self.forget_backup(&repository),
+            Command::SetBackupFault {
+                repository,
+                fault,
+                is_present,
+            } => self.set_backup_fault(&repository, fault, is_present),
             Command::SetAccess {
                 previous,
                 access,

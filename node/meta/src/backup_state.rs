@@ -1,15 +1,12 @@
-//! The state of a repository's backups, and its encoding in records of the type [`LastBackup`].
-//!
-//! A repository has one record with the time of its newest backup that can be restored, and one further record for
-//! each of its faults. The name of a fault's record is that of the repository with a suffix, so the state machine
-//! needs no knowledge of faults. That record expects a backup every millisecond. A full list therefore never drops
-//! it, and a node of 0.1.2 reports it as a late backup.
+//! The state of a repository's backups: the newest one that can be restored, and the repository's faults.
 
 use crate::record::LastBackup;
-use std::collections::{BTreeMap, BTreeSet};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
-/// A reason why an operator cannot rely on the backups in a repository.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A reason why an operator cannot rely on the backups in a repository. The order of the variants is part of
+/// the format, so only append new ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum BackupFault {
     /// The repository is gone or cannot be read.
     Unreachable,
@@ -36,7 +33,7 @@ impl BackupFault {
         BackupFault::Chains,
     ];
 
-    /// Returns the word for the fault in metrics, in JSON and in the stored records. It must never change.
+    /// Returns the word for the fault in metrics, in JSON and in `fault_records.rs`. It must never change.
     pub fn name(self) -> &'static str {
         match self {
             BackupFault::Unreachable => "unreachable",
@@ -47,23 +44,10 @@ impl BackupFault {
             BackupFault::Chains => "chains",
         }
     }
-
-    /// Returns the record which states that `repository` has this fault since `time_ms`.
-    pub fn record(self, repository: &str, time_ms: u64) -> LastBackup {
-        LastBackup {
-            repository: format!("{repository}{}", self.suffix()),
-            time_ms,
-            expect_every_ms: Some(1),
-        }
-    }
-
-    fn suffix(self) -> String {
-        format!(" [fault: {}]", self.name())
-    }
 }
 
 /// The recorded state of the backups in one repository.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupState {
     /// The newest backup that can be restored. Its time is 0 if there is none.
     pub last: LastBackup,
@@ -82,22 +66,6 @@ impl BackupState {
             },
             faults: BTreeSet::new(),
         }
-    }
-
-    /// Returns the state of each repository that `records` mention, ordered by name.
-    pub fn of_records(records: &[LastBackup]) -> Vec<BackupState> {
-        let mut states = BTreeMap::new();
-        for record in records {
-            let split = |fault: BackupFault| Some((record.repository.strip_suffix(&fault.suffix())?, fault));
-            let fault = BackupFault::ALL.into_iter().find_map(split);
-            let name = fault.map_or(record.repository.as_str(), |(name, _)| name);
-            let state = states.entry(name).or_insert_with(|| BackupState::empty(name));
-            match fault {
-                Some((_, fault)) => state.set(fault, true),
-                None => state.last = record.clone(),
-            }
-        }
-        states.into_values().collect()
     }
 
     /// Adds `fault` if `is_present` is set, and removes it otherwise.

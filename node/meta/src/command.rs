@@ -1,10 +1,11 @@
 //! The commands in the meta group's log, and their encoding. `apply.rs` executes them.
 
+use crate::backup_state::BackupFault;
 use crate::condition::Condition;
 use crate::encoding::{self, Described, Undecodable, group_id, node_id};
 use crate::record::{Ending, JournalKind, LastBackup, Member, NodeState, Planned, Settings, StoredAccess};
 use bytes::Bytes;
-use flotilla_kv::feature_level::BASE_LEVEL;
+use flotilla_kv::feature_level::{BASE_LEVEL, FIELDS_LEVEL};
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -169,6 +170,15 @@ pub enum Command {
         /// The author of the edit, for the journal.
         by: String,
     },
+    /// Records or resolves a fault of a backup repository. Answers `Done`.
+    SetBackupFault {
+        /// The repository's name.
+        repository: String,
+        /// The fault to record or resolve.
+        fault: BackupFault,
+        /// Whether the repository has the fault from now on.
+        is_present: bool,
+    },
 }
 
 /// A range as its leader reports it.
@@ -181,10 +191,13 @@ pub struct Reported {
 }
 
 impl Command {
-    /// Returns the feature level that all nodes must support before this command may be proposed. A command
-    /// that a release after 0.1.2 adds must return the level of that release.
+    /// Returns the feature level that all nodes must support before this command may be proposed. A new
+    /// command must return the level of its release.
     pub fn feature_level(&self) -> u16 {
-        BASE_LEVEL
+        match self {
+            Command::SetBackupFault { .. } => FIELDS_LEVEL,
+            _ => BASE_LEVEL,
+        }
     }
 
     /// Returns `true` if this is an admin request, which a client may send for an operator. Only nodes send
@@ -203,6 +216,7 @@ impl Command {
                 | Command::Stay { .. }
                 | Command::NoteBackup(_)
                 | Command::ForgetBackup { .. }
+                | Command::SetBackupFault { .. }
         )
     }
 
@@ -237,6 +251,14 @@ impl Command {
             }
             Command::Stay { node } => format!("cancel the decommission of node {}", node.0),
             Command::ForgetBackup { repository } => format!("forget the backups to {repository}"),
+            Command::SetBackupFault {
+                repository,
+                fault,
+                is_present: false,
+            } => format!(
+                "resolve the fault {} of the backups to {repository}",
+                fault.name()
+            ),
             Command::Conditional { order, .. } => match Command::decode(order).ok()? {
                 Command::Conditional { .. } => return None,
                 order => order.summary()?,

@@ -50,7 +50,8 @@ fn answer<S: State + ?Sized>(state: &S, query: Query) -> Answer {
         }
         Query::Maintenance => Answer::Maintenance(maintenance::announced(state)),
         Query::Clock => Answer::Clock(clock(state).0),
-        Query::Backups => Answer::Backups(backups::recorded(state)),
+        Query::Backups => Answer::Backups(backups::with_fault_records(state)),
+        Query::BackupStates => Answer::BackupStates(backups::states(state)),
         Query::Access { known_version } => Answer::Access(access::stored(state, known_version)),
         Query::Placement => Answer::Placement(Placement {
             running: rows::all(state, Table::Running),

@@ -236,8 +236,15 @@ fn last_backup() -> LastBackup {
     }
 }
 
+fn backup_state() -> crate::BackupState {
+    crate::BackupState {
+        last: last_backup(),
+        faults: crate::BackupFault::ALL.into(),
+    }
+}
+
 /// Returns the commands for backups and users.
-fn later_commands() -> [Command; 3] {
+fn later_commands() -> [Command; 4] {
     let repository = last_backup().repository;
     [
         Command::NoteBackup(last_backup()),
@@ -250,6 +257,11 @@ fn later_commands() -> [Command; 3] {
             },
             edit: "set user app".to_owned(),
             by: "admin".to_owned(),
+        },
+        Command::SetBackupFault {
+            repository: last_backup().repository,
+            fault: crate::BackupFault::Damaged,
+            is_present: true,
         },
     ]
 }
@@ -281,6 +293,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
         Query::Clock,
         Query::Backups,
         Query::Access { known_version: 1 },
+        Query::BackupStates,
     ];
     queries.iter().map(|one| one.encode().to_vec()).collect()
 }
@@ -346,6 +359,7 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
         Answer::Refused(Refused::Changed("range 5 has changed".to_owned())),
         Answer::Clock(7_200_000),
         Answer::Backups(vec![last_backup()]),
+        Answer::BackupStates(vec![backup_state()]),
     ];
     let all = others.into_iter().chain(refusals).chain(newest);
     all.map(|one| one.encode().to_vec()).collect()

@@ -39,6 +39,7 @@ pub mod encoding;
 mod evaluate;
 mod failed;
 pub mod fault;
+pub mod fault_records;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod limits;

@@ -50,13 +50,15 @@ pub enum Query {
     Maintenance,
     /// Reads the meta group's clock. Answers `Clock`.
     Clock,
-    /// Reads the last successful backup of each repository. Answers `Backups`.
+    /// Reads the state of the backups in the form of 0.1.3 (`fault_records.rs`). Answers `Backups`.
     Backups,
     /// Reads the table of users. Answers `Access`.
     Access {
         /// The version that the requester has. The answer contains the table only if it is newer.
         known_version: u64,
     },
+    /// Reads the last backup and the faults of each repository. Answers `BackupStates`.
+    BackupStates,
 }
 
 impl Query {

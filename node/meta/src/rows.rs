@@ -19,6 +19,7 @@
 //! * `0x2c`: announced maintenance, by node
 //! * `0x2d`: the last backup of each repository, all in one row
 //! * `0x2e`: the table of users, in one row
+//! * `0x2f`: the faults of all backup repositories, in one row
 
 use crate::answer::KnownRange;
 use crate::record::{NodeRecord, Settings};
@@ -51,6 +52,7 @@ pub(crate) enum Table {
     Maintenance,
     Backups,
     Access,
+    BackupFaults,
 }
 
 /// The meta group's counters, which are stored together in one row.

@@ -43,7 +43,7 @@ use flotilla_config::options::NodeOptions;
 use flotilla_engine::native::{Admin, OrderCallback, Principal, ResponseCallback};
 use flotilla_engine::transfers::TransferBoard;
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_meta::{Command, LastBackup, Member, NodeList, NodeState, Placement};
+use flotilla_meta::{BackupState, Command, Member, NodeList, NodeState, Placement};
 use flotilla_request::apply::{Audits, Load, Loads};
 use flotilla_request::range_ops::audit::Verdict;
 use flotilla_request::requests::Requests;
@@ -79,8 +79,8 @@ pub(crate) struct Overview {
     pub(crate) node_list: watch::Receiver<NodeList>,
     /// The latest running operations and placement rules from the meta group.
     pub(crate) placement: watch::Receiver<Option<Placement>>,
-    /// The last backup of each repository, or `None` until the meta group has responded.
-    pub(crate) backups: watch::Receiver<Option<Vec<LastBackup>>>,
+    /// The last backup and the faults of each repository, or `None` until the meta group has responded.
+    pub(crate) backups: watch::Receiver<Option<Vec<BackupState>>>,
     /// This node's exclusive supply of IDs for new groups and replicas.
     pub(crate) ids: Arc<Ids>,
     pub(crate) rafts: Rafts,

@@ -10,13 +10,14 @@ pub use due::DueGroups;
 pub use ids::Ids;
 
 use bytes::Bytes;
-use flotilla_meta::Failed;
+use flotilla_kv::feature_level::FIELDS_LEVEL;
 use flotilla_meta::answer::{Answer, KnownRange, NodeList, Overview, Placement};
 use flotilla_meta::command::{Command, Reported};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::limits::PAGE_ROWS_MAX;
 use flotilla_meta::query::Query;
-use flotilla_meta::record::{Ending, JournalEntry, LastBackup, Member, Operation, Planned, StoredAccess};
+use flotilla_meta::record::{Ending, JournalEntry, Member, Operation, Planned, StoredAccess};
+use flotilla_meta::{BackupState, Failed, fault_records};
 use flotilla_service::{self as service, Kind, Request, Service, Target};
 use multiraft::{GroupId, NodeId, Outcome};
 use std::collections::BTreeMap;
@@ -214,10 +215,16 @@ impl MetaClient {
         }
     }
 
-    /// Returns the last successful backup of each repository.
-    pub async fn backups(&self) -> Result<Vec<LastBackup>, Failed> {
-        match self.read(&Query::Backups).await? {
-            Answer::Backups(backups) => Ok(backups),
+    /// Returns the last successful backup and the faults of each repository.
+    pub async fn backups(&self) -> Result<Vec<BackupState>, Failed> {
+        let query = if self.service.allows(FIELDS_LEVEL) {
+            Query::BackupStates
+        } else {
+            Query::Backups
+        };
+        match self.read(&query).await? {
+            Answer::BackupStates(states) => Ok(states),
+            Answer::Backups(records) => Ok(fault_records::states(&records)),
             other => Err(unexpected(other)),
         }
     }

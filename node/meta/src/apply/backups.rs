@@ -1,18 +1,59 @@
-//! Records the last successful backup of each repository, so that every node can report its age.
+//! Records the last successful backup and the faults of each repository, so that every node can report them.
 //!
 //! The records serve only for monitoring. Backups and restores never read them. They are not journaled,
 //! because a continuous backup would push all decisions out of the journal.
+//!
+//! A fault is stored in the form in which it was reported, which may be that of `fault_records.rs`. Command lines
+//! of two releases can share a cluster, so each query returns both forms, and each command resolves both.
 
 use super::{Applier, Outcome, check_count};
 use crate::answer::{Answer, Refused};
+use crate::backup_state::{BackupFault, BackupState};
+use crate::fault_records;
 use crate::limits::{REPOSITORIES_MAX, TEXT_BYTES_MAX};
 use crate::record::LastBackup;
 use crate::rows::{self, Table};
 use flotilla_kv::State;
+use std::collections::BTreeSet;
+
+/// The maximum number of recorded faults, which allows six for each repository.
+const FAULTS_MAX: u64 = 6 * REPOSITORIES_MAX as u64;
 
 /// Returns the last backup of each repository, ordered by the repository's name.
-pub(crate) fn recorded<S: State + ?Sized>(state: &S) -> Vec<LastBackup> {
+fn recorded<S: State + ?Sized>(state: &S) -> Vec<LastBackup> {
     rows::get(state, &rows::single(Table::Backups)).unwrap_or_default()
+}
+
+/// Returns the faults that `SetBackupFault` has recorded, each with its repository.
+fn faults<S: State + ?Sized>(state: &S) -> BTreeSet<(String, BackupFault)> {
+    rows::get(state, &rows::single(Table::BackupFaults)).unwrap_or_default()
+}
+
+/// Returns the state of each repository, ordered by name.
+pub(crate) fn states<S: State + ?Sized>(state: &S) -> Vec<BackupState> {
+    let mut states = fault_records::states(&recorded(state));
+    for (repository, fault) in faults(state) {
+        let at = states.partition_point(|known| known.last.repository < repository);
+        if states
+            .get(at)
+            .is_none_or(|known| known.last.repository != repository)
+        {
+            states.insert(at, BackupState::empty(&repository));
+        }
+        states[at].set(fault, true);
+    }
+    states
+}
+
+/// Returns the last backups and a record for each fault, ordered by name.
+pub(crate) fn with_fault_records<S: State + ?Sized>(state: &S) -> Vec<LastBackup> {
+    let mut records = recorded(state);
+    for (repository, fault) in faults(state) {
+        records.push(fault_records::record(&repository, fault));
+    }
+    records.sort_by(|one, other| one.repository.cmp(&other.repository));
+    records.dedup_by(|one, other| one.repository == other.repository);
+    records
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
@@ -39,10 +80,45 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
     /// Deletes the record of `repository`, if there is one.
     pub(crate) fn forget_backup(&mut self, repository: &str) -> Outcome {
-        let mut backups = recorded(self.state);
-        backups.retain(|backup| backup.repository != repository);
-        rows::put(self.state, rows::single(Table::Backups), &backups);
+        self.delete_backup_record(repository);
+        if let Some((repository, fault)) = fault_records::parse(repository) {
+            self.delete_backup_fault(repository, fault);
+        }
         Ok(Answer::Done)
+    }
+
+    /// Records `fault` if `is_present` is set, and resolves it otherwise.
+    pub(crate) fn set_backup_fault(
+        &mut self,
+        repository: &str,
+        fault: BackupFault,
+        is_present: bool,
+    ) -> Outcome {
+        check_name(repository)?;
+        if is_present {
+            let mut faults = faults(self.state);
+            faults.insert((repository.to_owned(), fault));
+            check_count("the number of faults of backups", faults.len() as u64, FAULTS_MAX)?;
+            rows::put(self.state, rows::single(Table::BackupFaults), &faults);
+        } else {
+            self.delete_backup_fault(repository, fault);
+            self.delete_backup_record(&fault_records::record(repository, fault).repository);
+        }
+        Ok(Answer::Done)
+    }
+
+    fn delete_backup_record(&mut self, name: &str) {
+        let mut backups = recorded(self.state);
+        backups.retain(|backup| backup.repository != name);
+        rows::put(self.state, rows::single(Table::Backups), &backups);
+    }
+
+    fn delete_backup_fault(&mut self, repository: &str, fault: BackupFault) {
+        let mut faults = faults(self.state);
+        // A `ForgetBackup` must not create the row, because a replica of 0.1.3 does not.
+        if faults.remove(&(repository.to_owned(), fault)) {
+            rows::put(self.state, rows::single(Table::BackupFaults), &faults);
+        }
     }
 }
 

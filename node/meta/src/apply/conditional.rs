@@ -34,11 +34,14 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// even the journal, because the sender retries.
     pub(super) fn run_if(&mut self, condition: &Condition, order: &[u8]) -> Outcome {
         let order = Command::decode(order).map_err(|_| Refused::Undecodable)?;
-        // All replicas must reach the same result. Release 0.1.2 rejects these three commands inside a condition,
+        // All replicas must reach the same result. Release 0.1.3 rejects these commands inside a condition,
         // and cannot decode a command of a later level.
         let is_excluded = matches!(
             order,
-            Command::NoteBackup(_) | Command::ForgetBackup { .. } | Command::SetAccess { .. }
+            Command::NoteBackup(_)
+                | Command::ForgetBackup { .. }
+                | Command::SetAccess { .. }
+                | Command::SetBackupFault { .. }
         );
         if is_excluded || order.feature_level() > BASE_LEVEL {
             return Err(Refused::Undecodable);

@@ -25,6 +25,14 @@ fn forget(repository: &str) -> Command {
     }
 }
 
+fn set_damaged(repository: &str, is_present: bool) -> Command {
+    Command::SetBackupFault {
+        repository: repository.to_owned(),
+        fault: BackupFault::Damaged,
+        is_present,
+    }
+}
+
 fn recorded(rows: &Rows) -> Vec<LastBackup> {
     match ask(rows, &Query::Backups) {
         Answer::Backups(backups) => backups,
@@ -91,11 +99,66 @@ fn an_empty_or_overlong_name_is_rejected() {
 #[test]
 fn the_commands_are_rejected_inside_a_condition() {
     let mut rows = founded();
-    for command in [Command::NoteBackup(backup("a", 1, None)), forget("a")] {
+    for command in [
+        Command::NoteBackup(backup("a", 1, None)),
+        forget("a"),
+        set_damaged("a", true),
+    ] {
         let conditional = command.only_if(Condition::of_rows(&rows, BTreeSet::new()));
         assert_eq!(
             apply(&mut rows, 20, &conditional),
             Answer::Refused(Refused::Undecodable)
         );
     }
+}
+
+#[test]
+fn a_fault_in_either_form_is_shown_and_resolved_in_both() {
+    const NAME: &str = "a [fault: damaged]";
+    let raises = [
+        set_damaged("a", true),
+        Command::NoteBackup(backup(NAME, 0, Some(1))),
+    ];
+    let resolves = [set_damaged("a", false), forget(NAME)];
+    for [new, old] in [&raises, &resolves] {
+        assert_eq!(fault_records::substitute(new).as_ref(), Some(old));
+        assert!(new.feature_level() > old.feature_level());
+    }
+    let mut rows = founded();
+    note(&mut rows, "a", 100, None);
+    let mut expected = BackupState::empty("a");
+    expected.last.time_ms = 100;
+    for raise in &raises {
+        for resolve in &resolves {
+            for (command, is_present) in [(raise, true), (resolve, false)] {
+                assert_eq!(apply(&mut rows, 20, command), Answer::Done);
+                expected.set(BackupFault::Damaged, is_present);
+                let states = vec![expected.clone()];
+                assert_eq!(fault_records::states(&recorded(&rows)), states);
+                assert_eq!(ask(&rows, &Query::BackupStates), Answer::BackupStates(states));
+            }
+        }
+    }
+}
+
+#[test]
+fn the_commands_of_0_1_3_do_not_create_the_row_of_faults() {
+    let key = [Table::BackupFaults as u8];
+    let mut rows = founded();
+    note(&mut rows, "a [fault: damaged]", 1, Some(1));
+    apply(&mut rows, 20, &forget("a [fault: damaged]"));
+    assert!(!rows.contains_key(&key[..]));
+}
+
+#[test]
+fn faults_have_their_own_limit_and_need_no_record_of_a_backup() {
+    let mut rows = founded();
+    let most = 6 * REPOSITORIES_MAX;
+    for number in 0..=most {
+        let answer = apply(&mut rows, 20, &set_damaged(&number.to_string(), true));
+        assert_eq!(answer == Answer::Done, number < most);
+    }
+    assert_eq!(note(&mut rows, "a", 1, Some(60)), Answer::Done);
+    let answer = ask(&rows, &Query::BackupStates);
+    assert!(matches!(answer, Answer::BackupStates(states) if states.len() == most + 1));
 }

@@ -43,7 +43,7 @@ impl Overview {
 
     fn cluster_of(&self, told: &Responses<Stats>, operations: &[Operation], verdict: &Verdict) -> Value {
         let now = wall_clock();
-        let last_backups = self.backups.borrow().as_deref().map(BackupState::of_records);
+        let last_backups = self.backups.borrow().clone();
         let of_backups = backups::warnings(last_backups.as_deref().unwrap_or_default(), now).collect();
         let node = |node: NodeRow| {
             let facts = verdict.facts.nodes.get(&node.id);

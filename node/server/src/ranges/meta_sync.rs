@@ -16,7 +16,7 @@ use flotilla_config::options::NodeOptions;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::encoding::Described;
 use flotilla_meta::{
-    Addresses, Command, Failed, KnownRange, LastBackup, Member, NodeList, NodeRecord, NodeState, Placement,
+    Addresses, BackupState, Command, Failed, KnownRange, Member, NodeList, NodeRecord, NodeState, Placement,
     Refused, Reported,
 };
 use flotilla_placement::pace;
@@ -68,8 +68,8 @@ pub(crate) struct MetaSync {
     pub(crate) node_list: watch::Sender<NodeList>,
     /// Publishes the latest running operations and placement rules.
     pub(crate) placement: watch::Sender<Option<Placement>>,
-    /// Publishes the last backup of each repository.
-    pub(crate) backups: watch::Sender<Option<Vec<LastBackup>>>,
+    /// Publishes the last backup and the faults of each repository.
+    pub(crate) backups: watch::Sender<Option<Vec<BackupState>>>,
     /// Notified when an unknown node tries to connect.
     pub(crate) unknown_nodes: Arc<Notify>,
     pub(crate) cluster_file: Arc<ClusterFile>,

@@ -20,7 +20,7 @@ use flotilla_engine::turns::{IsStopping, Turns};
 use flotilla_engine::usage::{Notes, UsageSource};
 use flotilla_engine::workers::{self, Frames, TracedStorage};
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_meta::{LastBackup, NodeList, NodeState, Placement};
+use flotilla_meta::{BackupState, NodeList, NodeState, Placement};
 use flotilla_request::apply::{Audits, Expiries, Loads, Machine, Watch};
 use flotilla_request::requests::{LevelCheck, Requests, Wiring};
 use flotilla_request::view::View;
@@ -89,8 +89,8 @@ pub(super) struct ClusterInfo {
     pub(super) node_list: watch::Sender<NodeList>,
     /// The latest placement information from the meta group, including the moves that it has ordered.
     pub(super) placement: watch::Sender<Option<Placement>>,
-    /// The last backup of each repository, or `None` until the meta group has responded.
-    pub(super) backups: watch::Sender<Option<Vec<LastBackup>>>,
+    /// The last backup and the faults of each repository, or `None` until the meta group has responded.
+    pub(super) backups: watch::Sender<Option<Vec<BackupState>>>,
     pub(super) ids: Arc<Ids>,
     /// Notified when an unknown node tries to connect.
     pub(super) unknown_nodes: Arc<Notify>,

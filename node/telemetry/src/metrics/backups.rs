@@ -1,7 +1,7 @@
 //! Metrics of the last backup and the faults of each repository.
 
 use super::Maker;
-use flotilla_meta::{BackupFault, BackupState, LastBackup};
+use flotilla_meta::{BackupFault, BackupState};
 use prometheus::{GaugeVec, IntGaugeVec};
 use std::sync::{Mutex, PoisonError};
 
@@ -16,9 +16,8 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// Exports the meta group's `records`, and removes the series of all other repositories.
-    pub fn export(&self, records: &[LastBackup]) {
-        let states = BackupState::of_records(records);
+    /// Exports the meta group's `states`, and removes the series of all other repositories.
+    pub fn export(&self, states: &[BackupState]) {
         let mut exported = self.exported.lock().unwrap_or_else(PoisonError::into_inner);
         // The families are not reset, because a concurrent scrape would then miss series that still exist.
         for BackupState { last: old, .. } in exported.iter() {
@@ -39,7 +38,7 @@ impl Backups {
                 let _ = self.interval.remove_label_values(&[&old.repository]);
             }
         }
-        for BackupState { last: backup, faults } in &states {
+        for BackupState { last: backup, faults } in states {
             let set = |family: &GaugeVec, milliseconds: u64| {
                 family
                     .with_label_values(&[&backup.repository])
@@ -56,7 +55,7 @@ impl Backups {
                 series.set(faults.contains(&fault).into());
             }
         }
-        *exported = states;
+        *exported = states.to_vec();
     }
 }
 
@@ -89,7 +88,7 @@ impl Maker<'_> {
 #[cfg(test)]
 mod tests {
     use super::super::{Identity, Metrics};
-    use super::*;
+    use flotilla_meta::{LastBackup, fault_records};
 
     #[test]
     fn series_follow_the_records() {
@@ -103,9 +102,8 @@ mod tests {
                 time_ms: 1500,
                 expect_every_ms,
             };
-            metrics
-                .backups
-                .export(&backups.iter().map(record).collect::<Vec<_>>());
+            let records: Vec<_> = backups.iter().map(record).collect();
+            metrics.backups.export(&fault_records::states(&records));
             let text = String::from_utf8(metrics.render()).unwrap();
             let lines = text
                 .lines()

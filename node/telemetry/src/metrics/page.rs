@@ -1,7 +1,7 @@
 //! Generates docs/reference/metrics.md from the metrics that a node exports.
 
 use super::{Identity, Metrics};
-use flotilla_meta::LastBackup;
+use flotilla_meta::{BackupState, LastBackup};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
@@ -37,10 +37,13 @@ fn markdown() -> String {
         node: 1,
     });
     metrics.peer(2);
-    metrics.backups.export(&[LastBackup {
-        repository: "r".to_owned(),
-        time_ms: 1,
-        expect_every_ms: Some(1),
+    metrics.backups.export(&[BackupState {
+        last: LastBackup {
+            repository: "r".to_owned(),
+            time_ms: 1,
+            expect_every_ms: Some(1),
+        },
+        faults: [].into(),
     }]);
     metrics.own.option("workers", "2");
     metrics.raft.workers.export(0, 1, 1);

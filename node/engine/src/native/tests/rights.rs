@@ -6,7 +6,7 @@ use flotilla_client::Transaction;
 use flotilla_client::protocol::DENIED;
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::{CutId, Feed, KeySpan, Position};
-use flotilla_meta::{Command, LastBackup, Query};
+use flotilla_meta::{BackupFault, Command, LastBackup, Query};
 use std::collections::BTreeSet;
 
 /// The callers that may send a request, by letter: `n` has neither a role nor rules, `k` has all rules but no
@@ -105,6 +105,7 @@ impl Gateway {
 fn requests() -> Vec<(Callers, Request<'static>)> {
     let leaked = |bytes: Bytes| Slice(Vec::leak(bytes.to_vec()));
     let backup = LastBackup { repository: "r".to_owned(), time_ms: 1, expect_every_ms: None };
+    let fault = Command::SetBackupFault { repository: "r".to_owned(), fault: BackupFault::Clock, is_present: true };
     let split = SplitOrder { range: None, generation: None, keys: vec![b"k".to_vec()], parts: None, dry_run: false, by: None };
     let key = KEY;
     let value = KEY;
@@ -127,6 +128,7 @@ fn requests() -> Vec<(Callers, Request<'static>)> {
         ("a", Request::Meta { query: leaked(Query::Access { known_version: 0 }.encode()) }),
         ("oa", Request::MetaOrder { command: leaked(Command::Stay { node: NodeId(1) }.encode()) }),
         ("ba", Request::MetaOrder { command: leaked(Command::NoteBackup(backup).encode()) }),
+        ("ba", Request::MetaOrder { command: leaked(fault.encode()) }),
         ("oa", Request::RangeSplit(split)),
         ("a", Request::Join { newcomer: KEY }),
         (KEYS, Request::Get { key }),
