@@ -9,8 +9,8 @@ use crate::limits::{RESEND_WAIT_MAX, RESEND_WAIT_MIN};
 use crate::protocol::Action;
 use crate::protocol::collections::{Head, Member, Piece};
 use crate::protocol::spans::{
-    Changes, Cut, CutRange, Effect, KeyEvent, KeySpan, Listing, Position, Record, Segment, SpanRefusal,
-    SpanRequest, SpanResponse,
+    Changes, Cut, CutRange, Effect, FencedSpan, KeyEvent, KeySpan, Listing, Position, Record, Segment,
+    SpanRefusal, SpanRequest, SpanResponse,
 };
 use crate::witness::Continuity;
 use bytes::Bytes;
@@ -87,7 +87,7 @@ impl Client {
     }
 
     /// Sends the request that `request` builds for each part of `span`, to many ranges at once. Returns the
-    /// responses in key order. The request must be one whose response is `Done` or `Segments`.
+    /// responses in key order. The request must be one whose response is `Done`, `Segments` or `Fences`.
     ///
     /// # Errors
     ///
@@ -112,7 +112,10 @@ impl Client {
         let mut rest = Some(span);
         while let Some(part) = rest {
             let response = self.span_call(request(part.clone())).await?;
-            let (SpanResponse::Done { end } | SpanResponse::Segments { end, .. }) = &response else {
+            let (SpanResponse::Done { end }
+            | SpanResponse::Segments { end, .. }
+            | SpanResponse::Fences { end, .. }) = &response
+            else {
                 return Err(wrong_response());
             };
             rest = part.after(part.covered(end.clone())?.end);
@@ -153,6 +156,41 @@ impl Client {
             _ => Vec::new(),
         });
         Ok(segments.collect())
+    }
+
+    /// Returns the fenced parts of `span` in key order. Their purposes are empty unless the connected node knows
+    /// that all nodes run 0.1.4 or later.
+    ///
+    /// # Errors
+    ///
+    /// Fails if one of the span's ranges does not respond.
+    pub async fn fences(&self, span: &KeySpan) -> Result<Vec<FencedSpan>, SpanError> {
+        let responses = match self.span_call_all(span, SpanRequest::ListFences).await {
+            Err(SpanError::Request(error)) if error.is_unsupported() => {
+                self.span_call_all(span, SpanRequest::Describe).await?
+            }
+            outcome => outcome?,
+        };
+        let without_purpose = |segment: Segment| {
+            let (name, state) = segment.fence?;
+            Some(FencedSpan {
+                span: segment.span,
+                name,
+                state,
+                purpose: Bytes::new(),
+            })
+        };
+        let mut all = Vec::new();
+        for response in responses {
+            match response {
+                SpanResponse::Fences { fences, .. } => all.extend(fences),
+                SpanResponse::Segments { segments, .. } => {
+                    all.extend(segments.into_iter().filter_map(without_purpose))
+                }
+                _ => return Err(wrong_response()),
+            }
+        }
+        Ok(all)
     }
 
     /// Returns the next changes after the given positions. If there are none, waits for one for up to `wait`.

@@ -251,6 +251,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         let reads_keys = matches!(
             write.action,
             Action::Fence { .. }
+                | Action::FenceFor { .. }
                 | Action::Mirror { changes: None, .. }
                 | Action::Load { .. }
                 | Action::LoadCollections { .. }

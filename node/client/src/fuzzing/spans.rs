@@ -3,8 +3,8 @@
 use crate::cursor::{Cursor, text};
 use crate::protocol::collections::{CountedPage, Head, Member, Piece, PieceTotals};
 use crate::protocol::spans::{
-    Changes, Cut, CutId, CutRange, Effect, Feed, FenceState, KeyEvent, KeySpan, Listing, Position, Record,
-    Segment, SpanRefusal, SpanRequest, SpanResponse,
+    Changes, Cut, CutId, CutRange, Effect, Feed, FenceState, FencedSpan, KeyEvent, KeySpan, Listing,
+    Position, Record, Segment, SpanRefusal, SpanRequest, SpanResponse,
 };
 use crate::protocol::starts::{NodeStarts, ProcessStart, StartReport};
 use crate::witness::{Sightings, Witness};
@@ -196,6 +196,14 @@ pub(super) fn requests() -> Vec<SpanRequest> {
             pin: true,
             fences: vec![(span(), name())],
         },
+        SpanRequest::FenceFor {
+            span: span(),
+            name: name(),
+            version_min: 1 << 40,
+            may_have_keys: true,
+            purpose: "purpose".into(),
+        },
+        SpanRequest::ListFences(span()),
     ]
 }
 
@@ -256,8 +264,20 @@ pub fn span_response_seeds() -> Vec<Vec<u8>> {
         SpanRefusal::PiecesMissing,
     ];
     let all = responses.into_iter().chain(refusals.map(SpanResponse::Refused));
-    let all = all.map(|response| response.encode()).chain([with_starts()]);
+    let all = all
+        .map(|response| response.encode())
+        .chain([with_starts(), fences().encode()]);
     all.map(Vec::from).collect()
+}
+
+fn fences() -> SpanResponse {
+    let fences = vec![FencedSpan {
+        span: span(),
+        name: "name".to_owned(),
+        state: FenceState::Loaded,
+        purpose: "purpose".into(),
+    }];
+    SpanResponse::Fences { end: None, fences }
 }
 
 /// Returns a response that a report of starts follows.

@@ -231,6 +231,23 @@ pub enum SpanRequest {
     /// Reads stored rows for `flotilla import`, with a request that is as opaque as that of `WriteRows`. The
     /// response is `Rows`.
     ReadRows(#[serde(with = "blob")] Bytes),
+    /// Fences a span as `Fence` does, and stores a purpose with the keys that were not fenced yet. It needs release
+    /// 0.1.4 on all nodes. The response is `Done`.
+    FenceFor {
+        /// The keys to fence.
+        span: KeySpan,
+        /// The name of the fence, of at most 256 bytes.
+        name: String,
+        /// The version above which all later versions of these keys lie. It must be at most 2^62.
+        version_min: u64,
+        /// Whether the span may hold keys.
+        may_have_keys: bool,
+        /// At most 1,024 bytes that describe the caller's work to later readers. The nodes do not interpret them.
+        #[serde(with = "blob")]
+        purpose: Bytes,
+    },
+    /// Lists the fences in a span with their purposes. It needs release 0.1.4 on all nodes. The response is `Fences`.
+    ListFences(KeySpan),
 }
 
 /// The response to a [`SpanRequest`]. In each variant, `end` is the exclusive end of the keys that it covers,
@@ -264,6 +281,14 @@ pub enum SpanResponse {
     Refused(SpanRefusal),
     /// The range's opaque answer to `ReadRows`.
     Rows(#[serde(with = "blob")] Bytes),
+    /// The fenced parts of the span.
+    Fences {
+        /// The end of the covered keys.
+        #[serde(with = "blob::optional")]
+        end: Option<Bytes>,
+        /// The parts in key order.
+        fences: Vec<FencedSpan>,
+    },
 }
 
 /// The reason why a [`SpanRequest`] had no effect.
@@ -324,6 +349,20 @@ pub struct Segment {
     pub feeds: Vec<Feed>,
     /// The name of the restore that has fenced them, and its progress here.
     pub fence: Option<(String, FenceState)>,
+}
+
+/// A span whose keys all have the same fence in the same state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FencedSpan {
+    /// The keys.
+    pub span: KeySpan,
+    /// The name of the fence.
+    pub name: String,
+    /// The progress of the load in this span.
+    pub state: FenceState,
+    /// The purpose that `FenceFor` has stored. It is empty after a `Fence`.
+    #[serde(with = "blob")]
+    pub purpose: Bytes,
 }
 
 /// The progress of a restore in one span.
@@ -503,12 +542,15 @@ pub struct CutRange {
 impl SpanRequest {
     /// Returns `true` if the request may change replicated state.
     pub fn is_write(&self) -> bool {
-        use SpanRequest::{Abort, AddFeed, Fence, Load, LoadCollections, RemoveFeed, Unfence, WriteRows};
+        use SpanRequest::{
+            Abort, AddFeed, Fence, FenceFor, Load, LoadCollections, RemoveFeed, Unfence, WriteRows,
+        };
         matches!(
             self,
             AddFeed(..)
                 | RemoveFeed(..)
                 | Fence { .. }
+                | FenceFor { .. }
                 | Load { .. }
                 | LoadCollections { .. }
                 | Abort(..)

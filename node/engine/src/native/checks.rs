@@ -7,6 +7,7 @@ use flotilla_client::protocol::{
 };
 use flotilla_config::options::RequestLimits;
 use flotilla_kv as kv;
+use flotilla_kv::feature_level::FIELDS_LEVEL;
 use flotilla_meta as meta;
 use flotilla_service::Service;
 
@@ -16,6 +17,8 @@ const _: () = assert!(TRANSACTION_STEPS_MAX <= kv::limits::TRANSACTION_KEYS_MAX)
 const CUT_FENCES_MAX: usize = 256;
 /// The maximum length of the name of a feed or a restore.
 const NAME_BYTES_MAX: usize = 256;
+/// The maximum size of a fence's purpose.
+const PURPOSE_BYTES_MAX: usize = 1024;
 /// The maximum length of a span's bound or a feed's prefix, which ranges store in one row.
 const BOUND_BYTES_MAX: usize = 128 << 10;
 
@@ -126,6 +129,17 @@ impl Checks<'_> {
                 named_span(span, restore.as_deref().unwrap_or("import"))?;
                 self.records(records)?;
             }
+            SpanRequest::FenceFor { .. } | SpanRequest::ListFences(_)
+                if !self.service.allows(FIELDS_LEVEL) =>
+            {
+                return Err(bad_request(UNSUPPORTED));
+            }
+            SpanRequest::FenceFor {
+                span, name, purpose, ..
+            } => {
+                named_span(span, name)?;
+                fence_purpose(purpose)?;
+            }
             SpanRequest::ReadRows(query) if query.len() > ADMIN_BYTES_MAX => {
                 return Err(bad_request(format!(
                     "a read of rows may have at most {ADMIN_BYTES_MAX} bytes"
@@ -182,6 +196,16 @@ impl Checks<'_> {
             Ok(_) => Ok(()),
         }
     }
+}
+
+fn fence_purpose(purpose: &[u8]) -> CheckResult {
+    if purpose.len() > PURPOSE_BYTES_MAX {
+        return Err(bad_request(format!(
+            "the purpose of a fence has {} bytes, but the limit is {PURPOSE_BYTES_MAX}",
+            purpose.len()
+        )));
+    }
+    Ok(())
 }
 
 /// Checks a span that a range may store, and the name under which it does.

@@ -111,7 +111,9 @@ fn of_request<'r>(request: &Request<'_>) -> Need<'r> {
 
 fn of_span(request: &SpanRequest) -> Need<'_> {
     match request {
-        SpanRequest::Describe(span) => Need::Spans(Right::Inspect, vec![span]),
+        SpanRequest::Describe(span) | SpanRequest::ListFences(span) => {
+            Need::Spans(Right::Inspect, vec![span])
+        }
         SpanRequest::Position(span) | SpanRequest::List(span) => Need::Spans(Right::Snapshot, vec![span]),
         SpanRequest::Changes { after, .. } => Need::Spans(
             Right::Snapshot,
@@ -229,7 +231,7 @@ pub(super) fn event(action: &Action<'_>) -> Option<(EventKind, String)> {
         Action::Span(SpanRequest::Cut { .. } | SpanRequest::CutAround { .. }) => {
             (EventKind::Snapshot, "take an incremental snapshot".to_owned())
         }
-        Action::Span(SpanRequest::Fence { restore, .. }) => {
+        Action::Span(SpanRequest::Fence { restore, .. } | SpanRequest::FenceFor { name: restore, .. }) => {
             (EventKind::Restore, format!("start restore {restore}"))
         }
         Action::Span(SpanRequest::Abort(_, restore)) => {

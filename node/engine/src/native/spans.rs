@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use flotilla_client::protocol::collections::{Piece, PieceTotals};
 use flotilla_client::protocol::spans::{
-    Changes, Effect, Feed, FenceState, KeyEvent, KeySpan, Listing, Record, Segment, SpanRefusal, SpanRequest,
-    SpanResponse,
+    Changes, Effect, Feed, FenceState, FencedSpan, KeyEvent, KeySpan, Listing, Record, Segment, SpanRefusal,
+    SpanRequest, SpanResponse,
 };
 use flotilla_client::protocol::{Reason, Rejection};
 use flotilla_kv::spans::portable_head;
@@ -22,6 +22,7 @@ pub fn request(request: &SpanRequest) -> Option<(Bytes, Kind, Bytes)> {
     let read = |span: &KeySpan, read: Read| Some((span.start.clone(), Kind::Read, read.encode()));
     let (span, action) = match request {
         SpanRequest::Describe(span) => return read(span, Read::Describe(owned(span))),
+        SpanRequest::ListFences(span) => return read(span, Read::Fences(owned(span))),
         SpanRequest::Position(span) => return read(span, Read::Position(owned(span))),
         SpanRequest::List(span) => return read(span, Read::List(owned(span))),
         SpanRequest::Changes { after, .. } => {
@@ -30,6 +31,33 @@ pub fn request(request: &SpanRequest) -> Option<(Bytes, Kind, Bytes)> {
                 .map(|position| (owned(&position.span), position.version));
             return read(&after.first()?.span, Read::Changes(positions.collect()));
         }
+        SpanRequest::WriteRows(entry) => {
+            let write = Write::decode(entry)
+                .filter(|write| matches!(write.action, Action::Put(_) | Action::Mirror { .. }))?;
+            return Some((write.span.start.into(), Kind::Write, entry.clone()));
+        }
+        SpanRequest::ReadRows(query) => {
+            let Read::Rows(wanted) = Read::decode(query)? else {
+                return None;
+            };
+            return Some((wanted.into_iter().next()?.key.into(), Kind::Read, query.clone()));
+        }
+        _ => write_of(request)?,
+    };
+    Some((
+        span.start.clone(),
+        Kind::Write,
+        Write {
+            span: owned(span),
+            action,
+        }
+        .encode(),
+    ))
+}
+
+/// Returns the span and the action of the log entry for `request`, or `None` if it is not a valid write.
+fn write_of(request: &SpanRequest) -> Option<(&KeySpan, Action<'_>)> {
+    Some(match request {
         SpanRequest::AddFeed(span, feed) => (span, Action::AddFeed(stored_feed(feed))),
         SpanRequest::RemoveFeed(span, name) => (span, Action::RemoveFeed(name)),
         SpanRequest::Fence {
@@ -64,28 +92,23 @@ pub fn request(request: &SpanRequest) -> Option<(Bytes, Kind, Bytes)> {
         } => (span, load(restore.as_deref(), records, *earlier)?),
         SpanRequest::Abort(span, restore) => (span, Action::Abort(restore)),
         SpanRequest::Unfence(span, restore) => (span, Action::Unfence(restore)),
-        SpanRequest::WriteRows(entry) => {
-            let write = Write::decode(entry)
-                .filter(|write| matches!(write.action, Action::Put(_) | Action::Mirror { .. }))?;
-            return Some((write.span.start.into(), Kind::Write, entry.clone()));
-        }
-        SpanRequest::ReadRows(query) => {
-            let Read::Rows(wanted) = Read::decode(query)? else {
-                return None;
-            };
-            return Some((wanted.into_iter().next()?.key.into(), Kind::Read, query.clone()));
-        }
+        SpanRequest::FenceFor {
+            span,
+            name,
+            version_min,
+            may_have_keys,
+            purpose,
+        } => (
+            span,
+            Action::FenceFor {
+                restore: name,
+                version_min: *version_min,
+                may_have_keys: *may_have_keys,
+                purpose: Slice(purpose),
+            },
+        ),
         _ => return None,
-    };
-    Some((
-        span.start.clone(),
-        Kind::Write,
-        Write {
-            span: owned(span),
-            action,
-        }
-        .encode(),
-    ))
+    })
 }
 
 /// Returns the action for `LoadCollections`, or `None` if it has a string but names no restore.
@@ -159,6 +182,10 @@ pub fn response(reply: Reply<'_>) -> Option<SpanResponse> {
             events: events.into_iter().map(event).collect::<Option<_>>()?,
         }),
         Body::Rows(_) => SpanResponse::Rows(reply.encode()),
+        Body::Fences(fences) => SpanResponse::Fences {
+            end,
+            fences: fences.into_iter().map(fenced_span).collect(),
+        },
         Body::Indexing => return None,
         Body::Refused(refusal) => SpanResponse::Refused(match refusal {
             Refusal::NoFeed => SpanRefusal::NoFeed,
@@ -229,19 +256,37 @@ fn segment(segment: kv::spans::Segment) -> Segment {
         keep_ms,
         bytes_max,
     };
-    let state = |state| match state {
+    Segment {
+        span: client_span(segment.span),
+        feeds: segment.feeds.into_iter().map(feed).collect(),
+        fence: segment
+            .fence
+            .map(|fence| (fence.restore, fence_state(fence.state))),
+    }
+}
+
+fn fenced_span(fenced: range::FencedSegment<'_>) -> FencedSpan {
+    FencedSpan {
+        span: client_span(fenced.span),
+        name: fenced.restore.to_owned(),
+        state: fence_state(fenced.state),
+        purpose: copy(fenced.purpose),
+    }
+}
+
+fn client_span(span: kv::spans::KeySpan) -> KeySpan {
+    KeySpan {
+        start: span.start.into(),
+        end: span.end.map(Bytes::from),
+    }
+}
+
+fn fence_state(state: kv::spans::FenceState) -> FenceState {
+    match state {
         kv::spans::FenceState::Raised => FenceState::Raised,
         kv::spans::FenceState::Loaded | kv::spans::FenceState::Mirroring(_) => FenceState::Loaded,
         kv::spans::FenceState::Aborted => FenceState::Aborted,
         kv::spans::FenceState::Partial => FenceState::Partial,
-    };
-    Segment {
-        span: KeySpan {
-            start: segment.span.start.into(),
-            end: segment.span.end.map(Bytes::from),
-        },
-        feeds: segment.feeds.into_iter().map(feed).collect(),
-        fence: segment.fence.map(|fence| (fence.restore, state(fence.state))),
     }
 }
 

@@ -30,6 +30,8 @@ struct TwoRanges {
     /// The tickets of the requests that were left unanswered because `keep` is set.
     kept: Mutex<Vec<Ticket>>,
     keep: bool,
+    /// The cluster's feature level, if it is lower than that of this build.
+    level: Option<u16>,
 }
 
 impl Service for TwoRanges {
@@ -83,6 +85,10 @@ impl Service for TwoRanges {
                 end: None,
             },
         ]
+    }
+
+    fn allows(&self, level: u16) -> bool {
+        self.level.is_none_or(|reached| level <= reached)
     }
 
     fn layout(&self) -> u64 {

@@ -1,5 +1,6 @@
 //! The list of the spans in one range that have a feed or a fence, and the row that stores it.
 
+use crate::encoding::Slice;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, FeedUsage, RangeStats, SpanSummary, State};
 use crate::limits::{MERGE_GRACE_MS, TRIM_SLACK_MS_MIN};
@@ -59,6 +60,10 @@ pub struct Fence {
     pub restore: String,
     /// The progress of the restore in the fenced segment.
     pub state: FenceState,
+    /// The client's opaque description of its work, which is empty after an `Action::Fence`. The encoding of a
+    /// segment cannot grow, so the row has the purposes at its end.
+    #[serde(skip)]
+    pub purpose: Vec<u8>,
 }
 
 /// The progress of a restore in one segment.
@@ -162,23 +167,53 @@ impl Spans {
     }
 
     pub(crate) fn decode(row: &[u8]) -> Spans {
-        postcard::from_bytes(row).expect("rows are checked when they are read")
+        const CHECKED: &str = "rows are checked when they are read";
+        let (mut spans, rest) = postcard::take_from_bytes::<Spans>(row).expect(CHECKED);
+        if !rest.is_empty() {
+            let purposes: Vec<Slice<'_>> = postcard::from_bytes(rest).expect(CHECKED);
+            let fences = spans
+                .segments
+                .iter_mut()
+                .filter_map(|segment| segment.fence.as_mut());
+            for (fence, purpose) in fences.zip(purposes) {
+                fence.purpose = purpose.0.to_vec();
+            }
+        }
+        spans
+    }
+
+    /// Returns the purpose of each fenced segment. Returns `None` if all are empty, because the row must then
+    /// equal the one that a replica of 0.1.3 writes.
+    fn purposes(&self) -> Option<Vec<Slice<'_>>> {
+        let fences = self.segments.iter().filter_map(|segment| segment.fence.as_ref());
+        let purposes: Vec<Slice<'_>> = fences.map(|fence| Slice(&fence.purpose)).collect();
+        let has_any = purposes.iter().any(|purpose| !purpose.0.is_empty());
+        has_any.then_some(purposes)
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let row = match self.purposes() {
+            Some(purposes) => postcard::to_allocvec(&(self, purposes)),
+            None => postcard::to_allocvec(self),
+        };
+        row.expect("plain data always has a byte form")
     }
 
     /// Stores the row, or deletes it if `spans` is `None`.
     pub(crate) fn save<S: State + ?Sized>(spans: Option<&Spans>, state: &mut S) {
-        match spans.map(postcard::to_allocvec) {
-            Some(row) => state.put(
-                Bytes::from_static(SPANS),
-                row.expect("plain data always has a byte form").into(),
-            ),
+        match spans {
+            Some(spans) => state.put(Bytes::from_static(SPANS), spans.encode().into()),
             None => state.delete(SPANS),
         }
     }
 
     /// Returns the size of the row in bytes.
     pub(crate) fn row_bytes(&self) -> usize {
-        postcard::serialize_with_flavor(self, Size::default()).expect("plain data always has a byte form")
+        let bytes = match self.purposes() {
+            Some(purposes) => postcard::serialize_with_flavor(&(self, purposes), Size::default()),
+            None => postcard::serialize_with_flavor(self, Size::default()),
+        };
+        bytes.expect("plain data always has a byte form")
     }
 
     /// Brings the summary in `counters` up to date.

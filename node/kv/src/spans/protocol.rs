@@ -7,7 +7,7 @@ use crate::encoding::{Slice, decode, encode_as};
 use crate::keyspace::change::{Change, CollectionChange};
 use crate::keyspace::head::has_due_time;
 pub use crate::keyspace::history::{Effect, Event};
-use crate::keyspace::segments::{Feed, KeySpan, Segment};
+use crate::keyspace::segments::{Feed, FenceState, KeySpan, Segment};
 use crate::keyspace::state::Direction;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -79,6 +79,18 @@ pub enum Action<'a> {
         /// covers less than the span if it has too many keys.
         changes: Option<Vec<Change<'a>>>,
     },
+    /// Fences the keys as `Fence` does, and stores a purpose with those that were not fenced yet. It needs
+    /// `FIELDS_LEVEL`.
+    FenceFor {
+        /// The name of the restore.
+        restore: &'a str,
+        /// The value to which the range's version counter is raised.
+        version_min: u64,
+        /// Whether the span may hold keys.
+        may_have_keys: bool,
+        /// The client's opaque description of its work.
+        purpose: Slice<'a>,
+    },
 }
 
 /// The rows of one key that a [`Read::Rows`] asks for.
@@ -118,6 +130,8 @@ pub enum Read {
     /// Reads rows even if they are fenced or have expired. Answers `Rows` for the first item, and for those
     /// after it that the range can return at once.
     Rows(Vec<WantedRows>),
+    /// Answers `Fences`. It needs `FIELDS_LEVEL`.
+    Fences(KeySpan),
 }
 
 /// The answer to a [`Write`] or a [`Read`].
@@ -173,6 +187,22 @@ pub enum Body<'a> {
     /// An encoded answer for each `WantedRows`: `Record` or `Nil` for a key's own row, and otherwise a
     /// `Page`.
     Rows(Vec<Slice<'a>>),
+    /// The fenced segments within the span, in key order.
+    Fences(Vec<FencedSegment<'a>>),
+}
+
+/// A segment with all fields of its fence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FencedSegment<'a> {
+    /// The keys.
+    pub span: KeySpan,
+    /// The name of the restore.
+    pub restore: &'a str,
+    /// The progress of the restore in the segment.
+    pub state: FenceState,
+    /// The purpose that `Action::FenceFor` has stored, which may be empty.
+    #[serde(borrow)]
+    pub purpose: Slice<'a>,
 }
 
 /// The reason why a range refused a request for a span.
@@ -266,6 +296,7 @@ impl<'a> Write<'a> {
         match &self.action {
             Action::AddFeed(_)
             | Action::Fence { .. }
+            | Action::FenceFor { .. }
             | Action::LoadCollections { .. }
             | Action::Import(_)
             | Action::Put(_) => true,

@@ -4,7 +4,7 @@
 //! every position that a reader can get now.
 
 use super::mirror;
-use super::protocol::{Body, Read, Refusal, Row};
+use super::protocol::{Body, FencedSegment, Read, Refusal, Row};
 use crate::answer::{Failure, failed};
 use crate::encoding::Slice;
 use crate::keyspace::history::{IndexEntry, event, history_row, scan_index};
@@ -44,6 +44,7 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, bounds
             history_bytes,
         }
         .until(span.end),
+        (Read::Fences(_), _) => Body::Fences(fenced_segments(&spans, span)).until(span.end),
         (_, Some((_, fence))) => refused(Refusal::Fenced(fence.restore.clone())),
         _ if !spans.covers(span, |segment| !segment.feeds.is_empty()) => refused(Refusal::NoFeed),
         (Read::Position(_), _) => Body::Changes {
@@ -61,6 +62,20 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, bounds
             changes(state, &counters, &spans, &within.collect::<Vec<_>>())
         }
     }
+}
+
+/// Returns the parts of the fenced segments that lie within `span`.
+fn fenced_segments<'a>(spans: &'a Spans, span: Span<'_>) -> Vec<FencedSegment<'a>> {
+    let parts = spans.segments.iter().filter_map(|segment| {
+        let fence = segment.fence.as_ref()?;
+        Some(FencedSegment {
+            span: segment.span.as_span().overlap(span)?.into(),
+            restore: &fence.restore,
+            state: fence.state,
+            purpose: Slice(&fence.purpose),
+        })
+    });
+    parts.collect()
 }
 
 /// Returns the name of the restore for each fenced segment that has a key in `span`, in key order.
@@ -84,7 +99,7 @@ pub fn can_be_merged<S: State + ?Sized>(state: &S) -> bool {
 /// Returns all keys that `read` names, or `None` if it is invalid.
 fn extent(read: &Read) -> Option<Span<'_>> {
     let span = match read {
-        Read::Describe(span) | Read::Position(span) | Read::List(span) => span.as_span(),
+        Read::Describe(span) | Read::Position(span) | Read::List(span) | Read::Fences(span) => span.as_span(),
         Read::Rows(_) => return None,
         Read::Changes(after) => {
             let follows =

@@ -1,7 +1,7 @@
 //! Tests of feeds and fences on ranges in memory, which split and merge as real ones do.
 
 use super::inheritance::{self, INCOMING, moved_rows};
-use super::protocol::{Action, Body, Effect, Piece, Read, Refusal, Reply, Row, Write};
+use super::protocol::{Action, Body, Effect, FencedSegment, Piece, Read, Refusal, Reply, Row, Write};
 use super::{Feed, FenceState, KeySpan};
 use crate::clock_repair::{Repair, Repairs};
 use crate::limits::{FEEDS_MAX, FLUSH_KEYS_MAX, HISTORY_STEP_ROWS, PURGE_KEYS_MAX};
@@ -696,6 +696,40 @@ fn a_load_replaces_keys_in_steps_and_its_progress_survives_splits_and_merges() {
     assert_eq!(
         (range.query(&Query::Count), range.rows_of_feeds()),
         (Answer::Integer(2), 0)
+    );
+}
+
+#[test]
+fn each_fenced_segment_keeps_its_purpose_through_loads_splits_and_merges() {
+    let mut range = Range::default();
+    range.write(span("a", "b"), fence("one", true)).unwrap();
+    // Without a purpose, the row ends with the four empty counters of the history, as it does in 0.1.3.
+    assert!(range.rows[super::SPANS].ends_with(b"one\0\0\0\0\0"));
+    let with_purpose = Action::FenceFor {
+        restore: "one",
+        version_min: 0,
+        may_have_keys: true,
+        purpose: Slice(b"why"),
+    };
+    range.write(span("a", "z"), with_purpose).unwrap();
+    range.write(span("b", "d"), load("one", &["c"])).unwrap();
+    let right = range.split("k");
+    range.absorb(right);
+    let answer = range.read(&Read::Fences(span("", "x")));
+    let expected = [
+        (span("a", "b"), FenceState::Raised, ""),
+        (span("b", "d"), FenceState::Loaded, "why"),
+        (span("d", "x"), FenceState::Raised, "why"),
+    ];
+    let expected = expected.map(|(span, state, purpose)| FencedSegment {
+        span,
+        restore: "one",
+        state,
+        purpose: Slice(purpose.as_bytes()),
+    });
+    assert_eq!(
+        Reply::decode(&answer).unwrap().body,
+        Body::Fences(expected.into())
     );
 }
 

@@ -42,16 +42,25 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let outcome = match write.action {
             Action::AddFeed(feed) => add_feed(&mut spans, span, &feed, self.counters.version),
             Action::RemoveFeed(name) => remove_feed(&mut spans, span, name),
-            Action::Fence { .. } if locks.blocks(Keys::Within(span)) => return Err(Failure::Locked),
+            Action::Fence { .. } | Action::FenceFor { .. } if locks.blocks(Keys::Within(span)) => {
+                return Err(Failure::Locked);
+            }
             Action::Fence {
                 restore,
                 version_min,
                 may_have_keys,
             } => {
                 version = version_min;
-                fence(&mut spans, span, restore, |part| {
-                    may_have_keys || self.has_no_keys(part)
-                })
+                self.raise_fence(&mut spans, span, restore, &[], may_have_keys)
+            }
+            Action::FenceFor {
+                restore,
+                version_min,
+                may_have_keys,
+                purpose,
+            } => {
+                version = version_min;
+                self.raise_fence(&mut spans, span, restore, purpose.0, may_have_keys)
             }
             Action::Load { restore, rows } => self
                 .load(&mut spans, span, restore, &rows, &[])
@@ -86,6 +95,34 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 Body::Done
             });
         Ok(body.until(end.as_deref()))
+    }
+
+    /// Fences the keys of `span` that `restore` has not fenced yet.
+    fn raise_fence(
+        &self,
+        spans: &mut Spans,
+        span: Span<'_>,
+        restore: &str,
+        purpose: &[u8],
+        may_have_keys: bool,
+    ) -> Result<(), Refusal> {
+        let mut outcome = Ok(());
+        spans.change(span, |segment| match &segment.fence {
+            _ if outcome.is_err() => {}
+            Some(fence) if fence.restore == restore => {}
+            Some(fence) => outcome = Err(Refusal::Fenced(fence.restore.clone())),
+            None if !may_have_keys && !self.has_no_keys(segment.span.as_span()) => {
+                outcome = Err(Refusal::NotEmpty)
+            }
+            None => {
+                segment.fence = Some(Fence {
+                    restore: restore.to_owned(),
+                    state: FenceState::Raised,
+                    purpose: purpose.to_vec(),
+                });
+            }
+        });
+        outcome
     }
 
     /// Refuses new settings that are too large. A merge can exceed the limit, so they may always shrink.
@@ -255,7 +292,9 @@ fn is_valid(write: &Write<'_>) -> bool {
     };
     !span.is_empty()
         && match &write.action {
-            Action::Fence { version_min, .. } => *version_min <= VERSION_MIN_MAX,
+            Action::Fence { version_min, .. } | Action::FenceFor { version_min, .. } => {
+                *version_min <= VERSION_MIN_MAX
+            }
             Action::Load { rows, .. } => are_valid(rows),
             Action::LoadCollections { rows, pieces, .. } => {
                 let is_string =
@@ -305,29 +344,6 @@ fn remove_feed(spans: &mut Spans, span: Span<'_>, name: &str) -> Result<(), Refu
     });
     spans.oldest_ms = 0;
     Ok(())
-}
-
-/// Fences the keys of `span` that `restore` has not fenced yet, if `accept` returns `true` for all of them.
-fn fence(
-    spans: &mut Spans,
-    span: Span<'_>,
-    restore: &str,
-    accept: impl Fn(Span<'_>) -> bool,
-) -> Result<(), Refusal> {
-    let mut outcome = Ok(());
-    spans.change(span, |segment| match &segment.fence {
-        _ if outcome.is_err() => {}
-        Some(fence) if fence.restore == restore => {}
-        Some(fence) => outcome = Err(Refusal::Fenced(fence.restore.clone())),
-        None if !accept(segment.span.as_span()) => outcome = Err(Refusal::NotEmpty),
-        None => {
-            segment.fence = Some(Fence {
-                restore: restore.to_owned(),
-                state: FenceState::Raised,
-            })
-        }
-    });
-    outcome
 }
 
 /// Gives the fences of `restore` in `span` this state, or removes them if it is `None`.

@@ -233,5 +233,28 @@ pub fn span_seeds() -> Vec<Vec<u8>> {
             .map(PeerCall::encode)
             .chain(cut_call_seeds(CUT, captured)),
     );
+    seeds.extend(purpose_seeds());
     seeds.into_iter().map(Vec::from).collect()
+}
+
+/// Returns the write, the read and the answer for the purpose of a fence.
+fn purpose_seeds() -> [Bytes; 3] {
+    let span = || between("t", "u");
+    let action = Action::FenceFor {
+        restore: "other",
+        version_min: 7,
+        may_have_keys: true,
+        purpose: KEY,
+    };
+    let body = Body::Fences(vec![spans::protocol::FencedSegment {
+        span: span(),
+        restore: "other",
+        state: spans::FenceState::Raised,
+        purpose: KEY,
+    }]);
+    [
+        Write { span: span(), action }.encode(),
+        Read::Fences(KeySpan::default()).encode(),
+        Reply { end: None, body }.encode(),
+    ]
 }

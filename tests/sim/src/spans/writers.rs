@@ -80,9 +80,10 @@ async fn restore(port: &mut Port, spans: &[KeySpan], number: u64) {
         deadline: None,
     };
     for span in spans {
-        let fence = |span| SpanRequest::Fence {
+        let fence = |span| SpanRequest::FenceFor {
             span,
-            restore: name.clone(),
+            name: name.clone(),
+            purpose: number.to_string().into(),
             version_min: number * VERSION_STEP,
             may_have_keys: true,
         };

@@ -196,6 +196,8 @@ impl Session {
                 version_min: 0,
                 may_have_keys: true,
             },
+            ("FenceFor", []) => fence_for(span),
+            ("ListFences", []) => SpanRequest::ListFences(span),
             ("Load", pairs) => SpanRequest::Load {
                 span,
                 restore,
@@ -231,6 +233,17 @@ impl Session {
             }
             _ => rows_request(name, &span, arguments)?,
         })
+    }
+}
+
+/// Returns a request for a fence with the longest purpose.
+fn fence_for(span: KeySpan) -> SpanRequest {
+    SpanRequest::FenceFor {
+        span,
+        name: RESTORE.to_owned(),
+        version_min: 0,
+        may_have_keys: true,
+        purpose: vec![0_u8; 1024].into(),
     }
 }
 

@@ -156,12 +156,14 @@ fn span_requests() -> Vec<(Callers, SpanRequest)> {
     let cut = CutId { node: 1, incarnation: 1, number: 1 };
     vec![
         ("kvoba", SpanRequest::Describe(span())),
+        ("kvoba", SpanRequest::ListFences(span())),
         ("oba", SpanRequest::AddFeed(span(), feed)),
         ("oba", SpanRequest::RemoveFeed(span(), name())),
         ("kba", SpanRequest::Position(span())),
         ("kba", SpanRequest::List(span())),
         ("kba", SpanRequest::Changes { after: vec![Position { span: span(), version: 1 }], wait_ms: 0 }),
         ("a", SpanRequest::Fence { span: span(), restore: name(), version_min: 1, may_have_keys: true }),
+        ("a", SpanRequest::FenceFor { span: span(), name: name(), version_min: 1, may_have_keys: true, purpose: Bytes::new() }),
         ("a", SpanRequest::Load { span: span(), restore: name(), records: Vec::new() }),
         ("a", SpanRequest::Abort(span(), name())),
         ("a", SpanRequest::Unfence(span(), name())),
@@ -413,5 +415,35 @@ fn a_read_is_denied_if_its_user_loses_the_right_while_it_waits() {
             is_refused,
             "{response}"
         );
+    }
+}
+
+#[tokio::test]
+async fn the_purpose_of_a_fence_needs_level_10_and_has_a_limit() {
+    let fence = |bytes: usize| SpanRequest::FenceFor {
+        span: KeySpan::ALL,
+        name: "name".to_owned(),
+        version_min: 0,
+        may_have_keys: true,
+        purpose: vec![0_u8; bytes].into(),
+    };
+    for (level, request, expected) in [
+        (9, fence(1), "does not know this request"),
+        (
+            9,
+            SpanRequest::ListFences(KeySpan::ALL),
+            "does not know this request",
+        ),
+        (10, fence(1024), "Done"),
+        (10, fence(1025), "the limit is 1024"),
+    ] {
+        let gateway = Gateway::over(TwoRanges {
+            level: Some(level),
+            ..TwoRanges::default()
+        });
+        gateway.set_user(Some(Role::Admin), "");
+        let response = gateway.respond(0, Action::Span(request)).await;
+        let text = format!("{:?}", Response::read(&response));
+        assert!(text.contains(expected), "{text}");
     }
 }
