@@ -300,7 +300,8 @@ impl Follower {
             ImportFence::clear_within(&self.options.cluster, &self.options.settings.scope()).await?;
         }
 
-        self.mirror.raise(self.checkpoint.replaces).await?;
+        let spool = self.options.spool.path_in_fence();
+        self.mirror.raise(spool, self.checkpoint.replaces).await?;
         // Even an empty target may have expired keys, which would be visible behind this fence.
         self.mirror.clear(self.checkpoint.step, None).await
     }
@@ -496,7 +497,7 @@ async fn begin(
     spool.save(CHECKPOINT, checkpoint)?;
     if !replaces {
         // A snapshot is costly for the source, so check first that the target will accept it.
-        mirror.raise(false).await?;
+        mirror.raise(spool.path_in_fence(), false).await?;
         mirror.lift().await?;
     }
     let server = server.clone();

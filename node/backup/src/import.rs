@@ -66,7 +66,7 @@ impl Import {
         );
         let mut step = 0;
         ImportFence::clear_within(cluster, &self.settings.scope()).await?;
-        mirror.raise(true).await?;
+        mirror.raise(None, true).await?;
         mirror.clear(step, None).await?;
         let mut windows = Windows::read(self, true);
         while let Some(window) = windows.next().await? {

@@ -121,13 +121,13 @@ impl Job {
 
     async fn check_ranges(&self) -> Result<()> {
         let span = &self.scope.hull();
-        let describe = |client: Client| async move { client.segments(span).await };
-        let segments = self
+        let describe = |client: Client| async move { fences::list(&client, span).await };
+        let parts = self
             .cluster
             .retry(None, describe)
             .await
             .map_err(|error| Error::from(error).context("a range does not respond"))?;
-        let Some(restore) = fences::covering(segments, &self.scope) else {
+        let Some(restore) = fences::covering(parts, &self.scope) else {
             return Ok(());
         };
         let message = format!("a restore has fenced some of the keys ({restore})");

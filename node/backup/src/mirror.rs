@@ -4,6 +4,7 @@
 //! and begins one only when the previous one has succeeded.
 
 use crate::cut::{Cluster, Scope};
+use crate::format::Purpose;
 use crate::rows::{self, RowClient, member_bytes};
 use crate::{Error, ErrorKind, Result, pieces};
 use bytes::Bytes;
@@ -39,18 +40,16 @@ impl Mirror {
         }
     }
 
-    /// Raises the fence. If a range refuses that, no part of the fence stays.
-    pub(crate) async fn raise(&self, may_have_keys: bool) -> Result<()> {
+    /// Raises the fence, which records the path of a follower's `spool`. If a range refuses that, no part of the
+    /// fence stays.
+    pub(crate) async fn raise(&self, spool: Option<String>, may_have_keys: bool) -> Result<()> {
         rows::check_support(&self.rows.cluster).await.map_err(|error| {
             Error::from(error).context("cannot import behind a fence, so nothing was changed")
         })?;
-        let fence = |span| SpanRequest::Fence {
-            span,
-            restore: self.name.clone(),
-            version_min: 0,
-            may_have_keys,
-        };
-        let refusal = match self.rows.cluster.send_to_all(&self.spans, fence).await {
+        let purpose = Purpose::Import { spool };
+        let cluster = &self.rows.cluster;
+        let raised = cluster.raise_fence(&self.spans, &self.name, &purpose, 0, may_have_keys);
+        let refusal = match raised.await {
             Err(SpanError::Refused(refusal)) => refusal,
             outcome => return Ok(outcome?),
         };

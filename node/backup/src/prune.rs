@@ -6,15 +6,17 @@
 
 mod retention;
 
+use crate::cut::fences;
 use crate::error::{Error, ErrorKind, Result};
 use crate::findings::{Findings, marked_fault};
 use crate::folder::Folder;
-use crate::format::{BackupId, LeftOut, Manifest};
+use crate::format::{BackupId, Manifest};
 use crate::job::Kind;
 use crate::lock;
 use crate::progress::Progress;
 use crate::repository::{Object, Repository, is_temporary};
-use flotilla_client::protocol::spans::Segment;
+use flotilla_client::protocol::spans::KeySpan;
+use flotilla_client::{Client, SpanError};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use retention::Manifests;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,18 +109,19 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Returns the oldest backup to delete that a fence among `segments` names. Its restore has not finished,
+    /// Returns the oldest backup to delete that a fence in the cluster names. Its restore has not finished,
     /// and cannot be resumed without it.
-    pub fn oldest_being_restored(&self, segments: Vec<Segment>) -> Option<BackupId> {
-        let restored = |Segment { span, fence, .. }| {
-            LeftOut {
-                span,
-                fence: fence?.0,
-            }
-            .restored_backup()
-        };
+    ///
+    /// # Errors
+    ///
+    /// Fails if a range does not respond.
+    pub async fn oldest_being_restored(&self, client: &Client) -> Result<Option<BackupId>, SpanError> {
+        let parts = fences::list(client, &KeySpan::ALL).await?;
+        let restored = parts
+            .iter()
+            .filter_map(|part| Some(part.purpose.restore()?.backup.clone()));
         let is_deleted = |id: &BackupId| self.backups.iter().any(|folder| folder.id == *id);
-        segments.into_iter().filter_map(restored).filter(is_deleted).min()
+        Ok(restored.filter(is_deleted).min())
     }
 
     /// Returns the size of all objects to delete, in bytes.

@@ -15,18 +15,18 @@ pub use abort::{Abort, AbortEffect};
 pub use load::Tally;
 
 use crate::cut::Cluster;
-use crate::format::{BackupId, format_time};
-use crate::import::fence::{is_of_import, unfinished_import};
+use crate::cut::fences::FencePart;
+use crate::format::{BackupId, Criterion, Purpose, RestoreIdentity};
+use crate::import::fence::unfinished_import;
 use crate::merge::{Chain, Choice, Mapping, Section, Selection, doubts};
 use crate::share::Share;
 use crate::target::{Limits, Routes, now_ms};
 use crate::{Error, ErrorKind, Progress, RateLimit, Result, pieces};
 use fence::{Fence, Fences, Phase};
 use flotilla_client::SpanError;
-use flotilla_client::protocol::spans::{KeySpan, SpanRefusal, SpanRequest};
+use flotilla_client::protocol::spans::{KeySpan, SpanRefusal};
 use futures_util::future::LocalBoxFuture;
 use load::Deadlines;
-use name::RestoreName;
 use room::Room;
 
 /// The distance between the backup's highest version and the restored versions. It exceeds the number of writes that
@@ -61,7 +61,9 @@ pub struct Restore {
     settings: Settings,
     /// The stored keys of the target.
     spans: Vec<KeySpan>,
-    name: RestoreName,
+    /// The name of the fence.
+    name: String,
+    identity: RestoreIdentity,
     /// The phase in which the restore is resumed, or `None` if it is new.
     phase: Option<Phase>,
     /// Whether the restore is new, and its target has no keys.
@@ -89,14 +91,16 @@ impl Restore {
     /// one, unless the backup was chosen by its ID. Fails if a range does not respond.
     pub async fn inspect(cluster: &Cluster, selection: Selection, settings: Settings) -> Result<Restore> {
         let mapping = &selection.mapping;
-        let name = RestoreName {
+        let identity = RestoreIdentity {
             backup: selection.backup.clone(),
             target: name::target_of(mapping),
-            options: name::options_of(mapping, settings.replaces, settings.shifts_deadlines),
-            at: match settings.choice {
-                Choice::At(time_ms) => Some(format_time(time_ms)),
-                Choice::Id(_) => Some("its ID".to_owned()),
-                Choice::Newest => None,
+            source_prefix: name::source_prefix_of(mapping),
+            replaces: settings.replaces,
+            shifts_deadlines: settings.shifts_deadlines,
+            chosen_by: match settings.choice {
+                Choice::At(time_ms) => Criterion::Time(time_ms),
+                Choice::Id(_) => Criterion::Id,
+                Choice::Newest => Criterion::Newest,
             },
         };
         let mut restore = Restore {
@@ -106,14 +110,15 @@ impl Restore {
             warnings: Vec::new(),
             selection,
             settings,
-            name,
+            name: identity.to_string(),
+            identity,
             phase: None,
             is_target_empty: false,
         };
         let fences = restore.fences().await?;
         match (fences.own, fences.foreign) {
             (Some(fence), _) => restore.adopt(fence)?,
-            (None, Some(other)) => return Err(other_restore(&other)),
+            (None, Some(other)) => return Err(other_fence(&other)),
             (None, None) => restore.check_keys().await?,
         }
         restore.check_backup().await?;
@@ -122,7 +127,7 @@ impl Restore {
 
     /// Collects the warnings about the chosen backup, and fails if one of them forbids deleting keys.
     async fn check_backup(&mut self) -> Result<()> {
-        let backup = &self.name.backup;
+        let backup = &self.identity.backup;
         let choice = &self.settings.choice;
         let found = if self.is_resumed() {
             Vec::from_iter(doubts::of_time(backup, choice, now_ms()))
@@ -168,15 +173,19 @@ impl Restore {
 
     /// Continues the restore that has raised `fence`, if it is the one that was asked for.
     fn adopt(&mut self, fence: Fence) -> Result<()> {
-        let is_same_backup = match self.settings.choice {
-            _ if fence.name.backup == self.name.backup => true,
-            Choice::Newest | Choice::At(_) => fence.name.at == self.name.at,
-            Choice::Id(_) => false,
-        };
-        if !is_same_backup || fence.name.options != self.name.options {
-            return Err(other_restore(&fence.name.to_string()));
+        let begun = &fence.identity;
+        let asked = &self.identity;
+        // A newer backup may fit the same criterion by now.
+        let is_same_backup = begun.backup == asked.backup
+            || (begun.chosen_by == asked.chosen_by && asked.chosen_by != Criterion::Id);
+        let has_same_options = begun.source_prefix == asked.source_prefix
+            && begun.replaces == asked.replaces
+            && begun.shifts_deadlines == asked.shifts_deadlines;
+        if !is_same_backup || !has_same_options {
+            return Err(other_restore(&fence.name));
         }
-        self.selection.backup = fence.name.backup.clone();
+        self.selection.backup = begun.backup.clone();
+        self.identity = fence.identity;
         self.name = fence.name;
         self.phase = Some(fence.phase);
         self.check_phase(fence.phase)
@@ -212,17 +221,17 @@ impl Restore {
     }
 
     async fn fences(&self) -> Result<Fences> {
-        Ok(Fences::read(&self.cluster, &self.spans, &self.name.target).await?)
+        Ok(Fences::read(&self.cluster, &self.spans, &self.identity.target).await?)
     }
 
     /// Returns the ID of the backup that is restored.
     pub fn backup(&self) -> &BackupId {
-        &self.name.backup
+        &self.identity.backup
     }
 
     /// Returns the name of the restore's fence.
     pub fn name(&self) -> String {
-        self.name.to_string()
+        self.name.clone()
     }
 
     /// Returns `true` if another process has begun the restore.
@@ -314,7 +323,11 @@ impl Restore {
     }
 
     fn deadlines(&self) -> Deadlines {
-        Deadlines::new(self.settings.shifts_deadlines.then(|| self.name.backup.time_ms()))
+        Deadlines::new(
+            self.settings
+                .shifts_deadlines
+                .then(|| self.identity.backup.time_ms()),
+        )
     }
 
     /// Fences the target, loads this process's share, and removes the fence if all shares are loaded.
@@ -369,25 +382,25 @@ impl Restore {
     }
 
     async fn raise_fence(&self, version_min: u64) -> Result<()> {
-        let request = |span| SpanRequest::Fence {
-            span,
-            restore: self.name(),
-            version_min,
-            may_have_keys: self.settings.replaces,
-        };
-        let Err(failure) = self.cluster.send_to_all(&self.spans, request).await else {
+        let purpose = Purpose::Restore(self.identity.clone());
+        let replaces = self.settings.replaces;
+        let raised = self
+            .cluster
+            .raise_fence(&self.spans, &self.name, &purpose, version_min, replaces);
+        let Err(failure) = raised.await else {
             return Ok(());
         };
         // Only a refusal also stops the other shares. After any other error, they may be about to load.
         let may_undo = self.settings.share == Share::WHOLE || matches!(failure, SpanError::Refused(_));
-        let is_unsupported = matches!(&failure, SpanError::Request(error) if error.is_unsupported());
-        let is_undone =
-            is_unsupported || may_undo && self.undo_fence().await.is_ok_and(|is_undone| is_undone);
+        let is_undone = may_undo && self.undo_fence().await.is_ok_and(|is_undone| is_undone);
         let error = match failure {
             SpanError::Refused(SpanRefusal::NotEmpty) => {
                 not_empty("which are new, have just expired, or are in a database beyond resp.databases")
             }
-            SpanError::Refused(SpanRefusal::Fenced(other)) => other_restore(&other),
+            SpanError::Refused(SpanRefusal::Fenced(name)) => {
+                let other = self.fences().await.ok().and_then(|fences| fences.foreign);
+                other.map_or_else(|| other_restore(&name), |other| other_fence(&other))
+            }
             other => Error::from(other).context("cannot fence the keys"),
         };
         if is_undone {
@@ -479,10 +492,16 @@ impl Restore {
     }
 }
 
-fn other_restore(name: &str) -> Error {
-    if is_of_import(name) {
-        return unfinished_import(name);
+/// Returns the error for a restore that finds `other` in its target.
+fn other_fence(other: &FencePart) -> Error {
+    if other.purpose.is_import() {
+        unfinished_import(&other.name)
+    } else {
+        other_restore(&other.name)
     }
+}
+
+fn other_restore(name: &str) -> Error {
     Error::new(ErrorKind::Conflict, format!("the keys are fenced by another restore: {name}")).with_hint(
         "nothing was changed; repeat the command of that restore to resume it, or add --abort to that command",
     )

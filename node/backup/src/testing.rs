@@ -108,6 +108,7 @@ impl Fixture {
         manifest.contents.left_out.push(crate::format::LeftOut {
             span: flotilla_client::protocol::spans::KeySpan::of_prefix(0, b"cart:").remove(0),
             fence: fence.to_owned(),
+            purpose: None,
         });
         self.repository.commit(&manifest).await.unwrap();
         manifest

@@ -7,7 +7,7 @@ mod surprises;
 pub(crate) mod tools;
 
 use flotilla_backup::format::{Record, format_time};
-use flotilla_client::protocol::spans::{FenceState, SpanRequest};
+use flotilla_client::protocol::spans::{FenceState, KeySpan, SpanRequest};
 use flotilla_tests::cluster::wait_until;
 use redis::Commands;
 use serde_json::json;
@@ -239,6 +239,38 @@ fn assert_is_loading(site: &Site) {
             .expect_err("the fence rejects it")
             .is_loading()
     );
+}
+
+#[test]
+fn a_restore_resumes_by_the_purpose_of_its_fence_or_else_by_the_name() {
+    let site = Site::start(1, &[]);
+    site.write_backup("r", &Backup::full(1, carts("first")), 1000);
+    wait_until("the cluster has feature level 10", || {
+        let call = site.client.span_call(SpanRequest::ListFences(KeySpan::ALL));
+        site.runtime.block_on(call).is_ok()
+    });
+    let restore = "restore r --prefix cart: --replace --yes";
+    drop(start_slowly(&site, restore, FenceState::Raised));
+    let fences = site.runtime.block_on(site.client.fences(&KeySpan::ALL));
+    let fence = fences.unwrap().remove(0);
+    site.send("cart:", |span| SpanRequest::Unfence(span, fence.name.clone()));
+
+    site.send("cart:", |span| SpanRequest::FenceFor {
+        span,
+        name: "any words".to_owned(),
+        version_min: 0,
+        may_have_keys: true,
+        purpose: fence.purpose.clone(),
+    });
+    site.fails(restore, 0, "resuming");
+    site.send("cart:", |span| SpanRequest::Fence {
+        span,
+        restore: fence.name.clone(),
+        version_min: 0,
+        may_have_keys: true,
+    });
+    site.fails(restore, 0, "resuming");
+    assert_eq!(site.ok("export"), site.ok("export --from r"));
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The connections to the nodes of a cluster, and the retries of requests across them.
 
+use super::fences::FencePart;
 use super::{Scope, fences};
-use crate::format::LeftOut;
+use crate::format::{LeftOut, Purpose};
 use flotilla_client::protocol::spans::{Cut, KeySpan, SpanRequest, SpanResponse};
 use flotilla_client::{Client, ClientOptions, Error, NodeRow, SpanError, Witness};
 use futures_util::{StreamExt, stream};
@@ -205,6 +206,43 @@ impl Cluster {
             .for_each_concurrent(RANGES_AT_ONCE, serve)
             .await;
         failure.into_inner().map_or(Ok(()), Err)
+    }
+
+    /// Fences `spans`, with retries. Below feature level 10, the ranges store only the name.
+    pub(crate) async fn raise_fence(
+        &self,
+        spans: &[KeySpan],
+        name: &str,
+        purpose: &Purpose,
+        version_min: u64,
+        may_have_keys: bool,
+    ) -> Result<(), SpanError> {
+        let purpose = purpose.encode();
+        let with_purpose = |span| SpanRequest::FenceFor {
+            span,
+            name: name.to_owned(),
+            version_min,
+            may_have_keys,
+            purpose: purpose.clone(),
+        };
+        let without_purpose = |span| SpanRequest::Fence {
+            span,
+            restore: name.to_owned(),
+            version_min,
+            may_have_keys,
+        };
+        match self.send_to_all(spans, with_purpose).await {
+            Err(SpanError::Request(error)) if error.is_unsupported() => {
+                self.send_to_all(spans, without_purpose).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Returns the parts of the fences within `span` in key order, with retries.
+    pub(crate) async fn fences(&self, span: &KeySpan) -> Result<Vec<FencePart>, SpanError> {
+        let attempt = |client: Client| async move { fences::list(&client, span).await };
+        self.retry(None, attempt).await
     }
 
     /// Takes a cut of `scope`, with retries on other coordinators. Fails with `Fenced` if one of its keys is fenced.

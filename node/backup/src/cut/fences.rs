@@ -1,15 +1,41 @@
-//! Takes a cut while a restore or an import has fenced some keys.
+//! Lists the fences of restores and imports, and takes a cut around them.
 //!
 //! Fenced keys may be half loaded, so no cut contains them. A cut of a scope spans all keys from its first to its last,
 //! which for database 0 includes the other databases. Fences outside the scope are therefore always skipped.
 
 use super::Scope;
-use crate::format::LeftOut;
-use flotilla_client::protocol::spans::{Cut, KeySpan, Segment, SpanRefusal, SpanRequest, SpanResponse};
+use crate::format::{LeftOut, Purpose, purpose_in_name};
+use flotilla_client::protocol::spans::{
+    Cut, FenceState, FencedSpan, KeySpan, SpanRefusal, SpanRequest, SpanResponse,
+};
 use flotilla_client::{Client, Error, SpanError};
 
-/// A fenced span with the name of its restore.
-type Fence = (KeySpan, String);
+/// A part of a fence whose keys all have the same state.
+#[derive(Clone, Debug)]
+pub(crate) struct FencePart {
+    pub(crate) span: KeySpan,
+    /// The name that operators see, and by which requests refer to the fence.
+    pub(crate) name: String,
+    pub(crate) state: FenceState,
+    pub(crate) purpose: Purpose,
+}
+
+impl From<FencedSpan> for FencePart {
+    fn from(fenced: FencedSpan) -> FencePart {
+        FencePart {
+            purpose: Purpose::decode(&fenced.purpose).unwrap_or_else(|| purpose_in_name::parse(&fenced.name)),
+            span: fenced.span,
+            name: fenced.name,
+            state: fenced.state,
+        }
+    }
+}
+
+/// Makes one attempt to list the parts of the fences within `span`, in key order.
+pub(crate) async fn list(client: &Client, span: &KeySpan) -> Result<Vec<FencePart>, SpanError> {
+    let fenced = client.fences(span).await?;
+    Ok(fenced.into_iter().map(FencePart::from).collect())
+}
 
 /// Makes one attempt to take a cut of `scope`, and returns it with the keys of the scope that it lacks.
 ///
@@ -25,7 +51,7 @@ pub(crate) async fn attempt(
         Err(SpanError::Refused(SpanRefusal::Fenced(_))) => {}
         outcome => return Ok((outcome?, Vec::new())),
     }
-    let fences = joined(client.segments(&span).await?);
+    let fences = joined(list(client, &span).await?);
     let left_out = within(&fences, scope);
     if let Some(first) = left_out
         .first()
@@ -36,7 +62,10 @@ pub(crate) async fn attempt(
     let request = SpanRequest::CutAround {
         span: span.clone(),
         pin,
-        fences: fences.clone(),
+        fences: fences
+            .iter()
+            .map(|one| (one.span.clone(), one.fence.clone()))
+            .collect(),
     };
     let changed =
         || SpanRefusal::CutFailed("a restore or an import keeps changing its fence".to_owned()).into();
@@ -47,7 +76,7 @@ pub(crate) async fn attempt(
         Err(error) => return Err(error),
     };
     // If a fence has grown, the cut may have half-loaded keys. If it has shrunk, the cut may lack writes of clients.
-    let error = match client.segments(&span).await.map(joined) {
+    let error = match list(client, &span).await.map(joined) {
         Ok(later) if later == fences => return Ok((cut, left_out)),
         later => later.err().unwrap_or_else(changed),
     };
@@ -58,9 +87,9 @@ pub(crate) async fn attempt(
     Err(error)
 }
 
-/// Returns the name of a fence among `segments` if all keys of `scope` are fenced, so that a backup would have none.
-pub(crate) fn covering(segments: Vec<Segment>, scope: &Scope) -> Option<String> {
-    let left_out = within(&joined(segments), scope);
+/// Returns the name of a fence among `parts` if all keys of `scope` are fenced, so that a backup would have none.
+pub(crate) fn covering(parts: Vec<FencePart>, scope: &Scope) -> Option<String> {
+    let left_out = within(&joined(parts), scope);
     Some(
         left_out
             .first()
@@ -70,24 +99,30 @@ pub(crate) fn covering(segments: Vec<Segment>, scope: &Scope) -> Option<String> 
     )
 }
 
-/// Returns the fences of `segments`, each as one span, so that the result does not depend on the progress of a load.
-fn joined(segments: Vec<Segment>) -> Vec<Fence> {
-    let mut fences: Vec<Fence> = Vec::new();
-    for Segment { span, fence, .. } in segments {
-        match (fences.last_mut(), fence) {
-            (Some(last), Some((name, _))) if last.1 == name && last.0.touches(&span) => last.0.end = span.end,
-            (_, fence) => fences.extend(fence.map(|(name, _)| (span, name))),
+/// Returns the fences of `parts`, each as one span, so that the result does not depend on the progress of a load.
+fn joined(parts: Vec<FencePart>) -> Vec<LeftOut> {
+    let mut fences: Vec<LeftOut> = Vec::new();
+    for part in parts {
+        match fences.last_mut() {
+            Some(last) if last.fence == part.name && last.span.touches(&part.span) => {
+                last.span.end = part.span.end
+            }
+            _ => fences.push(LeftOut {
+                span: part.span,
+                fence: part.name,
+                purpose: Some(part.purpose),
+            }),
         }
     }
     fences
 }
 
 /// Returns the parts of `fences` that lie within `scope`, in the order of its spans.
-fn within(fences: &[Fence], scope: &Scope) -> Vec<LeftOut> {
-    let part = |bounds: &KeySpan, (span, name): &Fence| {
+fn within(fences: &[LeftOut], scope: &Scope) -> Vec<LeftOut> {
+    let part = |bounds: &KeySpan, fence: &LeftOut| {
         Some(LeftOut {
-            span: span.overlap(bounds)?,
-            fence: name.clone(),
+            span: fence.span.overlap(bounds)?,
+            ..fence.clone()
         })
     };
     let spans = scope.spans();
@@ -114,26 +149,46 @@ fn covers(left_out: &[LeftOut], scope: &Scope) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flotilla_client::protocol::spans::FenceState;
 
-    fn segment(start: &'static str, end: &'static str, fence: Option<&str>) -> Segment {
+    fn segment(start: &'static str, end: &'static str, name: &str) -> FencePart {
         let start = start.into();
         let end = Some(end.into());
-        Segment {
+        FencePart {
             span: KeySpan { start, end },
-            feeds: Vec::new(),
-            fence: fence.map(|name| (name.to_owned(), FenceState::Raised)),
+            name: name.to_owned(),
+            state: FenceState::Raised,
+            purpose: Purpose::Unknown,
+        }
+    }
+
+    #[test]
+    fn the_name_is_parsed_only_if_the_fence_has_no_purpose() {
+        let import = |spool: &str| Purpose::Import {
+            spool: Some(spool.to_owned()),
+        };
+        for (purpose, expected) in [
+            ("", import("/a, b")),
+            (r#"{"kind":"import","spool":"/c"}"#, import("/c")),
+            (r#"{"kind":"later","field":1}"#, Purpose::Unknown),
+            ("?", Purpose::Unknown),
+        ] {
+            let part = FencePart::from(FencedSpan {
+                span: KeySpan::ALL,
+                name: "import of Redis h:1 with the spool /a, b, run 0000000a".to_owned(),
+                state: FenceState::Raised,
+                purpose: purpose.into(),
+            });
+            assert_eq!(part.purpose, expected);
         }
     }
 
     #[test]
     fn only_a_scope_without_any_open_key_is_covered() {
         let segments = vec![
-            segment("a", "a5", Some("one")),
-            segment("a5", "a7", Some("one")),
-            segment("a7", "b3", Some("two")),
-            segment("b3", "b4", None),
-            segment("b4", "c", Some("two")),
+            segment("a", "a5", "one"),
+            segment("a5", "a7", "one"),
+            segment("a7", "b3", "two"),
+            segment("b4", "c", "two"),
         ];
         let fences = joined(segments.clone());
         let database = 0;

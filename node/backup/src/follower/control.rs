@@ -6,8 +6,9 @@ use super::spool::{
     CHECKPOINT, Checkpoint, FINISH_LOCK, FOLLOWER_LOCK, LINK, LinkReport, Phase, Spool, cannot,
 };
 use crate::cut::Cluster;
+use crate::format::Purpose;
 use crate::import::Input;
-use crate::import::fence::{self, ImportFence};
+use crate::import::fence;
 use crate::{Error, ErrorKind, Progress, Result};
 use flotilla_client::protocol::spans::KeySpan;
 use std::collections::BTreeSet;
@@ -15,9 +16,6 @@ use std::time::Duration;
 
 /// The interval at which one process looks for a change that the other has made in the spool.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
-
-/// The words before the path of the spool in the name of a follower's fence.
-const SPOOL_MARKER: &str = " with the spool ";
 
 /// The length of the longest path that fits into the name of a fence.
 const PATH_BYTES_MAX: usize = 140;
@@ -50,13 +48,16 @@ impl FollowerStatus {
 }
 
 impl Spool {
-    /// Returns a new name for the fence of a follower of `server`, from which [`Self::find`] gets this spool.
+    /// Returns the path that the follower's fence records for [`Self::find`], or `None` if it does not fit.
+    pub(super) fn path_in_fence(&self) -> Option<String> {
+        let path = self.0.canonicalize().ok()?;
+        let path = path.to_str()?;
+        (path.len() <= PATH_BYTES_MAX).then(|| path.to_owned())
+    }
+
+    /// Returns a new name for the fence of a follower of `server`. Release 0.1.3 parses its words.
     pub(super) fn fence_name(&self, server: &Server) -> String {
-        let path = self.0.canonicalize().unwrap_or_default();
-        let path = path
-            .to_str()
-            .filter(|path| path.len() <= PATH_BYTES_MAX)
-            .map(|path| format!("{SPOOL_MARKER}{path}"));
+        let path = self.path_in_fence().map(|path| format!(" with the spool {path}"));
         fence::mirror_name(&format!(
             "Redis {:.64}{}",
             server.to_string(),
@@ -70,13 +71,13 @@ impl Spool {
     ///
     /// Fails if the cluster does not respond, or if it has no such fence or several.
     pub async fn find(cluster: &Cluster) -> Result<Spool> {
-        let fences = ImportFence::find(cluster, &KeySpan::ALL).await?;
-        let names = fences
+        let parts = cluster.fences(&KeySpan::ALL).await?;
+        let paths: BTreeSet<&str> = parts
             .iter()
-            .filter(|fence| !fence.is_of_key())
-            .map(|fence| &fence.name);
-        let paths: BTreeSet<_> = names
-            .filter_map(|name| Some(name.split_once(SPOOL_MARKER)?.1.rsplit_once(',')?.0))
+            .filter_map(|part| match &part.purpose {
+                Purpose::Import { spool } => spool.as_deref(),
+                _ => None,
+            })
             .collect();
         let (kind, message) = match Vec::from_iter(paths)[..] {
             [path] => return Ok(Spool(path.into())),

@@ -5,7 +5,10 @@
 
 use super::block::{BlockDecoder, compress};
 use super::record::{decode_header, encode_header};
-use super::{Contents, Counts, DecodeError, Index, Key, Manifest, Part, Record, Scope, State, StoredFile};
+use super::{
+    Contents, Counts, DecodeError, Index, Key, LeftOut, Manifest, Part, Record, Scope, State, StoredFile,
+    purpose_in_name,
+};
 use bytes::Bytes;
 use flotilla_client::protocol::collections::Member;
 use flotilla_client::protocol::spans::{KeySpan, Position};
@@ -114,7 +117,23 @@ pub fn manifest_seeds() -> Vec<Vec<u8>> {
     let manifest = example_manifest();
     let body = serde_json::to_vec(&super::json::versioned(&manifest, super::FORMAT))
         .expect("all keys of the JSON are strings");
-    vec![manifest.encode().to_vec(), body]
+    vec![manifest.encode().to_vec(), body, body_with_fences()]
+}
+
+/// Returns the JSON of a manifest whose fences reach both decoders of a purpose: that of its name and that of its field.
+fn body_with_fences() -> Vec<u8> {
+    let name =
+        format!(r#"backup {FULL_ID} into prefix "a" of database 1, chosen for 2026-12-26T15:00:00.000Z"#);
+    let mut manifest = example_manifest();
+    for purpose in [None, Some(purpose_in_name::parse(&name))] {
+        manifest.contents.left_out.push(LeftOut {
+            span: KeySpan::ALL,
+            fence: name.clone(),
+            purpose,
+        });
+    }
+    serde_json::to_vec(&super::json::versioned(&manifest, super::FORMAT))
+        .expect("all keys of the JSON are strings")
 }
 
 /// Returns valid inputs for [`index`].

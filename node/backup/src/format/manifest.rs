@@ -1,7 +1,8 @@
 //! The manifest, which describes a backup and makes it complete.
 
 use super::id::BackupId;
-use super::{DecodeError, ENCRYPTED_SUFFIX, FORMAT, FORMAT_LACKING_KEYS, json, sha256};
+use super::purpose::Purpose;
+use super::{DecodeError, ENCRYPTED_SUFFIX, FORMAT, FORMAT_LACKING_KEYS, json, purpose_in_name, sha256};
 use bytes::Bytes;
 use flotilla_client::protocol::spans::{KeySpan, Position};
 use serde::{Deserialize, Serialize};
@@ -70,22 +71,27 @@ pub struct LeftOut {
     pub span: KeySpan,
     /// The name of their fence.
     pub fence: String,
+    /// The purpose of their fence. A manifest of 0.1.3 has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<Purpose>,
 }
 
 impl LeftOut {
-    /// The text that marks the fence of a restore with `--replace`.
-    pub(crate) const REPLACING: &str = ", replacing";
+    fn purpose(&self) -> Purpose {
+        self.purpose
+            .clone()
+            .unwrap_or_else(|| purpose_in_name::parse(&self.fence))
+    }
 
     /// Returns `true` if the fence belongs to a restore that has found its target empty, so that no key is
     /// missing.
     pub(crate) fn began_empty(&self) -> bool {
-        self.fence.starts_with("backup ") && !self.fence.contains(LeftOut::REPLACING)
+        self.purpose().restore().is_some_and(|restore| !restore.replaces)
     }
 
     /// Returns the backup that was being restored, or `None` for the fence of an import.
     pub(crate) fn restored_backup(&self) -> Option<BackupId> {
-        let (id, _) = self.fence.strip_prefix("backup ")?.split_once(' ')?;
-        id.parse().ok()
+        Some(self.purpose().restore()?.backup.clone())
     }
 }
 

@@ -10,11 +10,15 @@ mod id;
 mod index;
 mod json;
 mod manifest;
+mod purpose;
+pub(crate) mod purpose_in_name;
 pub(crate) mod record;
 
 pub use id::{BackupId, CLOCK_TOLERANCE_MS, format_time, is_future};
 pub use index::{Index, Part};
 pub use manifest::{Contents, Counts, LeftOut, Manifest, Scope, StoredFile};
+pub(crate) use purpose::{Criterion, RestoreTarget};
+pub use purpose::{Purpose, RestoreIdentity};
 pub use record::{Key, Record, State};
 
 use crate::error::{Error, ErrorKind};

@@ -85,14 +85,18 @@ fn a_newer_format_is_not_taken_for_damage() {
 #[test]
 fn only_a_manifest_that_lacks_keys_has_format_2() {
     for (fence, format) in [
-        ("backup ID into database 0", 1),
-        ("backup ID into database 0, replacing", 2),
+        ("backup 20261226T140200.000Z-full-5f3a9c01 into database 0", 1),
+        (
+            "backup 20261226T140200.000Z-full-5f3a9c01 into database 0, replacing",
+            2,
+        ),
         ("import of key", 2),
     ] {
         let mut manifest = example_manifest();
         manifest.contents.left_out.push(LeftOut {
             span: flotilla_client::protocol::spans::KeySpan::ALL,
             fence: fence.to_owned(),
+            purpose: None,
         });
         let encoded = manifest.encode();
         let text = String::from_utf8_lossy(&encoded);

@@ -3,15 +3,17 @@
 //! Between two pieces, the key has its full length but only some of its members. The fence keeps clients and backups from
 //! that state. It outlasts a killed import, so `flotilla status` reports the key until an import clears it.
 
+use crate::cut::fences::FencePart;
 use crate::cut::{Cluster, Scope};
+use crate::format::Purpose;
 use crate::{Error, ErrorKind, Result, pieces};
 use flotilla_client::protocol::collections::PieceTotals;
-use flotilla_client::protocol::spans::{FenceState, KeySpan, Record, Segment, SpanRequest, split_stored_key};
+use flotilla_client::protocol::spans::{FenceState, KeySpan, Record, SpanRequest, split_stored_key};
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-/// The start of the name of an import's fence. Later versions must recognize it.
+/// The start of the name of an import's fence. Release 0.1.3 and `format/purpose_in_name.rs` parse it.
 const NAME_START: &str = "import of ";
 
 /// The start of the name of a fence around one key. Other fences cover whole databases (`mirror.rs`).
@@ -55,11 +57,6 @@ impl Fencing {
         self.resumed.set(now + rest);
         rest
     }
-}
-
-/// Returns `true` if `fence` is the name of an import's fence.
-pub(crate) fn is_of_import(fence: &str) -> bool {
-    fence.starts_with(NAME_START)
 }
 
 /// Returns the error for a command that finds the fence of an import in its way.
@@ -128,12 +125,13 @@ pub struct ImportFence {
     pub is_incomplete: bool,
     /// Whether the key had no piece yet.
     is_raised: bool,
+    is_of_key: bool,
 }
 
 impl ImportFence {
     /// Returns `true` if the fence covers one key, and not whole databases.
     pub fn is_of_key(&self) -> bool {
-        self.name.starts_with(KEY_NAME_START)
+        self.is_of_key
     }
 
     /// Returns `true` if the fence covers some keys of `database`.
@@ -172,22 +170,22 @@ impl ImportFence {
     ///
     /// Fails if a range does not respond.
     pub async fn find(cluster: &Cluster, span: &KeySpan) -> Result<Vec<ImportFence>> {
-        let segments = cluster
-            .retry(None, async |client| client.segments(span).await)
-            .await?;
-        let of_import = |Segment { span, fence, .. }| {
-            let (name, state) = fence.filter(|(name, _)| is_of_import(name))?;
-            let is_complete = state == FenceState::Loaded && name.starts_with(KEY_NAME_START);
-            let is_incomplete = state != FenceState::Raised && !is_complete;
-            let is_raised = state == FenceState::Raised && name.starts_with(KEY_NAME_START);
-            Some(ImportFence {
-                span,
-                name,
-                is_incomplete,
-                is_raised,
-            })
+        let parts = cluster.fences(span).await?.into_iter();
+        let of_import = |part: FencePart| {
+            let is_of_key = part.purpose == Purpose::KeyImport;
+            let is_complete = part.state == FenceState::Loaded && is_of_key;
+            ImportFence {
+                span: part.span,
+                name: part.name,
+                is_incomplete: part.state != FenceState::Raised && !is_complete,
+                is_raised: part.state == FenceState::Raised && is_of_key,
+                is_of_key,
+            }
         };
-        Ok(segments.into_iter().filter_map(of_import).collect())
+        Ok(parts
+            .filter(|part| part.purpose.is_import())
+            .map(of_import)
+            .collect())
     }
 
     /// Deletes the key if it is incomplete, and removes the fence. It can be repeated after an interruption.
@@ -225,6 +223,7 @@ impl ImportFence {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::purpose_in_name;
     use flotilla_client::protocol::spans::stored_key;
 
     #[test]
@@ -252,6 +251,11 @@ mod tests {
             r#"import of key "a\n" of database 3, run 0000000a"#
         );
         let longest = name(&stored_key(u16::MAX, &[0xff; 5000]), u32::MAX);
-        assert!(longest.len() <= 256 && is_of_import(&longest));
+        assert!(longest.len() <= 256);
+        assert_eq!(purpose_in_name::parse(&longest), Purpose::KeyImport);
+        assert_eq!(
+            purpose_in_name::parse(&mirror_name("files")),
+            Purpose::Import { spool: None }
+        );
     }
 }

@@ -123,9 +123,19 @@ async fn the_backups_of_another_cluster_do_not_count() {
 async fn a_backup_that_lacks_fenced_keys_does_not_count_as_the_last_one() {
     let fixture = Fixture::new();
     let mut inspector = Inspector::default();
-    fixture.add_fenced(1, None, "backup ID into database 0").await;
+    fixture
+        .add_fenced(
+            1,
+            None,
+            "backup 20261226T140200.000Z-full-5f3a9c01 into database 0",
+        )
+        .await;
     let lacking = fixture
-        .add_fenced(2, None, "backup ID into database 0, replacing")
+        .add_fenced(
+            2,
+            None,
+            "backup 20261226T140200.000Z-full-5f3a9c01 into database 0, replacing",
+        )
         .await;
     assert_eq!(condition(&mut inspector, &fixture).await.restorable_ms, Some(1));
     fixture.add(3, Some(&lacking)).await;

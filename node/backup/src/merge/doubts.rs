@@ -117,16 +117,20 @@ mod tests {
     #[test]
     fn only_selected_keys_that_may_have_existed_are_a_grave_doubt() {
         let left_out = [
-            ("a", r#"backup ID into prefix "a" of database 0"#),
+            (
+                "a",
+                r#"backup 20261226T140200.000Z-full-5f3a9c01 into prefix "a" of database 0"#,
+            ),
             (
                 "b",
-                r#"backup ID into prefix "b" of database 0, replacing, shifting deadlines"#,
+                r#"backup 20261226T140200.000Z-full-5f3a9c01 into prefix "b" of database 0, replacing, shifting deadlines"#,
             ),
             ("c", r#"import of key "c" of database 0"#),
         ];
         let left_out = left_out.map(|(prefix, fence)| LeftOut {
             span: KeySpan::of_prefix(0, prefix.as_bytes()).remove(0),
             fence: fence.to_owned(),
+            purpose: None,
         });
         for (from, expected) in [("", &[false, true, true][..]), ("b1", &[true]), ("d", &[])] {
             let mapping = Mapping::Prefix {

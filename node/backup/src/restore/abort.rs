@@ -3,7 +3,7 @@
 use super::fence::{self, Fence, Fences, Phase};
 use super::name;
 use crate::cut::Cluster;
-use crate::import::fence::{is_of_import, unfinished_import};
+use crate::import::fence::unfinished_import;
 use crate::merge::Mapping;
 use crate::{Error, ErrorKind};
 use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
@@ -40,10 +40,10 @@ impl Abort {
         match (fences.own, fences.foreign) {
             (Some(fence), _) => Ok(Abort { fence }),
             (None, None) => Err(Error::new(ErrorKind::NotFound, missing)),
-            (None, Some(other)) if is_of_import(&other) => Err(unfinished_import(&other)),
+            (None, Some(other)) if other.purpose.is_import() => Err(unfinished_import(&other.name)),
             (None, Some(other)) => Err(Error::new(
                 ErrorKind::Conflict,
-                format!("{missing}, but one of {other}"),
+                format!("{missing}, but one of {}", other.name),
             )
             .with_hint(
                 "nothing was changed; to abort that restore, name its target with --prefix and --database",
@@ -53,14 +53,14 @@ impl Abort {
 
     /// Returns the name of the restore.
     pub fn name(&self) -> String {
-        self.fence.name.to_string()
+        self.fence.name.clone()
     }
 
     /// Returns the effect that [`Abort::run`] has.
     pub fn effect(&self) -> AbortEffect {
         match self.fence.phase {
             Phase::Unfencing => AbortEffect::Completes,
-            _ if !self.fence.name.replaces() => AbortEffect::DeletesLoadedKeys,
+            _ if !self.fence.identity.replaces => AbortEffect::DeletesLoadedKeys,
             Phase::Fencing => AbortEffect::KeepsOldKeys,
             _ => AbortEffect::DeletesAllKeys,
         }

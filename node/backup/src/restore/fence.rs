@@ -4,8 +4,9 @@
 //! steps never overlap: nothing is loaded before all keys are fenced, and nothing is unfenced before all keys are
 //! loaded. So a gap in the fence is still to be fenced if no span is loaded, and was already opened otherwise.
 
-use super::name::RestoreName;
 use crate::cut::Cluster;
+use crate::cut::fences::FencePart;
+use crate::format::{RestoreIdentity, RestoreTarget};
 use flotilla_client::SpanError;
 use flotilla_client::protocol::spans::{FenceState, KeySpan, SpanRequest};
 
@@ -26,13 +27,11 @@ pub(super) enum Phase {
     Broken,
 }
 
-/// A span with the name and the state of its fence.
-type FencedSpan = (KeySpan, String, FenceState);
-
 /// The fence of one restore, as the cluster has reported it.
 #[derive(Debug)]
 pub(super) struct Fence {
-    pub(super) name: RestoreName,
+    pub(super) name: String,
+    pub(super) identity: RestoreIdentity,
     pub(super) phase: Phase,
     /// The fenced spans in key order.
     parts: Vec<(KeySpan, FenceState)>,
@@ -42,8 +41,8 @@ pub(super) struct Fence {
 pub(super) struct Fences {
     /// The fence of a restore into exactly this target.
     pub(super) own: Option<Fence>,
-    /// The name of some other fence.
-    pub(super) foreign: Option<String>,
+    /// A part of some other fence.
+    pub(super) foreign: Option<FencePart>,
 }
 
 impl Fences {
@@ -51,7 +50,7 @@ impl Fences {
     pub(super) async fn read(
         cluster: &Cluster,
         spans: &[KeySpan],
-        target: &str,
+        target: &RestoreTarget,
     ) -> Result<Fences, SpanError> {
         let fences = Fences::of(describe(cluster, spans).await?, spans, target);
         // The ranges are not read at one instant. Another process of the same restore may have fenced a gap after it
@@ -64,23 +63,23 @@ impl Fences {
         }
     }
 
-    fn of(mut fenced: Vec<FencedSpan>, spans: &[KeySpan], target: &str) -> Fences {
-        fenced.sort_by(|(one, ..), (other, ..)| one.start.cmp(&other.start));
-        let name = fenced
-            .iter()
-            .find_map(|(_, name, _)| RestoreName::parse(name, target));
-        let text = name.as_ref().map(RestoreName::to_string);
-        let (own, foreign): (Vec<_>, Vec<_>) = fenced
-            .into_iter()
-            .partition(|(_, name, _)| Some(name) == text.as_ref());
-        let parts: Vec<_> = own.into_iter().map(|(span, _, state)| (span, state)).collect();
+    fn of(mut fenced: Vec<FencePart>, spans: &[KeySpan], target: &RestoreTarget) -> Fences {
+        fenced.sort_by(|one, other| one.span.start.cmp(&other.span.start));
+        let restore = fenced.iter().find_map(|part| {
+            let identity = part.purpose.restore()?;
+            (identity.target == *target).then(|| (part.name.clone(), identity.clone()))
+        });
+        let is_own = |part: &FencePart| restore.as_ref().is_some_and(|(name, _)| *name == part.name);
+        let (own, foreign): (Vec<_>, Vec<_>) = fenced.into_iter().partition(is_own);
+        let parts: Vec<_> = own.into_iter().map(|part| (part.span, part.state)).collect();
         Fences {
-            own: name.map(|name| Fence {
+            own: restore.map(|(name, identity)| Fence {
                 name,
+                identity,
                 phase: phase_of(&parts, spans),
                 parts,
             }),
-            foreign: foreign.into_iter().next().map(|(_, name, _)| name),
+            foreign: foreign.into_iter().next(),
         }
     }
 }
@@ -150,31 +149,25 @@ fn joined(parts: &[(KeySpan, FenceState)]) -> Vec<KeySpan> {
     spans
 }
 
-async fn describe(cluster: &Cluster, spans: &[KeySpan]) -> Result<Vec<FencedSpan>, SpanError> {
+async fn describe(cluster: &Cluster, spans: &[KeySpan]) -> Result<Vec<FencePart>, SpanError> {
     let mut fenced = Vec::new();
     for span in spans {
-        let segments = cluster.retry(None, async |client| client.segments(span).await);
-        for segment in segments.await? {
-            fenced.extend(segment.fence.map(|(name, state)| (segment.span, name, state)));
-        }
+        fenced.extend(cluster.fences(span).await?);
     }
     Ok(fenced)
 }
 
 /// Removes the fence with this name from `spans`.
-pub(super) async fn remove(
-    cluster: &Cluster,
-    spans: &[KeySpan],
-    name: &RestoreName,
-) -> Result<(), SpanError> {
+pub(super) async fn remove(cluster: &Cluster, spans: &[KeySpan], name: &str) -> Result<(), SpanError> {
     cluster
-        .send_to_all(spans, |span| SpanRequest::Unfence(span, name.to_string()))
+        .send_to_all(spans, |span| SpanRequest::Unfence(span, name.to_owned()))
         .await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::purpose_in_name;
 
     fn span(start: usize, end: usize) -> KeySpan {
         KeySpan {
@@ -188,19 +181,25 @@ mod tests {
     fn fences(states: &str) -> Fences {
         let fenced = states.char_indices().rev().filter_map(|(at, state)| {
             let (target, state) = match state {
-                'r' => ("T", FenceState::Raised),
-                'l' => ("T", FenceState::Loaded),
-                'a' => ("T", FenceState::Aborted),
-                'x' => ("X", FenceState::Raised),
+                'r' => ("all databases", FenceState::Raised),
+                'l' => ("all databases", FenceState::Loaded),
+                'a' => ("all databases", FenceState::Aborted),
+                'x' => ("database 1", FenceState::Raised),
                 _ => return None,
             };
-            Some((
-                span(at, at + 1),
-                format!("backup 20261226T140200.000Z-full-5f3a9c01 into {target}"),
+            let name = format!("backup 20261226T140200.000Z-full-5f3a9c01 into {target}");
+            Some(FencePart {
+                span: span(at, at + 1),
+                purpose: purpose_in_name::parse(&name),
+                name,
                 state,
-            ))
+            })
         });
-        Fences::of(fenced.collect(), &[span(2, states.len()), span(0, 2)], "T")
+        Fences::of(
+            fenced.collect(),
+            &[span(2, states.len()), span(0, 2)],
+            &RestoreTarget::default(),
+        )
     }
 
     #[test]

@@ -1,84 +1,67 @@
-//! The name of a restore, which its fences carry.
+//! Describes a restore to operators, and labels its prefixes.
 //!
-//! The name is the only record of what a restore loads, so a later process reads it to resume or abort. Operators
-//! see it too. An example is `backup ID into prefix "old:" of database 0, from prefix "cart:", replacing`.
+//! The description is the name of the restore's fence. An example is `backup ID into prefix "old:" of database 0,
+//! from prefix "cart:", replacing`. Release 0.1.3 and `format/purpose_in_name.rs` parse it, so its words must stay.
 
-use crate::format::{BackupId, LeftOut};
+use crate::format::{Criterion, RestoreIdentity, RestoreTarget, format_time};
 use crate::merge::Mapping;
 use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
 
-/// The number of characters of a prefix that a name shows. It keeps the name within the limit of 256 bytes.
+/// The number of characters of a prefix that a label shows. It keeps the name within the limit of 256 bytes.
 const PREFIX_CHARS_MAX: usize = 40;
-const REPLACING: &str = LeftOut::REPLACING;
-const SHIFTING: &str = ", shifting deadlines";
-const AT: &str = ", chosen for ";
 
-/// The parts of a restore's name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct RestoreName {
-    /// The ID of the backup.
-    pub(super) backup: BackupId,
-    /// The description of the keys in the target, from [`target_of`].
-    pub(super) target: String,
-    /// The description of the other choices that decide what is loaded, from [`options_of`].
-    pub(super) options: String,
-    /// The time for which the backup was chosen, or "its ID", or `None` if it was chosen as the newest.
-    pub(super) at: Option<String>,
-}
-
-impl RestoreName {
-    /// Parses the name of a fence. Returns `None` if it does not belong to the restore of a backup into `target`.
-    pub(super) fn parse(text: &str, target: &str) -> Option<RestoreName> {
-        let (backup, rest) = text.strip_prefix("backup ")?.split_once(" into ")?;
-        let rest = rest.strip_prefix(target)?;
-        let rest = Some(rest).filter(|rest| rest.is_empty() || rest.starts_with(','))?;
-        let timed = rest.rsplit_once(AT).filter(|(_, at)| !at.contains('"'));
-        let (options, at) = timed.map_or((rest, None), |(options, at)| (options, Some(at.to_owned())));
-        Some(RestoreName {
-            backup: backup.parse().ok()?,
-            target: target.to_owned(),
-            options: options.to_owned(),
-            at,
-        })
-    }
-
-    /// Returns `true` if the restore replaces keys that the target had.
-    pub(super) fn replaces(&self) -> bool {
-        let options = self.options.strip_suffix(SHIFTING).unwrap_or(&self.options);
-        options.ends_with(REPLACING)
-    }
-}
-
-impl fmt::Display for RestoreName {
+impl fmt::Display for RestoreIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "backup {} into {}{}", self.backup, self.target, self.options)?;
-        self.at.as_ref().map_or(Ok(()), |at| write!(f, "{AT}{at}"))
+        write!(f, "backup {} into {}", self.backup, self.target)?;
+        if let Some(prefix) = &self.source_prefix {
+            write!(f, ", from prefix {prefix}")?;
+        }
+        if self.replaces {
+            f.write_str(", replacing")?;
+        }
+        if self.shifts_deadlines {
+            f.write_str(", shifting deadlines")?;
+        }
+        match self.chosen_by {
+            Criterion::Newest => Ok(()),
+            Criterion::Id => f.write_str(", chosen for its ID"),
+            Criterion::Time(time_ms) => write!(f, ", chosen for {}", format_time(time_ms)),
+        }
     }
 }
 
-/// Describes the keys that `mapping` covers in the target.
-pub(super) fn target_of(mapping: &Mapping) -> String {
+impl fmt::Display for RestoreTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.database, &self.prefix) {
+            (None, _) => f.write_str("all databases"),
+            (Some(database), None) => write!(f, "database {database}"),
+            (Some(database), Some(prefix)) => write!(f, "prefix {prefix} of database {database}"),
+        }
+    }
+}
+
+/// Returns the keys that `mapping` covers in the target.
+pub(super) fn target_of(mapping: &Mapping) -> RestoreTarget {
     match mapping {
-        Mapping::All => "all databases".to_owned(),
-        Mapping::Prefix { database, to, .. } if to.is_empty() => format!("database {database}"),
-        Mapping::Prefix { database, to, .. } => format!("prefix {} of database {database}", quoted(to)),
+        Mapping::All => RestoreTarget::default(),
+        Mapping::Prefix { database, to, .. } => RestoreTarget {
+            database: Some(*database),
+            prefix: (!to.is_empty()).then(|| label(to)),
+        },
     }
 }
 
-/// Describes the choices of a restore other than its backup and its target.
-pub(super) fn options_of(mapping: &Mapping, replaces: bool, shifts_deadlines: bool) -> String {
-    let source = match mapping {
-        Mapping::Prefix { from, to, .. } if from != to => format!(", from prefix {}", quoted(from)),
-        _ => String::new(),
-    };
-    let flags = [(replaces, REPLACING), (shifts_deadlines, SHIFTING)];
-    let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
-    flags.fold(source, |text, (_, flag)| text + flag)
+/// Returns the label of the prefix in the backup, if `mapping` renames the keys.
+pub(super) fn source_prefix_of(mapping: &Mapping) -> Option<String> {
+    match mapping {
+        Mapping::Prefix { from, to, .. } if from != to => Some(label(from)),
+        _ => None,
+    }
 }
 
 /// Quotes a prefix in ASCII. A long one is shortened, and gets a hash that keeps it distinct.
-fn quoted(prefix: &[u8]) -> String {
+fn label(prefix: &[u8]) -> String {
     let escaped = prefix.escape_ascii().to_string();
     if escaped.len() <= PREFIX_CHARS_MAX {
         return format!("\"{escaped}\"");
@@ -94,16 +77,23 @@ fn quoted(prefix: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::{Purpose, purpose_in_name};
 
-    fn name(database: u16, from: &[u8], to: &[u8], replaces: bool) -> RestoreName {
+    fn name(database: u16, from: &[u8], to: &[u8], replaces: bool) -> RestoreIdentity {
         let from = from.to_vec().into();
         let to = to.to_vec().into();
         let mapping = Mapping::Prefix { database, from, to };
-        RestoreName {
+        RestoreIdentity {
             backup: "20261226T140200.000Z-full-5f3a9c01".parse().unwrap(),
             target: target_of(&mapping),
-            options: options_of(&mapping, replaces, true),
-            at: replaces.then(|| "2026-12-26T15:00:00.000Z".to_owned()),
+            source_prefix: source_prefix_of(&mapping),
+            replaces,
+            shifts_deadlines: true,
+            chosen_by: if replaces {
+                Criterion::Time(1_798_297_200_000)
+            } else {
+                Criterion::Id
+            },
         }
     }
 
@@ -115,8 +105,18 @@ mod tests {
             "backup 20261226T140200.000Z-full-5f3a9c01 into prefix \"old:\\xff\" of database 0, from prefix \"cart:\", \
              replacing, shifting deadlines, chosen for 2026-12-26T15:00:00.000Z"
         );
-        assert_eq!(name(1, b"", b"", false).target, "database 1");
-        assert_eq!(target_of(&Mapping::All), "all databases");
+        assert_eq!(name(1, b"", b"", false).target.to_string(), "database 1");
+        assert_eq!(target_of(&Mapping::All).to_string(), "all databases");
+    }
+
+    #[test]
+    fn the_encoding_of_a_restore_never_changes() {
+        let expected = concat!(
+            r#"{"kind":"restore","backup":"20261226T140200.000Z-full-5f3a9c01","#,
+            r#""chosen_by":{"time":1798297200000},"target":{"database":1,"prefix":"\"b\""},"#,
+            r#""source_prefix":"\"a\"","replaces":true,"shifts_deadlines":true}"#
+        );
+        assert_eq!(Purpose::Restore(name(1, b"a", b"b", true)).encode(), expected);
     }
 
     #[test]
@@ -130,17 +130,29 @@ mod tests {
             &long,
             &long[1..],
             &[b'x'; 40],
+            b"a, from prefix ",
+            b"ends with \\",
+            b"is shortened in its escape \xff, and continues",
         ];
         for (from, to) in prefixes.iter().flat_map(|from| prefixes.map(|to| (from, to))) {
             for replaces in [false, true] {
                 let name = name(u16::MAX, from, to, replaces);
                 assert!(name.to_string().len() <= 256, "{name}");
-                assert_eq!(name.replaces(), replaces, "{name}");
-                assert_eq!(RestoreName::parse(&name.to_string(), &name.target), Some(name));
+                let parsed = purpose_in_name::parse(&name.to_string());
+                assert_eq!(parsed, Purpose::Restore(name));
+                assert_eq!(Purpose::decode(&parsed.encode()), Some(parsed));
             }
         }
-        assert_ne!(quoted(&long), quoted(&long[1..]));
-        let other = name(12, b"", b"", false).to_string();
-        assert_eq!(RestoreName::parse(&other, "database 1"), None);
+        assert_ne!(label(&long), label(&long[1..]));
+        let whole = RestoreIdentity {
+            target: RestoreTarget::default(),
+            chosen_by: Criterion::Newest,
+            shifts_deadlines: false,
+            ..name(0, b"", b"", false)
+        };
+        assert_eq!(
+            purpose_in_name::parse(&whole.to_string()),
+            Purpose::Restore(whole)
+        );
     }
 }

@@ -11,7 +11,6 @@ use clap::Args;
 use flotilla_backup::format::{format_time, is_future};
 use flotilla_backup::prune::Plan;
 use flotilla_backup::{Findings, Progress, Repository};
-use flotilla_client::protocol::spans::KeySpan;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use flotilla_placement::words::counted;
@@ -128,11 +127,7 @@ async fn earlier_cutoff_ms(
         Ok(cluster_ms) => cutoffs.extend(cutoff_by_cluster_ms(now(), cluster_ms, arguments.keep, warnings)),
         Err(error) => warnings.push(format!("cannot read the cluster's clock: {error}")),
     }
-    match client
-        .segments(&KeySpan::ALL)
-        .await
-        .map(|all| plan.oldest_being_restored(all))
-    {
+    match plan.oldest_being_restored(&client).await {
         Ok(Some(id)) => {
             warnings.push(format!(
                 "backup {id} and all later ones are kept, because its restore has not finished"
