@@ -76,17 +76,22 @@ fn slowest(mut log: Vec<SlowRequest>, key: &str, since: SystemTime) -> Vec<Strin
     log.iter().filter_map(describe).take(WRITES_MAX).collect()
 }
 
-/// Lists the threads of `nodes` that wait for a disk now, which the kernel reports as the state `D`.
-pub(super) fn describe_disk_waits(nodes: &[Node]) -> String {
+/// Lists the threads of `nodes` that wait for a disk now, which the kernel reports as the state `D`. Also lists the
+/// running threads that load rows or apply a long entry, because a range applies nothing while it waits for them.
+pub(super) fn describe_waits(nodes: &[Node]) -> String {
+    let delays_a_range = |line: &&str| {
+        let is_awaited = matches!(line.split_whitespace().next(), Some("read" | "long-entry"));
+        line.contains("(disk sleep)") || (is_awaited && line.contains("(running)"))
+    };
     let mut waits = Vec::new();
     for node in nodes {
         let all = node.pid().map(threads::of).unwrap_or_default();
-        for line in all.lines().filter(|line| line.contains("(disk sleep)")) {
+        for line in all.lines().filter(delays_a_range) {
             let words: Vec<&str> = line.split_whitespace().collect();
             waits.push(format!("node {}: {}", node.id, words.join(" ")));
         }
     }
-    format!("threads that waited for a disk: [{}]", waits.join(", "))
+    format!("threads that may delay a range: [{}]", waits.join(", "))
 }
 
 #[test]

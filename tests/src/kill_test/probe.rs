@@ -2,7 +2,7 @@
 //! accepts a write through every node. The two are measured separately, because startup time also depends on
 //! the machine and the disk.
 
-use super::diagnosis::{describe_disk_waits, describe_range, describe_writes};
+use super::diagnosis::{describe_range, describe_waits, describe_writes};
 use super::merge_pauses::{LogPositions, unexplained};
 use super::orders::{self, Range};
 use super::record::Record;
@@ -136,7 +136,7 @@ fn wait_for_writes(
 /// times of the inspection, because a stalled node may delay it until the stall is over.
 fn inspect(clock: &Clock<'_>, (cluster, node): (&Cluster, &Node), key: &str, probes: &Probes) -> String {
     let began = clock.spent();
-    let waits = describe_disk_waits(&cluster.nodes);
+    let waits = describe_waits(&cluster.nodes);
     // A merge excuses no key without a listing, so the other nodes are asked if this one fails.
     let dir = cluster.dir.path();
     let others = cluster.nodes.iter().filter(|other| other.id != node.id);
