@@ -226,7 +226,7 @@ impl<R: Reply> Native<R> {
                 let sink = self.0.clone();
                 self.0
                     .service
-                    .submit_for(source, request, Ticket { sink, number });
+                    .submit_for(source, request.into(), Ticket { sink, number });
             }
             Err(aside) => self.answer_aside(session, payload, aside, reply),
         }

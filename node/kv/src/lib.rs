@@ -17,6 +17,7 @@
 //!   reads, and [`answer`] holds the results of both.
 //! * `collection/` holds the ordered map on which hashes, sets, lists, sorted sets and streams are built.
 //! * [`info`] defines [`CommandInfo`](info::CommandInfo), the description of a command or a query.
+//!   [`description`] holds the facts that gateways and routers need about an encoded one.
 //! * `keyspace/` holds what all data types share: the row layout, the range's bounds, the operations that
 //!   find, write and delete a key, and the counters, including their recount after a split or a merge.
 //! * [`txn`] holds transactions within and across ranges, and commands that take effect only once however
@@ -68,6 +69,7 @@ pub mod cost;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod counts;
 mod decoded;
+pub mod description;
 mod encoding;
 mod events;
 pub mod feature_level;

@@ -24,8 +24,5 @@ mod workspace;
 
 pub use crate::keyspace::budget::BulkSizes;
 pub use cache::{FetchedHead, Source};
-pub use routing::{
-    Involvement, ReservationEffect, awaited, count_reads, involvement, is_install, is_marked,
-    pipelined_commands, reserving,
-};
+pub use routing::{ReservationEffect, awaited, is_install, is_marked, pipelined_commands, reserving};
 pub use workspace::Workspace;

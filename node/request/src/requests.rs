@@ -61,13 +61,16 @@ use bytes::Bytes;
 use chunked::{ChunkedResponses, IncomingResponse};
 use deadline_timer::DeadlineTimer;
 use fence::{Checker, Fence, Issuer, Tenure};
+use flotilla_kv::Failure;
 use flotilla_kv::answer::{failed, failure_in, is_locked, is_wrong_range};
+use flotilla_kv::description::PayloadForm;
 use flotilla_kv::feature_level::BASE_LEVEL;
-use flotilla_kv::txn::protocol::{is_lock, is_message};
-use flotilla_kv::{Command, Failure};
 use flotilla_service::journal::Journal;
 use flotilla_service::slow::SlowLog;
-use flotilla_service::{Kind, Listener, RangeRoute, Request, Respond, Service, Source, Target, is_wanted};
+use flotilla_service::{
+    DescribedRequest, Kind, Listener, RangeRoute, Request, Respond, Service, Source, Target, is_wanted,
+    step_of,
+};
 use flotilla_telemetry::metrics::{Api, Code, Metrics, Op};
 use flotilla_telemetry::stages::WriteTrace;
 use forward::ForwardedRequest;
@@ -320,9 +323,10 @@ impl Requests {
         if let Some(answer) = self.shared.try_forwarded(&item) {
             return reply(wire::encode_outcome(&Outcome::Answered(answer)));
         }
-        let ticket = ForwardedRequest::ticket(self.shared.clone(), &item, reply);
+        let form = PayloadForm::of(step_of(item.kind, &item.payload));
+        let ticket = ForwardedRequest::ticket(self.shared.clone(), &item, form, reply);
         self.shared
-            .push_request(item.group, item.kind, item.payload, ticket);
+            .push_request(item.group, item.kind, form, item.payload, ticket);
     }
 
     /// Stops the timer thread and fails all requests in flight. Call it after the gateways have stopped.
@@ -355,10 +359,10 @@ struct ServiceHandle {
 
 impl Service for ServiceHandle {
     fn submit(&self, request: Request, ticket: Ticket) {
-        self.submit_for(Source::default(), request, ticket);
+        self.submit_for(Source::default(), request.into(), ticket);
     }
 
-    fn submit_for(&self, source: Source, request: Request, ticket: Ticket) {
+    fn submit_for(&self, source: Source, request: DescribedRequest, ticket: Ticket) {
         match self.shared.try_submitted(self.api, &source, &request) {
             Some(answer) => ticket.answer(Outcome::Answered(answer)),
             None => self.shared.submit(self.api, source, request, ticket),
@@ -467,7 +471,7 @@ impl Shared {
                 self.learn_leader(&open);
                 self.moved(open, answer);
             }
-            Outcome::Answered(_) if met_lock(open.group, &outcome) && !is_lock(&open.request.payload) => {
+            Outcome::Answered(_) if met_lock(open.group, &outcome) && !open.is_lock() => {
                 self.learn_leader(&open);
                 self.locked(open, outcome);
             }
@@ -521,7 +525,7 @@ impl Shared {
         self.checker.admit(led, fence, is_absorb, is_hosted)
     }
 
-    fn submit(&self, api: Api, source: Source, request: Request, ticket: Ticket) {
+    fn submit(&self, api: Api, source: Source, request: DescribedRequest, ticket: Ticket) {
         let submitted = (self.now)();
         let deadline = submitted + request.timeout;
         self.begin(OpenRequest {
@@ -552,11 +556,12 @@ impl Shared {
 
     /// Sends the request to the presumed leader of its group.
     fn dispatch(&self, mut open: OpenRequest) {
-        if matches!(open.request.target, Target::Keys(_)) && self.needs_branches(&open.request) {
+        let routes = self.view.routes();
+        if open.request.needs_branches(|key| routes.group_of(key)) {
+            drop(routes);
             open.place = Place::Here;
             return self.coordinate(open);
         }
-        let routes = self.view.routes();
         (open.group, open.generation) = match &open.request.target {
             Target::Group(group) | Target::Batch { group, .. } => (*group, 0),
             Target::Key(key) | Target::Keys(key) => match routes.of_key(key) {
@@ -608,36 +613,37 @@ impl Shared {
         open.attempt.is_queued = false;
         let group = open.group;
         let kind = open.request.kind;
+        let form = open.request.form();
         let payload = open.request.payload.clone();
         match self.table.insert(open) {
-            Ok(number) => self.push_request(group, kind, payload, self.ticket(number)),
+            Ok(number) => self.push_request(group, kind, form, payload, self.ticket(number)),
             Err(open) => self.refuse(*open, Refusal::Overloaded),
         }
     }
 
     /// Passes a request to the worker of its group.
-    fn push_request(&self, group: GroupId, kind: Kind, payload: Bytes, ticket: Ticket) {
-        if kind == Kind::Write && self.is_rejected_as_frozen(group, &payload) {
+    fn push_request(&self, group: GroupId, kind: Kind, form: PayloadForm, payload: Bytes, ticket: Ticket) {
+        if self.is_rejected_as_frozen(group, form) {
             return ticket.answer(Outcome::Answered(failed(Failure::WrongRange)));
         }
         if kind == Kind::Read && group != GroupId::META {
             self.view.interests().on_read(&payload);
         }
-        if kind == Kind::Write && group != GroupId::META && is_message(&payload) {
+        if group != GroupId::META && form.is_message() {
             self.push_message(group, payload, ticket);
         } else {
             self.push_unless_reserved(group, kind, payload, ticket);
         }
     }
 
-    /// Returns `true` if this node leads `group`, the range is frozen, and `payload` is a client's write.
+    /// Returns `true` if this node leads `group`, the range is frozen, and `form` is that of a client's write.
     ///
     /// Applying such a write would reject it too. However, the followers may already have deleted their replicas
     /// of a merged range, so its entry might never commit, and its outcome would be unknown.
-    fn is_rejected_as_frozen(&self, group: GroupId, payload: &Bytes) -> bool {
-        self.view.frozen(group).is_some()
+    fn is_rejected_as_frozen(&self, group: GroupId, form: PayloadForm) -> bool {
+        (form.is_command() || form == PayloadForm::Lock)
+            && self.view.frozen(group).is_some()
             && self.view.leads(group).is_some()
-            && (is_lock(payload) || Command::decode(payload).is_ok())
     }
 
     fn dispatch_to(&self, path: Path, mut open: OpenRequest) {
@@ -765,13 +771,13 @@ impl Shared {
     /// Handles a `WrongRange` response, which means that the range lacks at least one key and did nothing.
     /// The routes already include the descriptors that the responder knew.
     fn moved(&self, mut open: OpenRequest, answer: Bytes) {
-        if is_lock(&open.request.payload) {
+        if open.is_lock() {
             // The coordinator plans again from the routes, which only the map can correct after a merge.
             self.view.miss(open.group);
         }
         let (key, is_atomic) = match &open.request.target {
             // A `Lock` names the range's keys and generation, so its coordinator must plan again.
-            Target::Key(key) if !is_lock(&open.request.payload) => (key, false),
+            Target::Key(key) if !open.is_lock() => (key, false),
             Target::Keys(key) => (key, true),
             Target::Key(_) | Target::Group(_) | Target::Batch { .. } => {
                 return self.deliver(open, Outcome::Answered(answer));
@@ -813,7 +819,7 @@ impl Shared {
                 Ok(number) => self.wait_for_lock(request, self.ticket(number), until),
                 Err(open) => self.refuse(*open, Refusal::Overloaded),
             }
-        } else if open.request.kind == Kind::Write && Command::decode(&open.request.payload).is_err() {
+        } else if open.request.kind == Kind::Write && !open.request.form().is_command() {
             // A split or a freeze has not drained the range, and must let transactions continue for a while.
             self.refuse(open, Refusal::Overloaded);
         } else if now + LOCK_WAIT_NEEDED <= open.deadline {

@@ -150,7 +150,9 @@ impl Run {
         let submit = |key| {
             let (ticket, answer) = oneshot_ticket();
             let request = await_request(&self.node, key, self.command.request.timeout);
-            self.node.service.submit_for(self.source(), request, ticket);
+            self.node
+                .service
+                .submit_for(self.source(), request.into(), ticket);
             (key, answer)
         };
         for (key, answer) in self.place.keys.iter().map(submit).collect::<Vec<_>>() {

@@ -6,23 +6,24 @@
 mod request_program;
 mod way;
 
+pub(crate) use flotilla_service::step_of;
+
 use crate::node::Node;
 use crate::program::Job;
 use crate::protocol::reply::Protocol;
 use crate::{long_work, quiet_read};
 use bytes::Bytes;
+use flotilla_kv::answer;
 use flotilla_kv::cost::{is_cheaper_as_program, is_too_costly};
+use flotilla_kv::description::{Involvement, PayloadForm};
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
-use flotilla_kv::program::{Involvement, involvement};
-use flotilla_kv::query::multi_get::is_dated;
 use flotilla_kv::txn::footprint::Footprint;
-use flotilla_kv::{MultiGet, Slice, Step, answer};
 use flotilla_service::journal::Journal;
-use flotilla_service::{Kind, Request, Source, Target, is_wanted};
+use flotilla_service::{DescribedRequest, Kind, Request, Source, Target, is_wanted};
 use multiraft::{AnswerSink, Outcome, Term, Ticket};
 use request_program::RequestProgram;
 use std::sync::{Arc, Mutex, PoisonError};
-use way::{Description, Reach, Reread, Way};
+use way::{Criteria, Reach, Reread, Way};
 
 /// The command to which a request belongs.
 pub(crate) struct Origin {
@@ -33,117 +34,95 @@ pub(crate) struct Origin {
     pub(crate) protocol: Option<Protocol>,
 }
 
-/// Returns a request in the form in which it is a step of a transaction or a program.
-pub(crate) fn step_of(kind: Kind, payload: &[u8]) -> Step<'_> {
-    match kind {
-        Kind::Read => Step::Read(Slice(payload)),
-        Kind::Write => Step::Write(Slice(payload)),
-    }
-}
-
 /// Returns the keys that a request names, in ascending order.
 pub(crate) fn keys_of(kind: Kind, payload: &[u8]) -> Vec<Bytes> {
-    let footprint = match kind {
-        Kind::Read => Footprint::of_read(payload),
-        Kind::Write => Footprint::of_write(payload).unwrap_or_default(),
-    };
+    let footprint = Footprint::of_request(step_of(kind, payload));
     footprint.keys().cloned().collect()
 }
 
 /// Submits a request. The ticket is answered exactly once, and never with `NeedsProgram` unless the request is
 /// addressed to a group. `is_light` says that the caller's estimate has already ruled out a high cost.
 pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, is_light: bool, ticket: Ticket) {
-    let wants_events = node.service.journal().is_some_and(Journal::wants_events);
-    let (description, keys) = describe(node, &request, is_light, wants_events);
-    let collections = description.collections;
-    let way = way::choose(description, wants_events);
-    let mut program = match way {
-        // The router coordinates the transaction, because only it sees a split that happens meanwhile.
-        Way::Range | Way::Transaction => return send_to_ranges(node, origin, request, collections, ticket),
-        Way::Passes => return quiet_read::submit(node.service.clone(), origin.source, request, ticket),
-        Way::Program | Way::ProgramIfPossible => RequestProgram::new(request, origin.protocol, ticket),
-    };
-    let client = origin.client;
-    if way == Way::ProgramIfPossible {
-        let node = node.clone();
-        let send = move |request, ticket| send_to_ranges(&node, origin, request, collections, ticket);
-        program.alternative = Some(Box::new(send));
+    let mut request = DescribedRequest::from(request);
+    let (way, keys) = find_way(node, &mut request, is_light);
+    match way {
+        Way::Router => send_to_ranges(node, origin, request, ticket),
+        Way::Passes => quiet_read::submit(node.service.clone(), origin.source, request.into_plain(), ticket),
+        Way::Program | Way::ProgramIfPossible => {
+            let is_reread = reread_of(&request).is_some();
+            let client = origin.client;
+            let mut program = RequestProgram::new(request.into_plain(), origin.protocol, ticket);
+            if way == Way::ProgramIfPossible {
+                let node = node.clone();
+                let send =
+                    move |request: Request, ticket| send_to_ranges(&node, origin, request.into(), ticket);
+                program.alternative = Some(Box::new(send));
+            }
+            let mut job = program.into_job(client, keys);
+            // A reread has had a conflict already, so it reserves its keys from the start, as a write does.
+            job.is_read &= !is_reread;
+            node.runner.submit(job);
+        }
     }
-    node.runner.submit(Job {
-        client,
-        keys,
-        // A reread has had a conflict already, so it reserves its keys from the start, as a write does.
-        is_read: description.kind == Kind::Read && description.reread.is_none(),
-        deadline: program.deadline,
-        program: Box::new(program),
-    });
 }
 
-/// Returns the description of a request, and its keys in ascending order if it may become a program.
-fn describe(node: &Node, request: &Request, is_light: bool, wants_events: bool) -> (Description, Vec<Bytes>) {
-    let Request {
-        kind,
-        payload,
-        target,
-        ..
-    } = request;
-    let step = step_of(*kind, payload);
-    let collections = involvement(step);
-    let is_atomic = matches!(target, Target::Keys(_));
-    let reread = (is_atomic && *kind == Kind::Read)
-        .then(|| reread_of(payload))
-        .flatten();
+/// Returns the way of a request, and its keys in ascending order if it runs as a program.
+fn find_way(node: &Node, request: &mut DescribedRequest, is_light: bool) -> (Way, Vec<Bytes>) {
+    let wants_events = node.service.journal().is_some_and(Journal::wants_events);
+    let kind = request.kind;
+    let collections = request.description().collections;
+    let reread = reread_of(request);
     // A program would not make a read of strings cheaper, because it must read the same keys.
-    let may_gain = target.group().is_none() && (*kind == Kind::Write || collections == Involvement::Reads);
-    let is_heavy = !is_light && may_gain && is_too_costly(step);
-    let is_long = is_heavy || reread == Some(Reread::Large);
-    let has_events = wants_events && *kind == Kind::Write;
-    // Listing the keys of every MSET would slow it down, although the router finds its ranges anyway.
-    let needs_keys = is_long || (is_atomic && (has_events || collections >= Involvement::Reads));
-    long_work::run(is_long, || {
-        let keys = if needs_keys {
-            keys_of(*kind, payload)
-        } else {
-            Vec::new()
-        };
-        let group_of = |key: &Bytes| node.service.group_of(key);
-        let reach = match target {
+    let may_gain =
+        request.target.group().is_none() && (kind == Kind::Write || collections == Involvement::Reads);
+    let is_heavy = !is_light && may_gain && is_too_costly(request.step());
+    // The passes of a short reread divide the keys themselves.
+    let needs_keys = is_heavy || (request.target.is_atomic() && reread != Some(Reread::Short));
+    long_work::run(is_heavy || reread == Some(Reread::Large), || {
+        let keys = needs_keys.then(|| request.list_keys());
+        let count = keys.as_ref().map_or(0, |keys| keys.keys().len());
+        let reach = match request.target {
             Target::Group(_) | Target::Batch { .. } => Reach::Group,
-            Target::Keys(_) if !needs_keys || keys.first().map(group_of) != keys.last().map(group_of) => {
+            Target::Keys(_) if keys.as_ref().is_none_or(|keys| spans_ranges(node, keys)) => {
                 Reach::SeveralRanges
             }
             Target::Keys(_) | Target::Key(_) => Reach::OneRange,
         };
-        let description = Description {
-            kind: *kind,
+        let criteria = Criteria {
+            kind,
             reach,
             collections,
             reread,
-            is_costly: is_heavy && is_cheaper_as_program(step, keys.len()),
-            has_too_many_keys: keys.len() > TRANSACTION_KEYS_MAX,
+            is_costly: is_heavy && is_cheaper_as_program(request.step(), count),
+            has_too_many_keys: count > TRANSACTION_KEYS_MAX,
         };
-        (description, keys)
+        let way = way::choose(criteria, wants_events);
+        match keys {
+            Some(keys) if way != Way::Router => (way, keys.keys().cloned().collect()),
+            _ => (way, Vec::new()),
+        }
     })
 }
 
-fn reread_of(query: &[u8]) -> Option<Reread> {
-    if is_dated(query) {
-        return Some(Reread::Short);
+fn spans_ranges(node: &Node, keys: &Footprint) -> bool {
+    let group_of = |key: &Bytes| node.service.group_of(key);
+    keys.keys().next().map(group_of) != keys.keys().next_back().map(group_of)
+}
+
+fn reread_of(request: &DescribedRequest) -> Option<Reread> {
+    match (&request.target, request.form()) {
+        (Target::Keys(_), PayloadForm::DatedMultiGet) => Some(Reread::Short),
+        (Target::Keys(_), PayloadForm::MultiGet) => Some(Reread::Large),
+        _ => None,
     }
-    MultiGet::decode(query).is_ok().then_some(Reread::Large)
 }
 
 /// Passes a request to the router.
 ///
 /// A write gets a mark, so that it can be repeated (`flotilla_service::once`). A write of strings gets none with
 /// `resp.exactly_once = false`, or if its answer cannot get lost.
-fn send_to_ranges(
-    node: &Arc<Node>,
-    origin: Origin,
-    request: Request,
-    collections: Involvement,
-    mut ticket: Ticket,
-) {
+fn send_to_ranges(node: &Arc<Node>, origin: Origin, request: DescribedRequest, mut ticket: Ticket) {
+    let collections = request.description().collections;
     // A transaction is a write even if it only reads collections.
     let is_marked = request.kind == Kind::Write
         && (collections >= Involvement::Reads
@@ -153,7 +132,7 @@ fn send_to_ranges(
         let fallback = Fallback {
             node: node.clone(),
             origin,
-            request: request.clone(),
+            request: Request::clone(&request),
             ticket,
         };
         let sink = Arc::new(FallbackSink(Mutex::new(Some(fallback))));
@@ -183,15 +162,7 @@ fn can_lose_answer(node: &Node, target: &Target) -> bool {
 /// Returns the job that runs `request` as a program, and answers `ticket`.
 pub(crate) fn job(origin: &Origin, request: Request, ticket: Ticket) -> Job {
     let keys = keys_of(request.kind, &request.payload);
-    let is_read = request.kind == Kind::Read;
-    let program = Box::new(RequestProgram::new(request, origin.protocol, ticket));
-    Job {
-        client: origin.client,
-        keys,
-        is_read,
-        deadline: program.deadline,
-        program,
-    }
+    RequestProgram::new(request, origin.protocol, ticket).into_job(origin.client, keys)
 }
 
 /// A request that runs as a program if its range answers `NeedsProgram`.

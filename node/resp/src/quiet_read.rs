@@ -86,7 +86,8 @@ impl QuietRead {
             payload,
             timeout,
         };
-        self.service.submit_for(self.source.clone(), request, ticket);
+        self.service
+            .submit_for(self.source.clone(), request.into(), ticket);
     }
 
     fn time_left(&self) -> Duration {
@@ -119,7 +120,7 @@ impl QuietRead {
             timeout: self.time_left(),
         };
         self.service
-            .submit_for(self.source.clone(), request, self.ticket.clone());
+            .submit_for(self.source.clone(), request.into(), self.ticket.clone());
     }
 }
 

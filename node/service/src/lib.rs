@@ -2,7 +2,8 @@
 //!
 //! A gateway translates its protocol into encoded commands and queries of `flotilla_kv`, and submits each one
 //! to a [`Service`] as a [`Request`] with a ticket. The service answers every ticket with exactly one
-//! outcome. Gateways therefore know nothing about Raft, leaders or other nodes.
+//! outcome. Gateways therefore know nothing about Raft, leaders or other nodes. On its way, a request is a
+//! [`DescribedRequest`], so that each layer need not examine its payload again.
 //!
 //! In the server, `requests::Requests` implements the trait, and does the routing, forwarding and retries.
 //! Gateway tests use a single in-memory group instead. The crate also holds two diagnostics that all gateways
@@ -10,6 +11,7 @@
 //! [`interests`] wakes the gateways whose clients wait for a key, [`journal`] tells them about all changes,
 //! [`once`] makes their writes safe to repeat, and [`memory`] limits what their clients can make the node hold.
 
+mod described;
 pub mod interests;
 pub mod journal;
 pub mod memory;
@@ -18,7 +20,10 @@ mod slots;
 pub mod slow;
 pub mod top;
 
+pub use described::DescribedRequest;
+
 use bytes::Bytes;
+use flotilla_kv::{Slice, Step};
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Term, Ticket};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -47,6 +52,11 @@ pub enum Target {
 }
 
 impl Target {
+    /// Returns `true` if the request must stay atomic when its keys lie in several ranges.
+    pub fn is_atomic(&self) -> bool {
+        matches!(self, Target::Keys(_))
+    }
+
     /// Returns the group, unless the request is routed by a key.
     pub fn group(&self) -> Option<GroupId> {
         match self {
@@ -85,6 +95,22 @@ pub struct Request {
     /// The time limit for the request. When it expires, a read is rejected, and a write that may have been
     /// proposed gets the outcome `Unknown`.
     pub timeout: Duration,
+}
+
+impl Request {
+    /// Returns the payload together with its kind.
+    #[inline]
+    pub fn step(&self) -> Step<'_> {
+        step_of(self.kind, &self.payload)
+    }
+}
+
+/// Returns a request in the form in which it is a step of a transaction or a program.
+pub fn step_of(kind: Kind, payload: &[u8]) -> Step<'_> {
+    match kind {
+        Kind::Read => Step::Read(Slice(payload)),
+        Kind::Write => Step::Write(Slice(payload)),
+    }
 }
 
 /// The identity of a client, as the slow log and `top` show it to an operator.
@@ -138,9 +164,9 @@ pub trait Service: Send + Sync {
     /// rejection or `Unknown`. That may happen before this call returns.
     fn submit(&self, request: Request, ticket: Ticket);
     /// Submits a request as `submit` does, and attributes it to a client's command in the slow log.
-    fn submit_for(&self, source: Source, request: Request, ticket: Ticket) {
+    fn submit_for(&self, source: Source, request: DescribedRequest, ticket: Ticket) {
         let _ = source;
-        self.submit(request, ticket);
+        self.submit(request.into_plain(), ticket);
     }
     /// Returns the answer to a linearizable `Query::Get` of `key`, if this thread can give it at once and it is
     /// short. After `None`, the caller submits the query.

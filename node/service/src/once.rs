@@ -14,12 +14,11 @@
 //! A transaction that only reads can be repeated without a mark, so its answer is not stored.
 
 use crate::slots::TakenSlots;
-use crate::{Request, Service, Source, Target, is_wanted};
+use crate::{DescribedRequest, Request, Service, Source, Target, is_wanted};
 use bytes::Bytes;
 use flotilla_kv::answer::{failed, failure_in};
-use flotilla_kv::program::{Involvement, count_reads, involvement};
-use flotilla_kv::txn::footprint::Footprint;
-use flotilla_kv::{Command, Failure, KeyCommand, Mark, Slice, Step, WindowMark};
+use flotilla_kv::description::{Description, Involvement, ReadingSteps};
+use flotilla_kv::{Command, Failure, KeyCommand, Mark, Slice, WindowMark};
 use multiraft::{AnswerSink, Outcome, Refusal, Term, Ticket};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -92,8 +91,8 @@ impl Marker {
         })
     }
 
-    /// Submits a write.
-    pub fn submit(self: &Arc<Self>, source: Source, request: Request, ticket: Ticket) {
+    /// Submits a write. If it is addressed to a group, it must be an `Exec` of commands that name their keys.
+    pub fn submit(self: &Arc<Self>, source: Source, request: DescribedRequest, ticket: Ticket) {
         self.submit_with(source, request, None, ticket);
     }
 
@@ -102,15 +101,17 @@ impl Marker {
     pub fn submit_with(
         self: &Arc<Self>,
         source: Source,
-        request: Request,
+        mut request: DescribedRequest,
         substitute: Option<Bytes>,
         ticket: Ticket,
     ) {
         let (now, now_ms) = (self.options.clock)();
         let timeout = request.timeout;
         let expires = now_ms + (timeout + KEPT_LONGER).as_millis() as u64;
-        let marking = if count_reads(&request.payload).is_some_and(|(reads, steps)| reads == steps) {
+        let marking = if request.description.reading_steps == ReadingSteps::All {
             Marking::ReadOnly
+        } else if request.needs_branches(|key| self.service.group_of(key)) {
+            self.own_row(&request, expires)
         } else {
             self.take_slot(&request, expires)
                 .unwrap_or_else(|| self.own_row(&request, expires))
@@ -130,11 +131,7 @@ impl Marker {
 
     fn take_slot(&self, request: &Request, expires: u64) -> Option<Marking> {
         let service = &*self.service;
-        let needs_branches = |keys: Footprint| keys.needs_branches(|key| service.group_of(key));
         let group = match &request.target {
-            Target::Keys(_) if Footprint::of_write(&request.payload).is_none_or(needs_branches) => {
-                return None;
-            }
             Target::Key(key) | Target::Keys(key) => service.group_of(key),
             Target::Group(group) | Target::Batch { group, .. } => *group,
         };
@@ -155,18 +152,15 @@ impl Marker {
     }
 
     /// Returns the marking of a write that has no slot.
-    fn own_row(&self, request: &Request, expires: u64) -> Marking {
-        let is_marked = Command::decode(&request.payload).is_ok_and(|command| match &command {
-            Command::Key(KeyCommand::Delete { keys }) if keys.len() > 1 => {
-                !matches!(request.target, Target::Key(_))
-            }
-            Command::Key(KeyCommand::FlushSpan { .. }) => false,
+    fn own_row(&self, request: &DescribedRequest, expires: u64) -> Marking {
+        let is_marked = match request.target {
+            Target::Keys(_) => true,
+            Target::Key(_) => is_indivisible(&request.payload),
             // Only a window can leave out the strings that a pipeline has read.
-            _ if request.target.group().is_some() && has_reads(request) => {
-                involvement(Step::Write(Slice(&request.payload))) >= Involvement::Reads
+            Target::Group(_) | Target::Batch { .. } => {
+                !has_reads(request) || request.description.collections >= Involvement::Reads
             }
-            command => command.routing_key().is_some(),
-        });
+        };
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         if is_marked {
             Marking::Row(Mark::scrambled(self.options.client, number, expires))
@@ -177,8 +171,17 @@ impl Marker {
 }
 
 /// Returns `true` if a write is a transaction or a pipeline that also reads.
-fn has_reads(request: &Request) -> bool {
-    count_reads(&request.payload).is_some_and(|(reads, _)| reads > 0)
+fn has_reads(request: &DescribedRequest) -> bool {
+    request.description.reading_steps != ReadingSteps::None
+}
+
+/// Returns `true` if an encoded command has a key, and the service never divides it.
+fn is_indivisible(payload: &[u8]) -> bool {
+    Command::decode(payload).is_ok_and(|command| match &command {
+        Command::Key(KeyCommand::Delete { keys }) => keys.len() == 1,
+        Command::Key(KeyCommand::FlushSpan { .. }) => false,
+        command => command.routing_key().is_some(),
+    })
 }
 
 /// The way in which a write is sent.
@@ -215,7 +218,7 @@ struct MarkedWrite {
     marker: Arc<Marker>,
     source: Source,
     /// The request without its mark.
-    request: Request,
+    request: DescribedRequest,
     /// The command of the later copies, which is sent even if the caller has withdrawn the write.
     substitute: Option<Bytes>,
     marking: Marking,
@@ -253,15 +256,16 @@ impl MarkedWrite {
     }
 
     fn send_first(mut self, timeout: Duration) {
-        let payload = self.marking.wrap(&self.request.payload);
+        let request = &mut self.request.plain;
+        let payload = self.marking.wrap(&request.payload);
         if payload.len() > SHARED_BYTES_MIN {
             // The command is a suffix of its encoded wrapper. The key may be a slice of the old buffer too.
-            self.request.payload = payload.slice(payload.len() - self.request.payload.len()..);
-            if let Target::Key(key) | Target::Keys(key) = &mut self.request.target {
+            request.payload = payload.slice(payload.len() - request.payload.len()..);
+            if let Target::Key(key) | Target::Keys(key) = &mut request.target {
                 *key = Bytes::copy_from_slice(key);
             }
         }
-        let target = match self.request.target.clone() {
+        let target = match request.target.clone() {
             Target::Keys(key) => self.marking.target(key),
             target => target,
         };
@@ -269,20 +273,35 @@ impl MarkedWrite {
     }
 
     fn send(self, target: Target, payload: Bytes, timeout: Duration) {
+        let plain = Request {
+            target,
+            kind: self.request.kind,
+            payload,
+            timeout,
+        };
+        let copy = self.describe(plain);
         let marker = self.marker.clone();
         let source = self.source.clone();
-        let kind = self.request.kind;
         let sink = Arc::new(CopySink(Mutex::new(Some(self))));
-        marker.service.submit_for(
-            source,
-            Request {
-                target,
-                kind,
-                payload,
-                timeout,
+        marker
+            .service
+            .submit_for(source, copy, Ticket { sink, number: 0 });
+    }
+
+    /// Returns a copy of the write with its description.
+    fn describe(&self, plain: Request) -> DescribedRequest {
+        // A substitute may have other keys than the write.
+        if self.substitute.is_some() && self.retries > 0 {
+            return plain.into();
+        }
+        DescribedRequest {
+            plain,
+            description: match self.marking {
+                Marking::Slot(_) | Marking::Row(_) => Description::MARKED,
+                Marking::ReadOnly | Marking::None => self.request.description,
             },
-            Ticket { sink, number: 0 },
-        );
+            extent: self.request.extent.clone(),
+        }
     }
 
     fn on_outcome(self, outcome: Outcome) {

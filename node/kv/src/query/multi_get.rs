@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The first byte of an encoded `MultiGet`.
-const FORMAT: u8 = 2;
+pub(crate) const FORMAT: u8 = 2;
 
 /// The first byte of an encoded `MultiGet` whose answer is to carry an age.
-const DATED_FORMAT: u8 = 4;
+pub(crate) const DATED_FORMAT: u8 = 4;
 
 /// A query that reads a prefix of a list of keys, all at the same point in time.
 ///

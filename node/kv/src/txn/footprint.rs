@@ -6,6 +6,7 @@ use crate::encoding::Slice;
 use crate::info::Keys;
 use crate::keyspace::span::Span;
 use crate::limits::BRANCH_KEYS_MAX;
+use crate::operands::Step;
 use crate::query::Query;
 use crate::query::multi_get::MultiGet;
 use crate::txn::protocol::Message;
@@ -23,10 +24,36 @@ pub struct Footprint {
     pub(crate) spans: Vec<(Bytes, Option<Bytes>)>,
 }
 
+/// The facts about the named keys of a request that decide whether one log entry can hold it.
+#[derive(Debug)]
+pub struct KeyExtent {
+    /// The number of distinct keys.
+    count: usize,
+    /// The least and the greatest key, if there are several.
+    bounds: Option<(Bytes, Bytes)>,
+}
+
+impl KeyExtent {
+    /// Returns `true` if the keys lie in several ranges, or are too many for one log entry.
+    pub fn needs_branches(&self, group_of: impl Fn(&[u8]) -> GroupId) -> bool {
+        let bounds = self.bounds.as_ref();
+        self.count > BRANCH_KEYS_MAX
+            || bounds.is_some_and(|(least, greatest)| group_of(least) != group_of(greatest))
+    }
+}
+
 impl Footprint {
     /// Returns the footprint that covers every key.
     pub fn all() -> Footprint {
         Footprint::of(Keys::All)
+    }
+
+    /// Returns the footprint of an encoded read or write. It is empty if the payload names no keys.
+    pub fn of_request(request: Step<'_>) -> Footprint {
+        match request {
+            Step::Read(query) => Footprint::of_read(query.0),
+            Step::Write(command) => Footprint::of_write(command.0).unwrap_or_default(),
+        }
     }
 
     /// Returns the footprint of an encoded command or `Lock`, or `None` for any other payload.
@@ -68,7 +95,8 @@ impl Footprint {
         footprint
     }
 
-    fn of_keys<'a>(keys: impl IntoIterator<Item = Slice<'a>>) -> Footprint {
+    /// Returns the footprint that names `keys`.
+    pub fn of_keys<'a>(keys: impl IntoIterator<Item = Slice<'a>>) -> Footprint {
         let mut footprint = Footprint::default();
         keys.into_iter().for_each(|key| footprint.add_key(key, false));
         footprint
@@ -114,14 +142,14 @@ impl Footprint {
         self.keys.keys()
     }
 
-    /// Returns `true` if the named keys lie in several ranges, or are too many for one log entry.
-    pub fn needs_branches(&self, group_of: impl Fn(&[u8]) -> GroupId) -> bool {
-        let mut groups = self.keys().map(|key| group_of(key));
-        groups.len() > BRANCH_KEYS_MAX
-            || groups
-                .next()
-                .zip(groups.next_back())
-                .is_some_and(|(first, last)| first != last)
+    /// Returns the number and the bounds of the named keys.
+    pub fn extent(&self) -> KeyExtent {
+        let mut keys = self.keys();
+        let bounds = keys.next().zip(keys.next_back());
+        KeyExtent {
+            count: self.keys.len(),
+            bounds: bounds.map(|(least, greatest)| (least.clone(), greatest.clone())),
+        }
     }
 
     /// Returns `true` if the footprint has keys that it does not name.

@@ -4,6 +4,7 @@
 use super::limits::WHOLE_BYTES_MAX;
 use super::*;
 use crate::range_ops::merge::Merge;
+use flotilla_kv::Command;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_telemetry::metrics::Identity;
 use multiraft::ReplicaId;

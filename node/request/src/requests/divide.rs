@@ -9,7 +9,7 @@ use super::open::{Attempt, OpenRequest, Place};
 use super::{Routes, Shared};
 use bytes::Bytes;
 use flotilla_kv::{Answer, Command, KeyCommand, Query, Slice};
-use flotilla_service::{Kind, RangeRoute, Request, Target};
+use flotilla_service::{DescribedRequest, Kind, RangeRoute, Request, Target};
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -153,12 +153,12 @@ pub(super) fn submit(shared: &Shared, open: OpenRequest, parts: Parts) {
     for (number, part) in (0..).zip(parts.parts) {
         let sink = sink.clone();
         shared.begin(OpenRequest {
-            request: Request {
+            request: DescribedRequest::from(Request {
                 target: Target::Key(part.key),
                 kind,
                 payload: part.payload,
                 timeout,
-            },
+            }),
             group: GroupId::META,
             generation: 0,
             moves,

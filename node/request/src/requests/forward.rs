@@ -10,7 +10,7 @@ use super::{Shared, met_lock};
 use bytes::Bytes;
 use flotilla_kv::Failure;
 use flotilla_kv::answer::{failed, is_wrong_range};
-use flotilla_kv::txn::protocol::is_lock;
+use flotilla_kv::description::PayloadForm;
 use flotilla_service::{Kind, Source};
 use flotilla_telemetry::metrics::Api;
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Term, Ticket};
@@ -50,6 +50,7 @@ pub(super) struct ForwardedRequest {
     reply: Mutex<Option<Reply>>,
     group: GroupId,
     kind: Kind,
+    form: PayloadForm,
     fence: Option<Fence>,
     /// The leader's tenure, if the write was rejected because of its fence.
     rejected: OnceLock<Tenure>,
@@ -62,11 +63,12 @@ pub(super) struct ForwardedRequest {
 
 impl ForwardedRequest {
     /// Returns a ticket that sends its outcome back to the forwarding node through `reply`.
-    pub(super) fn ticket(shared: Arc<Shared>, item: &Item, reply: Reply) -> Ticket {
+    pub(super) fn ticket(shared: Arc<Shared>, item: &Item, form: PayloadForm, reply: Reply) -> Ticket {
         let arrived = ForwardedRequest {
             reply: Mutex::new(Some(reply)),
             group: item.group,
             kind: item.kind,
+            form,
             fence: item.fence,
             rejected: OnceLock::new(),
             payload: item.payload.clone(),
@@ -130,7 +132,7 @@ impl ForwardedRequest {
 
 impl AnswerSink for ForwardedRequest {
     fn answer(&self, _number: u64, outcome: Outcome) {
-        if met_lock(self.group, &outcome) && self.locked_at.is_none() && !is_lock(&self.payload) {
+        if met_lock(self.group, &outcome) && self.locked_at.is_none() && self.form != PayloadForm::Lock {
             return self.wait_for_lock();
         }
         let source = Source {

@@ -4,7 +4,8 @@
 
 use super::limits::{INDEX_BITS, OPEN_PER_SHARD_MAX, SHARD_BITS, SHARDS};
 use super::reach::Path;
-use flotilla_service::{Kind, Request, Source};
+use flotilla_kv::description::PayloadForm;
+use flotilla_service::{DescribedRequest, Kind, Source};
 use flotilla_telemetry::metrics::Api;
 use multiraft::{GroupId, NodeId, Refusal, Ticket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,7 +26,7 @@ pub(super) enum Place {
 #[derive(Debug)]
 pub(super) struct OpenRequest {
     /// The original request, which is kept for retries.
-    pub(super) request: Request,
+    pub(super) request: DescribedRequest,
     /// The group to which the request was last routed.
     pub(super) group: GroupId,
     /// The generation of the group's range when the request was routed, or 0 if it is unknown.
@@ -99,6 +100,11 @@ impl OpenRequest {
     /// Returns `true` if the current attempt changes nothing, so that the request may be sent again without its response.
     pub(super) fn is_repeatable(&self) -> bool {
         self.request.kind == Kind::Read || self.is_away() && self.attempt.is_inquiry
+    }
+
+    /// Returns `true` if the request is the `Lock` of a transaction.
+    pub(super) fn is_lock(&self) -> bool {
+        self.request.form() == PayloadForm::Lock
     }
 
     fn is_away(&self) -> bool {

@@ -16,8 +16,7 @@ use super::reach::Path;
 use super::wire::{self, CallResult, Item};
 use super::{CallCallback, Shared, forward};
 use bytes::Bytes;
-use flotilla_kv::program::is_marked;
-use flotilla_kv::txn::protocol::is_message;
+use flotilla_kv::description::PayloadForm;
 use flotilla_service::Kind;
 use multiraft::{GroupId, NodeId, Outcome, Refusal};
 use std::collections::BTreeMap;
@@ -35,10 +34,10 @@ pub(super) struct OverdueSchedule {
 
 /// Returns `true` if the sender of a write can repeat it, and the write has had the time to cross a slow link.
 fn is_write_due(open: &OpenRequest, now: Instant) -> bool {
-    let payload = &open.request.payload;
-    let waits = 1 + (payload.len() / REROUTED_BYTES) as u32;
+    let form = open.request.form();
+    let waits = 1 + (open.request.payload.len() / REROUTED_BYTES) as u32;
     open.group != GroupId::META
-        && (is_marked(payload) || is_message(payload))
+        && (form == PayloadForm::MarkedCommand || form.is_message())
         && open.dispatched + REROUTE_AFTER * waits <= now
 }
 

@@ -11,7 +11,7 @@ use super::group_order::{QueuedRequest, joined_command};
 use crate::fanout::part::Keys;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_TYPED_READS_MAX};
 use flotilla_kv::answer::{is_failed, parts};
-use flotilla_kv::program::{Involvement, involvement};
+use flotilla_kv::description::{Description, Involvement};
 use flotilla_kv::{Slice, read_batch};
 use flotilla_service::memory::Account;
 use flotilla_service::{Kind, Request, Service, Target};
@@ -29,7 +29,10 @@ pub(super) fn length(requests: &[QueuedRequest], usual: usize) -> usize {
             return false;
         }
         bytes = bytes.saturating_add(claim.weight.max(usual.min(claim.answer_bytes)));
-        typed_reads += usize::from(involvement(next.step()) == Involvement::Reads);
+        if claim.kind == Kind::Read && Description::of(next.request.step()).collections == Involvement::Reads
+        {
+            typed_reads += 1;
+        }
         bytes <= BATCH_BYTES_MAX && typed_reads <= BATCH_TYPED_READS_MAX
     };
     requests.iter().take(BATCH_COMMANDS_MAX).take_while(fits).count()

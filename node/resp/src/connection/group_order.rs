@@ -20,7 +20,7 @@ use crate::limits::{
 use bytes::Bytes;
 use flotilla_kv::answer::{failure_in, is_failed, is_locked, is_wrong_range, parts};
 use flotilla_kv::cost::COST_MAX;
-use flotilla_kv::{Command, Failure, Slice, Step};
+use flotilla_kv::{Command, Failure};
 use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{GroupId, Outcome, Refusal};
 use std::collections::VecDeque;
@@ -38,6 +38,8 @@ pub(crate) struct Claim {
     /// The share of `JOINED_BYTES_MAX` that the request takes because of its size, its growth or its cost, whichever is
     /// largest. It is `usize::MAX` if that is not known.
     pub(crate) weight: usize,
+    /// Whether the cost of the request is known to be at most `COST_MAX`.
+    pub(crate) is_light: bool,
 }
 
 impl Claim {
@@ -52,6 +54,7 @@ impl Claim {
             keys: part.keys,
             bytes: part.payload.len(),
             answer_bytes: part.answer_bytes,
+            is_light: part.estimate.is_some_and(|estimate| estimate.cost <= COST_MAX),
             weight: part.estimate.map_or(usize::MAX, |Estimate { growth, cost }| {
                 let work = growth.max(cost * JOINED_BYTES_MAX as u64 / COST_MAX);
                 part.payload
@@ -72,21 +75,11 @@ pub(crate) struct QueuedRequest {
     pub(crate) joins: bool,
 }
 
-impl QueuedRequest {
-    pub(crate) fn step(&self) -> Step<'_> {
-        let payload = Slice(&self.request.payload);
-        match self.request.kind {
-            Kind::Read => Step::Read(payload),
-            Kind::Write => Step::Write(payload),
-        }
-    }
-}
-
 /// Returns the encoded command that runs the requests of `members` in order.
 pub(crate) fn joined_command(service: &dyn Service, members: &[QueuedRequest]) -> Bytes {
     let command = Command::Exec {
         watched: Vec::new(),
-        steps: members.iter().map(QueuedRequest::step).collect(),
+        steps: members.iter().map(|member| member.request.step()).collect(),
         bytes_max: JOINED_ANSWER_BYTES_MAX as u64,
         is_pipeline: true,
     };
@@ -480,6 +473,7 @@ impl JoinedRequests {
             bytes: 0, // Each member's payload is already counted in its own claim.
             answer_bytes: JOINED_ANSWER_BYTES_MAX.min(answers),
             weight: usize::MAX,
+            is_light: false,
         };
         JoinedRequests {
             members,

@@ -1,7 +1,7 @@
 //! The program that consists of one request.
 
 use crate::limits::GATHERED_BYTES_MAX;
-use crate::program::{Environment, Limit, Program};
+use crate::program::{Environment, Job, Limit, Program};
 use crate::protocol::reply::Protocol;
 use crate::protocol::shape::prerendered;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ pub(super) struct RequestProgram {
     /// The protocol in which a long answer is encoded beforehand.
     protocol: Option<Protocol>,
     ticket: Ticket,
-    pub(super) deadline: Instant,
+    deadline: Instant,
     pub(super) alternative: Option<Alternative>,
     answer: Bytes,
     charge: Charge,
@@ -37,6 +37,17 @@ impl RequestProgram {
             charge: Charge::default(),
         }
     }
+
+    /// Returns the job that runs this program for the connection `client`. `keys` are those of the request.
+    pub(super) fn into_job(self, client: u64, keys: Vec<Bytes>) -> Job {
+        Job {
+            client,
+            keys,
+            is_read: self.request.kind == Kind::Read,
+            deadline: self.deadline,
+            program: Box::new(self),
+        }
+    }
 }
 
 impl Program for RequestProgram {
@@ -47,7 +58,7 @@ impl Program for RequestProgram {
         let Request { kind, payload, .. } = &self.request;
         let mut answer = match MultiGet::decode(payload) {
             Ok(read) if *kind == Kind::Read => read_values(environment, read.keys)?,
-            _ => environment.run(super::step_of(*kind, payload))?,
+            _ => environment.run(self.request.step())?,
         };
         if let Some(protocol) = self.protocol {
             answer = prerendered(answer, protocol);

@@ -1,11 +1,11 @@
-//! Describes a request, and chooses the way in which it reaches its keys. ARCHITECTURE.md draws the choice.
+//! Chooses the way in which a request reaches its keys. ARCHITECTURE.md draws the choice.
 
-use flotilla_kv::program::Involvement;
+use flotilla_kv::description::Involvement;
 use flotilla_service::Kind;
 
 /// The properties of a request that decide its way.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Description {
+pub(super) struct Criteria {
     pub(super) kind: Kind,
     pub(super) reach: Reach,
     pub(super) collections: Involvement,
@@ -24,7 +24,7 @@ pub(super) enum Reach {
     Group,
     /// The keys are in one range, or the request need not be atomic across ranges.
     OneRange,
-    /// The request is atomic, and its keys may be in several ranges.
+    /// The request is atomic, and its keys are in several ranges.
     SeveralRanges,
 }
 
@@ -39,10 +39,9 @@ pub(super) enum Reread {
 /// The way in which a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
-    /// The leader of one range reads the keys, or appends one log entry.
-    Range,
-    /// A coordinator locks the keys in all their ranges.
-    Transaction,
+    /// The router sends the request to its range, or coordinates a transaction. It chooses between the two at each
+    /// attempt (`DescribedRequest::needs_branches`), because a range may split meanwhile.
+    Router,
     /// The gateway reads the keys until two passes agree (`quiet_read.rs`).
     Passes,
     /// The gateway computes the request from fetched rows, and installs the changes (`program.rs`).
@@ -52,25 +51,24 @@ pub(super) enum Way {
 }
 
 /// Returns the way of a request. `wants_events` says whether some client listens to the keyspace events of commands.
-pub(super) fn choose(request: Description, wants_events: bool) -> Way {
+pub(super) fn choose(request: Criteria, wants_events: bool) -> Way {
     let spans_ranges = request.reach == Reach::SeveralRanges;
     // The ranges of a transaction only install its results, so they cannot report the events of its commands.
     let has_events = wants_events && spans_ranges && request.kind == Kind::Write;
     match request.reread {
         Some(Reread::Short) => Way::Passes,
         Some(Reread::Large) => Way::Program,
-        None if request.reach == Reach::Group => Way::Range,
+        None if request.reach == Reach::Group => Way::Router,
         // A lock returns only the head of a collection.
         None if spans_ranges && request.collections >= Involvement::Reads => Way::Program,
         None if (request.is_costly || has_events) && !request.has_too_many_keys => Way::ProgramIfPossible,
-        None if spans_ranges => Way::Transaction,
-        None => Way::Range,
+        None => Way::Router,
     }
 }
 
 #[test]
 fn only_collections_cost_and_events_make_a_write_a_program() {
-    let local = Description {
+    let local = Criteria {
         kind: Kind::Write,
         reach: Reach::OneRange,
         collections: Involvement::None,
@@ -79,19 +77,19 @@ fn only_collections_cost_and_events_make_a_write_a_program() {
         has_too_many_keys: false,
     };
     let collections = Involvement::Writes;
-    let spanning = Description {
+    let spanning = Criteria {
         reach: Reach::SeveralRanges,
         ..local
     };
-    let costly = Description {
+    let costly = Criteria {
         is_costly: true,
         ..local
     };
     let ways = |request| [false, true].map(|wants_events| choose(request, wants_events));
-    assert_eq!(ways(Description { collections, ..local }), [Way::Range; 2]);
-    assert_eq!(ways(spanning), [Way::Transaction, Way::ProgramIfPossible]);
+    assert_eq!(ways(Criteria { collections, ..local }), [Way::Router; 2]);
+    assert_eq!(ways(spanning), [Way::Router, Way::ProgramIfPossible]);
     assert_eq!(
-        ways(Description {
+        ways(Criteria {
             collections,
             ..spanning
         }),
@@ -99,10 +97,10 @@ fn only_collections_cost_and_events_make_a_write_a_program() {
     );
     assert_eq!(ways(costly), [Way::ProgramIfPossible; 2]);
     assert_eq!(
-        ways(Description {
+        ways(Criteria {
             has_too_many_keys: true,
             ..costly
         }),
-        [Way::Range; 2]
+        [Way::Router; 2]
     );
 }

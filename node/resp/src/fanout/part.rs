@@ -4,11 +4,11 @@ use crate::database::Database;
 use crate::limits::EXEC_BYTES;
 use crate::limits::RESERVED_VALUE_BYTES_MAX;
 use bytes::Bytes;
+use flotilla_kv::description::{Description, Involvement};
 use flotilla_kv::info::AnswerSize;
 use flotilla_kv::limits::{
     BUDGET_BYTES, GET_AT_ONCE_BYTES_MAX, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX, VALUE_BYTES_MAX,
 };
-use flotilla_kv::program::{Involvement, involvement};
 use flotilla_kv::{Query, Scan, Slice, Step, glob};
 use flotilla_service::{Kind, RangeRoute, Service, Target};
 use multiraft::GroupId;
@@ -50,7 +50,8 @@ pub(crate) struct Estimate {
 impl Part {
     /// Returns `true` if the request has an operation that may change a collection.
     pub(crate) fn writes_collection(&self) -> bool {
-        self.kind == Kind::Write && involvement(Step::Write(Slice(&self.payload))) == Involvement::Writes
+        self.kind == Kind::Write
+            && Description::of(Step::Write(Slice(&self.payload))).collections == Involvement::Writes
     }
 
     /// Returns the key by which the service routes the request.

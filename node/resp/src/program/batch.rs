@@ -453,7 +453,10 @@ impl Batch<'_> {
             command: "program",
             client: None,
         };
-        let submit = |ticket| self.marker.submit_with(source, request, substitute, ticket);
+        let submit = |ticket| {
+            self.marker
+                .submit_with(source, request.into(), substitute, ticket)
+        };
         let outcome = Pending::new(wanted_until, submit).wait();
         if outcome == Outcome::Refused(Refusal::Overloaded)
             && wanted_until.is_some_and(|until| until <= Instant::now())

@@ -118,7 +118,7 @@ impl World {
         let wall_ms = self.node(node).clock.stamp(now).0 - self.draw_lag_ms();
         let sender = &self.router(node).marker;
         sender.wall_ms.store(wall_ms, Ordering::Relaxed);
-        sender.marker.submit(Source::default(), request, ticket);
+        sender.marker.submit(Source::default(), request.into(), ticket);
         self.carry_copies(CopyOrigin { id, process });
     }
 

@@ -5,10 +5,8 @@ use crate::view::Routes;
 use bytes::Bytes;
 use flotilla_kv::Failure;
 use flotilla_kv::limits::{BRANCH_KEYS_MAX, TRANSACTION_RANGES_MAX};
-use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::txn::protocol::{Reply, Row};
 use flotilla_kv::txn::run::{Effects, Input, Transaction};
-use flotilla_service::{Kind, Request};
 use multiraft::GroupId;
 use std::time::{Duration, Instant};
 
@@ -80,16 +78,6 @@ impl Grant {
             0
         }
     }
-}
-
-/// Returns `true` if `request` must run as a transaction, because its keys lie in several ranges or are too many
-/// for one log entry.
-pub(super) fn needs_branches(request: &Request, routes: &Routes) -> bool {
-    let footprint = match request.kind {
-        Kind::Read => Footprint::of_read(&request.payload),
-        Kind::Write => Footprint::of_write(&request.payload).unwrap_or_default(),
-    };
-    footprint.needs_branches(|key| routes.group_of(key))
 }
 
 /// Returns the branches of `transaction` in key order, which is the order in which it may wait for them.

@@ -24,7 +24,7 @@ use flotilla_kv::program::is_install;
 use flotilla_kv::txn::protocol::{Attempt, Commit, Home, Lock, Message, Reply, Resolve};
 use flotilla_kv::txn::run::{Effects, Transaction};
 use flotilla_kv::{Failure, Query, Slice};
-use flotilla_service::{Kind, Request, is_wanted};
+use flotilla_service::{Kind, is_wanted};
 use multiraft::{Outcome, Refusal};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,11 +33,6 @@ use std::time::{Duration, Instant};
 const PARALLEL_TRIES: u32 = 2;
 
 impl Shared {
-    /// Returns `true` if a request for `Target::Keys` must run as a transaction.
-    pub(in crate::requests) fn needs_branches(&self, request: &Request) -> bool {
-        branches::needs_branches(request, &self.view.routes())
-    }
-
     /// Runs `open` as a transaction, and answers it.
     pub(in crate::requests) fn coordinate(&self, open: OpenRequest) {
         if open.request.payload.len() < LONG_TRANSACTION_BYTES {

@@ -281,10 +281,10 @@ impl Shared {
             _ if group == GroupId::META => false,
             Kind::Write => self.is_reserved(group, &payload),
             Kind::Read => match reserving(&payload) {
-                Some(ReservationEffect::Take(reader, _))
+                Some(ReservationEffect::Take(reader, keys))
                     if reader.is_reader && self.view.leads(group).is_some() =>
                 {
-                    let keys = Footprint::of_read(&payload);
+                    let keys = Footprint::of_keys(keys);
                     let now = (self.now)();
                     self.change_queue(group, |queue| {
                         queue.holdings.reservations.pause(reader.holder, keys, now)
@@ -368,23 +368,14 @@ impl Shared {
         message: Option<&Lock<'_>>,
         deadline: Option<Instant>,
     ) -> Arc<Waiter> {
-        let (footprint, need, payload) = match kind {
-            Kind::Read => match Footprint::of_read(&payload) {
-                footprint if footprint.has_spans() => {
-                    let need = Need::Count(self.view.locks().last_intent(group));
-                    (Footprint::default(), need, ignoring_locks(&payload))
-                }
-                footprint => (footprint, Need::Read, payload),
-            },
-            // Listing the keys of a long entry would hold this thread beyond an election timeout. Such an entry will hold
-            // its whole range anyway, so it waits for all keys.
-            Kind::Write if cost::of_entry(&payload) > cost::COST_MAX && !is_install(&payload) => {
-                (Footprint::all(), Need::Write, payload)
-            }
-            Kind::Write => match Footprint::of_write(&payload) {
-                Some(footprint) => (footprint, Need::Write, payload),
-                None => (Footprint::all(), Need::Drained, payload),
-            },
+        let (footprint, need, role) = match (message, kind) {
+            (Some(lock), _) => needs_of_lock(lock),
+            (None, Kind::Read) => self.needs_of_read(group, &payload),
+            (None, Kind::Write) => needs_of_write(&payload),
+        };
+        let payload = match need {
+            Need::Count(_) => ignoring_locks(&payload),
+            Need::Read | Need::Write | Need::Drained => payload,
         };
         let now = (self.now)();
         let wait = match (message, need) {
@@ -393,7 +384,6 @@ impl Shared {
             (_, Need::Drained | Need::Count(_)) => DRAIN_WAIT_MAX,
             (_, Need::Read | Need::Write) => LOCK_WAIT_MAX,
         };
-        let role = role_of(kind, need, &payload, message);
         let began = match (role, message) {
             (Role::Reserve(Reservation { holder, .. }), _) => {
                 Some(self.change_queue(group, |queue| queue.holdings.reservations.arrive(holder, now)))
@@ -420,6 +410,19 @@ impl Shared {
             until: deadline.map_or(now + wait, |deadline| deadline.min(now + wait)),
             has_waited: AtomicBool::new(false),
         })
+    }
+
+    /// Returns the keys for which a read waits, and the way in which it waits.
+    fn needs_of_read(&self, group: GroupId, query: &[u8]) -> (Footprint, Need, Role) {
+        if let Some(ReservationEffect::Take(reservation, keys)) = reserving(query) {
+            return (Footprint::of_keys(keys), Need::Read, Role::Reserve(reservation));
+        }
+        let footprint = Footprint::of_read(query);
+        if footprint.has_spans() {
+            let need = Need::Count(self.view.locks().last_intent(group));
+            return (Footprint::default(), need, Role::Other);
+        }
+        (footprint, Need::Read, Role::Other)
     }
 
     /// Returns `true` if a key of the request is held, or if the request must respect a claim.
@@ -624,18 +627,31 @@ impl Shared {
     }
 }
 
-fn role_of(kind: Kind, need: Need, payload: &[u8], message: Option<&Lock<'_>>) -> Role {
-    match (message, kind) {
-        (Some(lock), _) => Role::Lock {
-            attempt: lock.attempt,
-            is_install: lock.is_install,
-        },
-        (None, Kind::Write) if need == Need::Write && !is_install(payload) => Role::Write,
-        (None, Kind::Write) => Role::Other,
-        (None, Kind::Read) => match reserving(payload) {
-            Some(ReservationEffect::Take(reservation, _)) => Role::Reserve(reservation),
-            _ => Role::Other,
-        },
+/// Returns the keys for which a `Lock` waits, and the way in which it waits.
+fn needs_of_lock(lock: &Lock<'_>) -> (Footprint, Need, Role) {
+    let footprint = Footprint::of_keys(lock.keys.iter().map(|(key, _)| *key));
+    let role = Role::Lock {
+        attempt: lock.attempt,
+        is_install: lock.is_install,
+    };
+    (footprint, Need::Write, role)
+}
+
+/// Returns the keys for which a write other than a `Lock` waits, and the way in which it waits.
+fn needs_of_write(payload: &[u8]) -> (Footprint, Need, Role) {
+    let role = if is_install(payload) {
+        Role::Other
+    } else {
+        Role::Write
+    };
+    // Listing the keys of a long entry would hold this thread beyond an election timeout. Such an entry will hold
+    // its whole range anyway, so it waits for all keys.
+    if role == Role::Write && cost::of_entry(payload) > cost::COST_MAX {
+        return (Footprint::all(), Need::Write, role);
+    }
+    match Footprint::of_write(payload) {
+        Some(footprint) => (footprint, Need::Write, role),
+        None => (Footprint::all(), Need::Drained, Role::Other),
     }
 }
 

@@ -115,7 +115,7 @@ impl Shared {
             payload,
             timeout,
         };
-        self.submit(Api::Internal, Source::default(), request, ticket);
+        self.submit(Api::Internal, Source::default(), request.into(), ticket);
         Response(outcome)
     }
 

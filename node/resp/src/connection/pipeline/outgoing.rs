@@ -74,8 +74,7 @@ impl Pipeline {
         let slot = &self.slots[self.position(number)];
         let origin = self.origin(slot.format, slot.is_whole());
         let ticket = self.ticket(number, may_discard);
-        let is_light = claim.weight < JOINED_BYTES_MAX;
-        dispatch::submit(&self.node, origin, request, is_light, ticket);
+        dispatch::submit(&self.node, origin, request, claim.is_light, ticket);
     }
 
     fn submit_batch(&mut self, members: Vec<QueuedRequest>) {
