@@ -34,6 +34,8 @@ pub struct Cursor {
     pub(crate) cluster: Option<u32>,
     /// The state in which the watch last saw the nodes. It is empty in a cursor of 0.1.2.
     pub(crate) sightings: Sightings,
+    /// Whether the text has format 2, which 0.1.3 cannot read.
+    pub(crate) has_format_2: bool,
 }
 
 /// The reason why a text or a list of positions is not a [`Cursor`].
@@ -76,6 +78,7 @@ impl Cursor {
             unlisted,
             cluster: None,
             sightings: Sightings::default(),
+            has_format_2: false,
         };
         let spans = cursor.sorted_spans();
         let overlaps = |pair: &[&KeySpan]| pair[0].contains(&pair[1].start);

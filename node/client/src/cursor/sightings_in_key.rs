@@ -1,13 +1,20 @@
-//! Reads the sightings from a cursor of 0.1.3, which stores them in a key because format 1 has no field for them.
+//! Stores the sightings of a cursor in a key, as 0.1.3 does, because format 1 has no field for them.
 //!
-//! That release writes one span as two entries with the same version. The key between them is the span's start,
+//! One span is written as two entries with the same version. The key between them is the span's start,
 //! [`MARK`] and the sightings. A real key can look like that, but never lies between two entries with the same
 //! version, because a cursor joins them.
 
 use crate::protocol::spans::KeySpan;
 use crate::witness::Sightings;
 
+/// The bytes before the sightings. They sort low, so that the key lies within all but the smallest spans.
 const MARK: &[u8] = b"\0w";
+
+/// Returns the key that holds `sightings` within `span`, or `None` if the span has no room.
+pub(super) fn key(span: &KeySpan, sightings: &Sightings) -> Option<Vec<u8>> {
+    let key = [&span.start[..], MARK, &sightings.encode()[..]].concat();
+    span.contains(&key).then_some(key)
+}
 
 /// Returns the sightings in `entries`, which are the spans of a cursor's text with their versions.
 pub(super) fn find(entries: &[(KeySpan, Option<u64>)]) -> Option<Sightings> {

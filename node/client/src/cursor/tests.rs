@@ -59,9 +59,14 @@ proptest! {
     }
 
     #[test]
-    fn the_text_reads_back_and_needs_no_quotes(steps in steps(), cluster: Option<u32>, is_witnessed: bool) {
+    fn the_text_reads_back_and_needs_no_quotes(
+        steps in steps(),
+        cluster: Option<u32>,
+        is_witnessed: bool,
+        has_format_2: bool
+    ) {
         let sightings = if is_witnessed { sightings() } else { Sightings::default() };
-        let cursor = Cursor { cluster, sightings, ..advanced(&steps) };
+        let cursor = Cursor { cluster, sightings, has_format_2, ..advanced(&steps) };
         let text = cursor.to_string();
         prop_assert!(text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)));
         prop_assert_eq!(format!(" {text}\r\n").parse(), Ok(cursor));
@@ -107,13 +112,14 @@ fn the_text_of_format_1_never_changes() {
 fn format_2_has_the_sightings_before_the_entries() {
     let mut cursor = Cursor::from_positions([at(span(5, 6), 9)]).unwrap();
     cursor.sightings = sightings();
+    cursor.has_format_2 = true;
     let body = [&[0_u8][..], &[1, 1, 2, 3, 4], &[1, 1, 5, 1, 1, 6, 1, 9]];
     assert_eq!(text::encode_body(&cursor), body.concat());
     assert!(cursor.to_string().starts_with("fc2_"));
 }
 
 #[test]
-fn the_sightings_of_0_1_3_are_read_from_a_key_between_two_entries_with_one_version() {
+fn format_1_has_the_sightings_in_a_key_between_two_entries_with_one_version() {
     let mut cursor = Cursor::from_positions([at(span(5, 6), 9)]).unwrap();
     cursor.sightings = sightings();
     let key = [5, 0, b'w', 1, 1, 2, 3, 4];
@@ -122,6 +128,8 @@ fn the_sightings_of_0_1_3_are_read_from_a_key_between_two_entries_with_one_versi
         text::decode_body(text::PLAIN_FORMAT, &entries.concat()),
         Ok(cursor.clone())
     );
+    assert_eq!(text::encode_body(&cursor), entries.concat());
+    assert!(cursor.to_string().starts_with("fc1_"));
 
     let mut with_real_key = Cursor::from_positions(cursor.positions().to_vec()).unwrap();
     with_real_key.advance(&[5], Some(&key), 10);
