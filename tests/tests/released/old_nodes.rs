@@ -285,6 +285,7 @@ fn the_link_of_an_old_node_is_rejected_with_advice_for_both_sides() {
             "node 1 runs flotilla 0.1.2 or older",
             "Stop all such nodes",
             "to 0.1.3",
+            "replace it instead",
             "upgrade.md",
         ];
         parts.iter().all(|part| text.contains(part))

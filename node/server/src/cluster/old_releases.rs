@@ -6,6 +6,7 @@
 //!
 //! A peer of 0.1.3 may still have a link to a node of 0.1.2 that these checks have missed. It ends that link in the
 //! round of heartbeats after this node's first one, and can replicate newer entries over it until then.
+//! The old node skips them, so `REJECTION` advises the operator to replace it.
 
 use crate::cluster::addresses::resolve;
 use flotilla_client::Tls;
@@ -27,7 +28,10 @@ pub(super) const REJECTION: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     ". Stop all such nodes, and then start them with ",
     env!("CARGO_PKG_VERSION"),
-    ", which opens their data. Nodes of 0.1.2 can instead be upgraded to 0.1.3, one at a time \
+    ", which opens their data. Nodes of 0.1.2 can instead be upgraded to 0.1.3, one at a time. \
+     But if such a node ran while both 0.1.3 and ",
+    env!("CARGO_PKG_VERSION"),
+    " were running, it may have skipped writes, so replace it instead of upgrading it \
      (see docs/operating/upgrade.md)"
 );
 
