@@ -155,8 +155,12 @@ pub const BUDGET_PARTS_MAX: usize = 16 << 10;
 pub const BUDGET_BYTES: usize = 1 << 20;
 /// The number of parts that one command of a program may access.
 pub const PROGRAM_BUDGET_PARTS: usize = 4 << 20;
-/// The number of rows that one batch of programs may change. The range's other requests wait while it installs them.
+/// The number of rows that one batch of programs may change without staging them. The range's other requests
+/// wait while it installs them.
 pub const PROGRAM_CHANGED_ROWS_MAX: usize = 256 << 10;
+/// The size of the rows that one batch of programs may change without staging them, in bytes. They must fit
+/// into one log entry.
+pub const PROGRAM_CHANGED_BYTES_MAX: usize = 15 << 20;
 /// The number of elements from which a clean-up hides them instead of deleting their rows.
 pub const HIDDEN_ELEMENTS_MIN: u64 = 16 << 10;
 /// The estimated size of the removed rows from which a clean-up hides fewer elements too, in bytes.

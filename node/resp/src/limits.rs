@@ -6,6 +6,7 @@
 use flotilla_kv::limits::{GET_MANY_BYTES_MAX, VALUE_BYTES_MAX};
 use std::time::Duration;
 
+pub use flotilla_kv::limits::PROGRAM_CHANGED_BYTES_MAX;
 pub use flotilla_script::CODE_BYTES_MAX;
 pub use flotilla_service::memory::ALLOWANCE_BYTES;
 
@@ -229,8 +230,6 @@ pub(crate) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of messages that the scripts of a node log in one second.
 pub const SCRIPT_LOG_RATE_MAX: u32 = 100;
-/// The maximum size of the rows that one batch changes, in bytes. They must fit into one log entry.
-pub const PROGRAM_CHANGED_BYTES_MAX: usize = 15 << 20;
 /// The maximum memory that Lua allocates for one script, in bytes.
 pub const SCRIPT_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of the messages that one script or transaction publishes, in bytes.

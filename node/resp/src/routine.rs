@@ -20,7 +20,7 @@ use std::time::Instant;
 pub(crate) type Run =
     Box<dyn FnMut(&mut Environment<'_, '_>, &mut Publications) -> Result<Bytes, Limit> + Send>;
 
-/// A command that runs other commands.
+/// A command that builds its requests on a program's thread, such as a script or a large RESTORE.
 pub(crate) struct Routine {
     /// The stored keys that the command declares.
     pub(crate) keys: Vec<Bytes>,

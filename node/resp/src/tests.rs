@@ -39,6 +39,7 @@ mod script;
 mod set;
 mod sharing;
 mod sorted_set;
+mod staging;
 mod stream;
 mod strict;
 mod transactions;

@@ -278,12 +278,12 @@ transaction also apply to scripts.";
             "The command fails.",
         ),
         (
-            "Elements that one command reads",
+            "Rows that one command reads and writes",
             number(kv::PROGRAM_BUDGET_PARTS),
             "The command fails.",
         ),
         (
-            "Data of collections that one command reads",
+            "Data of collections that one command reads and writes",
             bytes(kv::PROGRAM_BUDGET_BYTES),
             "The command fails.",
         ),
@@ -295,12 +295,12 @@ transaction also apply to scripts.";
         (
             "Rows that a script or a command changes",
             number(kv::PROGRAM_CHANGED_ROWS_MAX),
-            "It fails, except for trimming, `RENAME`, `COPY` and `MOVE`.",
+            "It fails, but trimmed elements and those of new collections do not count.",
         ),
         (
             "Data that a script or a command changes",
             bytes(resp::PROGRAM_CHANGED_BYTES_MAX),
-            "It fails, except for trimming, `RENAME`, `COPY` and `MOVE`.",
+            "It fails, but trimmed elements and those of new collections do not count.",
         ),
     ];
     section("Collections", introduction, &limits)

@@ -219,7 +219,11 @@ impl<'c> Collection<'c> {
         let old = self.get(part)?;
         let value = value.into();
         // Each member row repeats the key.
-        self.budget.spend(0, self.key.len() + part.len() + value.len())?;
+        let bytes = self.key.len() + part.len() + value.len();
+        self.budget.spend(0, bytes)?;
+        if self.budget.is_program() && old.is_none() && !self.state.admit_row(bytes) {
+            return Err(self.budget.exhaust());
+        }
         self.set(part, old.as_ref(), Some(value));
         Ok(old)
     }

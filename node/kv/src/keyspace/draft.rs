@@ -162,8 +162,15 @@ impl State for Draft<'_> {
     fn share(&mut self, from: &[u8], to: &[u8]) {
         self.below.share(from, to);
         for (row, value) in overlay::with_prefix(&self.changed, from, to) {
+            if !self.admit_row(row.len()) {
+                return;
+            }
             self.changed.insert(RowKey::from_slice(&row), value);
         }
+    }
+
+    fn admit_row(&self, bytes: usize) -> bool {
+        self.below.admit_row(bytes)
     }
 
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
@@ -227,6 +234,10 @@ impl<S: State + ?Sized> State for &mut S {
 
     fn share(&mut self, from: &[u8], to: &[u8]) {
         (**self).share(from, to);
+    }
+
+    fn admit_row(&self, bytes: usize) -> bool {
+        (**self).admit_row(bytes)
     }
 
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {

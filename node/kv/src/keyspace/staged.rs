@@ -1,8 +1,9 @@
 //! Writes a collection that is too large for one log entry, and makes it appear at once.
 //!
-//! Member rows begin with their key, so RENAME and COPY must write all of them again. A program sends them in
-//! pieces, which a range *stages* under a new generation of the destination. No head names that generation,
-//! so no client sees it. The program's `Install` then only writes the head.
+//! Such a collection is the result of a command such as ZUNIONSTORE or RESTORE. Member rows begin with their
+//! key, so RENAME and COPY must write all of them too. A program sends the rows in pieces, which a range
+//! *stages* under a new generation of the destination. No head names that generation, so no client sees it.
+//! The program's `Install` then only writes the head.
 //!
 //! The staged rows have a garbage row with a time, until which the sweeper leaves them alone. It also leaves
 //! them while their key is locked. So an `Install` that is applied or gets its lock before that time finds

@@ -81,6 +81,12 @@ pub trait State {
         unreachable!("only the budget of a program allows it");
     }
 
+    /// Charges a program for the memory of a new member row of `bytes`, which its current request is about to
+    /// write. Returns `false` if the program must end.
+    fn admit_row(&self, _bytes: usize) -> bool {
+        true
+    }
+
     /// Returns the head of the row at `key`, which is a prefix of the row, and the row's full length.
     ///
     /// This avoids loading a large value that the caller does not need. For a user key, the head contains
@@ -163,6 +169,10 @@ impl<S: State + ?Sized> State for ReadOnly<'_, S> {
 
     fn pass(&self, bounds: (&[u8], &[u8]), direction: Direction, visit: Visit<'_>) {
         self.0.pass(bounds, direction, visit);
+    }
+
+    fn admit_row(&self, bytes: usize) -> bool {
+        self.0.admit_row(bytes)
     }
 
     fn put(&mut self, _key: Bytes, _value: Bytes) {

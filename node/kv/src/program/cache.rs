@@ -33,8 +33,13 @@ pub trait Source {
         self.members(read)
     }
 
-    /// Sends a piece of a large copy, and returns its [`Stage::receipt`]. Only a workspace with `bulk` sizes
-    /// calls it.
+    /// Raises the charge for the memory of the workspace's changes to `bytes`. Returns `false` if it fails.
+    fn charge_changes(&self, _bytes: usize) -> bool {
+        true
+    }
+
+    /// Sends a piece of a new collection, and returns its [`Stage::receipt`]. Only a workspace with `bulk`
+    /// sizes calls it.
     fn stage(&self, _piece: Stage<'_>) -> Option<(u64, u64)> {
         None
     }

@@ -1,49 +1,149 @@
 //! The rows of a workspace, which are its changes on top of the fetched rows.
 
-use super::cache::Cache;
+use super::cache::{Cache, Source};
 use crate::keyspace::members;
 use crate::keyspace::overlay::{self, Changes};
 use crate::keyspace::row_key::join;
 use crate::keyspace::state::{Direction, State, Visit, user_key};
+use crate::limits::{PROGRAM_CHANGED_BYTES_MAX, PROGRAM_CHANGED_ROWS_MAX};
 use bytes::Bytes;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-pub(super) struct Rows<'s> {
-    pub(super) cache: RefCell<Cache<'s>>,
-    pub(super) changes: Changes,
-    /// The total size of `changes` in bytes.
-    pub(super) changed_bytes: usize,
-    /// For each row that was changed since the last checkpoint, its entry in `changes` at that time.
-    pub(super) undo: BTreeMap<Bytes, Option<Option<Bytes>>>,
-    /// For the prefix of each large copy's member rows, the prefix of the fetched rows that it shares.
-    pub(super) shared: BTreeMap<Bytes, Bytes>,
+/// The version from which a workspace counts. No range reaches it, so a key that a program has changed differs from
+/// every watched version, and a new collection's generation differs from every stored one.
+pub(super) const FIRST_VERSION: u64 = 1 << 63;
+/// The memory that a changed row uses in addition to its key and its value, in bytes.
+const CHANGED_ROW_BYTES: usize = 192;
+/// The step in which the memory of changes is charged, in bytes. The first step is free.
+const CHARGE_STEP_BYTES: usize = 1 << 20;
+
+/// The number and the total size of some changed rows.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ChangeSize {
+    pub(super) rows: usize,
+    pub(super) bytes: usize,
 }
 
-impl Rows<'_> {
+impl ChangeSize {
+    /// Returns the size of the `entry` in [`Rows::changes`] for a row whose key has `key_bytes`.
+    fn of(key_bytes: usize, entry: Option<&Option<Bytes>>) -> ChangeSize {
+        entry.map_or_else(ChangeSize::default, |value| ChangeSize {
+            rows: 1,
+            bytes: key_bytes + value.as_ref().map_or(0, Bytes::len),
+        })
+    }
+
+    fn replace(&mut self, old: ChangeSize, new: ChangeSize) {
+        self.rows = self.rows + new.rows - old.rows;
+        self.bytes = self.bytes + new.bytes - old.bytes;
+    }
+
+    pub(super) fn fits_one_entry(self) -> bool {
+        self.rows <= PROGRAM_CHANGED_ROWS_MAX && self.bytes <= PROGRAM_CHANGED_BYTES_MAX
+    }
+}
+
+pub(super) struct Rows<'s> {
+    source: &'s dyn Source,
+    pub(super) cache: RefCell<Cache<'s>>,
+    pub(super) changes: Changes,
+    /// The size of all `changes`.
+    pub(super) changed: ChangeSize,
+    /// The size of `changes` without the member rows of new collections, which can be staged.
+    pub(super) unstageable: ChangeSize,
+    /// For each row that was changed since the last checkpoint, its entry in `changes` at that time. It is
+    /// `None` if there were no changes then, which halves the memory for a large result.
+    undo: Option<BTreeMap<Bytes, Option<Option<Bytes>>>>,
+    /// For the prefix of each large copy's member rows, the prefix of the fetched rows that it shares.
+    pub(super) shared: BTreeMap<Bytes, Bytes>,
+    /// The memory of the rows that the current request has announced with `admit_row`, in bytes.
+    admitted_bytes: Cell<usize>,
+    /// The memory that the changes may use without a further charge, in bytes.
+    granted_bytes: Cell<usize>,
+}
+
+impl<'s> Rows<'s> {
+    pub(super) fn new(source: &'s dyn Source) -> Rows<'s> {
+        Rows {
+            source,
+            cache: RefCell::new(Cache::new(source)),
+            changes: Changes::new(),
+            changed: ChangeSize::default(),
+            unstageable: ChangeSize::default(),
+            undo: None,
+            shared: BTreeMap::new(),
+            admitted_bytes: Cell::new(0),
+            granted_bytes: Cell::new(CHARGE_STEP_BYTES),
+        }
+    }
+
     fn set(&mut self, row: Bytes, value: Option<Bytes>) {
         if user_key(&row).is_some() || members::is_member(&row) {
-            let old = self.set_entry(row.clone(), Some(value));
-            self.undo.entry(row).or_insert(old);
+            let undone_row = self.undo.is_some().then(|| row.clone());
+            let old = self.set_entry(row, Some(value));
+            if let (Some(undo), Some(row)) = (&mut self.undo, undone_row) {
+                undo.entry(row).or_insert(old);
+            }
         }
     }
 
     /// Sets or removes the entry of `row` in `changes`, and returns the old one.
-    pub(super) fn set_entry(&mut self, row: Bytes, entry: Option<Option<Bytes>>) -> Option<Option<Bytes>> {
-        let length = row.len();
-        let size = |entry: &Option<Option<Bytes>>| {
-            entry
-                .as_ref()
-                .map_or(0, |value| length + value.as_ref().map_or(0, Bytes::len))
-        };
-        self.changed_bytes += size(&entry);
+    fn set_entry(&mut self, row: Bytes, entry: Option<Option<Bytes>>) -> Option<Option<Bytes>> {
+        let is_stageable = members::is_member(&row)
+            && members::split(&row).is_some_and(|(_, generation, _)| generation > FIRST_VERSION);
+        let key_bytes = row.len();
+        let new_size = ChangeSize::of(key_bytes, entry.as_ref());
         let old = match entry {
             Some(value) => self.changes.insert(row, value),
             None => self.changes.remove(&row),
         };
-        self.changed_bytes -= size(&old);
+        let old_size = ChangeSize::of(key_bytes, old.as_ref());
+        self.changed.replace(old_size, new_size);
+        if !is_stageable {
+            self.unstageable.replace(old_size, new_size);
+        }
         old
+    }
+
+    /// Keeps the changes so far, so that [`Self::roll_back`] no longer undoes them.
+    pub(super) fn checkpoint(&mut self) {
+        self.undo = (!self.changes.is_empty()).then(BTreeMap::new);
+    }
+
+    /// Undoes the changes since the last checkpoint.
+    pub(super) fn roll_back(&mut self) {
+        if let Some(undo) = self.undo.take() {
+            for (row, old) in undo {
+                self.set_entry(row, old);
+            }
+        } else {
+            self.changes.clear();
+            self.changed = ChangeSize::default();
+            self.unstageable = ChangeSize::default();
+        }
+        self.checkpoint();
+    }
+
+    /// Charges for the rows that a request has changed, in place of those that it has announced. The source
+    /// remembers a failure.
+    pub(super) fn end_request(&self) {
+        self.admitted_bytes.set(0);
+        self.charge();
+    }
+
+    /// Charges the source for the memory of the changes. Returns `false` if it refuses.
+    fn charge(&self) -> bool {
+        let rows = self.changed.rows + self.undo.as_ref().map_or(0, BTreeMap::len);
+        let needed = rows * CHANGED_ROW_BYTES + self.changed.bytes + self.admitted_bytes.get();
+        if needed > self.granted_bytes.get() {
+            if !self.source.charge_changes(needed + CHARGE_STEP_BYTES) {
+                return false;
+            }
+            self.granted_bytes.set(needed + CHARGE_STEP_BYTES);
+        }
+        true
     }
 
     /// Returns the entry of `shared` for the collection of `row`, if it has one.
@@ -129,7 +229,16 @@ impl State for Rows<'_> {
             .unwrap_or_else(|| Bytes::copy_from_slice(from));
         self.shared.insert(Bytes::copy_from_slice(to), fetched);
         for (row, value) in overlay::with_prefix(&self.changes, from, to) {
+            if !self.charge() {
+                return;
+            }
             self.set(row, value);
         }
+    }
+
+    fn admit_row(&self, bytes: usize) -> bool {
+        self.admitted_bytes
+            .set(self.admitted_bytes.get() + CHANGED_ROW_BYTES + bytes);
+        self.charge()
     }
 }

@@ -1,4 +1,4 @@
-//! Sends the rows of a large copy to the range of its key, one piece at a time (`keyspace/staged.rs`).
+//! Sends the rows of a new collection to the range of its key in pieces (`keyspace/staged.rs`).
 
 use super::cache::Source;
 use crate::encoding::Slice;

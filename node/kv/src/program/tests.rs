@@ -32,6 +32,9 @@ struct TestRange {
     rows: RefCell<BTreeMap<Bytes, Bytes>>,
     now: Cell<u64>,
     bulk: Option<BulkSizes>,
+    always_stages: Cell<bool>,
+    /// The memory above which changes are refused.
+    memory_max: Option<usize>,
     requested_parts: Cell<u32>,
     fetched_parts: Cell<usize>,
     /// The interval of parts of each read.
@@ -61,6 +64,10 @@ impl Source for TestRange {
         );
         self.fetched_parts.set(self.fetched_parts.get() + page.rows.len());
         Some(page)
+    }
+
+    fn charge_changes(&self, bytes: usize) -> bool {
+        self.memory_max.is_none_or(|most| bytes <= most)
     }
 
     fn stage(&self, piece: Stage<'_>) -> Option<(u64, u64)> {
@@ -99,6 +106,7 @@ impl TestRange {
     fn prepare(&self, commands: &[Bytes]) -> (Vec<Bytes>, Option<Bytes>) {
         let mut workspace = Workspace::new(self, &[]);
         workspace.bulk = self.bulk;
+        workspace.always_stages = self.always_stages.get();
         let answers = commands
             .iter()
             .map(|command| workspace.run(Step::Write(Slice(command))))
@@ -206,6 +214,7 @@ fn compare(draw: Draw) {
     let below =
         |end: i64| (xxh3_64(&counter.replace(counter.get() + 1).to_le_bytes()) >> 1).cast_signed() % end;
     for round in 0..60 {
+        bulk.always_stages.set(round % 2 == 0);
         let mut commands = Vec::new();
         for _ in 0..=below(4) {
             let names: Vec<_> = (0..=below(2000))
@@ -360,6 +369,44 @@ fn staged_rows_are_kept_for_their_time_and_a_later_install_changes_nothing() {
         range.run(&[rename(OTHER, KEY)]);
         while range.clean_up() {}
         assert_eq!((range.export().len(), range.member_rows()), (9000, 9000));
+    }
+}
+
+#[test]
+fn only_the_rows_of_a_new_collection_may_exceed_one_entry() {
+    let range = TestRange::with_bulk();
+    let value = vec![0_u8; 1 << 20];
+    let push = |count| typed(ListOperation::Push(End::Right, vec![Slice(&value); count]));
+    assert!(range.prepare(&[push(1)]).1.unwrap().len() > value.len());
+    let install = range.prepare(&[push(16)]).1.unwrap();
+    assert!(install.len() < 200 && range.record(KEY.0).is_none());
+    assert_eq!(range.apply(&install), Answer::Done);
+    assert_eq!(range.member_rows(), 16);
+
+    let mut workspace = Workspace::new(&range, &[]);
+    workspace.bulk = range.bulk;
+    // The first rollback returns to no changes, and the second to those of one push.
+    for _ in 0..2 {
+        let before = workspace.changed();
+        workspace.checkpoint();
+        workspace.run(Step::Write(Slice(&push(16))));
+        assert!(workspace.has_too_many_changes() && !workspace.needs_staging());
+        workspace.roll_back();
+        assert!(!workspace.has_too_many_changes() && workspace.changed() == before);
+        workspace.run(Step::Write(Slice(&push(1))));
+    }
+}
+
+#[test]
+fn a_command_stops_building_a_collection_when_its_memory_is_refused() {
+    let range = TestRange {
+        memory_max: Some(3 << 20),
+        ..TestRange::default()
+    };
+    for (count, fits) in [(8000, true), (20_000, false)] {
+        let push = [typed(ListOperation::Push(End::Right, vec![KEY; count]))];
+        assert_eq!(range.prepare(&push).1.is_some(), fits);
+        assert_eq!(range.prepare(&[transaction(&push)]).1.is_some(), fits);
     }
 }
 

@@ -2,9 +2,13 @@
 //!
 //! Only the rows of keys and member rows exist here. Writes to all other rows are ignored, because each range
 //! maintains its own counters, index of deadlines, garbage rows and history when it installs the changes.
+//!
+//! If the changes exceed one log entry, the rows of all new collections are staged, whichever commands have
+//! written them. A large copy is always staged, because the workspace never holds its rows. Smaller results
+//! stay in the `Install`, which saves round trips and lets feeds record them.
 
 use super::cache::{Cache, FetchedKey, Source, shift_fields};
-use super::rows::Rows;
+use super::rows::{FIRST_VERSION, Rows};
 use super::staging;
 use crate::answer::{self, Failure};
 use crate::command::{Command, DecodedStep};
@@ -17,7 +21,6 @@ use crate::keyspace::change::{Change, CollectionChange, Content};
 use crate::keyspace::head::{Summary, weight};
 use crate::keyspace::members;
 use crate::keyspace::notices::{Notices, NoticesMark};
-use crate::keyspace::overlay::Changes;
 use crate::keyspace::state::{Counters, user_key, user_row_key, user_rows};
 use crate::limits::HIDDEN_ELEMENTS_MIN;
 use crate::operands::{Step, Watched};
@@ -28,12 +31,8 @@ use crate::txn::run::shift;
 use crate::types::keys::KeyCommand;
 use crate::types::typed::{Typed, TypedOperation};
 use bytes::Bytes;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// The version from which a workspace counts. No range reaches it, so a key that a program has changed differs from
-/// every watched version, and a new collection's generation differs from every stored one.
-const FIRST_VERSION: u64 = 1 << 63;
 /// A number of versions that no request uses up.
 const REQUEST_VERSIONS_MAX: u64 = 1 << 32;
 
@@ -49,26 +48,21 @@ pub struct Workspace<'s> {
     noticed: NoticesMark,
     /// The sizes from which commands hide and stage rows. With `None`, they do neither.
     pub bulk: Option<BulkSizes>,
+    /// Whether to stage all new collections, however small the changes are.
+    pub always_stages: bool,
     /// Whether a command has renamed or copied a key.
     pub has_copied: bool,
     /// The first future deadline that a command has requested for a field of a hash.
     first_field_deadline: Option<u64>,
-    /// The result of `staging::stage` for each key that holds a large copy.
+    /// The result of `staging::stage` for each key that was staged.
     staged: BTreeMap<Bytes, (Bytes, u64)>,
 }
 
 impl<'s> Workspace<'s> {
     /// Creates a workspace, and fetches `keys`. Other keys are fetched when a command reaches them.
     pub fn new(source: &'s dyn Source, keys: &[Bytes]) -> Workspace<'s> {
-        let mut cache = Cache::new(source);
-        cache.load(keys.iter().map(|key| &key[..]));
-        let rows = Rows {
-            cache: RefCell::new(cache),
-            changes: Changes::new(),
-            changed_bytes: 0,
-            undo: BTreeMap::new(),
-            shared: BTreeMap::new(),
-        };
+        let mut rows = Rows::new(source);
+        rows.cache.get_mut().load(keys.iter().map(|key| &key[..]));
         Workspace {
             rows,
             source,
@@ -77,6 +71,7 @@ impl<'s> Workspace<'s> {
             notices: Notices::default(),
             noticed: NoticesMark::default(),
             bulk: None,
+            always_stages: false,
             has_copied: false,
             first_field_deadline: None,
             staged: BTreeMap::new(),
@@ -116,14 +111,20 @@ impl<'s> Workspace<'s> {
         self.rows.cache.get_mut().ranked.clear();
         self.note(&decoded, true);
         let copies = self.rows.shared.len();
+        let bulk = if self.stages_all() {
+            self.bulk.map(BulkSizes::staging_all)
+        } else {
+            self.bulk
+        };
         let mut applier = Applier::begin(&mut self.rows);
-        applier.budget = replayed_at.map_or(Budget::of_program(self.bulk), |_| Budget::unlimited());
+        applier.budget = replayed_at.map_or(Budget::of_program(bulk), |_| Budget::unlimited());
         applier.replayed_at = replayed_at;
         applier.counters = Counters::of_copies(self.source.time(), self.version);
         applier.notices = std::mem::take(&mut self.notices);
         let answer = applier.step(&decoded);
         self.version = applier.counters.version;
         self.notices = applier.notices;
+        self.rows.end_request();
         if self.rows.shared.len() > copies {
             // A transaction that fails returns its versions, but the generation of a copy must not be used
             // again.
@@ -169,28 +170,56 @@ impl<'s> Workspace<'s> {
         }
     }
 
-    /// Returns the keys that hold large copies, each with its head.
-    fn copies(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
-        self.rows.shared.keys().filter_map(|prefix| {
-            let (key, generation, _) = members::split(prefix)?;
-            let record = Record::decode(self.rows.changes.get(&user_row_key(&key)[..])?.clone()?)?;
-            let record = shift_fields(record, self.rows.cache.borrow().keys.get(&key[..])?.head.skew_ms);
-            (Summary::of(&record)?.generation == generation).then(|| (key.into(), record.value))
+    /// Returns `true` if all new collections that have member rows are staged.
+    fn stages_all(&self) -> bool {
+        self.bulk.is_some() && (self.always_stages || !self.rows.changed.fits_one_entry())
+    }
+
+    /// Returns `true` if the member rows of this `generation` of `key` are staged.
+    fn is_staged(&self, key: &[u8], generation: u64) -> bool {
+        generation > FIRST_VERSION
+            && (self.stages_all()
+                || self
+                    .rows
+                    .shared
+                    .contains_key(&members::prefix_key(key, generation)[..]))
+    }
+
+    /// Returns the keys whose member rows are staged, each with its head.
+    fn staged_heads(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let changes = self.rows.changes.range::<[u8], _>(user_rows());
+        changes.filter_map(|(row, value)| {
+            let key = user_key(row)?;
+            let record = Record::decode(value.clone()?)?;
+            let skew_ms = self.rows.cache.borrow().keys.get(key)?.head.skew_ms;
+            let is_staged = self.is_staged(key, Summary::of(&record)?.generation);
+            is_staged.then(|| (Bytes::copy_from_slice(key), shift_fields(record, skew_ms).value))
         })
     }
 
     /// Returns `true` if [`Self::stage`] has work to do, which can take long.
     pub fn needs_staging(&self) -> bool {
-        self.copies().next().is_some()
+        // A batch calls this for each program, so the usual case must not visit the changed keys.
+        (self.stages_all() || !self.rows.shared.is_empty()) && self.staged_heads().next().is_some()
     }
 
-    /// Sends the rows of large copies to their ranges, for as long as `is_wanted` returns `true`. The changes
+    /// Returns `true` if some changes are member rows of new collections.
+    pub fn has_stageable_rows(&self) -> bool {
+        self.rows.changed.rows > self.rows.unstageable.rows
+    }
+
+    /// Returns `true` if the changes exceed one log entry even when all new collections are staged.
+    pub fn has_too_many_changes(&self) -> bool {
+        !self.rows.unstageable.fits_one_entry()
+    }
+
+    /// Sends the rows that are staged to their ranges, for as long as `is_wanted` returns `true`. The changes
     /// may be installed only if it returns `true` and the source has not failed.
     pub fn stage(&mut self, is_wanted: &dyn Fn() -> bool) -> bool {
         let stage = |(key, head): (Bytes, Bytes)| {
             staging::stage(&self.rows, self.source, (&key, &head), is_wanted).map(|staged| (key, staged))
         };
-        let Some(staged) = self.copies().map(stage).collect() else {
+        let Some(staged) = self.staged_heads().map(stage).collect() else {
             return false;
         };
         self.staged = staged;
@@ -204,21 +233,19 @@ impl<'s> Workspace<'s> {
 
     /// Keeps the changes so far, so that [`Self::roll_back`] no longer undoes them.
     pub fn checkpoint(&mut self) {
-        self.rows.undo.clear();
+        self.rows.checkpoint();
         self.noticed = self.notices.mark();
     }
 
     /// Undoes the changes since the last checkpoint.
     pub fn roll_back(&mut self) {
         self.notices.roll_back(self.noticed);
-        for (row, old) in std::mem::take(&mut self.rows.undo) {
-            self.rows.set_entry(row, old);
-        }
+        self.rows.roll_back();
     }
 
     /// Returns the number of changed rows, and their total size in bytes.
     pub fn changed(&self) -> (usize, usize) {
-        (self.rows.changes.len(), self.rows.changed_bytes)
+        (self.rows.changed.rows, self.rows.changed.bytes)
     }
 
     /// Returns the changed keys in ascending order, each with whether it now exists.
@@ -322,16 +349,11 @@ impl<'s> Workspace<'s> {
         let content = match record.map(|record| (Slice(&record.value), Summary::of(record))) {
             None => Content::Deleted,
             Some((value, None)) => Content::String(value),
-            Some((_, Some(summary)))
-                if self
-                    .rows
-                    .shared
-                    .contains_key(&members::prefix_key(key, summary.generation)[..]) =>
-            {
+            Some((_, Some(summary))) if self.is_staged(key, summary.generation) => {
                 let (head, until) = self
                     .staged
                     .get(key)
-                    .expect("a large copy is staged before it is installed");
+                    .expect("rows are staged before their head is installed");
                 Content::Staged {
                     head: Slice(head),
                     until: *until,

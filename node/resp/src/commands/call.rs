@@ -95,7 +95,7 @@ pub(crate) enum Work {
     Task(Task),
     /// The message of a queued PUBLISH, which must be sent only if its transaction or script takes effect.
     Publish(Message),
-    /// A queued script.
+    /// A queued script, or a large RESTORE in a transaction or a script.
     Routine(Routine),
 }
 

@@ -1,15 +1,22 @@
 //! DUMP and RESTORE, which move a whole value in the format of Redis.
+//!
+//! RESTORE usually becomes one request that holds the rows. A value that is too large for that is only checked
+//! and measured by the handler. A program then builds its rows within the clients' memory, and stages them.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, commands};
+use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use crate::limits::PROGRAM_CHANGED_BYTES_MAX;
 use crate::long_work;
-use crate::protocol::reply::Refused;
-use bytes::Bytes;
-use flotilla_kv::limits::PROGRAM_CHANGED_ROWS_MAX;
+use crate::program::{Environment, Limit};
+use crate::protocol::reply::{Refused, Reply};
+use crate::protocol::shape::{Shape, write_outcome};
+use crate::routine::Routine;
+use bytes::{Bytes, BytesMut};
+use flotilla_kv::limits::{PROGRAM_BUDGET_BYTES, PROGRAM_BUDGET_PARTS, PROGRAM_CHANGED_ROWS_MAX};
 use flotilla_kv::types::dump::DumpOperation;
 use flotilla_kv::types::elements::{BuiltRows, build};
-use flotilla_kv::{CollectionChange, Content, Lifetime, Slice};
+use flotilla_kv::{CollectionChange, Command, Content, Lifetime, Slice, Step, Typed};
 use flotilla_rdb::{Element, Event, Kind};
+use std::time::Instant;
 
 /// The commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
@@ -21,6 +28,10 @@ const BAD_FORMAT: &str = "ERR Bad data format";
 
 /// The length up to which a payload is parsed quickly, even if it is compressed.
 const SHORT_PAYLOAD_BYTES: usize = 1024;
+/// The memory that a row takes while it is built from an element, in addition to its strings, in bytes.
+const BUILT_ROW_BYTES: usize = 320;
+/// The number of copies of a string while rows are built: in its element, in two rows, and in the request.
+const BUILT_COPIES: usize = 4;
 
 fn dump(call: &mut Call<'_>) -> Outcome {
     call.operate(DumpOperation::Dump)
@@ -34,18 +45,123 @@ fn restore(call: &mut Call<'_>) -> Outcome {
         ms if is_absolute => Lifetime::Until(ms),
         ms => Lifetime::After(ms),
     };
+    let options = RestoreOptions { lifetime, replaces };
     long_work::run(call.argument(3).len() > SHORT_PAYLOAD_BYTES, || {
-        let value = parse(call, call.argument(1), call.argument(3));
-        let content = value
-            .as_ref()
-            .map(ParsedValue::content)
-            .map_err(|error| Slice(&error.0));
-        call.operate(DumpOperation::Restore {
-            content,
-            lifetime,
-            replaces,
-        })
+        restore_payload(call, options)
     })
+}
+
+fn restore_payload(call: &Call<'_>, options: RestoreOptions) -> Outcome {
+    let checked = match check(call, call.argument(3)) {
+        Ok(checked) => checked,
+        Err(error) => return call.operate(options.operation(&Err(error))),
+    };
+    if checked.is_small() {
+        let value = ParsedValue::build(call.argument(1), checked.kind, &checked.elements);
+        // Rows are larger than their elements, so the request may still exceed its limit.
+        if let Ok(work) = call.operate(options.operation(&value)) {
+            return Ok(work);
+        }
+    }
+    let large = LargeRestore {
+        key: Bytes::copy_from_slice(call.argument(1)),
+        payload: Bytes::copy_from_slice(call.argument(3)),
+        kind: checked.kind,
+        options,
+        memory_bytes: checked.rows * BUILT_ROW_BYTES + checked.bytes * BUILT_COPIES,
+    };
+    Ok(Some(large.into_work(call)))
+}
+
+#[derive(Clone, Copy)]
+struct RestoreOptions {
+    lifetime: Lifetime,
+    replaces: bool,
+}
+
+impl RestoreOptions {
+    fn operation(self, value: &Result<ParsedValue, Refused>) -> DumpOperation<'_> {
+        DumpOperation::Restore {
+            content: value
+                .as_ref()
+                .map(ParsedValue::content)
+                .map_err(|error| Slice(&error.0)),
+            lifetime: self.lifetime,
+            replaces: self.replaces,
+        }
+    }
+}
+
+/// A RESTORE whose payload was checked, and whose rows do not fit into one request.
+struct LargeRestore {
+    key: Bytes,
+    payload: Bytes,
+    kind: Kind,
+    options: RestoreOptions,
+    /// The memory that [`Self::command`] needs.
+    memory_bytes: usize,
+}
+
+impl LargeRestore {
+    fn into_work(self, call: &Call<'_>) -> Work {
+        let spec = call.spec;
+        let protocol = call.session.protocol;
+        let routine = Routine {
+            keys: vec![self.key.clone()],
+            is_read: false,
+            bytes: self.payload.len(),
+            run: Box::new(move |environment, _| {
+                let outcome = multiraft::Outcome::Answered(self.run(environment)?);
+                let mut out = BytesMut::new();
+                let mut reply = Reply {
+                    out: &mut out,
+                    protocol,
+                };
+                write_outcome(&mut reply, spec, &Shape::Plain, outcome);
+                Ok(out.freeze())
+            }),
+        };
+        if call.is_queued {
+            Work::Routine(routine)
+        } else {
+            Work::Task(routine.into_task(call.session.client.id, spec, protocol))
+        }
+    }
+
+    /// Restores the value in the program's workspace, and returns the encoded answer.
+    fn run(&self, environment: &mut Environment<'_, '_>) -> Result<Bytes, Limit> {
+        // A transaction can hold hundreds of compressed payloads, each of which takes seconds.
+        if Instant::now() >= environment.deadline {
+            return Err(Limit::Time);
+        }
+        let mut charge = environment.charge(self.memory_bytes)?;
+        let command = self.command();
+        charge.resize(command.len());
+        environment.run(Step::Write(Slice(&command)))
+    }
+
+    /// Returns the encoded command with all rows, which only a workspace accepts.
+    fn command(&self) -> Bytes {
+        let value = self.value();
+        let typed = Typed {
+            keys: vec![Slice(&self.key)],
+            seed: 0,
+            operation: self.options.operation(&value).into(),
+        };
+        Command::Typed(typed).encode()
+    }
+
+    fn value(&self) -> Result<ParsedValue, Refused> {
+        let mut elements = Vec::new();
+        let read = flotilla_rdb::read_payload(&self.payload, &mut |event| {
+            if let Event::Element(element) = event {
+                elements.push(element);
+            }
+            true
+        });
+        read.map_err(|_| BAD_FORMAT)?;
+        ParsedValue::build(&self.key, self.kind, &elements)
+    }
 }
 
 /// Returns whether REPLACE and ABSTTL are given. IDLETIME and FREQ only matter for eviction, so they are
@@ -86,6 +202,14 @@ enum ParsedValue {
 }
 
 impl ParsedValue {
+    fn build(key: &[u8], kind: Kind, elements: &[Element]) -> Result<ParsedValue, Refused> {
+        if let (Kind::String, [Element::Item(value)]) = (kind, elements) {
+            return Ok(ParsedValue::String(value.clone()));
+        }
+        let rows = build(key, kind, None, elements).ok().flatten();
+        Ok(ParsedValue::Collection(rows.ok_or(BAD_FORMAT)?))
+    }
+
     fn content(&self) -> Content<'_> {
         match self {
             ParsedValue::String(value) => Content::String(Slice(value)),
@@ -101,51 +225,68 @@ impl ParsedValue {
     }
 }
 
-fn parse(call: &Call<'_>, key: &[u8], payload: &[u8]) -> Result<ParsedValue, Refused> {
-    if !flotilla_rdb::has_valid_footer(payload) {
-        return Err("ERR DUMP payload version or checksum are wrong".into());
+/// The type and the size of the value in a valid payload.
+#[derive(Default)]
+struct CheckedPayload {
+    kind: Kind,
+    /// The elements, which are complete only if the value is small.
+    elements: Vec<Element>,
+    /// The sum of `Element::items`.
+    items: usize,
+    /// The approximate number of member rows.
+    rows: usize,
+    /// The total length of the strings.
+    bytes: usize,
+}
+
+impl CheckedPayload {
+    /// Returns `true` if the value may fit into one request.
+    fn is_small(&self) -> bool {
+        self.items <= PROGRAM_CHANGED_ROWS_MAX && self.bytes <= PROGRAM_CHANGED_BYTES_MAX
     }
-    let mut kind = Kind::String;
-    let mut elements = Vec::new();
-    let mut checked = Ok(());
-    let mut items = 0;
-    let mut bytes = 0;
-    let read = flotilla_rdb::read_payload(payload, &mut |event| {
-        match event {
-            Event::Begin(key) => kind = key.kind,
-            Event::Element(element) => {
-                let (total, longest) = element.sizes();
-                items += element.items();
-                bytes += total;
-                checked = if longest <= call.node.options.value_bytes_max {
-                    check_size(items, bytes)
-                } else {
-                    Err(call.refuse_value("value", longest))
-                };
-                elements.push(element);
-            }
-            Event::End => {}
-            Event::Unsupported(keys) => checked = Err(format!("ERR {keys} are not supported").into()),
+
+    fn add(&mut self, call: &Call<'_>, element: Element) -> Result<(), Refused> {
+        let (total, longest) = element.sizes();
+        if longest > call.node.options.value_bytes_max {
+            return Err(call.refuse_value("value", longest));
         }
-        checked.is_ok()
-    });
-    checked?;
-    match (read, kind, &elements[..]) {
-        (Err(_), ..) => Err(BAD_FORMAT.into()),
-        (_, Kind::String, [Element::Item(value)]) => Ok(ParsedValue::String(value.clone())),
-        _ => Ok(ParsedValue::Collection(
-            build(key, kind, None, &elements)
-                .ok()
-                .flatten()
-                .ok_or(BAD_FORMAT)?,
-        )),
+        self.items += element.items();
+        self.bytes += total;
+        self.rows += match &element {
+            Element::Field(_, _, Some(_)) => 3,
+            Element::Scored(..) | Element::Group(_) => 2 * element.items(),
+            _ => element.items(),
+        };
+        if self.rows > PROGRAM_BUDGET_PARTS || self.bytes > PROGRAM_BUDGET_BYTES {
+            let limits = format!(
+                "{PROGRAM_BUDGET_PARTS} rows or {} MiB",
+                PROGRAM_BUDGET_BYTES >> 20
+            );
+            return Err(format!("ERR the value has more than {limits}: use `flotilla import`").into());
+        }
+        if self.is_small() {
+            self.elements.push(element);
+        }
+        Ok(())
     }
 }
 
-fn check_size(items: usize, bytes: usize) -> Result<(), Refused> {
-    if items <= PROGRAM_CHANGED_ROWS_MAX && bytes <= PROGRAM_CHANGED_BYTES_MAX {
-        return Ok(());
+fn check(call: &Call<'_>, payload: &[u8]) -> Result<CheckedPayload, Refused> {
+    if !flotilla_rdb::has_valid_footer(payload) {
+        return Err("ERR DUMP payload version or checksum are wrong".into());
     }
-    let megabytes = PROGRAM_CHANGED_BYTES_MAX >> 20;
-    Err(format!("ERR the value has more than {PROGRAM_CHANGED_ROWS_MAX} elements or {megabytes} MiB: use `flotilla import`").into())
+    let mut checked = CheckedPayload::default();
+    let mut outcome: Result<(), Refused> = Ok(());
+    let read = flotilla_rdb::read_payload(payload, &mut |event| {
+        match event {
+            Event::Begin(key) => checked.kind = key.kind,
+            Event::Element(element) => outcome = checked.add(call, element),
+            Event::End => {}
+            Event::Unsupported(keys) => outcome = Err(format!("ERR {keys} are not supported").into()),
+        }
+        outcome.is_ok()
+    });
+    outcome?;
+    read.map_err(|_| BAD_FORMAT)?;
+    Ok(checked)
 }

@@ -77,7 +77,7 @@ pub(super) fn run(
         round_trips_max: Some(FIRST_ROUND_TRIPS),
         may_index: true,
         likely_limit: None,
-        bulk: BulkSizes::default(),
+        always_stages: false,
         retries: 0,
         stalled_at: None,
     };
@@ -131,7 +131,8 @@ struct Batch<'b> {
     may_index: bool,
     /// The limit to report if a script that has scouted runs out of time.
     likely_limit: Option<Limit>,
-    bulk: BulkSizes,
+    /// See `Workspace::always_stages`.
+    always_stages: bool,
     retries: u64,
     stalled_at: Option<Bytes>,
 }
@@ -234,7 +235,8 @@ impl Batch<'_> {
             .collect();
         keys.extend(std::mem::take(&mut self.found_keys));
         let mut workspace = Workspace::new(&remote, &keys);
-        workspace.bulk = Some(self.bulk);
+        workspace.bulk = Some(BulkSizes::default());
+        workspace.always_stages = self.always_stages;
         if self.jobs.len() > 1 {
             workspace.sample(&self.jobs[0].job.keys);
         }
@@ -253,7 +255,8 @@ impl Batch<'_> {
                 None => self.conclude(&workspace, &remote, false).map(Ok),
             },
         };
-        if workspace.has_copied && self.begins_staging(&ended) {
+        if !self.always_stages && is_cured_by_staging(&ended, &workspace) {
+            self.always_stages = true;
             return Err(Fault::Changed);
         }
         // A long walk or copy may start again, for example after a change of leader.
@@ -276,8 +279,8 @@ impl Batch<'_> {
         ended
     }
 
-    /// Sends the rows of large copies to their ranges. Returns a limit if that has taken so long that a key
-    /// would expire much too early. Another attempt would take as long.
+    /// Sends the rows of large collections to their ranges. Returns a limit if that has taken so long that a
+    /// key would expire much too early. Another attempt would take as long.
     fn stage(&self, workspace: &mut Workspace<'_>, remote: &RemoteRows<'_>) -> Option<Limit> {
         let started = workspace.needs_staging().then(Instant::now)?;
         if !workspace.stage(&|| self.jobs[0].job.program.is_wanted()) {
@@ -285,21 +288,6 @@ impl Batch<'_> {
         }
         let lifetime = Duration::from_millis(workspace.shortest_lifetime_ms()?);
         (started.elapsed() > lifetime / 2).then_some(Limit::Lifetime)
-    }
-
-    /// Makes further attempts stage all copies if the last one has `ended` with too many changes. Returns
-    /// `true` if that is new.
-    fn begins_staging(&mut self, ended: &Result<Result<(), Outcome>, Fault>) -> bool {
-        let (Ok(Err(outcome)) | Err(Fault::Failed(outcome))) = ended else {
-            return false;
-        };
-        let all = self.bulk.staging_all();
-        let is_too_large = [Limit::Changes.outcome(), Outcome::Refused(Refusal::TooLarge)].contains(outcome);
-        if !is_too_large || self.bulk == all {
-            return false;
-        }
-        self.bulk = all;
-        true
     }
 
     /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any.
@@ -473,6 +461,17 @@ impl Batch<'_> {
             Some(Answer::Failed(_)) => Err(Fault::Failed(outcome)),
             _ => Err(Fault::Failed(Outcome::Unknown)),
         }
+    }
+}
+
+/// Returns `true` if an attempt that has `ended` in this way may succeed when it stages all new collections.
+fn is_cured_by_staging(ended: &Result<Result<(), Outcome>, Fault>, workspace: &Workspace<'_>) -> bool {
+    match ended {
+        // A small log has a lower limit for its entries than the workspace assumes.
+        Err(Fault::Failed(Outcome::Refused(Refusal::TooLarge))) => workspace.has_stageable_rows(),
+        // The rows of a staged copy do not stay in memory.
+        Err(Fault::OverBudget) => workspace.has_copied,
+        _ => false,
     }
 }
 

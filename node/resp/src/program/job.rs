@@ -98,7 +98,7 @@ pub(crate) enum Limit {
     Reply,
     /// The program has published too much.
     Messages,
-    /// Staging a large copy has used up much of a time to live.
+    /// Staging a large collection has used up much of a time to live.
     Lifetime,
     /// The node has too many messages on their way, or its clients hold too much memory.
     Overloaded,
@@ -237,9 +237,8 @@ impl Environment<'_, '_> {
         self.repetitions = Charge::default();
         self.repetitions = self.charge(repetition_bytes(request))?;
         let answer = self.workspace.run(request);
-        let (rows, bytes) = self.workspace.changed();
         self.poll()?;
-        if rows > PROGRAM_CHANGED_ROWS_MAX || bytes > PROGRAM_CHANGED_BYTES_MAX {
+        if self.workspace.has_too_many_changes() {
             Err(Limit::Changes)
         } else if answer.len() > GATHERED_BYTES_MAX {
             Err(Limit::Reply)

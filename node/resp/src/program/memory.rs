@@ -1,4 +1,4 @@
-//! Charges a user for the memory that programs hold in fetched rows, in Lua and in their replies.
+//! Charges a user for the memory that programs hold in fetched and changed rows, in Lua and in replies.
 //!
 //! The reply of a command that a script calls counts only while it is converted for Lua, which is after the
 //! node has built it.

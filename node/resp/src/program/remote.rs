@@ -37,6 +37,9 @@ const FIRST_CHECK_AFTER: Duration = Duration::from_millis(30);
 const EXTENSION_MAX: Duration = Duration::from_secs(15 * 60);
 /// The memory that a fetched row uses in addition to its key and its value, in bytes.
 const ROW_BYTES: usize = 128;
+/// The memory of changes, in bytes, above which their growth postpones the deadline as staging does. It is
+/// about that of the rows of one full log entry.
+const LARGE_CHANGES_BYTES: usize = 48 << 20;
 
 /// The reason why an attempt cannot continue.
 pub(super) enum Fault {
@@ -50,7 +53,7 @@ pub(super) enum Fault {
     Unindexed(Bytes),
     /// The attempt has fetched too much.
     TooMuch,
-    /// The fetched rows exceed the node's budget for clients.
+    /// The fetched and the changed rows exceed the node's budget for clients.
     OverBudget,
     /// The attempt has used up its time while its ranges were answering.
     TimedOut,
@@ -109,10 +112,13 @@ pub(super) struct RemoteRows<'s> {
     pub(super) waited: Cell<Duration>,
     /// The time by which passing and staging rows has postponed the deadline.
     extension: Cell<Duration>,
+    /// The memory of the fetched rows.
     bytes: Cell<usize>,
+    /// The memory of the changed rows.
+    changed_bytes: Cell<usize>,
     pub(super) memory: &'s Memory,
     pacer: &'s Pacer<'s>,
-    /// The charge for `bytes`.
+    /// The charge for `bytes` and `changed_bytes`.
     charge: Cell<Charge>,
 }
 
@@ -142,6 +148,7 @@ impl<'s> RemoteRows<'s> {
             head_reads: Cell::new(0),
             waited: Cell::default(),
             bytes: Cell::new(0),
+            changed_bytes: Cell::new(0),
             extension: Cell::default(),
             memory,
             pacer,
@@ -321,9 +328,9 @@ impl<'s> RemoteRows<'s> {
         }
     }
 
-    /// Returns `true` if an idle node would have memory for the fetched rows and for `more` bytes.
+    /// Returns `true` if an idle node would have memory for the attempt's rows and for `more` bytes.
     pub(super) fn has_budget_for(&self, more: usize) -> bool {
-        self.bytes.get() + more <= self.memory.node.charge_max()
+        self.bytes.get() + self.changed_bytes.get() + more <= self.memory.node.charge_max()
     }
 
     fn count(&self, bytes: usize) -> Option<()> {
@@ -337,7 +344,7 @@ impl<'s> RemoteRows<'s> {
         self.charge.take();
         let charge = self
             .memory
-            .charge(self.bytes.get())
+            .charge(self.bytes.get() + self.changed_bytes.get())
             .map(|charge| self.charge.set(charge));
         charge.or_else(|| self.fail(Fault::Failed(Outcome::Refused(Refusal::Overloaded))))
     }
@@ -452,6 +459,17 @@ impl Source for RemoteRows<'_> {
         self.extend_deadline();
         let kept = self.bytes.get();
         self.members(read).inspect(|_| self.bytes.set(kept))
+    }
+
+    fn charge_changes(&self, bytes: usize) -> bool {
+        if self.has_failed() {
+            return false;
+        }
+        if bytes > LARGE_CHANGES_BYTES {
+            self.extend_deadline();
+        }
+        self.changed_bytes.set(bytes);
+        self.count(0).is_some()
     }
 
     fn stage(&self, piece: Stage<'_>) -> Option<(u64, u64)> {

@@ -117,6 +117,10 @@ impl ScriptHost<'_, '_, '_> {
                 call.reply().integer(node.bus.registry().receivers(&message));
                 self.publications.add(message)?;
             }
+            Ok(Some(Work::Routine(mut routine))) => {
+                let reply = (routine.run)(self.environment, self.publications)?;
+                call.out.extend_from_slice(&reply);
+            }
             Ok(Some(_)) => call.reply().error(NOT_ALLOWED),
             Err(refused) => {
                 call.out.clear();

@@ -1,0 +1,92 @@
+//! Tests the commands whose results exceed one log entry.
+//!
+//! Each member row repeats its key, so a long key makes a result large with little work.
+
+use super::Rig;
+use crate::RespOptions;
+use flotilla_rdb::{Element, Key, Kind, Writer};
+use flotilla_service::memory::ClientMemory;
+
+/// Returns a session with a set `a` and a sorted set `g`, which have 4,000 members each.
+fn filled(options: RespOptions) -> Rig {
+    let mut rig = Rig::new(options);
+    let script = "for i = 1, 4000 do redis.call('sadd', 'a', i) redis.call('zadd', 'g', i, i) end";
+    assert_eq!(rig.send(&format!("EVAL \"{script}\" 2 a g\n")), "$-1\r\n");
+    rig
+}
+
+/// Sends `line`, in which `@` stands for a long key, and returns the reply.
+fn send_with_long_key(rig: &mut Rig, line: &str) -> String {
+    rig.send(&format!("{}\n", line.replace('@', &"k".repeat(4000))))
+}
+
+fn with_memory(bytes: usize) -> RespOptions {
+    RespOptions {
+        memory: ClientMemory::new(bytes),
+        ..RespOptions::default()
+    }
+}
+
+#[test]
+fn a_stored_result_may_exceed_one_entry() {
+    for (store, count) in [
+        ("SUNIONSTORE @ a", "SINTERCARD 2 @ a"),
+        ("ZUNIONSTORE @ 2 a g", "ZINTERCARD 2 @ a"),
+        ("SORT a STORE @", "LLEN @"),
+    ] {
+        let mut rig = filled(RespOptions::default());
+        assert_eq!(send_with_long_key(&mut rig, store), ":4000\r\n", "{store}");
+        assert_eq!(send_with_long_key(&mut rig, count), ":4000\r\n", "{store}");
+    }
+}
+
+#[test]
+fn a_result_beyond_the_memory_for_clients_changes_nothing() {
+    let mut rig = filled(with_memory(16 << 20));
+    send_with_long_key(&mut rig, "SET @ old");
+    let reply = send_with_long_key(&mut rig, "SUNIONSTORE @ a");
+    assert!(reply.contains("limits.client_bytes"), "{reply}");
+    assert_eq!(send_with_long_key(&mut rig, "GET @"), "$3\r\nold\r\n");
+}
+
+/// Sends `words` followed by the payload of a list of 15.9 MB, and returns the reply.
+fn send_with_payload(rig: &mut Rig, words: &[&str]) -> String {
+    let key = Key {
+        kind: Kind::List,
+        ..Key::default()
+    };
+    let mut writer = Writer::of_payload();
+    writer.begin(&key, 159, false);
+    for byte in 0..159_u8 {
+        writer.add(Element::Item(vec![byte; 100_000].into()));
+    }
+    assert!(writer.end());
+    let payload = writer.finish();
+    let input = &mut rig.session.input;
+    input.extend_from_slice(format!("*{}\r\n", words.len() + 1).as_bytes());
+    for argument in words.iter().map(|word| word.as_bytes()).chain([&payload[..]]) {
+        input.extend_from_slice(format!("${}\r\n", argument.len()).as_bytes());
+        input.extend_from_slice(argument);
+        input.extend_from_slice(b"\r\n");
+    }
+    rig.turn()
+}
+
+#[test]
+fn a_restored_value_may_exceed_one_entry() {
+    let mut rig = Rig::new(RespOptions::default());
+    let restore = ["RESTORE", "a", "0"];
+    assert_eq!(send_with_payload(&mut rig, &restore), "+OK\r\n");
+    rig.send("MULTI\n");
+    send_with_payload(&mut rig, &restore);
+    rig.expect(&[
+        ("EXEC", "*1 -BUSYKEY Target key name already exists."),
+        (
+            "EVAL \"return redis.call('restore', 'b', 0, redis.call('dump', 'a'))\" 0",
+            "+OK",
+        ),
+        ("EVAL \"return redis.call('lindex', 'b', 158):byte()\" 0", ":158"),
+    ]);
+    let reply = send_with_payload(&mut Rig::new(with_memory(96 << 20)), &restore);
+    assert!(reply.contains("limits.client_bytes"), "{reply}");
+}
