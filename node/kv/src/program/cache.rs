@@ -33,6 +33,9 @@ pub trait Source {
         self.members(read)
     }
 
+    /// Gives the next request a whole timeout, because it belongs to work whose size has no limit.
+    fn extend_deadline(&self) {}
+
     /// Raises the charge for the memory of the workspace's changes to `bytes`. Returns `false` if it fails.
     fn charge_changes(&self, _bytes: usize) -> bool {
         true
@@ -133,6 +136,8 @@ pub(super) struct Cache<'s> {
     pub(super) keys: BTreeMap<Bytes, FetchedKey>,
     /// The sorted sets in which the current command needs a rank.
     pub(super) ranked: BTreeSet<Bytes>,
+    /// Whether the current request renames or copies a key.
+    pub(super) is_copying: bool,
     members: BTreeMap<Bytes, Bytes>,
     /// The disjoint intervals of member rows that `members` holds completely. Each maps its start to its end.
     known: BTreeMap<Bytes, Bytes>,
@@ -144,6 +149,7 @@ impl<'s> Cache<'s> {
             source,
             keys: BTreeMap::new(),
             ranked: BTreeSet::new(),
+            is_copying: false,
             members: BTreeMap::new(),
             known: BTreeMap::new(),
         }
@@ -308,6 +314,9 @@ impl<'s> Cache<'s> {
             count: fetched.page_parts,
             holder: None,
         };
+        if self.is_copying {
+            self.source.extend_deadline();
+        }
         let page = if first >= after {
             Page::default()
         } else if is_passing {

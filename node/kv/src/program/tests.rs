@@ -35,6 +35,7 @@ struct TestRange {
     always_stages: Cell<bool>,
     /// The memory above which changes are refused.
     memory_max: Option<usize>,
+    has_extended: Cell<bool>,
     requested_parts: Cell<u32>,
     fetched_parts: Cell<usize>,
     /// The interval of parts of each read.
@@ -64,6 +65,10 @@ impl Source for TestRange {
         );
         self.fetched_parts.set(self.fetched_parts.get() + page.rows.len());
         Some(page)
+    }
+
+    fn extend_deadline(&self) {
+        self.has_extended.set(true);
     }
 
     fn charge_changes(&self, bytes: usize) -> bool {
@@ -408,6 +413,16 @@ fn a_command_stops_building_a_collection_when_its_memory_is_refused() {
         assert_eq!(range.prepare(&push).1.is_some(), fits);
         assert_eq!(range.prepare(&[transaction(&push)]).1.is_some(), fits);
     }
+}
+
+#[test]
+fn a_copy_gets_more_time_even_if_it_is_not_staged() {
+    let range = TestRange::default();
+    range.run(&[typed(ListOperation::Push(End::Right, vec![KEY; 200]))]);
+    range.run(&[typed(DumpOperation::Dump)]);
+    assert!(!range.has_extended.get());
+    range.run(&[rename(KEY, OTHER)]);
+    assert!(range.has_extended.get());
 }
 
 #[test]

@@ -109,6 +109,7 @@ impl<'s> Workspace<'s> {
             _ => return answer::failed(Failure::Undecodable),
         }
         self.rows.cache.get_mut().ranked.clear();
+        self.rows.cache.get_mut().is_copying = false;
         self.note(&decoded, true);
         let copies = self.rows.shared.len();
         let bulk = if self.stages_all() {
@@ -139,6 +140,7 @@ impl<'s> Workspace<'s> {
         match step {
             DecodedStep::Write(Command::Key(KeyCommand::Rename { .. } | KeyCommand::Copy { .. })) => {
                 self.has_copied = true;
+                self.rows.cache.get_mut().is_copying = true;
             }
             DecodedStep::Write(Command::Typed(Typed {
                 operation: TypedOperation::Fields(fields),

@@ -160,12 +160,6 @@ impl<'s> RemoteRows<'s> {
         self.timing.deadline + self.extension.get()
     }
 
-    /// Gives the next request of a walk or a copy, whose size has no limit, a whole timeout.
-    fn extend_deadline(&self) {
-        let needed = (Instant::now() + self.timing.timeout).saturating_duration_since(self.timing.deadline);
-        self.extension.set(needed.min(EXTENSION_MAX));
-    }
-
     /// Waits for the script's next turn. That time does not count as running, so a script that misses its
     /// deadline because of it gets an error that invites a retry.
     pub(super) fn pace(&self, deadline: Instant) {
@@ -459,6 +453,11 @@ impl Source for RemoteRows<'_> {
         self.extend_deadline();
         let kept = self.bytes.get();
         self.members(read).inspect(|_| self.bytes.set(kept))
+    }
+
+    fn extend_deadline(&self) {
+        let needed = (Instant::now() + self.timing.timeout).saturating_duration_since(self.timing.deadline);
+        self.extension.set(needed.min(EXTENSION_MAX));
     }
 
     fn charge_changes(&self, bytes: usize) -> bool {
