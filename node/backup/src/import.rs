@@ -5,14 +5,15 @@
 //! is sorted and divided into batches that lie in one range, which are written concurrently. If a key may
 //! occur twice, a window starts only after the one before it is written, so that the last entry wins.
 //!
-//! Normally clients keep using the cluster (`open.rs`), and only a large collection is fenced while its
-//! pieces arrive (`fence.rs`). An import that replaces whole databases, or that follows a server, fences all
-//! their keys.
+//! Normally clients keep using the cluster (`open.rs`), and a large collection appears when all its pieces
+//! have arrived (`staging.rs`). An import that replaces whole databases, or that follows a server, fences all
+//! their keys (`fence.rs`).
 
 mod check;
 pub mod fence;
 mod input;
 mod open;
+mod staging;
 mod unsupported;
 mod window;
 
@@ -32,12 +33,17 @@ impl Import {
     ///
     /// # Errors
     ///
-    /// Fails if the client is not an admin.
+    /// Fails if the client is not an admin, or if a large collection needs an upgrade of the nodes.
     pub async fn check_cluster(&self, cluster: &Cluster) -> Result<()> {
+        let unchanged = |error: Error| error.context("cannot import collections, so nothing was changed");
         if self.summary.has_collections {
-            let unsupported =
-                |error| Error::from(error).context("cannot import collections, so nothing was changed");
-            pieces::check_support(cluster).await.map_err(unsupported)?;
+            pieces::check_support(cluster)
+                .await
+                .map_err(Error::from)
+                .map_err(unchanged)?;
+        }
+        if self.summary.has_pieces && !self.settings.replaces {
+            staging::check_support(cluster).await.map_err(unchanged)?;
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
 use crate::keyspace::applier::KeyLookup;
 use crate::keyspace::budget::Budget;
 use crate::keyspace::due;
+use crate::keyspace::head::Summary;
 use crate::keyspace::members::{self, Sweep};
 use crate::keyspace::rows::{count_down, heads};
 use crate::keyspace::segments::Spans;
@@ -247,6 +248,17 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             for change in changes.iter().filter(|change| self.span.contains(change.key.0)) {
                 self.state.head(&user_row_key(change.key.0));
             }
+        }
+        let staged = match &write.action {
+            Action::Stage(piece) => piece.generation.map(|generation| (piece.key.0, generation)),
+            Action::Adopt(adoption) => {
+                Summary::decode(adoption.head.0).map(|summary| (adoption.key.0, summary.generation))
+            }
+            _ => None,
+        };
+        if let Some((key, generation)) = staged.filter(|(key, _)| self.span.contains(key)) {
+            self.state.head(&user_row_key(key));
+            self.state.get(&members::garbage_row(key, generation));
         }
         let reads_keys = matches!(
             write.action,

@@ -18,13 +18,14 @@
 //! anyway, says so.
 //!
 //! [`protocol`] defines the requests, `write.rs` applies them, and `read.rs` evaluates them. `pieces.rs` loads
-//! collections, `mirror.rs` serves the follower of another server, and [`inheritance`] passes the settings on
-//! in a split or a merge.
+//! collections, `staging.rs` imports large ones, `mirror.rs` serves the follower of another server, and
+//! [`inheritance`] passes the settings on in a split or a merge.
 
 mod mirror;
 mod pieces;
 pub mod protocol;
 mod read;
+mod staging;
 #[cfg(test)]
 mod tests;
 mod write;

@@ -26,7 +26,7 @@ pub struct Summary {
     pub is_limited: bool,
     /// Whether there is a collection to write.
     pub has_collections: bool,
-    /// Whether a collection has several pieces, so that an interruption can leave it fenced.
+    /// Whether a collection has several pieces, which are staged unless the import replaces databases.
     pub has_pieces: bool,
 }
 

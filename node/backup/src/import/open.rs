@@ -1,7 +1,8 @@
-//! Writes the windows of an import while clients keep using the other keys.
+//! Writes the windows of an import while clients keep using the cluster.
 
 use super::check::Import;
-use super::fence::{self, Fencing, ImportFence};
+use super::fence::ImportFence;
+use super::staging;
 use super::window::{Window, Windows};
 use crate::cut::Cluster;
 use crate::rows::{IN_FLIGHT, RowClient, batches, check_support};
@@ -12,12 +13,14 @@ use flotilla_client::protocol::collections::{Piece, PieceTotals};
 use flotilla_client::protocol::spans::{Record, split_stored_key};
 use flotilla_client::{Client, SpanError, Transaction};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::time::{Duration, Instant};
+use std::cell::Cell;
+use std::time::Duration;
 
 pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress) -> Result<()> {
     clear_fences(&import, cluster).await?;
     let rows = RowClient::new(cluster);
-    let fencing = Fencing::new(Instant::now());
+    // An import with pieces writes one window at a time, so it stages only one collection at once.
+    let generation = Cell::new(None);
     let takes_rows = match check_support(cluster).await {
         // A node of 0.1.3 does not accept rows in the first seconds after its start.
         Err(SpanError::Request(error)) if error.is_denied() || error.is_unsupported() => false,
@@ -25,9 +28,14 @@ pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress
     };
     let write = async |window: Window| {
         match &window.records[..] {
-            [record] if record.collection.as_ref().is_some_and(|piece| !piece.is_whole()) => {
-                let (_, leader) = rows.routes().await?.locate(&record.key);
-                fence::write_piece(cluster, leader, record, window.earlier, &fencing).await?;
+            [
+                record @ Record {
+                    collection: Some(piece),
+                    ..
+                },
+            ] if !piece.is_whole() => {
+                let staged = staging::write_piece(&rows, record, piece, generation.get()).await?;
+                generation.set(Some(staged));
             }
             _ if takes_rows => rows.write(None, &window.changes()).await?,
             records => write_without_rows(&rows, records).await?,
@@ -42,7 +50,7 @@ pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress
     windows.try_for_each_concurrent(windows_at_once, write).await
 }
 
-/// Clears the fences that an interrupted import has left on the large collections of this one.
+/// Clears the fences that an interrupted import of 0.1.3 has left on the large collections of this one.
 async fn clear_fences(import: &Import, cluster: &Cluster) -> Result<()> {
     let Some((first, last)) = import.large.first().zip(import.large.last()) else {
         return Ok(());

@@ -20,8 +20,6 @@ const OVERHEAD_BYTES: usize = 200;
 pub(crate) struct Window {
     /// The records, which are sorted when the window is complete.
     pub(super) records: Vec<Record>,
-    /// The totals of the earlier pieces, if the only record continues a collection.
-    pub(super) earlier: PieceTotals,
     /// The approximate memory that the records take.
     memory: usize,
     /// The bytes and the keys that the records count as.
@@ -141,7 +139,7 @@ impl WindowReader {
             if piece.from.is_empty() {
                 self.head = complete_head.unwrap_or(&record.value).clone();
             }
-            window.earlier = self.totals.advance(piece);
+            self.totals.advance(piece);
             let bytes =
                 self.totals.bytes + self.totals.members * members::prefix(&record.key, 0).len() as u64;
             record.value = head::with_summary(&self.head, |summary| summary.member_bytes = bytes);

@@ -226,7 +226,7 @@ pub enum SpanRequest {
         fences: Vec<(KeySpan, String)>,
     },
     /// Changes stored rows for `flotilla import`. The bytes are a log entry of a range, whose format is not
-    /// part of this protocol. The response is `Done`.
+    /// part of this protocol. The response is `Done`, or `Rows` for a piece of a large collection.
     WriteRows(#[serde(with = "blob")] Bytes),
     /// Reads stored rows for `flotilla import`, with a request that is as opaque as that of `WriteRows`. The
     /// response is `Rows`.
@@ -279,7 +279,7 @@ pub enum SpanResponse {
     Cut(Cut),
     /// The request had no effect.
     Refused(SpanRefusal),
-    /// The range's opaque answer to `ReadRows`.
+    /// The range's opaque answer to `ReadRows` or `WriteRows`.
     Rows(#[serde(with = "blob")] Bytes),
     /// The fenced parts of the span.
     Fences {

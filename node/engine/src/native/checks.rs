@@ -8,6 +8,7 @@ use flotilla_client::protocol::{
 use flotilla_config::options::RequestLimits;
 use flotilla_kv as kv;
 use flotilla_kv::feature_level::FIELDS_LEVEL;
+use flotilla_kv::spans::protocol as range;
 use flotilla_meta as meta;
 use flotilla_service::Service;
 
@@ -129,9 +130,7 @@ impl Checks<'_> {
                 named_span(span, restore.as_deref().unwrap_or("import"))?;
                 self.records(records)?;
             }
-            SpanRequest::FenceFor { .. } | SpanRequest::ListFences(_)
-                if !self.service.allows(FIELDS_LEVEL) =>
-            {
+            _ if !self.service.allows(FIELDS_LEVEL) && needs_fields_level(request) => {
                 return Err(bad_request(UNSUPPORTED));
             }
             SpanRequest::FenceFor {
@@ -195,6 +194,16 @@ impl Checks<'_> {
             }
             Ok(_) => Ok(()),
         }
+    }
+}
+
+/// Returns `true` if a replica of release 0.1.3 could not serve `request`.
+fn needs_fields_level(request: &SpanRequest) -> bool {
+    match request {
+        SpanRequest::FenceFor { .. } | SpanRequest::ListFences(_) => true,
+        SpanRequest::WriteRows(entry) => range::Write::decode(entry)
+            .is_some_and(|write| matches!(write.action, range::Action::Stage(_) | range::Action::Adopt(_))),
+        _ => false,
     }
 }
 

@@ -32,8 +32,12 @@ pub fn request(request: &SpanRequest) -> Option<(Bytes, Kind, Bytes)> {
             return read(&after.first()?.span, Read::Changes(positions.collect()));
         }
         SpanRequest::WriteRows(entry) => {
-            let write = Write::decode(entry)
-                .filter(|write| matches!(write.action, Action::Put(_) | Action::Mirror { .. }))?;
+            let write = Write::decode(entry).filter(|write| {
+                matches!(
+                    write.action,
+                    Action::Put(_) | Action::Mirror { .. } | Action::Stage(_) | Action::Adopt(_)
+                )
+            })?;
             return Some((write.span.start.into(), Kind::Write, entry.clone()));
         }
         SpanRequest::ReadRows(query) => {
@@ -181,7 +185,7 @@ pub fn response(reply: Reply<'_>) -> Option<SpanResponse> {
             is_current,
             events: events.into_iter().map(event).collect::<Option<_>>()?,
         }),
-        Body::Rows(_) => SpanResponse::Rows(reply.encode()),
+        Body::Rows(_) | Body::Staged { .. } => SpanResponse::Rows(reply.encode()),
         Body::Fences(fences) => SpanResponse::Fences {
             end,
             fences: fences.into_iter().map(fenced_span).collect(),

@@ -170,20 +170,19 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
+    /// Returns `true` if rows are staged under this `generation` of `key`, and their sweep has not begun.
+    pub(crate) fn has_staged(&self, key: &[u8], generation: u64) -> bool {
+        let mark = self.state.get(&garbage_row(key, generation));
+        mark.is_some_and(|mark| staged_until(&mark).is_some())
+    }
+
     /// Gives a key the staged rows that `head` names.
-    fn adopt(&mut self, found: &KeyLookup, deadline: Option<u64>, head: &[u8]) {
+    pub(crate) fn adopt(&mut self, found: &KeyLookup, deadline: Option<u64>, head: &[u8]) {
         let summary = Summary::decode(head).expect("changes are checked before they are installed");
-        let row = garbage_row(found.key(), summary.generation);
-        if self
-            .state
-            .get(&row)
-            .and_then(|mark| staged_until(&mark))
-            .is_none()
-            || self.is_too_late(found.key(), deadline)
-        {
+        if !self.has_staged(found.key(), summary.generation) || self.is_too_late(found.key(), deadline) {
             return self.remove(found);
         }
-        self.state.delete(&row);
+        self.state.delete(&garbage_row(found.key(), summary.generation));
         self.discard_members(found);
         self.counters.version += 1;
         self.record_gap(found.key());

@@ -3,7 +3,7 @@
 //! Such a collection is the result of a command such as ZUNIONSTORE or RESTORE. Member rows begin with their
 //! key, so RENAME and COPY must write all of them too. A program sends the rows in pieces, which a range
 //! *stages* under a new generation of the destination. No head names that generation, so no client sees it.
-//! The program's `Install` then only writes the head.
+//! The program's `Install` then only writes the head. An import takes the same steps (`spans/staging.rs`).
 //!
 //! The staged rows have a garbage row with a time, until which the sweeper leaves them alone. It also leaves
 //! them while their key is locked. So an `Install` that is applied or gets its lock before that time finds
@@ -48,6 +48,20 @@ impl Stage<'_> {
     }
 
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
+        let Some((generation, until)) = self.write(applier)? else {
+            return Ok(answer::nil());
+        };
+        Ok(answer::tree(&Tree::Array(vec![
+            Tree::count(generation),
+            Tree::count(until),
+        ])))
+    }
+
+    /// Writes the rows, and returns the numbers that [`Stage::receipt`] describes.
+    pub(crate) fn write<S: State + ?Sized>(
+        &self,
+        applier: &mut Applier<'_, S>,
+    ) -> Result<Option<(u64, u64)>, Failure> {
         // The sweeper would not find a part of the family `ff`.
         let is_part = |part: &[u8]| (1..=PART_BYTES_MAX).contains(&part.len()) && part[0] != 0xff;
         if self.members.len() > LOADED_MEMBERS_MAX || !self.members.iter().all(|(part, _)| is_part(part.0)) {
@@ -62,7 +76,7 @@ impl Stage<'_> {
         } else if let Some(promised) = applier.state.get(&row).and_then(|mark| staged_until(&mark)) {
             until = until.max(promised);
         } else {
-            return Ok(answer::nil());
+            return Ok(None);
         }
         applier.state.put_borrowed(&row, staged_mark(until));
         let prefix = prefix_key(self.key.0, generation);
@@ -71,9 +85,6 @@ impl Stage<'_> {
                 .state
                 .put_borrowed(&join(&prefix, part.0), Bytes::copy_from_slice(value.0));
         }
-        Ok(answer::tree(&Tree::Array(vec![
-            Tree::count(generation),
-            Tree::count(until),
-        ])))
+        Ok(Some((generation, until)))
     }
 }

@@ -8,6 +8,7 @@ use crate::keyspace::change::{Change, CollectionChange};
 use crate::keyspace::head::has_due_time;
 pub use crate::keyspace::history::{Effect, Event};
 use crate::keyspace::segments::{Feed, FenceState, KeySpan, Segment};
+use crate::keyspace::staged::Stage;
 use crate::keyspace::state::Direction;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,8 @@ use serde::{Deserialize, Serialize};
 /// The first byte of a [`Write`], a [`Read`] and a [`Reply`]. No other request to a data group starts with it.
 const FORMAT: u8 = 0xaa;
 
-/// A log entry that changes a span. It may be applied more than once. It answers `Done` or `Refused`.
+/// A log entry that changes a span. It may be applied more than once. It answers `Done`, `Staged` or
+/// `Refused`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write<'a> {
     /// The keys to change.
@@ -91,6 +93,22 @@ pub enum Action<'a> {
         /// The client's opaque description of its work.
         purpose: Slice<'a>,
     },
+    /// Stages a piece of the collection at the span's first key, outside a fence. It needs `FIELDS_LEVEL`.
+    Stage(Stage<'a>),
+    /// Replaces the span's first key with its staged pieces. It needs `FIELDS_LEVEL`.
+    Adopt(Adoption<'a>),
+}
+
+/// The last step of importing a large collection. The sender must have an answer for each of its pieces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Adoption<'a> {
+    /// The key.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// The whole head, with the generation and the size of the staged rows.
+    pub head: Slice<'a>,
+    /// The key's deadline.
+    pub deadline: Option<u64>,
 }
 
 /// The rows of one key that a [`Read::Rows`] asks for.
@@ -189,6 +207,11 @@ pub enum Body<'a> {
     Rows(Vec<Slice<'a>>),
     /// The fenced segments within the span, in key order.
     Fences(Vec<FencedSegment<'a>>),
+    /// The piece of an `Action::Stage` is stored.
+    Staged {
+        /// The generation that the further pieces and the head must name.
+        generation: u64,
+    },
 }
 
 /// A segment with all fields of its fence.
@@ -220,7 +243,7 @@ pub enum Refusal {
     NotEmpty,
     /// The range would exceed `limits::FEEDS_MAX` or `limits::SPANS_BYTES_MAX`.
     TooMany,
-    /// The key does not hold exactly the earlier pieces of its collection.
+    /// The key does not hold exactly the earlier pieces of its collection, or they are no longer staged.
     PiecesMissing,
 }
 
@@ -299,10 +322,15 @@ impl<'a> Write<'a> {
             | Action::FenceFor { .. }
             | Action::LoadCollections { .. }
             | Action::Import(_)
-            | Action::Put(_) => true,
+            | Action::Put(_)
+            | Action::Stage(_) => true,
             Action::Mirror { changes, .. } => changes.as_ref().is_some_and(|changes| !changes.is_empty()),
             Action::Load { rows, .. } => !rows.is_empty(),
-            Action::RemoveFeed(_) | Action::Abort(_) | Action::Unfence(_) | Action::Invalidate => false,
+            Action::RemoveFeed(_)
+            | Action::Abort(_)
+            | Action::Unfence(_)
+            | Action::Invalidate
+            | Action::Adopt(_) => false,
         }
     }
 }

@@ -1,16 +1,18 @@
 //! Tests of feeds and fences on ranges in memory, which split and merge as real ones do.
 
 use super::inheritance::{self, INCOMING, moved_rows};
-use super::protocol::{Action, Body, Effect, FencedSegment, Piece, Read, Refusal, Reply, Row, Write};
+use super::protocol::{
+    Action, Adoption, Body, Effect, FencedSegment, Piece, Read, Refusal, Reply, Row, Write,
+};
 use super::{Feed, FenceState, KeySpan};
 use crate::clock_repair::{Repair, Repairs};
-use crate::limits::{FEEDS_MAX, FLUSH_KEYS_MAX, HISTORY_STEP_ROWS, PURGE_KEYS_MAX};
+use crate::limits::{FEEDS_MAX, FLUSH_KEYS_MAX, HISTORY_STEP_ROWS, PURGE_KEYS_MAX, STAGED_KEPT_MS};
 use crate::split::{Totals, absorb};
 use crate::txn::Place;
 use crate::txn::locks::Locks;
 use crate::txn::protocol::{Attempt, Lock, Message};
 use crate::{
-    Answer, Applier, Command, Failure, InheritedState, KeyCommand, Lifetime, Query, Scan, Slice, Step,
+    Answer, Applier, Command, Failure, InheritedState, KeyCommand, Lifetime, Query, Scan, Slice, Stage, Step,
     StringCommand,
 };
 use bytes::Bytes;
@@ -889,4 +891,99 @@ fn an_import_respects_locks_and_fences_and_rejects_malformed_pieces() {
     }
     (0..3).for_each(|number| drop(range.apply(import(piece(number)))));
     assert_eq!(range.member_rows(), 3);
+}
+
+/// Returns the entry that stages the member of `piece(number)`.
+fn stage(number: usize, generation: Option<u64>) -> Bytes {
+    let Piece { key, change, .. } = piece(number);
+    let action = Action::Stage(Stage {
+        key,
+        generation,
+        keep_ms: STAGED_KEPT_MS,
+        members: change
+            .members
+            .iter()
+            .map(|(part, value)| (*part, value.unwrap()))
+            .collect(),
+    });
+    Write {
+        span: span("h", "h\0"),
+        action,
+    }
+    .encode()
+}
+
+fn adopt(generation: u64) -> Bytes {
+    let Piece { key, change, .. } = piece(0);
+    let head = crate::head::with_summary(change.head.0, |summary| summary.generation = generation);
+    let action = Action::Adopt(Adoption {
+        key,
+        head: Slice(&head),
+        deadline: None,
+    });
+    Write {
+        span: span("h", "h\0"),
+        action,
+    }
+    .encode()
+}
+
+impl Range {
+    /// Stages three pieces, one of them twice, and returns their generation.
+    fn stage_pieces(&mut self) -> u64 {
+        let answer = self.apply(stage(0, None));
+        let Body::Staged { generation } = Reply::decode(&answer).unwrap().body else {
+            panic!("the piece is refused");
+        };
+        for number in [1, 2, 1] {
+            assert_eq!(self.apply(stage(number, Some(generation))), answer);
+        }
+        generation
+    }
+
+    fn imported_row(&self) -> Bytes {
+        self.rows[&crate::state::user_row(b"h")].clone()
+    }
+}
+
+#[test]
+fn only_a_finished_import_replaces_the_old_value_and_does_so_once() {
+    let end = Some(&b"h\0"[..]);
+    let mut range = Range::default();
+    range.apply(put("h", "old"));
+    let old = range.imported_row();
+    let abandoned = range.stage_pieces();
+    let finished = range.stage_pieces();
+    assert_eq!(range.member_rows(), 6);
+    assert_eq!(range.imported_row(), old);
+
+    assert_eq!(range.apply(adopt(finished)), Body::Done.until(end));
+    let new = range.imported_row();
+    assert_ne!(new, old);
+    assert_eq!(range.apply(adopt(finished)), Body::Done.until(end));
+    range.time += u64::from(STAGED_KEPT_MS);
+    assert_eq!(range.member_rows(), 3);
+    for late in [
+        stage(1, Some(finished)),
+        stage(1, Some(abandoned)),
+        adopt(abandoned),
+    ] {
+        assert_eq!(
+            range.apply(late),
+            Body::Refused(Refusal::PiecesMissing).until(end)
+        );
+    }
+    assert_eq!(range.imported_row(), new);
+}
+
+#[test]
+fn an_adoption_respects_locks_and_fences_and_needs_a_generation() {
+    let mut range = Range::default();
+    let generation = range.stage_pieces();
+    assert_eq!(range.apply(adopt(0)), failed(Failure::Undecodable));
+    let mut fenced = range.clone();
+    fenced.write(span("", ""), fence("r", false)).unwrap();
+    assert_eq!(fenced.apply(adopt(generation)), failed(Failure::Loading));
+    range.apply(lock("h"));
+    assert_eq!(range.apply(adopt(generation)), failed(Failure::Locked));
 }

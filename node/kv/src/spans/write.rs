@@ -1,7 +1,7 @@
 //! Applies the log entries that change feeds and fences, and that load keys behind a fence.
 
-use super::protocol::{Action, Body, Piece, Refusal, Row, Write};
-use super::{mirror, pieces};
+use super::protocol::{Action, Adoption, Body, Piece, Refusal, Row, Write};
+use super::{mirror, pieces, staging};
 use crate::answer::Failure;
 use crate::encoding::Slice;
 use crate::info::{Access, Keys};
@@ -10,10 +10,11 @@ use crate::keyspace::change::{Change, Content};
 use crate::keyspace::rows::heads_with_lengths;
 use crate::keyspace::segments::{Feed, Fence, FenceState, Segment, Spans};
 use crate::keyspace::span::Span;
+use crate::keyspace::staged::Stage;
 use crate::keyspace::state::{State, user_row_key};
 use crate::limits::{
-    DEADLINE_MAX, FEEDS_MAX, FLUSH_KEYS_MAX, LOADED_KEYS_MAX, SPANS_BYTES_MAX, VALUE_BYTES_MAX,
-    VERSION_MIN_MAX,
+    DEADLINE_MAX, FEEDS_MAX, FLUSH_KEYS_MAX, LOADED_KEYS_MAX, SPANS_BYTES_MAX, STAGED_KEPT_MS,
+    VALUE_BYTES_MAX, VERSION_MIN_MAX,
 };
 use crate::txn::footprint::Footprint;
 use crate::txn::locks::Locks;
@@ -77,6 +78,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
             },
             Action::Import(pieces) => return self.import(locks, span, &pieces),
             Action::Put(changes) => return self.put_changes(locks, span, &changes),
+            Action::Stage(piece) => return self.stage_piece(locks, span, &piece),
+            Action::Adopt(adoption) => return self.adopt_pieces(locks, span, &adoption),
             Action::Mirror { fence, step, changes } => {
                 return Ok(self.mirror(span, fence, step, changes.as_deref()));
             }
@@ -175,6 +178,23 @@ impl<S: State + ?Sized> Applier<'_, S> {
             .try_for_each(|change| self.check_open(locks, change.key))?;
         changes.iter().for_each(|change| self.install(change));
         Ok(Body::Done.until(span.end))
+    }
+
+    /// Stages a piece, unless its key is locked or fenced.
+    fn stage_piece(&mut self, locks: &Locks, span: Span<'_>, piece: &Stage<'_>) -> Result<Bytes, Failure> {
+        self.check_open(locks, piece.key)?;
+        Ok(staging::stage(self, piece)?.until(span.end))
+    }
+
+    /// Gives a key its staged pieces, unless it is locked or fenced.
+    fn adopt_pieces(
+        &mut self,
+        locks: &Locks,
+        span: Span<'_>,
+        adoption: &Adoption<'_>,
+    ) -> Result<Bytes, Failure> {
+        self.check_open(locks, adoption.key)?;
+        Ok(adoption.apply(self).until(span.end))
     }
 
     /// Writes the pieces that lie in `span`, unless one of their keys is locked or fenced.
@@ -310,6 +330,8 @@ fn is_valid(write: &Write<'_>) -> bool {
                 changes: Some(changes),
                 ..
             } => mirror::are_valid(changes, span),
+            Action::Stage(piece) => piece.key.0 == span.start && piece.keep_ms <= STAGED_KEPT_MS,
+            Action::Adopt(adoption) => adoption.key.0 == span.start && adoption.is_valid(),
             _ => true,
         }
 }

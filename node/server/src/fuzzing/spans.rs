@@ -234,6 +234,7 @@ pub fn span_seeds() -> Vec<Vec<u8>> {
             .chain(cut_call_seeds(CUT, captured)),
     );
     seeds.extend(purpose_seeds());
+    seeds.extend(staging_seeds());
     seeds.into_iter().map(Vec::from).collect()
 }
 
@@ -255,6 +256,31 @@ fn purpose_seeds() -> [Bytes; 3] {
     [
         Write { span: span(), action }.encode(),
         Read::Fences(KeySpan::default()).encode(),
+        Reply { end: None, body }.encode(),
+    ]
+}
+
+/// Returns the writes and the answer with which an import stages a collection.
+fn staging_seeds() -> [Bytes; 3] {
+    let stage = Action::Stage(flotilla_kv::Stage {
+        key: KEY,
+        generation: None,
+        keep_ms: 5000,
+        members: vec![(KEY, KEY)],
+    });
+    let adopt = Action::Adopt(spans::protocol::Adoption {
+        key: KEY,
+        head: piece().change.head,
+        deadline: Some(9000),
+    });
+    let write = |action| Write {
+        span: between("key", "l"),
+        action,
+    };
+    let body = Body::Staged { generation: 1 };
+    [
+        write(stage).encode(),
+        write(adopt).encode(),
         Reply { end: None, body }.encode(),
     ]
 }

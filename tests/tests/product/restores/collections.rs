@@ -3,7 +3,7 @@
 
 use super::tools::{Site, now_ms};
 use flotilla_client::Transaction;
-use flotilla_client::protocol::spans::FenceState;
+use flotilla_client::protocol::spans::{FenceState, SpanRequest};
 use flotilla_tests::cluster::wait_until;
 use redis::{Connection, Value};
 use std::ops::Range;
@@ -233,7 +233,7 @@ fn collections_survive_backups_restores_exports_and_imports() {
 }
 
 #[test]
-fn a_killed_import_leaves_no_part_of_a_collection_visible() {
+fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
     let site = Site::start(1, &[]);
     let redis = &mut site.redis();
     wait_until("collections are available", || {
@@ -242,20 +242,24 @@ fn a_killed_import_leaves_no_part_of_a_collection_visible() {
     add(redis, "list", "jobs", 0..20_000);
     site.ok("export --prefix jobs --file jobs.jsonl");
     let expected = contents(redis, "list", "jobs");
-    let is_partial = || site.fences().iter().any(|fence| fence.1 == FenceState::Partial);
-    // An import cannot be slowed down, so it is repeated until a kill falls between two of its pieces.
-    let kill_import = || {
-        wait_until("an import is killed within the list", || {
-            let mut import = site.spawn("import jobs.jsonl");
-            while !is_partial() && import.0.try_wait().expect("it is a child").is_none() {}
-            drop(import);
-            // The range applies this write after a piece that the import had already sent.
-            site.ok("kv put jobs! x");
-            is_partial()
-        });
-    };
+    run(redis, "LTRIM jobs 0 0");
+    let ends = ["e0", "e19999"].map(|end| Value::BulkString(end.into()));
+    let mut import = site.spawn("import jobs.jsonl");
+    while import.0.try_wait().expect("it is a child").is_none() {
+        let last = run(redis, "LINDEX jobs -1");
+        assert!(ends.contains(&last), "{last:?}");
+    }
+    assert!(contents(redis, "list", "jobs") == expected);
 
-    kill_import();
+    let name = r#"import of key "jobs" of database 0, run 0000000a"#;
+    let fence = |span| SpanRequest::Fence {
+        span,
+        restore: name.to_owned(),
+        version_min: 0,
+        may_have_keys: true,
+    };
+    let mark_incomplete = |span| SpanRequest::Abort(span, name.to_owned());
+    site.send("jobs", fence);
     let error = redis::cmd("LLEN")
         .arg("jobs")
         .exec(redis)
@@ -269,10 +273,12 @@ fn a_killed_import_leaves_no_part_of_a_collection_visible() {
         "{status}"
     );
     site.fails("export", 4, "import of key");
+    site.send("jobs", mark_incomplete);
     site.ok("import jobs.jsonl");
     assert!(site.fences().is_empty() && contents(redis, "list", "jobs") == expected);
 
-    kill_import();
+    site.send("jobs", fence);
+    site.send("jobs", mark_incomplete);
     assert_eq!(site.json("import --abort")["deleted"], true);
     assert_eq!(
         (site.fences(), run(redis, "EXISTS jobs")),

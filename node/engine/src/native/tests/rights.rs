@@ -6,6 +6,7 @@ use flotilla_client::Transaction;
 use flotilla_client::protocol::DENIED;
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::{CutId, Feed, KeySpan, Position};
+use flotilla_kv::spans::protocol as span_protocol;
 use flotilla_meta::{BackupFault, Command, LastBackup, Query};
 use std::collections::BTreeSet;
 
@@ -419,7 +420,16 @@ fn a_read_is_denied_if_its_user_loses_the_right_while_it_waits() {
 }
 
 #[tokio::test]
-async fn the_purpose_of_a_fence_needs_level_10_and_has_a_limit() {
+async fn purposes_and_staged_imports_need_level_10_and_a_purpose_has_a_limit() {
+    let adoption = span_protocol::Write {
+        span: Default::default(),
+        action: span_protocol::Action::Adopt(span_protocol::Adoption {
+            key: Default::default(),
+            head: Default::default(),
+            deadline: None,
+        }),
+    };
+    let adopt = || SpanRequest::WriteRows(adoption.encode());
     let fence = |bytes: usize| SpanRequest::FenceFor {
         span: KeySpan::ALL,
         name: "name".to_owned(),
@@ -434,6 +444,8 @@ async fn the_purpose_of_a_fence_needs_level_10_and_has_a_limit() {
             SpanRequest::ListFences(KeySpan::ALL),
             "does not know this request",
         ),
+        (9, adopt(), "does not know this request"),
+        (10, adopt(), "Done"),
         (10, fence(1024), "Done"),
         (10, fence(1025), "the limit is 1024"),
     ] {
