@@ -21,7 +21,7 @@ use crate::keyspace::change::{Change, CollectionChange, Content};
 use crate::keyspace::head::{Summary, weight};
 use crate::keyspace::members;
 use crate::keyspace::notices::{Notices, NoticesMark};
-use crate::keyspace::state::{Counters, user_key, user_row_key, user_rows};
+use crate::keyspace::state::{Counters, user_key, user_rows};
 use crate::limits::HIDDEN_ELEMENTS_MIN;
 use crate::operands::{Step, Watched};
 use crate::query::Query;
