@@ -6,7 +6,7 @@
 
 use crate::keyspace::applier::{Applier, whole};
 use crate::keyspace::overlay;
-use crate::keyspace::row_key::RowKey;
+use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::small_map::SmallMap;
 use crate::keyspace::state::{Direction, State, Visit, VisitHeads};
 use bytes::Bytes;
@@ -161,11 +161,12 @@ impl State for Draft<'_> {
 
     fn share(&mut self, from: &[u8], to: &[u8]) {
         self.below.share(from, to);
-        for (row, value) in overlay::with_prefix(&self.changed, from, to) {
+        for (part, value) in overlay::parts(&self.changed, from) {
+            let row = join(to, &part);
             if !self.admit_row(row.len()) {
                 return;
             }
-            self.changed.insert(RowKey::from_slice(&row), value);
+            self.changed.insert(row, value);
         }
     }
 

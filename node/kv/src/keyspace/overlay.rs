@@ -79,10 +79,10 @@ pub(crate) fn scan(
     }
 }
 
-/// Returns the changes of the rows that begin with `from`, in each of which `to` has replaced that prefix.
-pub(crate) fn with_prefix(changes: &impl Overlay, from: &[u8], to: &[u8]) -> Vec<(Bytes, Option<Bytes>)> {
-    let later = changes.between((Bound::Included(from), Bound::Unbounded));
+/// Returns the changes of the rows that begin with `prefix`, each without that prefix.
+pub(crate) fn parts(changes: &impl Overlay, prefix: &[u8]) -> Vec<(Vec<u8>, Option<Bytes>)> {
+    let later = changes.between((Bound::Included(prefix), Bound::Unbounded));
     later
-        .map_while(|(row, new)| Some(([to, row.strip_prefix(from)?].concat().into(), new.clone())))
+        .map_while(|(row, new)| Some((row.strip_prefix(prefix)?.to_vec(), new.clone())))
         .collect()
 }

@@ -228,11 +228,11 @@ impl State for Rows<'_> {
             .cloned()
             .unwrap_or_else(|| Bytes::copy_from_slice(from));
         self.shared.insert(Bytes::copy_from_slice(to), fetched);
-        for (row, value) in overlay::with_prefix(&self.changes, from, to) {
+        for (part, value) in overlay::parts(&self.changes, from) {
             if !self.charge() {
                 return;
             }
-            self.set(row, value);
+            self.set([to, &part[..]].concat().into(), value);
         }
     }
 

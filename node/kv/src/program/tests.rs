@@ -1,7 +1,7 @@
 //! Compares programs that hide and stage rows with programs that change them one by one.
 
 use super::{BulkSizes, FetchedHead, Source, Workspace};
-use crate::answer::Page;
+use crate::answer::{Failure, Page};
 use crate::collection::TIMED_FAMILY;
 use crate::head::Summary;
 use crate::limits::STAGED_KEPT_MS;
@@ -413,6 +413,18 @@ fn a_command_stops_building_a_collection_when_its_memory_is_refused() {
         assert_eq!(range.prepare(&push).1.is_some(), fits);
         assert_eq!(range.prepare(&[transaction(&push)]).1.is_some(), fits);
     }
+}
+
+#[test]
+fn a_transaction_stops_copying_when_its_memory_is_refused() {
+    let range = TestRange {
+        memory_max: Some(3 << 20),
+        ..TestRange::default()
+    };
+    range.run(&[typed(ListOperation::Push(End::Right, vec![KEY; 8000]))]);
+    let (answers, _) = range.prepare(&[transaction(&[rename(KEY, OTHER), rename(OTHER, KEY)])]);
+    let expected = vec![Answer::Integer(1), Answer::Failed(Failure::TooManyMembers)];
+    assert_eq!(Answer::decode(answers[0].clone()), Some(Answer::Many(expected)));
 }
 
 #[test]

@@ -216,6 +216,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if Summary::of(record)
             .is_some_and(|summary| !summary.is_packed() && is_staged(summary.length, summary.member_bytes))
         {
+            // Sharing visits the changed rows, which a transaction must not repeat once memory is refused.
+            self.admit_copied_row(to.len())?;
             return Ok(None);
         }
         let new_prefix = members::prefix_key(to, 0).len();
@@ -248,7 +250,22 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 },
             );
         }
-        spent.map(|()| (!is_staged(rows.len() as u64, bytes)).then_some(rows))
+        spent?;
+        if is_staged(rows.len() as u64, bytes) {
+            return Ok(None);
+        }
+        for (part, value) in &rows {
+            self.admit_copied_row(new_prefix + part.len() + value.len())?;
+        }
+        Ok(Some(rows))
+    }
+
+    /// Charges a program for the memory of a row of `bytes`. It never fails for a log entry.
+    fn admit_copied_row(&self, bytes: usize) -> Result<(), Failure> {
+        if self.budget.is_program() && !self.state.admit_row(bytes) {
+            return Err(self.budget.exhaust());
+        }
+        Ok(())
     }
 
     /// Gives the key `target` the value and the deadline of `record`, and these `members`. Without them, it
