@@ -295,12 +295,12 @@ transaction also apply to scripts.";
         (
             "Rows that a script or a command changes",
             number(kv::PROGRAM_CHANGED_ROWS_MAX),
-            "It fails, but trimmed elements and those of new collections do not count.",
+            "It fails, but trimmed elements and those of copies and of up to 64 new collections do not count.",
         ),
         (
             "Data that a script or a command changes",
             bytes(resp::PROGRAM_CHANGED_BYTES_MAX),
-            "It fails, but trimmed elements and those of new collections do not count.",
+            "It fails, but trimmed elements and those of copies and of up to 64 new collections do not count.",
         ),
     ];
     section("Collections", introduction, &limits)

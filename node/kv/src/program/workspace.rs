@@ -35,6 +35,9 @@ use std::collections::BTreeMap;
 
 /// A number of versions that no request uses up.
 const REQUEST_VERSIONS_MAX: u64 = 1 << 32;
+/// The number of new collections, apart from copies, that may be staged because the changes exceed one log
+/// entry. Each takes at least two commits in sequence, and leaves a gap in feeds.
+const STAGED_COLLECTIONS_MAX: usize = 64;
 
 /// The keys that a batch of programs has fetched, and the changes that it has made to them.
 pub struct Workspace<'s> {
@@ -213,6 +216,13 @@ impl<'s> Workspace<'s> {
     /// Returns `true` if the changes exceed one log entry even when all new collections are staged.
     pub fn has_too_many_changes(&self) -> bool {
         !self.rows.unstageable.fits_one_entry()
+    }
+
+    /// Returns `true` if the changes exceed one log entry, and have too many new collections to stage them.
+    /// Copies that share the rows of their source do not count.
+    pub fn has_too_many_collections(&self) -> bool {
+        !self.rows.changed.fits_one_entry()
+            && self.staged_heads().count() > STAGED_COLLECTIONS_MAX + self.rows.shared.len()
     }
 
     /// Sends the rows that are staged to their ranges, for as long as `is_wanted` returns `true`. The changes

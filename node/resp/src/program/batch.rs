@@ -77,6 +77,7 @@ pub(super) fn run(
         round_trips_max: Some(FIRST_ROUND_TRIPS),
         may_index: true,
         likely_limit: None,
+        bulk: BulkSizes::default(),
         always_stages: false,
         retries: 0,
         stalled_at: None,
@@ -131,6 +132,7 @@ struct Batch<'b> {
     may_index: bool,
     /// The limit to report if a script that has scouted runs out of time.
     likely_limit: Option<Limit>,
+    bulk: BulkSizes,
     /// See `Workspace::always_stages`.
     always_stages: bool,
     retries: u64,
@@ -177,7 +179,11 @@ impl Batch<'_> {
                 }
                 Fault::Failed(Outcome::Unknown) => return Err(Outcome::Unknown),
                 // The script may not need all the keys that it has named while it was scouting.
-                Fault::Stalled(_) | Fault::Failed(_) | Fault::TooMuch | Fault::OverBudget
+                Fault::Stalled(_)
+                | Fault::Failed(_)
+                | Fault::TooMuch
+                | Fault::OverBudget
+                | Fault::MemoryShort
                     if self.has_scouted() && Instant::now() < self.jobs[0].job.deadline =>
                 {
                     self.round_trips_max = None;
@@ -193,13 +199,16 @@ impl Batch<'_> {
                     self.defer_from(1);
                     return Err(Limit::Time.outcome());
                 }
-                Fault::Failed(_) | Fault::TooMuch | Fault::OverBudget if self.jobs.len() > 1 => {
+                Fault::Failed(_) | Fault::TooMuch | Fault::OverBudget | Fault::MemoryShort
+                    if self.jobs.len() > 1 =>
+                {
                     self.defer_from(self.jobs.len() / 2);
                     self.found_keys.clear();
                 }
                 Fault::Failed(outcome) => return Err(outcome),
                 Fault::TooMuch => return Err(Limit::Fetched.outcome()),
                 Fault::OverBudget => return Err(Limit::Budget.outcome()),
+                Fault::MemoryShort => return Err(Limit::Overloaded.outcome()),
             }
         }
     }
@@ -235,7 +244,7 @@ impl Batch<'_> {
             .collect();
         keys.extend(std::mem::take(&mut self.found_keys));
         let mut workspace = Workspace::new(&remote, &keys);
-        workspace.bulk = Some(BulkSizes::default());
+        workspace.bulk = Some(self.bulk);
         workspace.always_stages = self.always_stages;
         if self.jobs.len() > 1 {
             workspace.sample(&self.jobs[0].job.keys);
@@ -245,7 +254,7 @@ impl Batch<'_> {
         let limit = self
             .run_programs(&mut workspace, &remote)
             .or_else(|| self.stage(&mut workspace, &remote));
-        let ended = match (remote.fault.take(), limit) {
+        let mut ended = match (remote.fault.take(), limit) {
             (Some(fault), _) => Err(fault),
             (None, Some(limit)) => outcome_of(limit, &workspace, &remote).map(Err),
             (None, None) => match reservations {
@@ -255,9 +264,9 @@ impl Batch<'_> {
                 None => self.conclude(&workspace, &remote, false).map(Ok),
             },
         };
-        if !self.always_stages && is_cured_by_staging(&ended, &workspace) {
-            self.always_stages = true;
-            return Err(Fault::Changed);
+        // A batch is halved first, so that no program is staged because of another.
+        if self.jobs.len() == 1 && self.widen_staging(&ended, &workspace) {
+            ended = Err(Fault::Changed);
         }
         // A long walk or copy may start again, for example after a change of leader.
         if ended.is_err() && self.retries + u64::from(self.jobs[0].stalls) < LONG_RETRIES_MAX {
@@ -279,10 +288,40 @@ impl Batch<'_> {
         ended
     }
 
-    /// Sends the rows of large collections to their ranges. Returns a limit if that has taken so long that a
-    /// key would expire much too early. Another attempt would take as long.
+    /// Makes further attempts stage more if that may help one that has `ended` in this way: first all copies,
+    /// and then all new collections. Returns `true` if it has done so.
+    fn widen_staging(
+        &mut self,
+        ended: &Result<Result<(), Outcome>, Fault>,
+        workspace: &Workspace<'_>,
+    ) -> bool {
+        // A small log has a lower limit for its entries than the workspace assumes.
+        let exceeds_log = matches!(ended, Err(Fault::Failed(Outcome::Refused(Refusal::TooLarge))));
+        // The rows of a staged copy neither stay in memory nor count as changes.
+        let has_too_many_rows = match ended {
+            Err(Fault::OverBudget | Fault::MemoryShort) => true,
+            Ok(Err(outcome)) => [Limit::Changes, Limit::Budget]
+                .map(Limit::outcome)
+                .contains(outcome),
+            _ => exceeds_log,
+        };
+        if has_too_many_rows && workspace.has_copied && self.bulk != self.bulk.staging_all() {
+            self.bulk = self.bulk.staging_all();
+        } else if exceeds_log && workspace.has_stageable_rows() && !self.always_stages {
+            self.always_stages = true;
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Sends the rows of large collections to their ranges. Returns a limit if the collections are too many,
+    /// or if that has taken so long that a key would expire much too early. Another attempt would take as long.
     fn stage(&self, workspace: &mut Workspace<'_>, remote: &RemoteRows<'_>) -> Option<Limit> {
         let started = workspace.needs_staging().then(Instant::now)?;
+        if workspace.has_too_many_collections() {
+            return Some(Limit::Changes);
+        }
         if !workspace.stage(&|| self.jobs[0].job.program.is_wanted()) {
             return remote.fail(Fault::Changed);
         }
@@ -461,17 +500,6 @@ impl Batch<'_> {
             Some(Answer::Failed(_)) => Err(Fault::Failed(outcome)),
             _ => Err(Fault::Failed(Outcome::Unknown)),
         }
-    }
-}
-
-/// Returns `true` if an attempt that has `ended` in this way may succeed when it stages all new collections.
-fn is_cured_by_staging(ended: &Result<Result<(), Outcome>, Fault>, workspace: &Workspace<'_>) -> bool {
-    match ended {
-        // A small log has a lower limit for its entries than the workspace assumes.
-        Err(Fault::Failed(Outcome::Refused(Refusal::TooLarge))) => workspace.has_stageable_rows(),
-        // The rows of a staged copy do not stay in memory.
-        Err(Fault::OverBudget) => workspace.has_copied,
-        _ => false,
     }
 }
 

@@ -55,6 +55,8 @@ pub(super) enum Fault {
     TooMuch,
     /// The fetched and the changed rows exceed the node's budget for clients.
     OverBudget,
+    /// Other clients hold the memory that the rows need.
+    MemoryShort,
     /// The attempt has used up its time while its ranges were answering.
     TimedOut,
     /// The range of this key does not answer.
@@ -336,11 +338,16 @@ impl<'s> RemoteRows<'s> {
             return self.fail(Fault::OverBudget);
         }
         self.charge.take();
-        let charge = self
-            .memory
-            .charge(self.bytes.get() + self.changed_bytes.get())
-            .map(|charge| self.charge.set(charge));
-        charge.or_else(|| self.fail(Fault::Failed(Outcome::Refused(Refusal::Overloaded))))
+        match self.memory.charge(self.bytes.get() + self.changed_bytes.get()) {
+            Some(charge) => {
+                self.charge.set(charge);
+                Some(())
+            }
+            // The charge grows in steps, so a node that is not idle refuses it before it reaches the limit.
+            // Rows that can never fit must not get an error that invites a retry.
+            None if !self.has_budget_for(self.memory.node.charge_max() / 8) => self.fail(Fault::OverBudget),
+            None => self.fail(Fault::MemoryShort),
+        }
     }
 
     /// Fetches the first of `keys`, and as many of the following ones as its range returns with it.

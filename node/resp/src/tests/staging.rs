@@ -5,13 +5,18 @@
 use super::Rig;
 use crate::RespOptions;
 use flotilla_rdb::{Element, Key, Kind, Writer};
-use flotilla_service::memory::ClientMemory;
+use flotilla_service::memory::{Charge, ClientMemory};
+use std::time::Duration;
 
 /// Returns a session with a set `a` and a sorted set `g`, which have 4,000 members each.
 fn filled(options: RespOptions) -> Rig {
     let mut rig = Rig::new(options);
-    let script = "for i = 1, 4000 do redis.call('sadd', 'a', i) redis.call('zadd', 'g', i, i) end";
-    assert_eq!(rig.send(&format!("EVAL \"{script}\" 2 a g\n")), "$-1\r\n");
+    let members: Vec<_> = (1..=4000).map(|member| member.to_string()).collect();
+    assert_eq!(rig.send(&format!("SADD a {}\n", members.join(" "))), ":4000\r\n");
+    assert_eq!(
+        rig.send(&format!("ZADD g 1 {}\n", members.join(" 1 "))),
+        ":4000\r\n"
+    );
     rig
 }
 
@@ -20,10 +25,18 @@ fn send_with_long_key(rig: &mut Rig, line: &str) -> String {
     rig.send(&format!("{}\n", line.replace('@', &"k".repeat(4000))))
 }
 
+/// Returns options for tests of sizes, whose unoptimized code must not run into the request timeout.
+fn patient() -> RespOptions {
+    RespOptions {
+        request_timeout: Duration::from_secs(60),
+        ..RespOptions::default()
+    }
+}
+
 fn with_memory(bytes: usize) -> RespOptions {
     RespOptions {
         memory: ClientMemory::new(bytes),
-        ..RespOptions::default()
+        ..patient()
     }
 }
 
@@ -34,7 +47,7 @@ fn a_stored_result_may_exceed_one_entry() {
         ("ZUNIONSTORE @ 2 a g", "ZINTERCARD 2 @ a"),
         ("SORT a STORE @", "LLEN @"),
     ] {
-        let mut rig = filled(RespOptions::default());
+        let mut rig = filled(patient());
         assert_eq!(send_with_long_key(&mut rig, store), ":4000\r\n", "{store}");
         assert_eq!(send_with_long_key(&mut rig, count), ":4000\r\n", "{store}");
     }
@@ -47,6 +60,40 @@ fn a_result_beyond_the_memory_for_clients_changes_nothing() {
     let reply = send_with_long_key(&mut rig, "SUNIONSTORE @ a");
     assert!(reply.contains("limits.client_bytes"), "{reply}");
     assert_eq!(send_with_long_key(&mut rig, "GET @"), "$3\r\nold\r\n");
+}
+
+#[test]
+fn a_busy_node_invites_a_retry_only_if_others_hold_much_memory() {
+    let mut rig = filled(with_memory(24 << 20));
+    for (held, error) in [(1280 << 10, "limits.client_bytes"), (8 << 20, "-TRYAGAIN")] {
+        let _others = Charge::new(&rig.node.options.memory, held);
+        let reply = send_with_long_key(&mut rig, "SUNIONSTORE @ a");
+        assert!(reply.contains(error), "{reply}");
+    }
+}
+
+#[test]
+fn a_copy_is_staged_if_others_hold_its_memory() {
+    let mut rig = filled(with_memory(24 << 20));
+    let _others = Charge::new(&rig.node.options.memory, 8 << 20);
+    assert_eq!(rig.send(&format!("COPY a {}\n", "k".repeat(3000))), ":1\r\n");
+}
+
+#[test]
+fn many_collections_are_staged_only_if_they_are_copies() {
+    let mut rig = Rig::new(patient());
+    let script =
+        "local v = string.rep('v', 250000) for i = 1, #KEYS do redis.call('hset', KEYS[i], 'f', v) end";
+    let keys: Vec<_> = (0..65).map(|at| format!("a{at}")).collect();
+    for (count, expected) in [(65_usize, "changes more than"), (64, "$-1")] {
+        let reply = rig.send(&format!(
+            "EVAL \"{script}\" {count} {}\n",
+            keys[..count].join(" ")
+        ));
+        assert!(reply.contains(expected), "{reply}");
+    }
+    let copies: Vec<_> = (0..65).map(|at| format!("COPY a0 b{at}")).collect();
+    assert_eq!(rig.exec(&copies.join("\n")), format!("*65{}", " :1".repeat(65)));
 }
 
 /// Sends `words` followed by the payload of a list of 15.9 MB, and returns the reply.
@@ -74,7 +121,7 @@ fn send_with_payload(rig: &mut Rig, words: &[&str]) -> String {
 
 #[test]
 fn a_restored_value_may_exceed_one_entry() {
-    let mut rig = Rig::new(RespOptions::default());
+    let mut rig = Rig::new(patient());
     let restore = ["RESTORE", "a", "0"];
     assert_eq!(send_with_payload(&mut rig, &restore), "+OK\r\n");
     rig.send("MULTI\n");
