@@ -31,12 +31,10 @@ struct Subject {
     maps: [BTreeMap<Vec<u8>, Bytes>; 2],
     random: Random,
     keys: u64,
-    /// Whether the test is single-threaded, so that no other thread changes the runs or the cache.
-    is_alone: bool,
 }
 
 impl Subject {
-    fn new(seed: u64, is_alone: bool) -> Subject {
+    fn new(seed: u64) -> Subject {
         let mut random = Random::new(seed);
         let options = Options {
             memtable_bytes: [16 << 10, 64 << 10][random.index(2)],
@@ -48,7 +46,6 @@ impl Subject {
             maps: Default::default(),
             keys: [30, 200, 600][random.index(3)],
             random,
-            is_alone,
         }
     }
 
@@ -95,10 +92,14 @@ impl Subject {
         }
     }
 
-    /// Repeats a `try_` read after each of its loads.
+    /// Repeats a `try_` read after each of its loads. The count of loads starts again whenever a merge has
+    /// replaced runs, because the blocks of the new run are not cached.
     fn retry<T>(&self, mut read: impl FnMut(&WorkerState) -> Result<T, LoadId>) -> T {
         let Node { store, state, .. } = &self.node;
-        for _ in 0..if self.is_alone { LOADS_MAX } else { 8 * LOADS_MAX } {
+        let version = || Arc::clone(store.engine().memory(0).version());
+        let mut counted = version();
+        let mut loads = 0;
+        while loads < LOADS_MAX {
             let load = match read(state) {
                 Ok(found) => return found,
                 Err(load) => load,
@@ -110,6 +111,13 @@ impl Subject {
             // before the workers do, so until the commit completes they cache blocks that the worker does not
             // read.
             drop(store.engine().writer());
+            let current = version();
+            loads = if Arc::ptr_eq(&counted, &current) {
+                loads + 1
+            } else {
+                0
+            };
+            counted = current;
         }
         panic!("the read misses after each load");
     }
@@ -238,7 +246,7 @@ fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
         if number >= seeds && tasks.is_superset(&wanted) && loads > 100 {
             break;
         }
-        let mut subject = Subject::new(seed, true);
+        let mut subject = Subject::new(seed);
         let tidy_one_in = [3, 10, 40][subject.random.index(3)];
         for number in 0..4 * PHASE_OPERATIONS {
             subject.operate(number);
@@ -264,7 +272,7 @@ fn operate_while_merging(seed: u64, threads: usize, steps_min: u64, bug: Option<
             self.0.store(true, Ordering::Relaxed);
         }
     }
-    let mut subject = Subject::new(seed, false);
+    let mut subject = Subject::new(seed);
     let engine = Arc::clone(subject.node.store.engine());
     if threads > 1 {
         subject.keys = 600; // These keys fill several partitions.
@@ -322,7 +330,7 @@ fn the_model_detects_the_loss_of_a_parallel_merge() {
 /// Returns a store with `keys` flushed rows of 500 bytes in its first group, whose cache holds almost
 /// nothing.
 fn uncached(memtable_bytes: u64, keys: u64) -> Subject {
-    let mut subject = Subject::new(0, true);
+    let mut subject = Subject::new(0);
     subject.node = Node::open_with(Options {
         memtable_bytes,
         cache_bytes: 1 << 10,
@@ -392,7 +400,7 @@ fn a_read_finds_a_page_that_redb_has_moved() {
 
 #[test]
 fn a_scan_of_unconverted_rows_does_not_wait_for_the_disk() {
-    let mut subject = Subject::new(0, true);
+    let mut subject = Subject::new(0);
     subject.overwrite(0..300);
     downgrade(&subject.node.store);
     let state = &subject.node.state;
