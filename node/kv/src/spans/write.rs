@@ -78,7 +78,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             },
             Action::Import(pieces) => return self.import(locks, span, &pieces),
             Action::Put(changes) => return self.put_changes(locks, span, &changes),
-            Action::Stage(piece) => return self.stage_piece(locks, span, &piece),
+            Action::Stage(piece) => return self.stage_piece(span, &piece),
             Action::Adopt(adoption) => return self.adopt_pieces(locks, span, &adoption),
             Action::Mirror { fence, step, changes } => {
                 return Ok(self.mirror(span, fence, step, changes.as_deref()));
@@ -180,9 +180,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(Body::Done.until(span.end))
     }
 
-    /// Stages a piece, unless its key is locked or fenced.
-    fn stage_piece(&mut self, locks: &Locks, span: Span<'_>, piece: &Stage<'_>) -> Result<Bytes, Failure> {
-        self.check_open(locks, piece.key)?;
+    /// Stages a piece, unless its key is fenced. A lock does not matter, because no transaction sees the piece.
+    fn stage_piece(&mut self, span: Span<'_>, piece: &Stage<'_>) -> Result<Bytes, Failure> {
+        if self.is_fenced(Keys::one(piece.key, Access::Write)) {
+            return Err(Failure::Loading);
+        }
         Ok(staging::stage(self, piece)?.until(span.end))
     }
 
