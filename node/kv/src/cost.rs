@@ -16,6 +16,7 @@ use crate::keyspace::change::{Change, Content};
 use crate::limits::PROGRAM_BUDGET_PARTS;
 use crate::operands::Step;
 use crate::query::Query;
+use crate::spans::protocol::{Write, is_for_span};
 use crate::txn::protocol::{Commit, Message};
 use crate::types::hash::HashOperation;
 use crate::types::set::SetOperation;
@@ -39,6 +40,8 @@ const HYPERLOGLOG: u64 = 50_000;
 const FLOAT: u64 = 15_000;
 /// The cost of each number or string in the arguments of a data type's operation.
 const FIELD: u64 = 50;
+/// The cost of copying one byte of staged rows into a feed, if the rows are short.
+pub(crate) const COPIED_BYTE: u64 = 20;
 
 /// The memory that a repeated member takes while its answer is built, encoded and decoded, in bytes.
 const REPEATED_MEMBER_BYTES: usize = 192;
@@ -50,8 +53,12 @@ const CHEAP_BYTES: usize = (COST_MAX / (KEY + HYPERLOGLOG + FIELD + STEP)) as us
 /// shorter entry cannot name many more rows than [`COST_MAX`] allows, and a gateway runs other costly work as a program.
 const LONG_ENTRY_BYTES_MIN: usize = 32 << 10;
 
-/// Returns the cost of applying the log entry with this payload, or 0 if the payload is short.
+/// Returns the cost of applying the log entry with this payload, or 0 if it is a short command. For a write
+/// to a span, it counts only the rows that a feed would record from outside the entry.
 pub fn of_entry(payload: &[u8]) -> u64 {
+    if is_for_span(payload) {
+        return Write::decode(payload).map_or(0, |write| write.copied_bytes() * COPIED_BYTE);
+    }
     if payload.len() < LONG_ENTRY_BYTES_MIN {
         return 0;
     }

@@ -192,6 +192,11 @@ pub const STAGED_KEPT_MS: u32 = 120_000;
 /// The time beyond which a promise to keep staged rows must stem from a clock that was repaired since, in
 /// milliseconds.
 pub const STAGED_KEPT_MS_MAX: u64 = 30 * STAGED_KEPT_MS as u64;
+/// The size up to which feeds record a staged collection of an import, in bytes. Every replica holds that much
+/// in memory until its next checkpoint.
+pub const RECORDED_BYTES_MAX: u64 = 32 << 20;
+/// The size of the member rows in one recorded change of such a collection. Only a single row may exceed it.
+pub const RECORDED_PIECE_BYTES_MAX: u64 = 512 << 10;
 /// The latest deadline that a command may give to a field of a hash. It is the limit of Redis.
 pub const FIELD_DEADLINE_MAX: u64 = (1 << 46) - 1;
 

@@ -9,6 +9,7 @@
 
 use crate::cleanup::lock_check;
 use crate::command::{Command, DecodedStep};
+use crate::cost::{COPIED_BYTE, COST_MAX};
 use crate::decoded::DecodedWrite;
 use crate::encoding::Slice;
 use crate::info::{Keys, NamedKeys};
@@ -259,6 +260,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         if let Some((key, generation)) = staged.filter(|(key, _)| self.span.contains(key)) {
             self.state.head(&user_row_key(key));
             self.state.get(&members::garbage_row(key, generation));
+            self.copied_rows(key, generation, write.copied_bytes());
         }
         let reads_keys = matches!(
             write.action,
@@ -275,6 +277,32 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         {
             heads(self.state, span, FLUSH_KEYS_MAX + 1, |_, _| {});
         }
+    }
+
+    /// Reads the `bytes` of staged rows that an entry copies into the feed of `key`, if it has one. A long entry
+    /// needs no prefetch, because its thread may wait for the disk.
+    fn copied_rows(&self, key: &[u8], generation: u64, bytes: u64) {
+        if bytes == 0 || bytes * COPIED_BYTE > COST_MAX {
+            return;
+        }
+        if Spans::load(self.state, &self.counters).is_none_or(|spans| spans.feed_position(key).is_none()) {
+            return;
+        }
+        let start = members::prefix_key(key, generation);
+        let end = members::end_of(&start);
+        let mut passed = 0;
+        self.state.scan(
+            Bound::Included(&start),
+            Bound::Excluded(&end),
+            &mut |row, value| {
+                passed += (row.len() + value.len()) as u64;
+                if passed > bytes {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            },
+        );
     }
 
     fn clean_up(&mut self) {

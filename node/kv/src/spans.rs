@@ -34,3 +34,4 @@ pub use crate::keyspace::inheritance;
 pub use crate::keyspace::segments::{Feed, Fence, FenceState, KeySpan, SPANS, Segment};
 pub use pieces::portable_head;
 pub use read::{can_be_merged, evaluate, fences_within};
+pub use staging::recorded_bytes;

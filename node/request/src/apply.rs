@@ -415,7 +415,8 @@ impl StateMachine for Machine {
             return Ok(());
         }
         let rows = CachedRows::new(&self.state, group);
-        local.prefetch(&rows, self.long_entries.short_batch(entries));
+        let short = self.long_entries.short_batch(entries, local.feeds.is_some());
+        local.prefetch(&rows, short);
         rows.finish()?;
         if is_large_meta {
             self.meta_cached_until = self.now + cached::META_INTERVAL;
@@ -557,8 +558,13 @@ impl StateMachine for Machine {
             let grows = Message::decode(command).is_some_and(|message| message.grows());
             u64::from(grows) * command.len() as u64
         } else if is_for_span(command) {
-            let grows = Write::decode(command).is_some_and(|write| write.grows());
-            u64::from(grows) * command.len() as u64
+            let Some(write) = Write::decode(command).filter(|write| write.grows()) else {
+                return 0;
+            };
+            // Only a range with a feed copies rows, but the command's group is not known here.
+            let may_copy =
+                write.copied_bytes() > 0 && self.groups.values().any(|local| local.feeds.is_some());
+            command.len() as u64 + u64::from(may_copy) * write.copied_bytes()
         } else {
             kv::growth(command)
         }

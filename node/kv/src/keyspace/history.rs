@@ -259,13 +259,15 @@ impl<S: State + ?Sized> Applier<'_, S> {
         change: &CollectionChange<'_>,
     ) {
         if self.is_in_feed(key) {
-            let change = change.encode();
-            match deadline {
-                Some(deadline) => {
-                    self.record(key, COLLECTION_WITH_DEADLINE, [&deadline.to_be_bytes(), &change])
-                }
-                None => self.record(key, COLLECTION, [&[], &change]),
-            }
+            self.record_encoded(key, deadline, &change.encode());
+        }
+    }
+
+    /// Records an encoded `CollectionChange` of `key`, which a feed must cover.
+    pub(super) fn record_encoded(&mut self, key: &[u8], deadline: Option<u64>, change: &[u8]) {
+        match deadline {
+            Some(deadline) => self.record(key, COLLECTION_WITH_DEADLINE, [&deadline.to_be_bytes(), change]),
+            None => self.record(key, COLLECTION, [&[], change]),
         }
     }
 

@@ -166,7 +166,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             Content::Deleted => self.remove(&found),
             Content::String(value) => self.write_until(&found, change.deadline, value.0),
             Content::Collection(collection) => self.write_collection(&found, change.deadline, collection),
-            Content::Staged { head, .. } => self.adopt(&found, change.deadline, head.0),
+            Content::Staged { head, .. } => self.adopt(&found, change.deadline, head.0, None),
         }
     }
 
@@ -176,16 +176,31 @@ impl<S: State + ?Sized> Applier<'_, S> {
         mark.is_some_and(|mark| staged_until(&mark).is_some())
     }
 
-    /// Gives a key the staged rows that `head` names.
-    pub(crate) fn adopt(&mut self, found: &KeyLookup, deadline: Option<u64>, head: &[u8]) {
+    /// Gives a key the staged rows that `head` names. The key's feeds record `changes`, which are encoded
+    /// `CollectionChange`s with those rows. Without them, the feeds get a gap.
+    pub(crate) fn adopt(
+        &mut self,
+        found: &KeyLookup,
+        deadline: Option<u64>,
+        head: &[u8],
+        changes: Option<Vec<Vec<u8>>>,
+    ) {
         let summary = Summary::decode(head).expect("changes are checked before they are installed");
         if !self.has_staged(found.key(), summary.generation) || self.is_too_late(found.key(), deadline) {
             return self.remove(found);
         }
         self.state.delete(&garbage_row(found.key(), summary.generation));
         self.discard_members(found);
-        self.counters.version += 1;
-        self.record_gap(found.key());
+        if let Some(changes) = changes {
+            self.record_expiry(found);
+            for change in changes {
+                self.counters.version += 1;
+                self.record_encoded(found.key(), deadline, &change);
+            }
+        } else {
+            self.counters.version += 1;
+            self.record_gap(found.key());
+        }
         self.write_head(
             found,
             deadline,

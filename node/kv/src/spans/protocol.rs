@@ -95,7 +95,8 @@ pub enum Action<'a> {
     },
     /// Stages a piece of the collection at the span's first key, outside a fence. It needs `FIELDS_LEVEL`.
     Stage(Stage<'a>),
-    /// Replaces the span's first key with its staged pieces. It needs `FIELDS_LEVEL`.
+    /// Replaces the span's first key with its staged pieces, and records them in the key's feeds unless they
+    /// exceed `RECORDED_BYTES_MAX`. It needs `FIELDS_LEVEL`.
     Adopt(Adoption<'a>),
 }
 
@@ -323,14 +324,11 @@ impl<'a> Write<'a> {
             | Action::LoadCollections { .. }
             | Action::Import(_)
             | Action::Put(_)
-            | Action::Stage(_) => true,
+            | Action::Stage(_)
+            | Action::Adopt(_) => true,
             Action::Mirror { changes, .. } => changes.as_ref().is_some_and(|changes| !changes.is_empty()),
             Action::Load { rows, .. } => !rows.is_empty(),
-            Action::RemoveFeed(_)
-            | Action::Abort(_)
-            | Action::Unfence(_)
-            | Action::Invalidate
-            | Action::Adopt(_) => false,
+            Action::RemoveFeed(_) | Action::Abort(_) | Action::Unfence(_) | Action::Invalidate => false,
         }
     }
 }

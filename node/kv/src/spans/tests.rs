@@ -1,5 +1,7 @@
 //! Tests of feeds and fences on ranges in memory, which split and merge as real ones do.
 
+mod imports;
+
 use super::inheritance::{self, INCOMING, moved_rows};
 use super::protocol::{
     Action, Adoption, Body, Effect, FencedSegment, Piece, Read, Refusal, Reply, Row, Write,
@@ -984,6 +986,8 @@ fn an_adoption_respects_locks_and_fences_and_needs_a_generation() {
     let mut fenced = range.clone();
     fenced.write(span("", ""), fence("r", false)).unwrap();
     assert_eq!(fenced.apply(adopt(generation)), failed(Failure::Loading));
+    assert_eq!(fenced.apply(stage(0, None)), failed(Failure::Loading));
     range.apply(lock("h"));
+    assert!(range.stage_pieces() > generation, "a lock delays no piece");
     assert_eq!(range.apply(adopt(generation)), failed(Failure::Locked));
 }

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use flotilla_kv::cost::COST_MAX;
 use flotilla_kv::notices::Notices;
 use flotilla_kv::prefetch::Prefetch;
+use flotilla_kv::spans::protocol::is_for_span;
 use flotilla_kv::trial::TrialRows;
 use flotilla_kv::txn::Place;
 use flotilla_kv::txn::locks::Locks;
@@ -90,11 +91,16 @@ impl LongEntries {
     }
 
     /// Returns as many of the first entries as the worker can apply without a long delay. That is none if the first is long.
-    pub(super) fn short_batch<'e>(&self, entries: &'e [Entry]) -> &'e [Entry] {
+    /// `has_feeds` says whether the range has a feed before these entries.
+    pub(super) fn short_batch<'e>(&self, entries: &'e [Entry], has_feeds: bool) -> &'e [Entry] {
         let mut cost = 0;
         for (count, entry) in entries.iter().enumerate() {
+            // A write to a span is costly only under a feed, which an earlier entry of the batch may add.
+            let may_have_feeds = has_feeds || count > 0;
             if let Payload::Command(_, payload) = &entry.payload
-                && (Command::has_format(payload) || is_message(payload))
+                && (Command::has_format(payload)
+                    || is_message(payload)
+                    || (may_have_feeds && is_for_span(payload)))
             {
                 cost += self.thread.cost(payload);
             }
@@ -133,7 +139,7 @@ impl Machine {
             return usize::from(!long.is_running(delivery));
         }
         let is_invited = local.long_entry.take().is_some();
-        let short = long.short_batch(entries).len();
+        let short = long.short_batch(entries, local.feeds.is_some()).len();
         // A group that serves no keys rejects a long entry without running it.
         if short > 0 || !local.serves_keys() {
             return short.max(1);

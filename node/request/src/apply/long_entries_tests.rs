@@ -2,6 +2,7 @@
 
 use super::cached_tests::{GROUP, UncachedGroup, entries, name, put};
 use super::*;
+use flotilla_kv::spans::protocol::{Action, Adoption, Body, Reply};
 use flotilla_kv::{Operation, Slice, StringCommand};
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -89,4 +90,74 @@ fn entries_that_are_long_only_together_form_separate_batches() {
     let (mut group, _jobs) = open();
     let log = entries(FIRST, vec![write_of(5000); 8]);
     assert_eq!(group.machine.applicable(GROUP, &log), 2);
+}
+
+fn span_write(action: Action<'_>) -> Bytes {
+    let span = kv::spans::KeySpan {
+        start: b"h".to_vec(),
+        end: None,
+    };
+    Write { span, action }.encode()
+}
+
+/// Stages a hash with one large field. Returns the entries that add a feed and adopt the hash.
+fn stage_hash(machine: &mut Machine) -> Vec<Entry> {
+    const HEAD: &[u8] = b"\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\x01\x02\0a\x02\0a\0";
+    let key = Slice(b"h");
+    let part = Slice(b"\0a");
+    let value = vec![7; 3 << 19];
+    let stage = span_write(Action::Stage(kv::Stage {
+        key,
+        generation: None,
+        keep_ms: 1000,
+        members: vec![(part, Slice(&value))],
+    }));
+    let mut answers = Vec::new();
+    machine.apply(GROUP, &entries(FIRST, [stage]), &mut answers);
+    let Body::Staged { generation } = Reply::decode(&answers[0]).unwrap().body else {
+        panic!("the piece is refused");
+    };
+    let head = kv::head::with_summary(HEAD, |summary| {
+        summary.generation = generation;
+        summary.member_bytes = (kv::members::prefix(key.0, 0).len() + part.0.len() + value.len()) as u64;
+    });
+    let add_feed = Action::AddFeed(kv::spans::Feed {
+        name: "feed".to_owned(),
+        database: None,
+        prefix: Vec::new(),
+        keep_ms: 60_000,
+        bytes_max: 1 << 30,
+    });
+    let adopt = Action::Adopt(Adoption {
+        key,
+        head: Slice(&head),
+        deadline: None,
+    });
+    entries(FIRST + 1, [span_write(add_feed), span_write(adopt)])
+}
+
+#[test]
+fn an_adoption_is_long_only_under_a_feed_and_publishes_its_changes() {
+    let mut inline = UncachedGroup::new();
+    let mut expected = Vec::new();
+    let log = stage_hash(&mut inline.machine);
+    inline.machine.apply(GROUP, &log, &mut expected);
+
+    let (mut group, jobs) = open();
+    let machine = &mut group.machine;
+    let mut answers = Vec::new();
+    let log = stage_hash(machine);
+    assert_eq!(machine.applicable(GROUP, &log[1..]), 1, "there is no feed yet");
+    assert_eq!(machine.applicable(GROUP, &log), 1);
+    machine.apply(GROUP, &log[..1], &mut answers);
+    assert_eq!(machine.applicable(GROUP, &log[1..]), 0);
+    jobs.try_recv().unwrap()();
+    assert_eq!(machine.take_resumed(), [GROUP]);
+    assert_eq!(machine.applicable(GROUP, &log[1..]), 1);
+    machine.apply(GROUP, &log[1..], &mut answers);
+    assert_eq!(answers, expected);
+    assert!(all_rows(machine) == all_rows(&inline.machine));
+    let local = &machine.groups[&GROUP];
+    assert_eq!(local.last_change, inline.machine.groups[&GROUP].last_change);
+    assert!(local.change_bytes > 1 << 20, "the feed has the field");
 }
