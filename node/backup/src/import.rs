@@ -6,12 +6,14 @@
 //! occur twice, a window starts only after the one before it is written, so that the last entry wins.
 //!
 //! Normally clients keep using the cluster (`open.rs`), and a large collection appears when all its pieces
-//! have arrived (`staging.rs`). An import that replaces whole databases, or that follows a server, fences all
+//! have arrived (`large.rs`). An import that replaces whole databases, or that follows a server, fences all
 //! their keys (`fence.rs`).
 
 mod check;
 pub mod fence;
 mod input;
+mod key_fence;
+mod large;
 mod open;
 mod staging;
 mod unsupported;
@@ -33,17 +35,12 @@ impl Import {
     ///
     /// # Errors
     ///
-    /// Fails if the client is not an admin, or if a large collection needs an upgrade of the nodes.
+    /// Fails if the client is not an admin.
     pub async fn check_cluster(&self, cluster: &Cluster) -> Result<()> {
-        let unchanged = |error: Error| error.context("cannot import collections, so nothing was changed");
         if self.summary.has_collections {
-            pieces::check_support(cluster)
-                .await
-                .map_err(Error::from)
-                .map_err(unchanged)?;
-        }
-        if self.summary.has_pieces && !self.settings.replaces {
-            staging::check_support(cluster).await.map_err(unchanged)?;
+            let unsupported =
+                |error| Error::from(error).context("cannot import collections, so nothing was changed");
+            pieces::check_support(cluster).await.map_err(unsupported)?;
         }
         Ok(())
     }

@@ -8,6 +8,8 @@ use bytes::Bytes;
 use flotilla_client::SpanError;
 use flotilla_client::protocol::collections::{Member, Piece, PieceTotals};
 use flotilla_client::protocol::spans::{KeySpan, Record, SpanRequest};
+use flotilla_kv::head::with_summary;
+use flotilla_kv::members;
 
 /// The protocol's limit for the members of one request.
 pub(crate) const LOAD_MEMBERS_MAX: usize = 4096;
@@ -114,6 +116,12 @@ pub(crate) fn member_count(piece: Option<&Piece>) -> usize {
 pub(crate) fn size(key: &[u8], value: &[u8], piece: Option<&Piece>) -> u64 {
     let is_first = piece.is_none_or(|piece| piece.from.is_empty());
     (usize::from(is_first) * (key.len() + value.len()) + piece.map_or(0, Piece::bytes)) as u64
+}
+
+/// Returns `head` with the size that members with these `totals` have as rows of the stored `key`.
+pub(crate) fn sized_head(head: &[u8], key: &[u8], totals: PieceTotals) -> Bytes {
+    let bytes = totals.bytes + totals.members * members::prefix(key, 0).len() as u64;
+    with_summary(head, |summary| summary.member_bytes = bytes)
 }
 
 /// Returns the span from the key `first` up to and including the key `last`.

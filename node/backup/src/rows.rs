@@ -18,6 +18,9 @@ use std::time::{Duration, Instant};
 /// The number of requests in flight.
 pub(crate) const IN_FLIGHT: usize = 16;
 
+/// The time in which a node that has just started normally learns the feature level of its cluster.
+pub(crate) const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The age at which the routes are fetched again. Ranges split often during an import.
 const ROUTES_AGE_MAX: Duration = Duration::from_millis(500);
 
@@ -26,6 +29,7 @@ pub(crate) type MirrorStep<'a> = Option<(&'a str, u64)>;
 
 /// A cluster with its recent routes.
 pub(crate) struct RowClient {
+    /// The connections, which retry a request that a node does not support yet.
     pub(crate) cluster: Cluster,
     routes: RefCell<Option<(Instant, Rc<Routes>)>>,
 }
@@ -56,7 +60,7 @@ pub(crate) fn member_bytes((part, value): &(Slice<'_>, Option<Slice<'_>>)) -> us
 impl RowClient {
     pub(crate) fn new(cluster: &Cluster) -> RowClient {
         RowClient {
-            cluster: cluster.clone(),
+            cluster: cluster.awaiting_level(),
             routes: RefCell::default(),
         }
     }

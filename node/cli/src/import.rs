@@ -20,6 +20,8 @@ use flotilla_resp::Translator;
 use serde_json::json;
 
 const PARTLY_WRITTEN: &str = "some keys may have been written, and it is safe to repeat the command";
+const PARTLY_WRITTEN_PIECES: &str = "some keys may have been written, and a large collection may stay fenced until you repeat the command or add --abort to it";
+
 const PARTLY_REPLACED: &str = "the keys may stay fenced until you repeat the command or add --abort to it";
 
 pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Failure> {
@@ -62,6 +64,8 @@ async fn copy(
     if !arguments.dry_run {
         let hint = if settings.replaces {
             PARTLY_REPLACED
+        } else if summary.has_pieces {
+            PARTLY_WRITTEN_PIECES
         } else {
             PARTLY_WRITTEN
         };

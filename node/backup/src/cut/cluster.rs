@@ -33,6 +33,8 @@ pub struct Cluster {
     direct: Arc<Mutex<BTreeMap<u64, DirectConnection>>>,
     /// The witness that checks the responses, if a rollback of the cluster must be detected.
     witness: Option<Witness>,
+    /// Whether a request that a node does not support is retried.
+    awaits_level: bool,
 }
 
 /// The direct connection to one node.
@@ -56,6 +58,7 @@ impl Cluster {
             options,
             direct: Arc::default(),
             witness: None,
+            awaits_level: false,
         };
         cluster.refresh().await;
         cluster
@@ -65,6 +68,15 @@ impl Cluster {
     pub(crate) fn with_witness(&self, witness: Witness) -> Cluster {
         Cluster {
             witness: Some(witness),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the same connections, which also retry unsupported requests. For a moment after its start, a
+    /// node does not know that all nodes support them.
+    pub(crate) fn awaiting_level(&self) -> Cluster {
+        Cluster {
+            awaits_level: true,
             ..self.clone()
         }
     }
@@ -147,6 +159,7 @@ impl Cluster {
             }
             let error = match request(client).await {
                 Err(error) if error.is_transient() => error,
+                Err(SpanError::Request(error)) if self.awaits_level && error.is_unsupported() => error.into(),
                 outcome => return outcome,
             };
             if first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT {
@@ -208,7 +221,8 @@ impl Cluster {
         failure.into_inner().map_or(Ok(()), Err)
     }
 
-    /// Fences `spans`, with retries. Below feature level 10, the ranges store only the name.
+    /// Fences `spans`, with retries. Below feature level 10, the ranges store only the name. The connections
+    /// must not be [awaiting a level](Self::awaiting_level), which would delay that fallback by 30 seconds.
     pub(crate) async fn raise_fence(
         &self,
         spans: &[KeySpan],

@@ -18,7 +18,7 @@ pub enum Purpose {
         /// The directory of the follower's spool. It is `None` for an import of files, and for a very long path.
         spool: Option<String>,
     },
-    /// An import of 0.1.3 that has fenced one large collection.
+    /// An import that has fenced one large collection.
     KeyImport,
     /// Another program, or a command of a later release.
     #[serde(other)]

@@ -4,9 +4,10 @@ use super::input::{Input, Settings};
 use super::unsupported::{UnsupportedKey, UnsupportedKeys};
 use crate::lines::{Ending, Entry, Item, Place};
 use crate::target::{Limits, now_ms};
-use crate::{Error, ErrorKind, Progress, Result};
+use crate::{Error, ErrorKind, Progress, Result, pieces};
 use bytes::Bytes;
 use flotilla_client::protocol::DATABASE_PREFIX;
+use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::stored_key;
 use std::collections::{BTreeSet, HashMap};
 
@@ -26,7 +27,7 @@ pub struct Summary {
     pub is_limited: bool,
     /// Whether there is a collection to write.
     pub has_collections: bool,
-    /// Whether a collection has several pieces, which are staged unless the import replaces databases.
+    /// Whether a collection has several pieces, so that it must be staged or fenced.
     pub has_pieces: bool,
 }
 
@@ -44,7 +45,7 @@ pub struct Import {
     pub(super) is_unsorted: bool,
     /// The stored keys of the collections that have several pieces.
     pub(super) large: BTreeSet<Bytes>,
-    /// The complete head of each of these collections, by the number of its first piece.
+    /// The complete head of each of these collections with the size of its rows, by the number of its first piece.
     pub(super) heads: HashMap<u64, Bytes>,
     /// The time of the check. It decides in both passes whether an entry has expired.
     checked_ms: u64,
@@ -53,6 +54,8 @@ pub struct Import {
     highest: Option<Name>,
     /// The number of the first piece of an unfinished collection, and the summary before it.
     open: Option<(u64, Summary)>,
+    /// The totals of the pieces of the latest collection.
+    totals: PieceTotals,
 }
 
 impl Import {
@@ -121,17 +124,20 @@ impl Import {
                 .extend((!is_first).then(|| stored_key(entry.database, &entry.key)));
             return;
         }
+        if let Some(piece) = &entry.collection {
+            self.totals.advance(piece);
+        }
         let is_last = entry.collection.as_ref().is_none_or(|piece| piece.next.is_none());
         match (self.obstacle(entry), is_first, is_last) {
             (Some(kind), _, true) => return self.leave_out(name, kind),
             (_, true, false) => self.open = Some((self.items, self.summary)),
             (_, false, true) => {
-                self.heads.extend(
-                    self.open
-                        .take()
-                        .map(|(first, _)| (first, Bytes::copy_from_slice(&entry.value))),
-                );
-                self.large.insert(stored_key(entry.database, &entry.key));
+                let key = stored_key(entry.database, &entry.key);
+                if let Some((first, _)) = self.open.take() {
+                    let head = pieces::sized_head(&entry.value, &key, self.totals);
+                    self.heads.insert(first, head);
+                }
+                self.large.insert(key);
             }
             _ => {}
         }

@@ -1,7 +1,6 @@
 //! Names the fences of imports, and clears those that an interrupted import has left.
 //!
-//! An import fences only whole databases (`mirror.rs`). The command line of 0.1.3 also fences each large
-//! collection, which has its full length but only some of its members between two pieces.
+//! An import fences whole databases (`mirror.rs`), or a large collection that it cannot stage (`key_fence.rs`).
 
 use crate::cut::fences::FencePart;
 use crate::cut::{Cluster, Scope};
@@ -15,7 +14,7 @@ use std::time::Duration;
 /// The start of the name of an import's fence. Release 0.1.3 and `format/purpose_in_name.rs` parse it.
 const NAME_START: &str = "import of ";
 
-/// The time within which a running import of 0.1.3 is expected to write the first piece behind its fence.
+/// The time within which a running import is expected to write the first piece behind its fence.
 const FIRST_PIECE_TIME: Duration = Duration::from_secs(3);
 
 /// Returns the error for a command that finds the fence of an import in its way.
@@ -112,7 +111,7 @@ impl ImportFence {
     /// Fails if the range does not respond.
     pub async fn clear(&mut self, cluster: &Cluster) -> Result<()> {
         if self.is_raised {
-            // pace: a running import of 0.1.3 is about to write a piece, which would not stop the removal.
+            // pace: a running import is about to write a piece, which would not stop the removal.
             tokio::time::sleep(FIRST_PIECE_TIME).await;
             let current = ImportFence::find(cluster, &self.span).await?;
             match current.into_iter().find(|fence| fence.name == self.name) {

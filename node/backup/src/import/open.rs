@@ -2,10 +2,10 @@
 
 use super::check::Import;
 use super::fence::ImportFence;
-use super::staging;
+use super::large::PieceWriter;
 use super::window::{Window, Windows};
 use crate::cut::Cluster;
-use crate::rows::{IN_FLIGHT, RowClient, batches, check_support};
+use crate::rows::{IN_FLIGHT, LEVEL_TIMEOUT, RowClient, batches, check_support};
 use crate::target::now_ms;
 use crate::{Progress, Result, pieces};
 use flotilla_client::limits::TTL_MS_MAX;
@@ -13,19 +13,21 @@ use flotilla_client::protocol::collections::{Piece, PieceTotals};
 use flotilla_client::protocol::spans::{Record, split_stored_key};
 use flotilla_client::{Client, SpanError, Transaction};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::cell::Cell;
 use std::time::Duration;
 
 pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress) -> Result<()> {
     clear_fences(&import, cluster).await?;
     let rows = RowClient::new(cluster);
-    // An import with pieces writes one window at a time, so it stages only one collection at once.
-    let generation = Cell::new(None);
-    let takes_rows = match check_support(cluster).await {
-        // A node of 0.1.3 does not accept rows in the first seconds after its start.
-        Err(SpanError::Request(error)) if error.is_denied() || error.is_unsupported() => false,
-        outcome => outcome.map(|()| true)?,
+    let takes_rows = match tokio::time::timeout(LEVEL_TIMEOUT, check_support(&rows.cluster)).await {
+        Ok(Err(SpanError::Request(error))) if error.is_denied() => false,
+        Ok(outcome) => outcome.map(|()| true)?,
+        Err(_) => false,
     };
+    // An import with pieces counts as unsorted, so it writes one window at a time.
+    let large = PieceWriter::new(cluster, &rows);
+    if import.summary.has_pieces {
+        large.await_level().await;
+    }
     let write = async |window: Window| {
         match &window.records[..] {
             [
@@ -33,10 +35,7 @@ pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress
                     collection: Some(piece),
                     ..
                 },
-            ] if !piece.is_whole() => {
-                let staged = staging::write_piece(&rows, record, piece, generation.get()).await?;
-                generation.set(Some(staged));
-            }
+            ] if !piece.is_whole() => large.write(&window, record, piece).await?,
             _ if takes_rows => rows.write(None, &window.changes()).await?,
             records => write_without_rows(&rows, records).await?,
         }
@@ -50,7 +49,7 @@ pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress
     windows.try_for_each_concurrent(windows_at_once, write).await
 }
 
-/// Clears the fences that an interrupted import of 0.1.3 has left on the large collections of this one.
+/// Clears the fences that an interrupted import has left on the large collections of this one.
 async fn clear_fences(import: &Import, cluster: &Cluster) -> Result<()> {
     let Some((first, last)) = import.large.first().zip(import.large.last()) else {
         return Ok(());

@@ -13,20 +13,21 @@ use flotilla_client::{Client, SpanError};
 use flotilla_kv::limits::STAGED_KEPT_MS;
 use flotilla_kv::spans::protocol::{Action, Adoption, Body, Reply};
 use flotilla_kv::{Slice, Stage, head};
-use std::time::{Duration, Instant};
 
-/// The time within which a node that has just started learns that the cluster has feature level 10.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
-const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Checks that the cluster can stage the pieces of an import, with a read that needs the same feature level.
-pub(super) async fn check_support(cluster: &Cluster) -> Result<()> {
+/// Returns `true` if the cluster can stage the pieces of an import. It sends a read that needs the same feature
+/// level.
+pub(super) async fn is_supported(cluster: &Cluster) -> Result<bool> {
     let probe = SpanRequest::ListFences(pieces::span_of(&Bytes::new(), b""));
-    send(cluster, None, probe).await.map(drop)
+    let call = async |client: Client| client.span_call(probe.clone()).await;
+    match cluster.retry(None, call).await {
+        Ok(_) => Ok(true),
+        Err(SpanError::Request(error)) if error.is_unsupported() => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
-/// Stages the `piece` of `record`, and replaces the key if it is the last one. `previous` is the result of
-/// the call for the previous piece. Returns the generation of the staged rows.
+/// Stages the `piece` of `record`, and replaces the key if it is the last one. Returns the generation of
+/// the staged rows, which the caller passes as `previous` with the collection's next piece.
 pub(super) async fn write_piece(
     rows: &RowClient,
     record: &Record,
@@ -40,7 +41,7 @@ pub(super) async fn write_piece(
     let members = members.filter_map(|member| Some((Slice(&member.part), Slice(member.value.as_deref()?))));
     let stage = Action::Stage(Stage {
         key,
-        generation: previous.filter(|_| record.is_continuation()),
+        generation: previous,
         keep_ms: STAGED_KEPT_MS,
         members: members.collect(),
     });
@@ -69,29 +70,18 @@ fn generation_in(response: &SpanResponse) -> Option<u64> {
     }
 }
 
-/// Sends a request that needs feature level 10, with retries, and returns its response.
+/// Sends a request with retries, and returns its response.
 async fn send(cluster: &Cluster, leader: Option<u64>, request: SpanRequest) -> Result<SpanResponse> {
-    let mut first_rejection = None;
-    loop {
-        let call = async |client: Client| client.span_call(request.clone()).await;
-        match cluster.retry(leader, call).await {
-            Err(SpanError::Request(error)) if error.is_unsupported() => {}
-            Err(SpanError::Refused(SpanRefusal::PiecesMissing)) => {
-                let message = format!(
-                    "the pieces of a collection are gone, because the import has paused for {} s or another \
-                     client has replaced the key",
-                    STAGED_KEPT_MS / 1000
-                );
-                return Err(Error::new(ErrorKind::Conflict, message));
-            }
-            outcome => return outcome.map_err(Error::from),
+    let call = async |client: Client| client.span_call(request.clone()).await;
+    match cluster.retry(leader, call).await {
+        Err(SpanError::Refused(SpanRefusal::PiecesMissing)) => {
+            let message = format!(
+                "the pieces of a collection are gone, because the import has paused for {} s or another \
+                 client has replaced the key",
+                STAGED_KEPT_MS / 1000
+            );
+            Err(Error::new(ErrorKind::Conflict, message))
         }
-        if first_rejection.get_or_insert_with(Instant::now).elapsed() >= LEVEL_TIMEOUT {
-            let message = "a large collection needs release 0.1.4 or later on all nodes";
-            let hint = "finish the upgrade, or use the command line of 0.1.3";
-            return Err(Error::new(ErrorKind::Conflict, message).with_hint(hint));
-        }
-        // pace: a node learns the level from rounds of heartbeats, and does not announce it to clients.
-        tokio::time::sleep(LEVEL_POLL_INTERVAL).await;
+        outcome => outcome.map_err(Error::from),
     }
 }

@@ -6,7 +6,7 @@ use crate::{Error, ErrorKind, Progress, Result, pieces};
 use bytes::Bytes;
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::Record;
-use flotilla_kv::{Change, CollectionChange, Content, Slice, head, members};
+use flotilla_kv::{Change, CollectionChange, Content, Slice};
 use tokio::sync::mpsc;
 
 /// The memory that the entries of one window may take, in bytes.
@@ -20,6 +20,10 @@ const OVERHEAD_BYTES: usize = 200;
 pub(crate) struct Window {
     /// The records, which are sorted when the window is complete.
     pub(super) records: Vec<Record>,
+    /// The totals of the earlier pieces, if the only record continues a collection.
+    pub(super) earlier: PieceTotals,
+    /// The head with the size of the whole collection, if the only record is one of several pieces.
+    pub(super) complete_head: Bytes,
     /// The approximate memory that the records take.
     memory: usize,
     /// The bytes and the keys that the records count as.
@@ -139,10 +143,11 @@ impl WindowReader {
             if piece.from.is_empty() {
                 self.head = complete_head.unwrap_or(&record.value).clone();
             }
-            self.totals.advance(piece);
-            let bytes =
-                self.totals.bytes + self.totals.members * members::prefix(&record.key, 0).len() as u64;
-            record.value = head::with_summary(&self.head, |summary| summary.member_bytes = bytes);
+            window.earlier = self.totals.advance(piece);
+            if is_alone {
+                window.complete_head = self.head.clone();
+            }
+            record.value = pieces::sized_head(&self.head, &record.key, self.totals);
             if let Some(mut joined) = window
                 .records
                 .pop_if(|_| !piece.from.is_empty())

@@ -46,7 +46,7 @@ pub(crate) struct ImportArguments {
     /// Give up interrupted imports: delete the keys that they have left incomplete, and remove their fences.
     ///
     /// Stop all imports first. The input is not read. With --follow or --replace, all keys behind the fence
-    /// are incomplete. Other imports leave no fence, except one of 0.1.3 around a large collection.
+    /// are incomplete. Otherwise at most one large collection is, and the other imported keys stay.
     #[arg(long)]
     abort: bool,
     /// Keep applying the writes of the Redis until `flotilla import finish`. Repeat the command to resume.

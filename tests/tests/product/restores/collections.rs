@@ -2,9 +2,9 @@
 //! the Redis port.
 
 use super::tools::{Site, now_ms};
-use flotilla_client::Transaction;
-use flotilla_client::protocol::spans::{FenceState, SpanRequest};
-use flotilla_tests::cluster::wait_until;
+use flotilla_client::protocol::spans::{FenceState, KeySpan, SpanRequest, SpanResponse};
+use flotilla_client::{Effect, Transaction, WatchEvent, WatchStart};
+use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use redis::{Connection, Value};
 use std::ops::Range;
 
@@ -232,17 +232,110 @@ fn collections_survive_backups_restores_exports_and_imports() {
     assert_same(&source, &target, "k:");
 }
 
+/// The length of the list `jobs`, which an import writes in five pieces.
+const JOBS: usize = 20_000;
+
+fn has_level_10(site: &Site) -> bool {
+    let call = site.client.span_call(SpanRequest::ListFences(KeySpan::ALL));
+    site.runtime.block_on(call).is_ok()
+}
+
+fn start_at_level_10() -> Site {
+    let site = Site::start(1, &[]);
+    wait_until("the cluster has feature level 10", || has_level_10(&site));
+    site
+}
+
+/// Exports the list `jobs` to `jobs.jsonl`, and then leaves only its first element. Returns the exported contents.
+fn export_jobs(site: &Site) -> Vec<Value> {
+    let redis = &mut site.redis();
+    add(redis, "list", "jobs", 0..JOBS);
+    site.ok("export --prefix jobs --file jobs.jsonl");
+    let exported = contents(redis, "list", "jobs");
+    // A trim would hide the other elements, and a watch would see their later removal.
+    run(redis, "DEL jobs");
+    add(redis, "list", "jobs", 0..1);
+    exported
+}
+
+/// Imports the list `jobs` under a feed, and checks that a watch receives all its elements.
+fn check_watched_import(site: &Site) {
+    let expected = export_jobs(site);
+    site.ok("feed add jobs");
+    let watch = site.runtime.block_on(site.client.watch(b"jobs", WatchStart::Now));
+    let mut watch = watch.expect("the key has a feed");
+    site.ok("import jobs.jsonl");
+    assert!(site.fences().is_empty() && contents(&mut site.redis(), "list", "jobs") == expected);
+    let mut received = 0;
+    while received < JOBS {
+        let next = async { tokio::time::timeout(WAIT_TIMEOUT, watch.next()).await };
+        let event = site.runtime.block_on(next).expect("a change arrives");
+        let WatchEvent::Changed(change) = event.expect("the watch continues") else {
+            panic!("the watch lists keys");
+        };
+        let Effect::Collection { is_new, members, .. } = change.effect else {
+            panic!("the key holds no collection");
+        };
+        assert_eq!(is_new, received == 0);
+        for member in members {
+            assert_eq!(member.value.as_deref(), Some(format!("e{received}").as_bytes()));
+            received += 1;
+        }
+    }
+}
+
+#[test]
+fn a_watch_receives_all_of_an_imported_collection() {
+    check_watched_import(&start_at_level_10());
+}
+
+#[test]
+fn a_large_collection_is_imported_below_level_10() {
+    // The level stays at 9 while the release of the third founder is unknown.
+    let mut cluster = Cluster::unstarted(3, 1);
+    let _absent = cluster.nodes.pop();
+    cluster.nodes[0].spawn();
+    cluster.nodes[1].spawn();
+    cluster.nodes.iter().for_each(|node| node.wait_ready());
+    let site = Site::connect(cluster);
+    check_watched_import(&site);
+    assert!(!has_level_10(&site));
+}
+
+#[test]
+fn a_killed_import_leaves_the_old_value() {
+    let site = start_at_level_10();
+    let redis = &mut site.redis();
+    let exported = export_jobs(&site);
+    let old = run(redis, "LRANGE jobs 0 -1");
+    site.ok("feed add jobs");
+    // The first staged piece raises the version of its range.
+    let version = || {
+        let request = SpanRequest::Position(KeySpan::of_prefix(0, b"jobs").remove(0));
+        match site.runtime.block_on(site.client.span_call(request)) {
+            Ok(SpanResponse::Changes(changes)) => changes.version,
+            other => panic!("{other:?}"),
+        }
+    };
+    // An import cannot be slowed down, so it is repeated until the kill precedes its last request.
+    wait_until("an import is killed within the list", || {
+        run(redis, "LTRIM jobs 0 0");
+        let before = version();
+        let mut import = site.spawn("import jobs.jsonl");
+        while version() == before && import.0.try_wait().expect("it is a child").is_none() {}
+        drop(import);
+        assert!(version() > before && site.fences().is_empty());
+        let elements = run(redis, "LRANGE jobs 0 -1");
+        assert!(elements == old || Some(&elements) == exported.last());
+        elements == old
+    });
+}
+
 #[test]
 fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
-    let site = Site::start(1, &[]);
+    let site = start_at_level_10();
     let redis = &mut site.redis();
-    wait_until("collections are available", || {
-        redis::cmd("HSET").arg(&["other", "a", "b"]).exec(redis).is_ok()
-    });
-    add(redis, "list", "jobs", 0..20_000);
-    site.ok("export --prefix jobs --file jobs.jsonl");
-    let expected = contents(redis, "list", "jobs");
-    run(redis, "LTRIM jobs 0 0");
+    let expected = export_jobs(&site);
     let ends = ["e0", "e19999"].map(|end| Value::BulkString(end.into()));
     let mut import = site.spawn("import jobs.jsonl");
     while import.0.try_wait().expect("it is a child").is_none() {
@@ -252,6 +345,14 @@ fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
     assert!(contents(redis, "list", "jobs") == expected);
 
     let name = r#"import of key "jobs" of database 0, run 0000000a"#;
+    let send = |request: &dyn Fn(KeySpan) -> SpanRequest| {
+        let key = KeySpan {
+            start: "jobs".into(),
+            end: Some("jobs\0".into()),
+        };
+        let call = site.client.span_call(request(key));
+        site.runtime.block_on(call).expect("the request is accepted");
+    };
     let fence = |span| SpanRequest::Fence {
         span,
         restore: name.to_owned(),
@@ -259,7 +360,7 @@ fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
         may_have_keys: true,
     };
     let mark_incomplete = |span| SpanRequest::Abort(span, name.to_owned());
-    site.send("jobs", fence);
+    send(&fence);
     let error = redis::cmd("LLEN")
         .arg("jobs")
         .exec(redis)
@@ -273,12 +374,12 @@ fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
         "{status}"
     );
     site.fails("export", 4, "import of key");
-    site.send("jobs", mark_incomplete);
+    send(&mark_incomplete);
     site.ok("import jobs.jsonl");
     assert!(site.fences().is_empty() && contents(redis, "list", "jobs") == expected);
 
-    site.send("jobs", fence);
-    site.send("jobs", mark_incomplete);
+    send(&fence);
+    send(&mark_incomplete);
     assert_eq!(site.json("import --abort")["deleted"], true);
     assert_eq!(
         (site.fences(), run(redis, "EXISTS jobs")),
