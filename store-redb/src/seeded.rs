@@ -44,6 +44,8 @@ pub enum RunBug {
     ForkSkipsFrozen,
     /// Scans keep skipping a gap into which a fork has written.
     JoinKeepsGaps,
+    /// The load for a scan can end at the row that the scan has already reached.
+    LoadEndsAtFirstRow,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -12,6 +12,7 @@ use crate::database::tables::StorageFailure;
 use crate::limits::LOAD_THREADS;
 use crate::locks::lock;
 use crate::runs::{Access, Cursor, Depth};
+use crate::seeded::{self, RunBug};
 use crate::state::loads::{Load, Loads};
 use multiraft::{Completion, LoadId};
 use std::sync::atomic::Ordering;
@@ -96,15 +97,22 @@ impl Engine {
             } => {
                 let mut cursor = Cursor::new(&version, range, direction, Access::Blocking);
                 let mut large = 0;
+                let mut is_first = true;
                 while cursor.advance(&self.runs)? && !self.is_stopping() {
+                    // The load ends after a step, because the scan may have missed the step past a large value that a
+                    // memtable hides. It does not read the next value, which could evict the one that the scan needs.
+                    if !is_first && cursor.passed_bytes + large >= bytes {
+                        break;
+                    }
                     if depth == Depth::Whole && matches!(cursor.value(), crate::runs::Value::Large(_)) {
                         large += cursor
                             .read(&self.runs, depth)?
                             .map_or(0, |value| value.length as u64);
                     }
-                    if cursor.passed_bytes + large >= bytes {
+                    if seeded::is_on(RunBug::LoadEndsAtFirstRow) && large >= bytes {
                         break;
                     }
+                    is_first = false;
                 }
             }
         }

@@ -200,6 +200,7 @@ impl AnyBug {
                 | RunBug::ReleaseDropsWrites
                 | RunBug::ForkSkipsFrozen
                 | RunBug::JoinKeepsGaps
+                | RunBug::LoadEndsAtFirstRow
                 | RunBug::KeyOrderSkipsTombstones,
             ) => &["[state]"],
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],

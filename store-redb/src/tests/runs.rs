@@ -263,6 +263,35 @@ fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
     assert!(loads > 100, "INVALID: {loads} loads");
 }
 
+#[test]
+fn a_load_continues_past_a_large_value_that_the_memtable_hides() {
+    let mut subject = Subject::new(1);
+    let keys = (0..6).map(|number| vec![number; 1500]);
+    for key in keys.clone() {
+        subject.node.state.put(GROUPS[0], &key, vec![7; 100 << 10].into());
+    }
+    subject.node.freeze();
+    assert!(subject.node.store.checkpoint_once());
+    for key in keys {
+        subject.node.state.put(GROUPS[0], &key, Bytes::new());
+        subject.maps[0].insert(key, Bytes::new());
+    }
+    subject.check_scan(0, (&[], None), usize::MAX, 3);
+    assert!(
+        subject.node.store.run_stats().loads > 1,
+        "INVALID: the rows were cached"
+    );
+}
+
+#[test]
+#[should_panic(expected = "the read misses after each load")]
+fn a_load_that_ends_at_its_first_row_is_found() {
+    with_run_bug(
+        RunBug::LoadEndsAtFirstRow,
+        a_load_continues_past_a_large_value_that_the_memtable_hides,
+    );
+}
+
 /// Runs random operations while a second thread acts as the merge thread, with `bug` switched on if there is
 /// one. Ends once `steps_min` of its steps have merged, each at least two partitions if `threads` exceeds 1.
 fn operate_while_merging(seed: u64, threads: usize, steps_min: u64, bug: Option<RunBug>) {
