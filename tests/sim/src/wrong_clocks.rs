@@ -86,7 +86,13 @@ impl World {
             self.compare_clocks(node);
             self.check_clocks(node);
         }
-        if self.is_faulty() && self.wrong_clocks.rng.chance(200) {
+        // Few repairs meet a range with deadlines of fields, so the runs that need that case repair at every step.
+        let share = if self.options.faults_of == Some(Bug::DueTimesAreLost) {
+            1000
+        } else {
+            200
+        };
+        if self.is_faulty() && self.wrong_clocks.rng.chance(share) {
             self.repair_clock();
         }
         let pause = self.wrong_clocks.rng.around(30 * MS);

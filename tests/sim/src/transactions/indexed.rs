@@ -43,11 +43,13 @@ pub(super) fn draw(rng: &mut Rng, keys: &[u8]) -> QueueOperation {
         7 => (FIELDS, ReapOperation::ExpiredFields.into()),
         _ => {
             let fields = names[..rng.pick(&[1, 50])].to_vec();
+            // Some fields must outlive the restart of all nodes, because only then are clocks repaired.
+            let lifetime_ms = if rank % 4 == 0 { 20 * rank } else { rank };
             (
                 FIELDS,
                 FieldOperation {
                     action: FieldAction::Set(Condition::Always, fields.clone()),
-                    lifetime: Lifetime::After(rank),
+                    lifetime: Lifetime::After(lifetime_ms),
                     fields,
                 }
                 .into(),
