@@ -139,6 +139,7 @@ impl Checks<'_> {
                 named_span(span, name)?;
                 fence_purpose(purpose)?;
             }
+            SpanRequest::WriteRows(entry) => self.written_rows(entry)?,
             SpanRequest::ReadRows(query) if query.len() > ADMIN_BYTES_MAX => {
                 return Err(bad_request(format!(
                     "a read of rows may have at most {ADMIN_BYTES_MAX} bytes"
@@ -165,17 +166,40 @@ impl Checks<'_> {
     /// Checks the keys and the strings that a restore or an import writes.
     fn records(&self, records: &[Record]) -> CheckResult {
         for record in records {
-            let (database, key) = kv::database::split(&record.key);
-            let keys = KeyChecks {
-                limits: self.limits,
-                database: self.database(database.into())?,
-            };
-            keys.pair(
-                Slice(key),
-                record.collection.is_none().then_some(Slice(&record.value)),
-            )?;
+            let value = record.collection.is_none().then_some(Slice(&record.value));
+            self.stored_pair(&record.key, value)?;
         }
         Ok(())
+    }
+
+    /// Checks the keys under which a `WriteRows` stores members. Each member row repeats its key, so a key without a
+    /// limit would let one entry fill the memory of all replicas.
+    fn written_rows(&self, entry: &[u8]) -> CheckResult {
+        match range::Write::decode(entry).map(|write| write.action) {
+            Some(range::Action::Stage(piece)) => self.stored_pair(piece.key.0, None),
+            Some(range::Action::Adopt(adoption)) => self.stored_pair(adoption.key.0, None),
+            Some(
+                range::Action::Put(changes)
+                | range::Action::Mirror {
+                    changes: Some(changes),
+                    ..
+                },
+            ) => changes
+                .iter()
+                .filter(|change| matches!(change.content, kv::Content::Collection(_)))
+                .try_for_each(|change| self.stored_pair(change.key.0, None)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a key that includes the prefix of its database, and its value if it has one.
+    fn stored_pair(&self, stored_key: &[u8], value: Option<Slice<'_>>) -> CheckResult {
+        let (database, key) = kv::database::split(stored_key);
+        let keys = KeyChecks {
+            limits: self.limits,
+            database: self.database(database.into())?,
+        };
+        keys.pair(Slice(key), value)
     }
 
     /// Checks that a client may send `command` to the meta group. The command must be an admin request that

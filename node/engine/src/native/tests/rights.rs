@@ -421,15 +421,17 @@ fn a_read_is_denied_if_its_user_loses_the_right_while_it_waits() {
 
 #[tokio::test]
 async fn purposes_and_staged_imports_need_level_10_and_a_purpose_has_a_limit() {
-    let adoption = span_protocol::Write {
-        span: Default::default(),
-        action: span_protocol::Action::Adopt(span_protocol::Adoption {
-            key: Default::default(),
-            head: Default::default(),
-            deadline: None,
-        }),
+    let adopt = |key: &[u8]| {
+        let adoption = span_protocol::Write {
+            span: Default::default(),
+            action: span_protocol::Action::Adopt(span_protocol::Adoption {
+                key: flotilla_kv::Slice(key),
+                head: Default::default(),
+                deadline: None,
+            }),
+        };
+        SpanRequest::WriteRows(adoption.encode())
     };
-    let adopt = || SpanRequest::WriteRows(adoption.encode());
     let fence = |bytes: usize| SpanRequest::FenceFor {
         span: KeySpan::ALL,
         name: "name".to_owned(),
@@ -444,8 +446,9 @@ async fn purposes_and_staged_imports_need_level_10_and_a_purpose_has_a_limit() {
             SpanRequest::ListFences(KeySpan::ALL),
             "does not know this request",
         ),
-        (9, adopt(), "does not know this request"),
-        (10, adopt(), "Done"),
+        (9, adopt(b""), "does not know this request"),
+        (10, adopt(b""), "Done"),
+        (10, adopt(&[1; 5000]), "KeyTooLarge"),
         (10, fence(1024), "Done"),
         (10, fence(1025), "the limit is 1024"),
     ] {
