@@ -5,7 +5,7 @@
 //! redb hides rows are counted and bounded. See "Known limits" in `RUNTIME.md`.
 
 use super::is_thorough;
-use super::panics::catch_panics;
+use super::panics::{catch_panics, in_own_process};
 use super::seeds::fresh_bit;
 use super::world::{IDENTITY, Model, WORKERS, World, contents, options};
 use crate::database::tables::{
@@ -326,6 +326,10 @@ fn find(page: &[u8], part: &[u8]) -> Option<usize> {
 
 #[test]
 fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
+    in_own_process(flip_rows);
+}
+
+fn flip_rows() {
     let disk = node();
     let expected = known(&disk);
     let places = places_of_rows(&disk);
@@ -364,6 +368,10 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
 /// loop forever without a check.
 #[test]
 fn a_flip_in_a_branch_page_ends_in_a_defined_outcome() {
+    in_own_process(flip_branch_pages);
+}
+
+fn flip_branch_pages() {
     let disk = node();
     let expected = known(&disk);
     // Most pages of the file are free, so use the scrubber to find the branch pages in use. Opening the store
@@ -400,6 +408,10 @@ fn a_flip_in_a_branch_page_ends_in_a_defined_outcome() {
 
 #[test]
 fn a_flip_anywhere_in_redb_is_never_read_as_another_value() {
+    in_own_process(flip_all_pages);
+}
+
+fn flip_all_pages() {
     let disk = node();
     let expected = known(&disk);
     let stride = if is_thorough() { 331 } else { 911 };
