@@ -26,8 +26,8 @@ const LIFETIME_MS: u64 = 40_000;
 const TICK: Duration = Duration::from_millis(250);
 /// The time within which the newest point must hold the final state, once the cluster has settled.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(60);
-/// The number of points that are checked however long that takes.
-const CHECKED_MIN: usize = 5;
+/// The number of points that are checked however long that takes. A fault in the cuts may show in only a few of them.
+const CHECKED_MIN: usize = 40;
 /// The time for checking further points, as a fraction of the run's length.
 const CHECKING_DIVISOR: u32 = 20;
 

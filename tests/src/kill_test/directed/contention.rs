@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The number of keys of a long read. One request reads at most 2,048.
 const LONG_READ_KEYS: usize = 2_100;
 /// The number of long reads in one attempt.
-const LONG_READS: usize = 20;
+const LONG_READS: usize = 60;
 /// The delay that lets a key be renamed between two requests of a long read.
 const LONG_READ_DELAY: Duration = Duration::from_millis(5);
 /// The number of times that a script walks the changing list in one attempt.
