@@ -49,10 +49,10 @@ fn main() -> ExitCode {
         println!("{report}");
         has_failed = report.failure().is_some();
     }
-    if arguments.only.is_none() {
+    if arguments.only.is_none() && !has_failed {
         let failures = run_directed(seed);
         failures.iter().for_each(|why| println!("FAILED: {why}"));
-        has_failed |= !failures.is_empty();
+        has_failed = !failures.is_empty();
     }
     ExitCode::from(u8::from(has_failed))
 }
