@@ -1,6 +1,8 @@
 //! Checks the matrix of faults and tests in `tests/FAULTS.md`. Every name in it must exist, and every gap in
 //! coverage must be marked.
 
+use std::collections::HashSet;
+
 /// The number of test levels. Each has a column after the one that names the fault.
 const PLACES: usize = 3;
 
@@ -9,6 +11,7 @@ const NOBODY: &str = "-";
 
 /// Returns all complaints about the page. `sources` is the concatenation of all source files.
 pub(super) fn check(page: &str, sources: &str) -> Vec<String> {
+    let declared = sources.lines().filter_map(declared_name).collect();
     let mut complaints = Vec::new();
     let lines = page.lines().zip(page.lines().skip(1));
     let is_row = |(line, next): &(&str, &str)| line.starts_with("| ") && !next.starts_with("|--");
@@ -21,31 +24,33 @@ pub(super) fn check(page: &str, sources: &str) -> Vec<String> {
             complaints.push(format!("{} cells in: {row}", cells.len()));
         }
         for cell in &cells[1..] {
-            complaints.extend(check_cell(cell, sources).map(|why| format!("{}: {why}", cells[0])));
+            complaints.extend(check_cell(cell, &declared).map(|why| format!("{}: {why}", cells[0])));
         }
     }
     complaints
 }
 
 /// Returns a complaint if a cell names no test, or names one that does not exist.
-fn check_cell(cell: &str, sources: &str) -> Option<String> {
+fn check_cell(cell: &str, declared: &HashSet<&str>) -> Option<String> {
     let mut names = cell.split('`').skip(1).step_by(2).peekable();
     if names.peek().is_none() {
         let is_said = cell.is_empty() || cell.starts_with(NOBODY);
         return (!is_said).then(|| format!("`{cell}` names no test"));
     }
-    let gone = names.find(|name| !exists(name, sources))?;
+    let gone = names.find(|name| !declared.contains(name))?;
     Some(format!("`{gone}` is nowhere"))
 }
 
-/// Returns `true` if `name` is a test, a kind of fault, a seeded bug, or a counter of the simulator.
-fn exists(name: &str, sources: &str) -> bool {
-    let forms = [
-        format!("fn {name}("),
-        format!("    {name},\n"),
-        format!("    pub {name}: u64,\n"),
-    ];
-    forms.iter().any(|form| sources.contains(form))
+/// Returns the name of the test, kind of fault, seeded bug or counter of the simulator that a line declares.
+fn declared_name(line: &str) -> Option<&str> {
+    if let Some((_, signature)) = line.split_once("fn ") {
+        return Some(signature.split_once('(')?.0);
+    }
+    let member = line.strip_prefix("    ")?.strip_suffix(',')?.trim_start();
+    match member.strip_prefix("pub ") {
+        Some(field) => field.strip_suffix(": u64"),
+        None => Some(member),
+    }
 }
 
 #[test]
