@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import shutil
 import sys
 import time
@@ -19,6 +20,11 @@ from run import ROOT, Run, Stop, git
 from stages import MINUTES_MAX, STAGES, Stage
 
 TABLE = "tests/stages.tsv"
+# These variables change what a stage checks, so a run with one of them does not count as its pass.
+ALTERING_VARIABLES = [
+    *["DURATION", "LIBRARY_DURATION", "SEEDS"],
+    *["FLOTILLA_CHAOS_SEEDS", "FLOTILLA_TESTS_COSTS", "PROPTEST_CASES"],
+]
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -66,6 +72,8 @@ def run_stage(run: Run, stage: Stage) -> None:
         print(f"\nThe stage {stage.name} took {minutes:.0f} minutes. Split it if it often takes more than {MINUTES_MAX}.")
     if run.report.failed + run.report.skipped > problems:
         print(f"\nThe stage {stage.name} is not recorded, because some of its checks failed or could not run.")
+    elif altering := [name for name in ALTERING_VARIABLES if name in os.environ]:
+        print(f"\nThe stage {stage.name} is not recorded, because the variable {altering[0]} has changed its checks.")
     elif commit is None or commit != clean_commit():
         print(f"\nThe stage {stage.name} has passed, but is not recorded, because the files differ from the commit.")
     else:

@@ -8,10 +8,11 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import main
 import record
 from report import Report
 from run import ROOT, Run, Stop, ToolGroup
-from stages import STAGES
+from stages import STAGES, Stage
 
 
 class Counting(unittest.TestCase):
@@ -62,6 +63,27 @@ class Running(unittest.TestCase):
             self.assertFalse(run.has_tools("a check", "present", "absent"))
             self.assertRaises(Stop, run.require, "a build", ["false"])
         self.assertEqual((run.report.passed, run.report.failed, run.report.skipped), (0, 1, 1))
+
+    def is_recorded(self, status: int, **variables: str) -> bool:
+        """Runs a stage whose one check exits with `status`, and returns whether its pass was recorded."""
+        stage = Stage("a", "", "", lambda run: run.check("a check", ["sh", "-c", f"exit {status}"]))
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
+            stack.enter_context(mock.patch.dict(os.environ, CI="", CARGO_TARGET_DIR=self.target))
+            stack.enter_context(mock.patch("change.prepare"))
+            stack.enter_context(mock.patch("main.clean_commit", return_value="0123abcd"))
+            update = stack.enter_context(mock.patch("record.update"))
+            for name in main.ALTERING_VARIABLES:
+                os.environ.pop(name, None)
+            os.environ.update(variables)
+            main.run_stage(Run(offline=True), stage)
+        return update.called
+
+    def test_only_a_complete_pass_of_a_stage_is_recorded(self) -> None:
+        self.assertTrue(self.is_recorded(0))
+        self.assertFalse(self.is_recorded(1))
+        self.assertFalse(self.is_recorded(77))
+        self.assertFalse(self.is_recorded(0, FLOTILLA_TESTS_COSTS="get"))
 
 
 class Recording(unittest.TestCase):
