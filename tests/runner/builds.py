@@ -19,6 +19,12 @@ def release(run: Run) -> Path:
     return run.target / "release/flotilla"
 
 
+def release_kv(run: Run) -> Path:
+    """Returns the example `kv` as a user of the library builds it, without the features for tests."""
+    run.require("the release build of kv", ["cargo", "build", "--release", "--locked", "--package", "kv"])
+    return run.target / "release/kv"
+
+
 def earlier_release(run: Run, commit: str) -> Path:
     """Returns the binary of an earlier release."""
     folder = run.target / commit

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Sequence
+from pathlib import Path
 
 from run import Command, Run, beside
 
@@ -46,7 +47,7 @@ def check_all(run: Run) -> None:
     # The kill tests run alone, because they fail if the cluster is too slow.
     seed = kill_seed(run)
     run.check("kill test", [run.programs / "kill-test", "--seconds", KILL_SECONDS, "--seed", seed])
-    library_kill_test(run, LIBRARY_KILL_SECONDS)
+    library_kill_test(run, run.programs / "kv", LIBRARY_KILL_SECONDS)
 
 
 def check_quickly(run: Run) -> None:
@@ -62,10 +63,11 @@ def kill_seed(run: Run) -> int:
     return int(os.environ.get("FLOTILLA_TESTS_KILL_SEED") or run.seed)
 
 
-def library_kill_test(run: Run, seconds: int) -> None:
-    """Runs the kill test of the library with its example `kv`."""
-    program: Command = [run.programs / "library-kill-test", "--kv", run.programs / "kv"]
-    run.check("the library's kill test", [*program, "--seconds", seconds, "--seed", kill_seed(run)])
+def library_kill_test(run: Run, kv: Path, seconds: int) -> None:
+    """Runs the kill test of the library with a build of its example `kv`."""
+    name = "the library's kill test"
+    if run.has_tools(name, "openssl"):
+        run.check(name, [run.programs / "library-kill-test", "--kv", kv, "--seconds", seconds, "--seed", kill_seed(run)])
 
 
 def _check_format(run: Run) -> None:

@@ -101,7 +101,7 @@ def _library(run: Run) -> None:
     command = ["cargo", "test", "--workspace", "--doc", "--no-fail-fast", "--quiet"]
     outcome = run.execute("doc tests", command, run.toolchain.variables)
     run.report.add_test_output("doc tests", outcome.output, outcome.status)
-    change.library_kill_test(run, LIBRARY_KILL_SECONDS)
+    change.library_kill_test(run, builds.release_kv(run), LIBRARY_KILL_SECONDS)
 
 
 def _guide(run: Run) -> None:
@@ -153,7 +153,7 @@ _ALL = [
     Stage("seeded", "compute", "the seeded bugs of the simulator, the core and the store", partial(_thorough, filterset=SEEDED)),
     Stage("seeds", "compute", f"{SIMULATOR_SEEDS:,} seeds of the simulator", _seeds),
     Stage("crash", "compute", f"{CRASH_IMAGES:,} images of the crash proof", _crash),
-    Stage("library", "library", "the doc tests, and ten minutes of the library's kill test", _library),
+    Stage("library", "library", "the doc tests, and ten minutes of the library's kill test", _library, tools=["openssl"]),
     Stage("guide", "library", "the project of the library's guide, and a build of each library's package", _guide),
     Stage("macos", "library", "a check that the workspace compiles for macOS", _macos, tools=["macos"]),
     Stage("release", "release", "the build and the installation of the README", _release),
