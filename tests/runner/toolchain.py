@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,9 +34,9 @@ def detect(root: Path, in_ci: bool) -> Toolchain:
         # processor's jitter. Without that source, AWS-LC seeds its generator from the operating system.
         "AWS_LC_SYS_NO_JITTER_ENTROPY": "1",
     }
-    if in_ci:
-        # CI builds once and uses no debugger. Other crates keep the processors busy, so dividing a crate into
-        # several units would only add work.
+    if os.environ.get("CARGO_INCREMENTAL") != "1":
+        # These settings give the shortest first build. Other crates keep the processors busy, so dividing a crate
+        # into several units would only add work.
         variables.update(CARGO_INCREMENTAL="0", CARGO_PROFILE_DEV_DEBUG="0", CARGO_PROFILE_DEV_CODEGEN_UNITS="1")
     if not driver.exists():
         return Toolchain(variables, "clippy is missing; run `rustup component add clippy`")
