@@ -39,9 +39,19 @@ jobs:
           rustup component add clippy rustfmt llvm-tools
           apt-get update
           apt-get install --yes --no-install-recommends python3-pip
-      - &cache
-        uses: Swatinem/rust-cache@v2
+      - uses: Swatinem/rust-cache@v2
       - run: .ci/run
+      # A seed does not reproduce the timing of a kill test, so its history is the only evidence of a failure.
+      - &evidence
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: evidence-${{ github.job }}-${{ strategy.job-index }}
+          path: |
+            /tmp/.tmp*/**/history.jsonl
+            /tmp/.tmp*/**/transactions.txt
+          include-hidden-files: true
+          if-no-files-found: ignore
 
   oldest-rust:
     runs-on: ubuntu-latest
@@ -74,7 +84,9 @@ jobs:
     steps:
       - *checkout
       - *prepare
-      - *cache
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.job.name }} # Each job has other builds.
       - name: Run the stages
         env:
           STAGES: ${{ matrix.job.stages }}
@@ -86,6 +98,7 @@ jobs:
           done
           git diff tests/stages.tsv
           exit "$status"
+      - *evidence
 
   packages:
     if: github.ref_type == 'tag'
@@ -100,6 +113,7 @@ jobs:
         run: |
           tests/run --stage kill-1
           tests/run --stage packages
+      - *evidence
       - run: node/packaging/build --binary target/shipped/flotilla target/attachments
       - uses: actions/upload-artifact@v4
         with:
