@@ -7,6 +7,7 @@
 use crate::meta_client::MetaClient;
 use bytes::Bytes;
 use flotilla_meta::Failed;
+use flotilla_meta::limits::PAGE_ROWS_MAX;
 use flotilla_request::view::{Routes, View};
 use multiraft::GroupId;
 
@@ -41,6 +42,18 @@ impl RouteRepair {
             ]
         };
         look_up(client, view, keys.concat()).await
+    }
+}
+
+/// Adds the first page of the range map to the routes of a node that has just started.
+///
+/// Such a node knows only its own replicas and the cluster's initial ranges, which may have moved or merged.
+/// Reading only one page bounds the load on the meta group when all nodes of a large cluster start at once.
+pub(crate) async fn preload(client: &MetaClient, view: &View) {
+    // A failure needs no retry, because `MetaSync` reads the whole map after it has registered the node.
+    if let Ok((page, _)) = client.ranges(b"", PAGE_ROWS_MAX).await {
+        let ranges: Vec<_> = page.into_iter().map(|known| known.range.0).collect();
+        view.learn(&ranges);
     }
 }
 
@@ -203,6 +216,20 @@ mod tests {
             repair.step(&client, &view).await.unwrap();
             assert_eq!(view.routes().descriptor(GroupId(901)).is_some(), is_listed);
         }
+    }
+
+    #[tokio::test]
+    async fn preloading_corrects_the_moved_ranges_of_one_page() {
+        let mut moved = ranges();
+        for range in &mut moved {
+            range.generation = 2;
+            range.replicas = [(ReplicaId(2), NodeId(1))].into();
+        }
+        let (_, client) = meta_group(&moved);
+        let view = view_of(&ranges());
+        preload(&client, &view).await;
+        assert_eq!(view.routes().descriptor(GroupId(2)), moved.first());
+        assert_eq!(view.routes().descriptor(GroupId(RANGES)), ranges().last());
     }
 
     #[tokio::test]

@@ -4,12 +4,12 @@
 //! reports the ranges that this node leads, and fetches the node list and the times of the last backups. It
 //! also exits the process if the cluster rejects this node.
 //!
-//! *No client request waits for any of this.* While the meta group has no majority, the task retries and the
-//! rest of the node keeps working.
+//! A client request waits for this task only if no node on its route has the range any more. While the meta
+//! group has no majority, the task retries and the rest of the node keeps working.
 
 use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::disk_history::Rejection;
-use crate::cluster::route_repair::RouteRepair;
+use crate::cluster::route_repair::{self, RouteRepair};
 use crate::cluster::{gossip, live_peers, recovery};
 use crate::meta_client::{DueGroups, Ids, MetaClient};
 use flotilla_config::options::NodeOptions;
@@ -101,11 +101,21 @@ impl MetaSync {
     /// Runs all synchronization loops until the future is dropped.
     pub(crate) async fn run(&self) {
         tokio::join!(
+            self.preload_routes(),
             self.synchronize_forever(),
             self.listen(),
             self.report(),
             self.watch_rejections()
         );
+    }
+
+    /// Reads routes at once, so that the first requests of clients do not wait for the node's registration.
+    async fn preload_routes(&self) {
+        // After a recovery, the map may hold lost ranges until `visit` has reported them. They would hide the
+        // older ranges that replace them.
+        if self.cluster_file.lost().is_empty() && self.cluster_file.recovery().is_none() {
+            route_repair::preload(&self.client, &self.view).await;
+        }
     }
 
     /// Exits the process, before it can do harm, if peers report that this node's disk is a copy or was
