@@ -1,7 +1,7 @@
 //! End-to-end tests of the product, with real processes, clients, tools, networks and disks.
 //!
-//! They share one binary, because every test binary takes equally long to link. For example, `cargo test -p
-//! flotilla-tests --test product scrub::` runs the tests of `scrub.rs`.
+//! They share one binary, because every test binary takes equally long to link. For example,
+//! `tests/run --only scrub::` runs the tests of `scrub.rs`.
 
 mod applications;
 mod audits;
