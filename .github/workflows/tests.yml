@@ -48,8 +48,8 @@ jobs:
         with:
           name: evidence-${{ github.job }}-${{ strategy.job-index }}
           path: |
-            /tmp/.tmp*/**/history.jsonl
-            /tmp/.tmp*/**/transactions.txt
+            /tmp/**/history.jsonl
+            /tmp/**/transactions.txt
           include-hidden-files: true
           if-no-files-found: ignore
 
