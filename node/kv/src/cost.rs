@@ -1,4 +1,4 @@
-//! Estimates from an encoded request how long it holds the worker of its range.
+//! Estimates how long a request holds the worker of its range.
 //!
 //! The effect of a log entry never changes, so its work can be limited only where the entry is made. A gateway runs a
 //! request that is too costly as a program, whose entry holds only the resulting changes. If those are still too many, each
@@ -46,9 +46,6 @@ pub(crate) const COPIED_BYTE: u64 = 20;
 /// The memory that a repeated member takes while its answer is built, encoded and decoded, in bytes.
 const REPEATED_MEMBER_BYTES: usize = 192;
 
-/// The size up to which a request is never too costly. No byte costs more than the empty key of a HyperLogLog.
-const CHEAP_BYTES: usize = (COST_MAX / (KEY + HYPERLOGLOG + FIELD + STEP)) as usize;
-
 /// The size below which an entry is not examined, because decoding every entry once more would slow down pipelines. A
 /// shorter entry cannot name many more rows than [`COST_MAX`] allows, and a gateway runs other costly work as a program.
 const LONG_ENTRY_BYTES_MIN: usize = 32 << 10;
@@ -66,34 +63,15 @@ pub fn of_entry(payload: &[u8]) -> u64 {
         Some(Message::Commit(Commit { home: resolve, .. }) | Message::Resolve(resolve)) => {
             of_members(&resolve.changes)
         }
-        _ => Command::decode(payload).map_or(STEP, |command| of_command(&command, COST_MAX)),
+        _ => Command::decode(payload).map_or(STEP, |command| of_command_up_to(&command, COST_MAX)),
     }
 }
 
-/// Returns `true` if the cost of an encoded command or query exceeds [`COST_MAX`].
-pub fn is_too_costly(request: Step<'_>) -> bool {
-    let (Step::Read(payload) | Step::Write(payload)) = request;
-    payload.0.len() > CHEAP_BYTES && cost(request) > COST_MAX
-}
-
-/// Returns `true` if a program would spare the range more than [`COST_MAX`] of a request with this many distinct `keys`.
-/// The range must still install each of those keys, so a program gains nothing for a write that only sets or deletes them.
-pub fn is_cheaper_as_program(request: Step<'_>, keys: usize) -> bool {
-    let limit = COST_MAX + keys as u64 * (STEP + KEY);
-    cost_up_to(request, limit) > limit
-}
-
-/// Returns the cost of an encoded command or query. The count stops soon after it has exceeded [`COST_MAX`].
-pub fn cost(request: Step<'_>) -> u64 {
-    cost_up_to(request, COST_MAX)
-}
-
-fn cost_up_to(request: Step<'_>, limit: u64) -> u64 {
-    let decoded = match request {
-        Step::Read(query) => Query::decode(query.0).map(DecodedStep::Read),
-        Step::Write(command) => Command::decode(command.0).map(DecodedStep::Write),
-    };
-    decoded.map_or(STEP, |decoded| of_decoded(&decoded, limit))
+/// Returns `true` if a program would spare the range more than [`COST_MAX`] of a request with this `cost` and
+/// this many distinct `keys`. The range must still install each of those keys, so a program gains nothing for
+/// a write that only sets or deletes them.
+pub fn is_cheaper_as_program(cost: u64, keys: usize) -> bool {
+    cost > COST_MAX + keys as u64 * (STEP + KEY)
 }
 
 /// Returns the memory in bytes that a program needs for the answer to an encoded query that may repeat members, such as
@@ -117,13 +95,18 @@ pub fn repetition_bytes(request: Step<'_>) -> usize {
 
 fn of_decoded(request: &DecodedStep<'_>, limit: u64) -> u64 {
     match request {
-        DecodedStep::Write(command) => of_command(command, limit),
+        DecodedStep::Write(command) => of_command_up_to(command, limit),
         DecodedStep::Read(query) => of_query(query),
     }
 }
 
+/// Returns the whole cost of a command.
+pub fn of_command(command: &Command<'_>) -> u64 {
+    of_command_up_to(command, u64::MAX)
+}
+
 /// Returns the cost of a command. The count stops soon after it has exceeded `limit`.
-pub fn of_command(command: &Command<'_>, limit: u64) -> u64 {
+fn of_command_up_to(command: &Command<'_>, limit: u64) -> u64 {
     let own = match command {
         Command::Typed(typed) => of_typed(typed),
         Command::Install(install) => of_members(&install.changes),
@@ -155,7 +138,9 @@ fn of_keys(keys: Keys<'_, '_>, limit: u64) -> u64 {
             }
             sum
         }
-        Keys::Once(command) => Command::decode_once(command).map_or(0, |command| of_command(&command, limit)),
+        Keys::Once(command) => {
+            Command::decode_once(command).map_or(0, |command| of_command_up_to(&command, limit))
+        }
         // A request for a span examines a limited number of keys.
         Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => 0,
     }

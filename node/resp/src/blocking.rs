@@ -185,7 +185,7 @@ impl Run {
             protocol: None,
         };
         let sink = Arc::new(AttemptSink(self.command.waiter.clone(), ticket));
-        dispatch::submit(&self.node, origin, request, true, Ticket { sink, number: 0 });
+        dispatch::submit(&self.node, origin, request, 0, Ticket { sink, number: 0 });
         match answer.await.unwrap_or(Outcome::Unknown) {
             Outcome::Answered(answer) if self.operation.is_empty_answer(&answer) => Finding::Nothing,
             outcome => Finding::Ended(outcome),

@@ -14,7 +14,7 @@ use crate::protocol::reply::Protocol;
 use crate::{long_work, quiet_read};
 use bytes::Bytes;
 use flotilla_kv::answer;
-use flotilla_kv::cost::{is_cheaper_as_program, is_too_costly};
+use flotilla_kv::cost::{COST_MAX, is_cheaper_as_program};
 use flotilla_kv::description::{Involvement, PayloadForm};
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
 use flotilla_kv::txn::footprint::Footprint;
@@ -41,10 +41,10 @@ pub(crate) fn keys_of(kind: Kind, payload: &[u8]) -> Vec<Bytes> {
 }
 
 /// Submits a request. The ticket is answered exactly once, and never with `NeedsProgram` unless the request is
-/// addressed to a group. `is_light` says that the caller's estimate has already ruled out a high cost.
-pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, is_light: bool, ticket: Ticket) {
+/// addressed to a group. `cost` is the caller's estimate (`flotilla_kv::cost`), or 0 if it has made none.
+pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, cost: u64, ticket: Ticket) {
     let mut request = DescribedRequest::from(request);
-    let (way, keys) = find_way(node, &mut request, is_light);
+    let (way, keys) = find_way(node, &mut request, cost);
     match way {
         Way::Router => send_to_ranges(node, origin, request, ticket),
         Way::Passes => quiet_read::submit(node.service.clone(), origin.source, request.into_plain(), ticket),
@@ -67,7 +67,7 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, is_ligh
 }
 
 /// Returns the way of a request, and its keys in ascending order if it runs as a program.
-fn find_way(node: &Node, request: &mut DescribedRequest, is_light: bool) -> (Way, Vec<Bytes>) {
+fn find_way(node: &Node, request: &mut DescribedRequest, cost: u64) -> (Way, Vec<Bytes>) {
     let wants_events = node.service.journal().is_some_and(Journal::wants_events);
     let kind = request.kind;
     let collections = request.description().collections;
@@ -75,7 +75,7 @@ fn find_way(node: &Node, request: &mut DescribedRequest, is_light: bool) -> (Way
     // A program would not make a read of strings cheaper, because it must read the same keys.
     let may_gain =
         request.target.group().is_none() && (kind == Kind::Write || collections == Involvement::Reads);
-    let is_heavy = !is_light && may_gain && is_too_costly(request.step());
+    let is_heavy = may_gain && cost > COST_MAX;
     // The passes of a short reread divide the keys themselves.
     let needs_keys = is_heavy || (request.target.is_atomic() && reread != Some(Reread::Short));
     long_work::run(is_heavy || reread == Some(Reread::Large), || {
@@ -93,7 +93,7 @@ fn find_way(node: &Node, request: &mut DescribedRequest, is_light: bool) -> (Way
             reach,
             collections,
             reread,
-            is_costly: is_heavy && is_cheaper_as_program(request.step(), count),
+            is_costly: is_heavy && is_cheaper_as_program(cost, count),
             has_too_many_keys: count > TRANSACTION_KEYS_MAX,
         };
         let way = way::choose(criteria, wants_events);

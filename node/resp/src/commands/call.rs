@@ -24,7 +24,7 @@ use crate::tracking::Mode;
 use crate::visibility::Visibility;
 use bytes::{Bytes, BytesMut};
 use flotilla_access::{Applied, EditError};
-use flotilla_kv::cost::{self, COST_MAX};
+use flotilla_kv::cost;
 use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::growth::growth_of;
 use flotilla_kv::info::{self, AnswerSize, CommandInfo, NamedKeys};
@@ -214,7 +214,7 @@ impl<'a> Call<'a> {
         let payload = command.encode_for(|level| self.node.service.allows(level));
         let estimate = Estimate {
             growth: growth_of(&command, payload.len()),
-            cost: cost::of_command(&command, COST_MAX),
+            cost: cost::of_command(&command),
         };
         self.described_part(command.info(), Kind::Write, payload, estimate)
     }

@@ -38,8 +38,8 @@ pub(crate) struct Claim {
     /// The share of `JOINED_BYTES_MAX` that the request takes because of its size, its growth or its cost, whichever is
     /// largest. It is `usize::MAX` if that is not known.
     pub(crate) weight: usize,
-    /// Whether the cost of the request is known to be at most `COST_MAX`.
-    pub(crate) is_light: bool,
+    /// The estimated cost of the request (`flotilla_kv::cost`), or 0 if it has no estimate.
+    pub(crate) cost: u64,
 }
 
 impl Claim {
@@ -54,7 +54,7 @@ impl Claim {
             keys: part.keys,
             bytes: part.payload.len(),
             answer_bytes: part.answer_bytes,
-            is_light: part.estimate.is_some_and(|estimate| estimate.cost <= COST_MAX),
+            cost: part.estimate.map_or(0, |estimate| estimate.cost),
             weight: part.estimate.map_or(usize::MAX, |Estimate { growth, cost }| {
                 let work = growth.max(cost * JOINED_BYTES_MAX as u64 / COST_MAX);
                 part.payload
@@ -473,7 +473,7 @@ impl JoinedRequests {
             bytes: 0, // Each member's payload is already counted in its own claim.
             answer_bytes: JOINED_ANSWER_BYTES_MAX.min(answers),
             weight: usize::MAX,
-            is_light: false,
+            cost: 0,
         };
         JoinedRequests {
             members,

@@ -34,7 +34,7 @@ pub(crate) struct Part {
     /// The keys that the request accesses, which determine its order relative to other requests.
     pub(crate) keys: Keys,
     /// The estimate of the request's work, if it was made before the request was encoded. A request without one is never
-    /// combined with others.
+    /// combined with others, and never runs as a program because of its cost.
     pub(crate) estimate: Option<Estimate>,
 }
 

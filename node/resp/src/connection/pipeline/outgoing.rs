@@ -74,7 +74,7 @@ impl Pipeline {
         let slot = &self.slots[self.position(number)];
         let origin = self.origin(slot.format, slot.is_whole());
         let ticket = self.ticket(number, may_discard);
-        dispatch::submit(&self.node, origin, request, claim.is_light, ticket);
+        dispatch::submit(&self.node, origin, request, claim.cost, ticket);
     }
 
     fn submit_batch(&mut self, members: Vec<QueuedRequest>) {
@@ -83,7 +83,7 @@ impl Pipeline {
         let origin = self.origin(self.slots[self.position(number)].format, false);
         let ticket = self.ticket(number, request.kind == Kind::Read);
         self.batches.insert(number, members);
-        dispatch::submit(&self.node, origin, request, true, ticket);
+        dispatch::submit(&self.node, origin, request, 0, ticket);
     }
 
     fn ticket(&self, number: u64, may_discard: bool) -> Ticket {
