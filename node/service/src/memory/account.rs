@@ -102,7 +102,9 @@ impl Account {
     /// Records the size of the connection's requests in flight.
     pub fn set_requests(&mut self, bytes: usize) {
         let bytes = unless_small(bytes);
-        let old = self.entry.requests.swap(bytes, Ordering::Relaxed);
+        // Only this account writes the size, so it needs no atomic exchange.
+        let old = self.entry.requests.load(Ordering::Relaxed);
+        self.entry.requests.store(bytes, Ordering::Relaxed);
         self.entry.memory.hold(old, bytes);
     }
 
