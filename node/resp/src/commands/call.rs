@@ -721,3 +721,49 @@ pub(crate) fn as_c_string(bytes: &[u8], length_max: usize) -> &[u8] {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
     &bytes[..end.min(length_max)]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::table::{self, COMMANDS};
+    use crate::node::RespOptions;
+    use crate::testing::MemoryService;
+    use std::net::SocketAddr;
+    use std::sync::atomic::Ordering;
+
+    #[test]
+    fn a_request_of_a_new_level_is_rejected_until_all_nodes_are_upgraded() {
+        let service = Arc::new(MemoryService::new(&[]));
+        let node = Arc::new(Node::new(service.clone(), RespOptions::default()));
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let client = Arc::new(Client::new(7, address, address));
+        let mut session = SessionState::new(Login::new(node.clone(), client.clone(), None), client);
+        let handler = COMMANDS[table::find(b"get").unwrap()];
+        let call = Call {
+            node: &node,
+            session: &mut session,
+            spec: &handler.spec,
+            arguments: Arguments::new(&[], &[]),
+            out: &mut BytesMut::new(),
+            is_queued: false,
+            reads_left: None,
+        };
+        // A release may have no Redis command above the base level, so the test raises the level of GET.
+        let error_at = |level: u16| {
+            let query = Query::Get { key: Slice(b"k") };
+            let mut info = query.info();
+            info.level = level;
+            let estimate = Estimate { growth: 0, cost: 0 };
+            let part = call.described_part(info, Kind::Read, query.encode(), estimate);
+            part.err()
+        };
+
+        service.has_old_node.store(true, Ordering::Relaxed);
+        assert_eq!(error_at(BASE_LEVEL), None);
+        let error = "ERR GET is not available until all nodes are upgraded: nothing was changed";
+        assert_eq!(error_at(BASE_LEVEL + 1), Some(Refused::from(error)));
+
+        service.has_old_node.store(false, Ordering::Relaxed);
+        assert_eq!(error_at(BASE_LEVEL + 1), None);
+    }
+}
