@@ -2,6 +2,7 @@
 //! and what it refuses.
 
 mod collections;
+mod import_race;
 mod neighbours;
 mod surprises;
 pub(crate) mod tools;

@@ -1,21 +1,22 @@
 //! Names the fences of imports, and clears those that an interrupted import has left.
 //!
 //! An import fences whole databases (`mirror.rs`), or a large collection that it cannot stage (`key_fence.rs`).
+//!
+//! The import that has raised a fence may still be running. So the fence of a key is removed only in a state in
+//! which its range writes no further piece, and only if the key is complete or absent.
 
 use crate::cut::fences::FencePart;
 use crate::cut::{Cluster, Scope};
 use crate::format::Purpose;
-use crate::{Error, ErrorKind, Result, pieces};
+use crate::{Error, ErrorKind, Result, pieces, rows};
+use flotilla_client::SpanError;
 use flotilla_client::protocol::collections::PieceTotals;
-use flotilla_client::protocol::spans::{FenceState, KeySpan, SpanRequest};
+use flotilla_client::protocol::spans::{FenceState, KeySpan, SpanRefusal, SpanRequest};
+use flotilla_kv::spans::protocol::Action;
 use std::hash::{BuildHasher, RandomState};
-use std::time::Duration;
 
 /// The start of the name of an import's fence. Release 0.1.3 and `format/purpose_in_name.rs` parse it.
 const NAME_START: &str = "import of ";
-
-/// The time within which a running import is expected to write the first piece behind its fence.
-const FIRST_PIECE_TIME: Duration = Duration::from_secs(3);
 
 /// Returns the error for a command that finds the fence of an import in its way.
 pub(crate) fn unfinished_import(name: &str) -> Error {
@@ -111,8 +112,7 @@ impl ImportFence {
     /// Fails if the range does not respond.
     pub async fn clear(&mut self, cluster: &Cluster) -> Result<()> {
         if self.is_raised {
-            // pace: a running import is about to write a piece, which would not stop the removal.
-            tokio::time::sleep(FIRST_PIECE_TIME).await;
+            self.reject_first_piece(cluster).await?;
             let current = ImportFence::find(cluster, &self.span).await?;
             match current.into_iter().find(|fence| fence.name == self.name) {
                 Some(fence) => *self = fence,
@@ -132,6 +132,26 @@ impl ImportFence {
         Ok(cluster
             .write_span(None, span(), |span| SpanRequest::Unfence(span, name()))
             .await?)
+    }
+
+    /// Makes the range reject all pieces of the key, unless it has already written one.
+    ///
+    /// An empty mirror step does that atomically, also on 0.1.3, and the fence is then listed as loaded. An
+    /// `Abort` would lose the information whether the key still has its old value.
+    async fn reject_first_piece(&self, cluster: &Cluster) -> Result<()> {
+        let empty_step = |span: KeySpan| {
+            let action = Action::Mirror {
+                fence: &self.name,
+                step: 0,
+                changes: Some(Vec::new()),
+            };
+            rows::request(&span, action)
+        };
+        let cluster = cluster.awaiting_level();
+        match cluster.write_span(None, self.span.clone(), empty_step).await {
+            Ok(()) | Err(SpanError::Refused(SpanRefusal::NotFenced)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

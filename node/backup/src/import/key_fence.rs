@@ -6,8 +6,9 @@
 
 use crate::cut::Cluster;
 use crate::{Result, pieces};
+use flotilla_client::Client;
 use flotilla_client::protocol::collections::PieceTotals;
-use flotilla_client::protocol::spans::{Record, SpanRequest, split_stored_key};
+use flotilla_client::protocol::spans::{KeySpan, Record, SpanRequest, split_stored_key};
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
@@ -24,8 +25,8 @@ const PAUSE: Duration = Duration::from_secs(3);
 
 /// The state that the fences of one import share. The import raises one at a time.
 pub(super) struct Fencing {
-    /// The random number in the names of the fences.
-    run: u32,
+    /// The random number in the name of the current fence.
+    run: Cell<u32>,
     /// The end of the last pause.
     resumed: Cell<Instant>,
     /// The time at which the last fence was removed.
@@ -35,7 +36,7 @@ pub(super) struct Fencing {
 impl Fencing {
     pub(super) fn new(now: Instant) -> Fencing {
         Fencing {
-            run: RandomState::new().hash_one(()) as u32,
+            run: Cell::new(0),
             resumed: Cell::new(now),
             unfenced: Cell::new(now),
         }
@@ -60,6 +61,30 @@ fn name(stored: &[u8], run: u32) -> String {
     format!("{KEY_NAME_START}\"{shown}\" of database {database}, run {run:08x}")
 }
 
+/// Fences the only key of `span`, and returns the random number in the name of the fence.
+///
+/// No name is sent twice, not even in a retry. Another import may be clearing the earlier fence, and its
+/// `Unfence` would otherwise remove the new one between two pieces.
+async fn raise(cluster: &Cluster, leader: Option<u64>, span: &KeySpan) -> Result<u32> {
+    let last_run: Cell<Option<u32>> = Cell::new(None);
+    let attempt = async |client: Client| {
+        if let Some(run) = last_run.get() {
+            let unfence = SpanRequest::Unfence(span.clone(), name(&span.start, run));
+            client.span_call(unfence).await?;
+        }
+        let run = RandomState::new().hash_one(()) as u32;
+        last_run.set(Some(run));
+        let fence = SpanRequest::Fence {
+            span: span.clone(),
+            restore: name(&span.start, run),
+            version_min: 0,
+            may_have_keys: true,
+        };
+        client.span_call(fence).await.map(|_| run)
+    };
+    Ok(cluster.retry(leader, attempt).await?)
+}
+
 /// Writes one of several pieces. Raises the fence before the first piece, and removes it after the last one.
 pub(super) async fn write_piece(
     cluster: &Cluster,
@@ -69,18 +94,12 @@ pub(super) async fn write_piece(
     fencing: &Fencing,
 ) -> Result<()> {
     let span = pieces::span_of(&record.key, &record.key);
-    let name = name(&record.key, fencing.run);
     if !record.is_continuation() {
         // pace: a backup needs a moment in which no fence changes.
         tokio::time::sleep(fencing.next_pause(Instant::now())).await;
-        let fence = |span| SpanRequest::Fence {
-            span,
-            restore: name.clone(),
-            version_min: 0,
-            may_have_keys: true,
-        };
-        cluster.write_span(leader, span.clone(), fence).await?;
+        fencing.run.set(raise(cluster, leader, &span).await?);
     }
+    let name = name(&record.key, fencing.run.get());
     let load = |span| pieces::request(span, Some(&name), std::slice::from_ref(record), earlier);
     cluster.write_span(leader, span.clone(), load).await?;
     if record
