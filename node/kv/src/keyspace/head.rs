@@ -203,6 +203,17 @@ pub fn with_shifted_fields(head: &[u8], by_ms: i64) -> Option<Bytes> {
     }))
 }
 
+/// Returns the hidden intervals of `head` whose rows a copy may omit. A sorted set needs its hidden rows,
+/// because reaping finds the rows of their names through them.
+pub(crate) fn omissible_intervals(head: &[u8]) -> HiddenIntervals {
+    let is_omissible = Summary::decode(head)
+        .is_some_and(|summary| summary.due.is_some() && matches!(summary.kind, Kind::List | Kind::Stream));
+    if is_omissible && let Some((_, body)) = decode_head(head) {
+        return body.hidden;
+    }
+    HiddenIntervals::default()
+}
+
 /// Returns `true` if `head` has a due time.
 pub fn has_due_time(head: &[u8]) -> bool {
     Summary::decode(head).is_some_and(|summary| summary.due.is_some())

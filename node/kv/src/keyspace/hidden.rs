@@ -66,6 +66,20 @@ impl HiddenIntervals {
             .position(|interval| interval.start[..] <= *part && *part < interval.end[..])
     }
 
+    /// Returns the ascending, half-open bounds of the member rows with `prefix` that are not hidden. They
+    /// include all shadows.
+    pub(crate) fn rows_outside(&self, prefix: &[u8]) -> Vec<(RowKey, RowKey)> {
+        let mut bounds = Vec::new();
+        let mut start = join(prefix, &[]);
+        for interval in &self.0 {
+            bounds.push((start, join(prefix, &interval.start)));
+            start = join(prefix, &interval.end);
+        }
+        // No family byte is `ff`.
+        bounds.push((start, join(prefix, &[0xff])));
+        bounds
+    }
+
     /// Adds an interval, and joins it with those that it touches.
     pub(crate) fn add(&mut self, start: Vec<u8>, end: Vec<u8>) {
         let at = self.0.partition_point(|interval| interval.start < start);

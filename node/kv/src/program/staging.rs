@@ -2,7 +2,7 @@
 
 use super::cache::Source;
 use crate::encoding::Slice;
-use crate::keyspace::head::{Summary, with_summary};
+use crate::keyspace::head::{Summary, omissible_intervals, with_summary};
 use crate::keyspace::members;
 use crate::keyspace::staged::Stage;
 use crate::keyspace::state::{Direction, State};
@@ -39,10 +39,8 @@ pub(super) fn stage(
     let mut bytes = 0;
     let mut sent_bytes = 0;
     let mut flow = ControlFlow::Continue(());
-    rows.pass(
-        (&prefix, &members::end_of(&prefix)),
-        Direction::Forward,
-        &mut |row, value| {
+    for (start, end) in omissible_intervals(head).rows_outside(&prefix) {
+        rows.pass((&start[..], &end[..]), Direction::Forward, &mut |row, value| {
             let size = row.len() + value.len();
             if piece.len() == LOADED_MEMBERS_MAX
                 || (bytes + size > sent_bytes + SCAN_BYTES_MAX && !piece.is_empty())
@@ -55,9 +53,9 @@ pub(super) fn stage(
             piece.push((row[prefix.len()..].to_vec(), value.clone()));
             bytes += size;
             flow
-        },
-    );
-    flow.continue_value()?;
+        });
+        flow.continue_value()?;
+    }
     let (_, until) = send(Some(generation), &piece)?;
     Some((
         with_summary(head, |summary| {

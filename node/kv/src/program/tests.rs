@@ -378,6 +378,29 @@ fn staged_rows_are_kept_for_their_time_and_a_later_install_changes_nothing() {
 }
 
 #[test]
+fn a_rename_omits_the_hidden_rows_of_a_list() {
+    // The hidden rows exceed `STAGED_BYTES_MIN`, but only the number of the others decides about staging.
+    let value = vec![0_u8; 50_000];
+    for (kept, is_staged) in [(2_u8, false), (60, true)] {
+        let range = TestRange::with_bulk();
+        range.run(&[typed(ListOperation::Push(End::Right, vec![Slice(&value); 300]))]);
+        range.run(&[typed(ListOperation::Trim(100, 99 + i64::from(kept)))]);
+        // The new element lies in a hidden interval.
+        range.run(&[typed(ListOperation::Push(End::Right, vec![KEY]))]);
+        assert_eq!(range.member_rows(), 301);
+        let visible = usize::from(kept) + 1;
+        range.fetched_parts.set(0);
+        let install = range.prepare(&[rename(KEY, OTHER)]).1.unwrap();
+        assert_eq!(range.fetched_parts.get(), visible);
+        assert_eq!(install.len() < value.len(), is_staged);
+        assert_eq!(range.apply(&install), Answer::Done);
+        while range.clean_up() {}
+        assert_eq!(range.member_rows(), visible);
+        assert!(!crate::head::has_due_time(&range.record(OTHER.0).unwrap().value));
+    }
+}
+
+#[test]
 fn only_the_rows_of_a_new_collection_may_exceed_one_entry() {
     let range = TestRange::with_bulk();
     let value = vec![0_u8; 1 << 20];

@@ -6,10 +6,11 @@ use crate::feature_level::BASE_LEVEL;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::change::CollectionChange;
-use crate::keyspace::head::{Summary, body_of};
+use crate::keyspace::head::{Summary, body_of, omissible_intervals};
+use crate::keyspace::hidden::HiddenIntervals;
 use crate::keyspace::members;
 use crate::keyspace::span::Span;
-use crate::keyspace::state::{State, user_row, user_rows};
+use crate::keyspace::state::{State, Visit, user_row, user_rows};
 use crate::limits::{FLUSH_KEYS_MAX, PROGRAM_CHANGED_ROWS_MAX, STAGED_BYTES_MIN};
 use crate::operands::Lifetime;
 use crate::record::Record;
@@ -213,9 +214,22 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 .bulk
                 .is_some_and(|sizes| rows >= sizes.staged_rows || bytes >= STAGED_BYTES_MIN)
         };
-        if Summary::of(record)
-            .is_some_and(|summary| !summary.is_packed() && is_staged(summary.length, summary.member_bytes))
-        {
+        // A log entry copies hidden rows too, because its effect must never change.
+        let omitted = if record.is_collection && self.budget.bulk.is_some() {
+            omissible_intervals(&record.value)
+        } else {
+            HiddenIntervals::default()
+        };
+        let is_large = |summary: Summary| {
+            // The size in the head includes hidden rows, so only the scan shows the size without them.
+            let known_bytes = if omitted.is_empty() {
+                summary.member_bytes
+            } else {
+                0
+            };
+            !summary.is_packed() && is_staged(summary.length, known_bytes)
+        };
+        if Summary::of(record).is_some_and(is_large) {
             // Sharing visits the changed rows, which a transaction must not repeat once memory is refused.
             self.admit_copied_row(to.len())?;
             return Ok(None);
@@ -228,28 +242,16 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         let mut rows = Vec::new();
         let mut spent = self.budget.spend(record.is_collection.into(), 0);
-        if let Some(prefix) = found
-            .generation()
-            .map(|generation| members::prefix(found.key(), generation))
-        {
-            let end = members::end_of(&prefix);
-            self.state.scan(
-                Bound::Included(&prefix),
-                Bound::Excluded(&end),
-                &mut |row, value| {
-                    spent = self
-                        .budget
-                        .spend(1, to.len() + row.len() - prefix.len() + value.len());
-                    rows.push((Bytes::copy_from_slice(&row[prefix.len()..]), value.clone()));
-                    bytes += (new_prefix + row.len() - prefix.len() + value.len()) as u64;
-                    if spent.is_err() || is_staged(rows.len() as u64, bytes) {
-                        ControlFlow::Break(())
-                    } else {
-                        ControlFlow::Continue(())
-                    }
-                },
-            );
-        }
+        self.scan_parts(found, &omitted, &mut |part, value| {
+            spent = self.budget.spend(1, to.len() + part.len() + value.len());
+            rows.push((Bytes::copy_from_slice(part), value.clone()));
+            bytes += (new_prefix + part.len() + value.len()) as u64;
+            if spent.is_err() || is_staged(rows.len() as u64, bytes) {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        });
         spent?;
         if is_staged(rows.len() as u64, bytes) {
             return Ok(None);
@@ -258,6 +260,28 @@ impl<S: State + ?Sized> Applier<'_, S> {
             self.admit_copied_row(new_prefix + part.len() + value.len())?;
         }
         Ok(Some(rows))
+    }
+
+    /// Visits the stored part and the value of each member row of a key, except in the `omitted` intervals.
+    fn scan_parts(&self, found: &KeyLookup, omitted: &HiddenIntervals, visit: Visit<'_>) {
+        let Some(generation) = found.generation() else {
+            return;
+        };
+        let prefix = members::prefix_key(found.key(), generation);
+        let mut flow = ControlFlow::Continue(());
+        for (start, end) in omitted.rows_outside(&prefix) {
+            self.state.scan(
+                Bound::Included(&start[..]),
+                Bound::Excluded(&end[..]),
+                &mut |row, value| {
+                    flow = visit(&row[prefix.len()..], value);
+                    flow
+                },
+            );
+            if flow.is_break() {
+                return;
+            }
+        }
     }
 
     /// Charges a program for the memory of a row of `bytes`. It never fails for a log entry.
