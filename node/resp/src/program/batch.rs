@@ -22,7 +22,6 @@ use flotilla_kv::limits::KEYS_AT_ONCE_MAX;
 use flotilla_kv::notices::News;
 use flotilla_kv::program::{BulkSizes, Workspace};
 use flotilla_kv::{Answer, Command, Install, Slice, Watched};
-use flotilla_service::memory::Charge;
 use flotilla_service::once::Marker;
 use flotilla_service::{Kind, Request, Service, Source, Target};
 use multiraft::{Outcome, Refusal};
@@ -69,7 +68,6 @@ pub(super) fn run(
         marker,
         memory,
         pacer,
-        expansion: Charge::default(),
         jobs,
         deferred: Vec::new(),
         found_keys: BTreeSet::new(),
@@ -121,7 +119,6 @@ struct Batch<'b> {
     marker: &'b Arc<Marker>,
     memory: &'b Memory,
     pacer: &'b Pacer<'b>,
-    expansion: Charge,
     jobs: Vec<Entry>,
     deferred: Vec<Entry>,
     /// The keys that the last attempt has accessed. The next one takes them at its start.
@@ -365,7 +362,6 @@ impl Batch<'_> {
                 remote,
                 deadline,
                 repetitions: Default::default(),
-                expansion: &mut self.expansion,
             });
             self.pacer.end_turn();
             if remote.scout.has_begun() && !matches!(result, Err(Limit::Killed | Limit::Time)) {

@@ -154,8 +154,6 @@ pub(crate) struct Environment<'e, 's> {
     pub(crate) deadline: Instant,
     /// The charge for the members that the latest request has repeated. The program may still be converting them.
     pub(super) repetitions: Charge,
-    /// The charge for expanded requests, which the batch keeps until its changes are installed.
-    pub(super) expansion: &'e mut Charge,
 }
 
 impl Environment<'_, '_> {
@@ -172,19 +170,23 @@ impl Environment<'_, '_> {
     pub(crate) fn charge_expansion(&mut self, bytes: usize) -> Result<(), Limit> {
         let (_, changed_bytes) = self.workspace.changed();
         // The new charge replaces the previous one.
-        *self.expansion = Charge::default();
-        *self.expansion = self.charge(EXPANDED_COPIES * (bytes + changed_bytes))?;
+        self.remote.expansion.take();
+        let charge = self.charge(EXPANDED_COPIES * (bytes + changed_bytes))?;
+        self.remote.expansion.replace(charge);
         Ok(())
     }
 
     /// Returns the budget for one run of a script.
     pub(crate) fn script_budget(&self) -> Rc<ScriptBudget> {
-        self.remote.memory.budget()
+        let budget = self.remote.memory.budget();
+        self.remote.script.replace(Rc::downgrade(&budget));
+        budget
     }
 
     /// Returns the reason why `budget` has refused memory. A retry helps only if an idle node would have granted it.
     pub(crate) fn refusal_of(&self, budget: &ScriptBudget) -> Limit {
-        if self.remote.has_budget_for(budget.wanted.get()) {
+        let missing = budget.wanted.get() - budget.charged.get();
+        if self.remote.has_budget_for(missing) {
             Limit::Overloaded
         } else {
             Limit::Budget

@@ -33,6 +33,7 @@ impl Memory {
         Rc::new(ScriptBudget {
             memory: self.clone(),
             charges: RefCell::default(),
+            charged: Cell::new(0),
             wanted: Cell::new(0),
         })
     }
@@ -42,6 +43,8 @@ impl Memory {
 pub(crate) struct ScriptBudget {
     memory: Memory,
     charges: RefCell<Vec<Charge>>,
+    /// The sum of `charges`.
+    pub(super) charged: Cell<usize>,
     /// The sum of all reservations, including one that was refused.
     pub(super) wanted: Cell<usize>,
 }
@@ -49,9 +52,11 @@ pub(crate) struct ScriptBudget {
 impl Budget for ScriptBudget {
     fn reserve(&self, bytes: usize) -> bool {
         self.wanted.set(self.wanted.get() + bytes);
-        let charge = self.memory.charge(bytes);
-        charge
-            .map(|charge| self.charges.borrow_mut().push(charge))
-            .is_some()
+        let Some(charge) = self.memory.charge(bytes) else {
+            return false;
+        };
+        self.charged.set(self.charged.get() + charge.bytes());
+        self.charges.borrow_mut().push(charge);
+        true
     }
 }

@@ -6,7 +6,7 @@
 //! **Unavailable ranges.** If a request takes long, a probe shows whether its range answers at all. If not, the attempt ends,
 //! and the batch gives up its thread and its keys (`queue.rs`).
 
-use super::memory::Memory;
+use super::memory::{Memory, ScriptBudget};
 use super::pacer::Pacer;
 use super::pending::{Pending, probe};
 use super::reservations::Reservations;
@@ -25,6 +25,7 @@ use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{Outcome, Refusal};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
+use std::rc::Weak;
 use std::time::{Duration, Instant};
 
 /// The difference between two clocks, in addition to the duration of the read, up to which they count as equal.
@@ -122,6 +123,10 @@ pub(super) struct RemoteRows<'s> {
     pacer: &'s Pacer<'s>,
     /// The charge for `bytes` and `changed_bytes`.
     charge: Cell<Charge>,
+    /// The charge for expanded requests, which is kept until the changes are installed.
+    pub(super) expansion: RefCell<Charge>,
+    /// The memory of the script that is running, if there is one.
+    pub(super) script: RefCell<Weak<ScriptBudget>>,
 }
 
 impl<'s> RemoteRows<'s> {
@@ -155,6 +160,8 @@ impl<'s> RemoteRows<'s> {
             memory,
             pacer,
             charge: Cell::default(),
+            expansion: RefCell::default(),
+            script: RefCell::default(),
         }
     }
 
@@ -324,9 +331,14 @@ impl<'s> RemoteRows<'s> {
         }
     }
 
-    /// Returns `true` if an idle node would have memory for the attempt's rows and for `more` bytes.
+    /// Returns `true` if an idle node would have memory for `more` bytes beside the attempt's rows, its
+    /// expanded requests and its script.
     pub(super) fn has_budget_for(&self, more: usize) -> bool {
-        self.bytes.get() + self.changed_bytes.get() + more <= self.memory.node.charge_max()
+        let rows = self.bytes.get() + self.changed_bytes.get();
+        let expanded = self.expansion.borrow().bytes();
+        let script = self.script.borrow().upgrade();
+        let lua = script.map_or(0, |script| script.charged.get());
+        rows + expanded + lua + more <= self.memory.node.charge_max()
     }
 
     fn count(&self, bytes: usize) -> Option<()> {

@@ -73,6 +73,19 @@ fn a_busy_node_invites_a_retry_only_if_others_hold_much_memory() {
 }
 
 #[test]
+fn a_result_that_cannot_fit_beside_its_own_script_invites_no_retry() {
+    // One user may hold 40 MiB. The result takes 18 MiB, and the script reserves twice its 12 MiB.
+    // The empty loop runs until it has done so.
+    let mut rig = filled(with_memory(64 << 20));
+    let hold = "local s = string.rep('v', 2^19) local t = {} for i = 1, 24 do t[i] = s .. i end \
+                for i = 1, 100000 do end";
+    assert_eq!(rig.send(&format!("EVAL \"{hold} return #t\" 0\n")), ":24\r\n");
+    let store = format!("EVAL \"{hold} redis.call('sunionstore', KEYS[1], 'a') return #t\" 1 @");
+    let reply = send_with_long_key(&mut rig, &store);
+    assert!(reply.contains("limits.client_bytes"), "{reply}");
+}
+
+#[test]
 fn a_copy_is_staged_if_others_hold_its_memory() {
     let mut rig = filled(with_memory(24 << 20));
     let _others = Charge::new(&rig.node.options.memory, 8 << 20);
