@@ -8,7 +8,7 @@ use super::indexing;
 use super::job::{Environment, Limit};
 use super::memory::Memory;
 use super::pacer::Pacer;
-use super::pending::Pending;
+use super::pending::{PROGRAM_SOURCE, Pending};
 use super::queue::Entry;
 use super::remote::{Fault, RemoteRows, Timing};
 use super::reservations::{Holders, Reservations};
@@ -23,7 +23,7 @@ use flotilla_kv::notices::News;
 use flotilla_kv::program::{BulkSizes, Workspace};
 use flotilla_kv::{Answer, Command, Install, Slice, Watched};
 use flotilla_service::once::Marker;
-use flotilla_service::{Kind, Request, Service, Source, Target};
+use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{Outcome, Refusal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -472,13 +472,9 @@ impl Batch<'_> {
             timeout,
             payload,
         };
-        let source = Source {
-            command: "program",
-            client: None,
-        };
         let submit = |ticket| {
             self.marker
-                .submit_with(source, request.into(), substitute, ticket)
+                .submit_with(PROGRAM_SOURCE, request.into(), substitute, ticket)
         };
         let outcome = Pending::new(wanted_until, submit).wait();
         if outcome == Outcome::Refused(Refusal::Overloaded)

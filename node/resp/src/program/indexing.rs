@@ -31,7 +31,7 @@ pub(super) fn build(service: &dyn Service, key: &Bytes, deadline: Instant) -> bo
             timeout,
         };
         let outcomes = [(); STEPS_IN_FLIGHT]
-            .map(|()| Pending::new(None, |ticket| service.submit(request.clone(), ticket)))
+            .map(|()| Pending::submit(service, request.clone()))
             .map(Pending::wait);
         if outcomes.iter().any(|outcome| *outcome != unfinished) {
             return outcomes.contains(&complete);

@@ -1,11 +1,17 @@
 //! A request that a program has sent, and for whose outcome its thread waits.
 
 use bytes::Bytes;
-use flotilla_service::{Kind, Request, Target};
+use flotilla_service::{Kind, Request, Service, Source, Target};
 use multiraft::{AnswerSink, Outcome, Term, Ticket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+/// The origin that the slow log shows for the requests of programs. A batch may serve several clients.
+pub(super) const PROGRAM_SOURCE: Source = Source {
+    command: "program",
+    client: None,
+};
 
 /// A request in flight. Dropping the value withdraws the request, so that the service does not retry it.
 pub(super) struct Pending(Arc<Slot>);
@@ -40,6 +46,13 @@ impl Pending {
         let sink = slot.clone();
         submit(Ticket { sink, number: 0 });
         Pending(slot)
+    }
+
+    /// Submits `request` to `service`, and returns it as a request in flight.
+    pub(super) fn submit(service: &dyn Service, request: Request) -> Pending {
+        Pending::new(None, |ticket| {
+            service.submit_for(PROGRAM_SOURCE, request.into(), ticket)
+        })
     }
 
     /// Blocks the thread for at most `timeout`, and returns the outcome if it has arrived.

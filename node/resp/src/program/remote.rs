@@ -247,7 +247,7 @@ impl<'s> RemoteRows<'s> {
             payload,
             timeout: deadline - sent,
         };
-        let pending = Pending::new(None, |ticket| self.service.submit(request, ticket));
+        let pending = Pending::submit(self.service, request);
         let mut outcome = pending.wait_for(patience.min(yields_after));
         if outcome.is_none() && yields_after < patience {
             self.reservations.inspect(|reservations| reservations.release());
@@ -256,10 +256,7 @@ impl<'s> RemoteRows<'s> {
         while outcome.is_none() {
             let key = self.key_of(&target);
             let probe = probe(key.clone(), patience / 2);
-            let is_alive = matches!(
-                Pending::new(None, |ticket| self.service.submit(probe, ticket)).wait(),
-                Outcome::Answered(_)
-            );
+            let is_alive = matches!(Pending::submit(self.service, probe).wait(), Outcome::Answered(_));
             outcome = pending.wait_for(if is_alive { patience } else { Duration::ZERO });
             if outcome.is_none() && !is_alive {
                 return self.fail(Fault::Stalled(key));
@@ -505,7 +502,7 @@ impl Source for RemoteRows<'_> {
                 payload: payload.clone(),
                 timeout,
             };
-            let outcome = Pending::new(None, |ticket| self.service.submit(request, ticket)).wait();
+            let outcome = Pending::submit(self.service, request).wait();
             let answer = match &outcome {
                 Outcome::Answered(answer) => Answer::decode(answer.clone()),
                 Outcome::Refused(_) => None,

@@ -3,9 +3,15 @@
 //! Each member row repeats its key, so a long key makes a result large with little work.
 
 use super::Rig;
-use crate::RespOptions;
+use crate::testing::MemoryService;
+use crate::{Node, RespOptions};
+use flotilla_kv::Command;
 use flotilla_rdb::{Element, Key, Kind, Writer};
 use flotilla_service::memory::{Charge, ClientMemory};
+use flotilla_service::{DescribedRequest, Kind as RequestKind, RangeRoute, Request, Service, Source};
+use multiraft::{GroupId, Ticket};
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Returns a session with a set `a` and a sorted set `g`, which have 4,000 members each.
@@ -149,4 +155,53 @@ fn a_restored_value_may_exceed_one_entry() {
     ]);
     let reply = send_with_payload(&mut Rig::new(with_memory(96 << 20)), &restore);
     assert!(reply.contains("limits.client_bytes"), "{reply}");
+}
+
+/// A service that records the command which the slow log would show for each staged piece.
+struct PieceRecorder {
+    service: Arc<MemoryService>,
+    commands: Mutex<Vec<&'static str>>,
+}
+
+impl Service for PieceRecorder {
+    fn submit(&self, request: Request, ticket: Ticket) {
+        self.submit_for(Source::default(), request.into(), ticket);
+    }
+
+    fn submit_for(&self, source: Source, request: DescribedRequest, ticket: Ticket) {
+        if request.kind == RequestKind::Write
+            && matches!(Command::decode(&request.payload), Ok(Command::Stage(_)))
+        {
+            self.commands.lock().unwrap().push(source.command);
+        }
+        self.service.submit_for(source, request, ticket);
+    }
+
+    fn group_of(&self, key: &[u8]) -> GroupId {
+        self.service.group_of(key)
+    }
+
+    fn ranges(&self) -> Vec<RangeRoute> {
+        self.service.ranges()
+    }
+
+    fn layout(&self) -> u64 {
+        self.service.layout()
+    }
+}
+
+#[test]
+fn staged_pieces_have_a_command_for_the_slow_log() {
+    let service = Arc::new(MemoryService::new(&[]));
+    let recorder = Arc::new(PieceRecorder {
+        service: service.clone(),
+        commands: Mutex::default(),
+    });
+    let node = Arc::new(Node::new(recorder.clone(), patient()));
+    let mut rig = Rig::connect(service, node, Ipv4Addr::LOCALHOST, None);
+    let script = "local v = string.rep('v', 2^20) for i = 1, 16 do redis.call('rpush', 'a', v) end return 1";
+    assert_eq!(rig.send(&format!("EVAL \"{script}\" 0\n")), ":1\r\n");
+    let mut commands = recorder.commands.lock().unwrap();
+    commands.dedup();
+    assert_eq!(*commands, ["program"]);
 }
