@@ -237,6 +237,8 @@ pub enum Bug {
     LoadRemovesFence,
     /// A range applies a delayed copy of an earlier step of a mirror.
     MirrorIgnoresSteps,
+    /// A range stages a piece under a new generation if the earlier pieces were swept, instead of refusing it.
+    StageRestartsAfterSweep,
     /// A leader that transfers its leadership does not withdraw its published lease.
     LeaseOutlastsTransfer,
     /// A leader keeps its published lease while a committed entry, such as a split, waits to be applied.
@@ -265,7 +267,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 123] = [
+    pub const ALL: [Bug; 124] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -389,6 +391,7 @@ impl Bug {
         Bug::NodeIgnoresHungWorker,
         Bug::RestingLeaderIgnoresDisk,
         Bug::ForkSkipsFrozen,
+        Bug::StageRestartsAfterSweep,
     ];
 
     /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
@@ -545,6 +548,7 @@ impl Bug {
                 | Bug::ChainPassesItsCut
                 | Bug::LoadRemovesFence
                 | Bug::MirrorIgnoresSteps
+                | Bug::StageRestartsAfterSweep
         )
     }
 

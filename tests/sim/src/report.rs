@@ -153,6 +153,10 @@ pub struct Totals {
     pub chained_backups: u64,
     pub restores: u64,
     pub fenced_reads: u64,
+    /// The imports whose staged pieces were adopted.
+    pub imports: u64,
+    /// The imports that a range refused, because it had swept their pieces.
+    pub imports_swept: u64,
 }
 
 macro_rules! fields {
@@ -276,7 +280,9 @@ macro_rules! fields {
             pinned_backups,
             chained_backups,
             restores,
-            fenced_reads
+            fenced_reads,
+            imports,
+            imports_swept
         )
     };
 }

@@ -94,6 +94,11 @@ pub(super) fn mirror_step(bug: Option<Bug>, step: u64) -> u64 {
     }
 }
 
+/// Returns `true` if a piece whose generation is gone is staged as a first piece.
+pub(super) fn restarts_staging(bug: Option<Bug>) -> bool {
+    bug == Some(Bug::StageRestartsAfterSweep)
+}
+
 impl World {
     /// Returns the function through which `node` replies to the call `request`. With a seeded bug of a cut's
     /// participant, the node confirms its captures without reading the ranges again, and may end its hold as soon

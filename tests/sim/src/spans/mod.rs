@@ -11,6 +11,7 @@
 //! | `requests` | Sends a client's requests, as the native gateway does. |
 //! | `operator` | Adds and removes the feed, and proposes the upkeep entries of the ranges. |
 //! | `writers` | Writes keys with deadlines and deletes them, and restores spare keys behind a fence. |
+//! | `imports` | Stages large lists in pieces, adopts them, and reads them. |
 //! | `readers` | Lists keys and follows their changes. |
 //! | `backups` | Takes pinned cuts, and extends them to chains with the feed's changes. |
 //! | `calls` | Delays and loses the calls of a cut's coordinator, and moves leaders during a cut. |
@@ -20,6 +21,7 @@
 mod backups;
 pub(super) mod bugs;
 mod calls;
+mod imports;
 pub(super) mod observer;
 mod operator;
 mod readers;

@@ -38,6 +38,9 @@ pub(crate) struct Workload {
     pub(super) evasions: u64,
     /// Whether a client restores spare keys from time to time.
     pub(super) has_restores: bool,
+    /// The numbers of the keys that an imported list follows. A run with imports must have no readers and no
+    /// backups, because their checkers know only strings.
+    pub(super) imports: Vec<u8>,
 }
 
 impl Workload {
@@ -61,6 +64,7 @@ impl Workload {
             lost_calls: rng.pick(&[0, 0, 10, 50]),
             evasions: rng.pick(&[0, 0, 300]),
             has_restores: rng.chance(300),
+            imports: Vec::new(),
         }
     }
 }
@@ -106,6 +110,7 @@ impl Options {
             lost_calls: 0,
             evasions: 0,
             has_restores: matches!(bug, Bug::LoadRemovesFence | Bug::MirrorIgnoresSteps),
+            imports: Vec::new(),
         };
         match bug {
             Bug::PageEndsWithinVersion | Bug::MergeLosesHistory => {
@@ -134,6 +139,11 @@ impl Options {
                 self.transactions
                     .iter_mut()
                     .for_each(|clients| clients.avoid_waiting());
+            }
+            Bug::StageRestartsAfterSweep => {
+                workload.readers = 0;
+                workload.bytes_max = 8 << 10;
+                workload.imports = keys::all(self).skip(1).step_by(3).collect();
             }
             _ => {}
         }

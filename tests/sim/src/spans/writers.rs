@@ -172,6 +172,7 @@ async fn read_spare(port: &mut Port, key: Bytes, restored: Option<&[u8]>) {
     }
 }
 
-fn after_key(key: u8, suffix: &str) -> Bytes {
+/// Returns a key that directly follows key number `key`.
+pub(super) fn after_key(key: u8, suffix: &str) -> Bytes {
     [&keys::name(key)[..], suffix.as_bytes()].concat().into()
 }

@@ -130,6 +130,17 @@ impl Options {
                     self.hazards.steps = None;
                 }
             }
+            Bug::StageRestartsAfterSweep => {
+                workload.clients = 2;
+                workload.think = 60 * MS;
+                self.splits = every(200, 60);
+                self.merges = every(100, 100);
+                self.crashes = every(600, 200);
+                // With frequent checkpoints and no kept log, a restarted node often needs a snapshot.
+                self.disk.sizes.checkpoint_bytes = 4 << 10;
+                self.raft.kept_bytes_max = 0;
+                self.safety = 2500 * MS;
+            }
             Bug::LocksPassReservations => {
                 workload.queueing = 500;
                 self.safety = SECOND;

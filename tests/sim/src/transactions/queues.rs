@@ -35,7 +35,7 @@ pub(crate) fn number_of(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Returns the numbers of the elements in an answer, or `None` if one of them is damaged.
-pub(super) fn numbers_in(answer: &Answer) -> Option<Vec<u64>> {
+pub(crate) fn numbers_in(answer: &Answer) -> Option<Vec<u64>> {
     let items = match answer {
         Answer::Tree(Tree::Array(items)) => &items[..],
         Answer::Tree(item @ Tree::Bulk(_)) => std::slice::from_ref(item),
@@ -145,7 +145,7 @@ impl QueueOperation {
 }
 
 /// Encodes an operation as a command.
-pub(super) fn typed<'a>(keys: Vec<Slice<'a>>, operation: impl Into<TypedOperation<'a>>) -> Bytes {
+pub(crate) fn typed<'a>(keys: Vec<Slice<'a>>, operation: impl Into<TypedOperation<'a>>) -> Bytes {
     let seed = 0;
     let operation = operation.into();
     Command::Typed(Typed {

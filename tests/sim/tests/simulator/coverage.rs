@@ -354,6 +354,20 @@ fn writes_with_slots_take_effect_once_through_sweeps() {
 }
 
 #[test]
+fn imports_are_whole_through_sweeps_splits_merges_crashes_and_snapshots() {
+    passes_with_faults_of(Bug::StageRestartsAfterSweep, |sum| {
+        [
+            sum.imports,
+            sum.imports_swept,
+            sum.splits,
+            sum.merges,
+            sum.crashes,
+            sum.installs,
+        ]
+    });
+}
+
+#[test]
 fn withdrawn_writes_are_refused() {
     passes_with_faults_of(Bug::WithdrawalsAreIgnored, |sum| [sum.withdrawn_writes]);
 }

@@ -5,6 +5,7 @@
 //! | `feed_whole` | A reader gets every change once and in order, and `Compacted` only if its position is too old. | `feeds.rs` |
 //! | `backup_whole` | Every pinned cut and every chain is a state that the cluster had. | `backups.rs` |
 //! | `fence_holds` | No client reads a key of an incomplete restore. | `spans/writers.rs` |
+//! | `import_whole` | A key holds exactly its last adopted list, and pieces are kept as promised. | `spans/imports.rs` |
 //! | `no_history_left` | After the feed is removed, every history row and index row is deleted. | `trouble.rs` |
 
 mod backups;
@@ -28,6 +29,7 @@ use std::collections::BTreeMap;
 pub(crate) const FEED_WHOLE: &str = "feed_whole";
 pub(super) const BACKUP_WHOLE: &str = "backup_whole";
 pub(crate) const FENCE_HOLDS: &str = "fence_holds";
+pub(crate) const IMPORT_WHOLE: &str = "import_whole";
 pub(crate) const NO_HISTORY_LEFT: &str = "no_history_left";
 
 /// A client's copy of some keys, with their values.
