@@ -17,6 +17,7 @@ use crate::limits::PROGRAM_BUDGET_PARTS;
 use crate::operands::Step;
 use crate::query::Query;
 use crate::spans::protocol::{Write, is_for_span};
+use crate::txn::locks::Locks;
 use crate::txn::protocol::{Commit, Message};
 use crate::types::hash::HashOperation;
 use crate::types::set::SetOperation;
@@ -32,6 +33,8 @@ pub const COST_MAX: u64 = 25_000_000;
 const STEP: u64 = 1_000;
 /// The cost of finding and writing a key.
 const KEY: u64 = 2_000;
+/// The cost of locking and reading a key, or of writing and unlocking it.
+const LOCKED_KEY: u64 = 10_000;
 /// The additional cost of decoding and encoding a packed collection.
 const COLLECTION: u64 = 15_000;
 /// The additional cost of decoding a HyperLogLog, and of merging or counting it.
@@ -65,6 +68,19 @@ pub fn of_entry(payload: &[u8]) -> u64 {
         }
         _ => Command::decode(payload).map_or(STEP, |command| of_command_up_to(&command, COST_MAX)),
     }
+}
+
+/// Returns the cost of the keys that a log entry locks or unlocks in a range with these `locks`, which [`of_entry`] leaves
+/// out. An entry of a few bytes can unlock a whole branch.
+pub fn of_locking(payload: &[u8], locks: &Locks) -> u64 {
+    let keys = match Message::decode(payload) {
+        Some(Message::Lock(lock)) => lock.keys.len(),
+        Some(Message::Commit(Commit { home: resolve, .. }) | Message::Resolve(resolve)) => {
+            locks.holder(resolve.key.0).map_or(0, |intent| intent.keys.len())
+        }
+        _ => 0,
+    };
+    keys as u64 * LOCKED_KEY
 }
 
 /// Returns `true` if a program would spare the range more than [`COST_MAX`] of a request with this `cost` and

@@ -415,7 +415,7 @@ impl StateMachine for Machine {
             return Ok(());
         }
         let rows = CachedRows::new(&self.state, group);
-        let short = self.long_entries.short_batch(entries, local.feeds.is_some());
+        let short = self.long_entries.short_batch(entries, local);
         local.prefetch(&rows, short);
         rows.finish()?;
         if is_large_meta {

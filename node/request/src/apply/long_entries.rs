@@ -18,7 +18,7 @@ use super::rows::Rows;
 use super::side_thread::{OwnThread, SideThread};
 use super::{LocalGroup, Machine, lock};
 use bytes::Bytes;
-use flotilla_kv::cost::COST_MAX;
+use flotilla_kv::cost::{COST_MAX, of_locking};
 use flotilla_kv::notices::Notices;
 use flotilla_kv::prefetch::Prefetch;
 use flotilla_kv::spans::protocol::is_for_span;
@@ -91,21 +91,25 @@ impl LongEntries {
     }
 
     /// Returns as many of the first entries as the worker can apply without a long delay. That is none if the first is long.
-    /// `has_feeds` says whether the range has a feed before these entries.
-    pub(super) fn short_batch<'e>(&self, entries: &'e [Entry], has_feeds: bool) -> &'e [Entry] {
+    /// `local` is the group before these entries.
+    pub(super) fn short_batch<'e>(&self, entries: &'e [Entry], local: &LocalGroup) -> &'e [Entry] {
         let mut cost = 0;
         for (count, entry) in entries.iter().enumerate() {
+            let Payload::Command(_, payload) = &entry.payload else {
+                continue;
+            };
             // A write to a span is costly only under a feed, which an earlier entry of the batch may add.
-            let may_have_feeds = has_feeds || count > 0;
-            if let Payload::Command(_, payload) = &entry.payload
-                && (Command::has_format(payload)
-                    || is_message(payload)
-                    || (may_have_feeds && is_for_span(payload)))
+            let may_have_feeds = local.feeds.is_some() || count > 0;
+            if Command::has_format(payload) || is_message(payload) || (may_have_feeds && is_for_span(payload))
             {
                 cost += self.thread.cost(payload);
             }
             if cost > COST_MAX {
                 return &entries[..count];
+            }
+            // The keys of one branch never make an entry long, so they count only against the entries after it.
+            if is_message(payload) && count + 1 < entries.len() {
+                cost += of_locking(payload, &local.locks);
             }
         }
         entries
@@ -139,7 +143,7 @@ impl Machine {
             return usize::from(!long.is_running(delivery));
         }
         let is_invited = local.long_entry.take().is_some();
-        let short = long.short_batch(entries, local.feeds.is_some()).len();
+        let short = long.short_batch(entries, local).len();
         // A group that serves no keys rejects a long entry without running it.
         if short > 0 || !local.serves_keys() {
             return short.max(1);

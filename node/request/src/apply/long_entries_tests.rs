@@ -3,6 +3,7 @@
 use super::cached_tests::{GROUP, UncachedGroup, entries, name, put};
 use super::*;
 use flotilla_kv::spans::protocol::{Action, Adoption, Body, Reply};
+use flotilla_kv::txn::protocol::{Attempt, Lock, Resolve};
 use flotilla_kv::{Operation, Slice, StringCommand};
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -90,6 +91,49 @@ fn entries_that_are_long_only_together_form_separate_batches() {
     let (mut group, _jobs) = open();
     let log = entries(FIRST, vec![write_of(5000); 8]);
     assert_eq!(group.machine.applicable(GROUP, &log), 2);
+}
+
+/// Returns the entries that lock and release one branch.
+fn lock_and_release(keys: &[String]) -> (Bytes, Bytes) {
+    let first = Slice(keys[0].as_bytes());
+    let attempt = Attempt {
+        node: 1,
+        incarnation: 1,
+        number: 1,
+    };
+    let lock = Lock {
+        attempt,
+        home: first,
+        keys: keys.iter().map(|key| (Slice(key.as_bytes()), false)).collect(),
+        as_home: None,
+        grows: false,
+        values_max: 0,
+        waits: false,
+        age_us: 0,
+        is_install: false,
+        extent: (first, first),
+    };
+    let release = Resolve {
+        attempt,
+        key: first,
+        number: None,
+        changes: Vec::new(),
+    };
+    (Message::Lock(lock).encode(), Message::Resolve(release).encode())
+}
+
+#[test]
+fn a_batch_locks_or_unlocks_few_large_branches_and_many_small_ones() {
+    for (branch_keys, expected) in [(kv::limits::BRANCH_KEYS_MAX, 3), (2, 8)] {
+        let (mut group, _jobs) = open();
+        let machine = &mut group.machine;
+        let keys: Vec<String> = (0..8 * branch_keys).map(|at| format!("k{at:04}")).collect();
+        let (locks, releases): (Vec<_>, Vec<_>) = keys.chunks(branch_keys).map(lock_and_release).unzip();
+        let locks = entries(FIRST, locks);
+        assert_eq!(machine.applicable(GROUP, &locks), expected);
+        machine.apply(GROUP, &locks, &mut Vec::new());
+        assert_eq!(machine.applicable(GROUP, &entries(FIRST + 8, releases)), expected);
+    }
 }
 
 fn span_write(action: Action<'_>) -> Bytes {
