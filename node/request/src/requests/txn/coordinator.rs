@@ -14,12 +14,13 @@ use super::task::{Response, spawn, spawn_long};
 use super::{confirmed, reply_of};
 use crate::requests::Shared;
 use crate::requests::limits::{
-    COMMIT_TIMEOUT_MIN, FINISH_TIMEOUT, LOCK_TIMEOUT_MIN, LOCK_WAIT_NEEDED, LONG_TRANSACTION_BYTES,
+    COMMIT_TIMEOUT_MIN, FINISH_TIMEOUT, LOCK_TIMEOUT_MIN, LOCK_TIMEOUT_PER_BRANCH, LOCK_WAIT_NEEDED,
+    LONG_TRANSACTION_BYTES,
 };
 use crate::requests::open::{LockWait, OpenRequest};
 use bytes::Bytes;
 use flotilla_kv::answer::{failed, is_failed, is_locked, is_wrong_range};
-use flotilla_kv::limits::EXEC_ROWS_BYTES_MAX;
+use flotilla_kv::limits::{BRANCH_KEYS_MAX, EXEC_ROWS_BYTES_MAX};
 use flotilla_kv::program::is_install;
 use flotilla_kv::txn::protocol::{Attempt, Commit, Home, Lock, Message, Reply, Resolve};
 use flotilla_kv::txn::run::{Effects, Transaction};
@@ -180,6 +181,8 @@ impl<'t> Coordinator<'t> {
         // The routes must be read before the first `Lock` is sent. See `Home::generation`.
         let branches = branches::divide(transaction, &shared.view.routes());
         let branches = branches.map_err(|failure| Outcome::Answered(failed(failure)))?;
+        let full_branches = (transaction.keys().len() / BRANCH_KEYS_MAX) as u32;
+        let first_timeout = LOCK_TIMEOUT_MIN + LOCK_TIMEOUT_PER_BRANCH * full_branches;
         Ok(Coordinator {
             shared,
             transaction,
@@ -190,7 +193,7 @@ impl<'t> Coordinator<'t> {
             is_install: open.request.kind == Kind::Write && is_install(&open.request.payload),
             submitted: open.submitted,
             deadline: open.deadline,
-            lock_timeout: LOCK_TIMEOUT_MIN * (1 << retries.min(6)),
+            lock_timeout: first_timeout * (1 << retries.min(6)),
         })
     }
 

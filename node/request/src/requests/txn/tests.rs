@@ -4,7 +4,7 @@
 mod cluster;
 mod programs;
 
-use crate::requests::limits::{FINISH_TIMEOUT, LOCK_WAIT_MAX};
+use crate::requests::limits::{FINISH_TIMEOUT, LOCK_TIMEOUT_MIN, LOCK_WAIT_MAX};
 use bytes::Bytes;
 use cluster::{Cluster, GATEWAY, LEADER, STEP, TIMEOUT, answer};
 use flotilla_kv::limits::BRANCH_KEYS_MAX;
@@ -508,6 +508,22 @@ fn many_keys_in_one_range_are_locked_and_written_in_several_entries() {
         ),
         Answer::Integer(keys.len() as i64)
     );
+}
+
+#[test]
+fn a_transaction_with_many_keys_gets_more_time_for_its_locks() {
+    const BRANCHES: usize = 8;
+    let keys: Vec<String> = (0..BRANCHES * BRANCH_KEYS_MAX)
+        .map(|at| format!("{at:04}"))
+        .collect();
+    let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+    let mut cluster = Cluster::new(&[]);
+    cluster.holds = |message| matches!(message, Message::Lock(lock) if lock.as_home.is_none());
+    let outcome = cluster.submit(LEADER, Write, &mset(&keys, "v"));
+    cluster.pass(LOCK_TIMEOUT_MIN * 3 / 2);
+    assert_eq!(cluster.entries, 1, "the lock of the home was not released");
+    cluster.holds = |_| false;
+    assert_eq!(answer(cluster.wait(outcome)), Answer::Integer(1));
 }
 
 #[test]
