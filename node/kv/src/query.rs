@@ -398,6 +398,10 @@ const OF_A_STEP: Bounds = Bounds {
     looked: usize::MAX,
 };
 
+/// The number of bytes that count against a scan's limit for one step of matching its pattern. A step takes about 6 ns, so
+/// a page matches for about 6 ms, not counting its last key.
+const PATTERN_STEP_BYTES: usize = 4;
+
 /// The maximum number of bytes that count against a query's limit when it reads only the start of a row
 /// (`State::head`).
 const HEAD_BYTES: usize = 4096;
@@ -705,7 +709,7 @@ impl<'a> PageUnderWay<'a> {
         let mut steps = usize::MAX;
         let matches = |pattern: Slice<'_>| glob::matches_within(pattern.0, key, &mut steps) == Some(true);
         let is_returned = is_live && self.scan.pattern.is_none_or(matches);
-        self.looked += usize::MAX - steps;
+        self.looked += (usize::MAX - steps) * PATTERN_STEP_BYTES;
         if !is_returned {
             return;
         }

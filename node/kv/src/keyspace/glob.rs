@@ -151,14 +151,18 @@ fn element(pattern: &[u8], byte: u8) -> (bool, usize) {
     match *pattern {
         [] => (false, 1),
         [b'?', ..] => (true, 1),
-        [b'[', ref class @ ..] => {
-            let mut is_listed = false;
-            let (negated, length) = visit_class(class, |low, high| is_listed |= (low..=high).contains(&byte));
-            (is_listed != negated, 1 + length)
-        }
+        [b'[', ref class @ ..] => class_element(class, byte),
         [b'\\', escaped, ..] => (escaped == byte, 2),
         [literal, ..] => (literal == byte, 1),
     }
+}
+
+/// Returns the result of [`element`] for a character class. `class` starts after the `[`.
+#[inline(never)] // This keeps `element` small enough to be inlined into the loop that matches.
+fn class_element(class: &[u8], byte: u8) -> (bool, usize) {
+    let mut is_listed = false;
+    let (negated, length) = visit_class(class, |low, high| is_listed |= (low..=high).contains(&byte));
+    (is_listed != negated, 1 + length)
 }
 
 /// Calls `visit` with the first and the last byte of each range that a character class lists. Returns whether the class is

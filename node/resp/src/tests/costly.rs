@@ -70,7 +70,7 @@ fn a_page_ends_when_its_pattern_has_used_up_its_steps() {
     for number in 0..10 {
         rig.service.write(&format!("{}{number}", "a".repeat(4000)), "1");
     }
-    let reply = rig.send(&format!("SCAN 0 COUNT 100 MATCH *{}b\n", "a".repeat(500)));
+    let reply = rig.send(&format!("SCAN 0 COUNT 100 MATCH *{}b\n", "a".repeat(120)));
     let (cursor, keys) = super::page(&reply);
     assert!(keys.is_empty());
     assert!(rig.node.cursors.position(cursor).unwrap().ends_with(b"a3"));
