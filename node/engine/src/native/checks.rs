@@ -25,6 +25,8 @@ const BOUND_BYTES_MAX: usize = 128 << 10;
 
 /// The maximum size of an admin request, in bytes. The largest valid one changes the table of users.
 const ADMIN_BYTES_MAX: usize = 2 << 20;
+/// The maximum number of labels that one request sets or removes. The journal lists all of them, even absent ones.
+const CHANGED_LABELS_MAX: usize = 1024;
 
 /// Rejects an admin request that would take long to decode. The check of its rights decodes it, so this check comes first.
 pub(super) fn admin_size(action: &Action<'_>) -> CheckResult {
@@ -215,6 +217,12 @@ impl Checks<'_> {
             }
             Ok(command) if !self.service.allows(command.feature_level()) => {
                 Err(bad_request(meta::Failed::Outdated.to_string()))
+            }
+            Ok(meta::Command::Label { labels, .. }) if labels.len() > CHANGED_LABELS_MAX => {
+                Err(bad_request(format!(
+                    "too many labels in one request: {}, but the limit is {CHANGED_LABELS_MAX}",
+                    labels.len()
+                )))
             }
             Ok(_) => Ok(()),
         }
