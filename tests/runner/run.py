@@ -143,7 +143,7 @@ class Run:
     def build(self) -> None:
         """Builds all programs, tests and examples, and lints them."""
         command = ["cargo", "build", *SELECTION, "--bins", "--examples", "--locked"]
-        self.require("build", command, self.toolchain.variables)
+        self.require("build", command, {**self.toolchain.variables, **toolchain.ALLOCATOR_VARIABLES})
 
     def tests(
         self, name: str, filterset: str, *flags: str, variables: Mapping[str, object] | None = None, aside: bool = False
