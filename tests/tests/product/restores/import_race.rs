@@ -49,7 +49,8 @@ fn first_piece() -> SpanRequest {
 /// Gives the key an old value, fences it, and returns the fence as a second import finds it.
 async fn raise(cluster: &Cluster, client: &Client) -> ImportFence {
     let put = Transaction::new().put("jobs", "old");
-    client.transact(&put).await.expect("the key is not fenced");
+    let outcome = client.transact(&put).await.expect("the key is not fenced");
+    assert!(outcome.is_committed());
     let fence = SpanRequest::Fence {
         span: span(),
         restore: FENCE.to_owned(),
