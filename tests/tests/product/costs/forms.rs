@@ -143,6 +143,15 @@ impl Form {
         shorter.chain([longest]).collect()
     }
 
+    /// Returns `error` unless it is the one that the form must get. Fails if such a form has succeeded.
+    pub(super) fn unexpected(&self, error: Option<String>) -> Result<Option<String>, String> {
+        match (error, &self.error) {
+            (None, Some(expected)) => Err(format!("it did not fail with {expected:?}")),
+            (Some(error), Some(expected)) if error.contains(expected) => Ok(None),
+            (error, _) => Ok(error),
+        }
+    }
+
     /// Returns the number of commands in one repetition of the form.
     pub(super) fn commands(&self) -> usize {
         self.words.split(|word| word == ";").count()

@@ -112,6 +112,10 @@ impl Session {
         match (name, arguments) {
             // Every connection starts with this request.
             ("Ping", []) => drop(Client::connect(self.options.clone()).await?),
+            // This is no request, but sets the timeout of the following ones.
+            ("Timeout", [seconds]) => {
+                self.client = client.with_timeout(Duration::from_secs(text(seconds).parse()?));
+            }
             ("Status", []) => _ = client.status().await?,
             ("RangeLs", []) => drop(client.ranges().await?),
             ("NodeLs", []) => drop(client.nodes().await?),

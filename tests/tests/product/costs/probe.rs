@@ -6,7 +6,6 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
@@ -85,22 +84,27 @@ impl Probe {
 struct ProbedThreads {
     pid: u32,
     name: &'static str,
-    /// The CPU time of each thread at the latest answer, by its folder in /proc.
-    at_answer: BTreeMap<PathBuf, Duration>,
+    /// The CPU time of each thread at the latest answer, by its ID.
+    at_answer: BTreeMap<u32, Duration>,
     /// The threads that are known to have another name.
-    others: BTreeSet<PathBuf>,
+    others: BTreeSet<u32>,
 }
 
 impl ProbedThreads {
     /// Returns the CPU time of each thread. Fails if there is none, because the node has ended.
-    fn cpu_times(&mut self) -> Result<BTreeMap<PathBuf, Duration>, String> {
+    fn cpu_times(&mut self) -> Result<BTreeMap<u32, Duration>, String> {
         let mut times = BTreeMap::new();
         let tasks = std::fs::read_dir(format!("/proc/{}/task", self.pid));
-        for task in tasks.into_iter().flatten().flatten().map(|task| task.path()) {
+        for folder in tasks.into_iter().flatten().flatten() {
+            let task: u32 = folder
+                .file_name()
+                .to_string_lossy()
+                .parse()
+                .expect("the ID of a thread");
             if self.others.contains(&task) {
                 continue;
             }
-            let read = |file: &str| std::fs::read_to_string(task.join(file)).unwrap_or_default();
+            let read = |file: &str| std::fs::read_to_string(folder.path().join(file)).unwrap_or_default();
             let nanoseconds = read("schedstat")
                 .split(' ')
                 .next()
@@ -120,8 +124,8 @@ impl ProbedThreads {
     }
 
     /// Returns the most CPU time that one of the threads has used since the latest answer.
-    fn cpu_since_answer(&self, times: &BTreeMap<PathBuf, Duration>) -> Duration {
-        let before = |task: &PathBuf| self.at_answer.get(task).copied().unwrap_or_default();
+    fn cpu_since_answer(&self, times: &BTreeMap<u32, Duration>) -> Duration {
+        let before = |task: &u32| self.at_answer.get(task).copied().unwrap_or_default();
         let used = times.iter().map(|(task, cpu)| cpu.saturating_sub(before(task)));
         used.max().unwrap_or_default()
     }

@@ -5,7 +5,7 @@ use super::native::{self, NativeClient};
 use super::probe::{Hold, PROBE_TIMEOUT, Probe};
 use super::resp::{Connection, first_error};
 use flotilla_client::blocking;
-use flotilla_tests::cluster::{Cluster, Node, ask};
+use flotilla_tests::cluster::{Cluster, Node, ask, wait_until};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{Read, Write};
@@ -114,6 +114,12 @@ impl<'a> Runner<'a> {
             node.forget("--ranges");
             node.add_flags(&FLAGS.split(' ').collect::<Vec<_>>());
             node.add_flags(&["--resp-allow-flush=true"]);
+        });
+        // A founder is ready before the meta group has recorded it, but cannot be given a leadership until then.
+        wait_until("all nodes have joined", || {
+            let status = items(&cluster, "balance status");
+            let nodes = status[0]["nodes"].as_array().expect("a list");
+            nodes.iter().all(|node| node["state"] == "joined")
         });
         gather_leaders(&cluster);
         let pid = cluster.nodes[0].pid().expect("the node runs");
@@ -242,8 +248,8 @@ impl<'a> Runner<'a> {
             let mut client = NativeClient::connect(&self.cluster)?;
             client.send(&preparation)?;
             self.take_holds()?;
-            let error = client.send(&request).err();
-            return error.map(|error| halved(error.to_string())).transpose();
+            let error = client.send(&request).err().map(|error| error.to_string());
+            return form.unexpected(error)?.map(halved).transpose();
         }
         let mut preparer = self.connect()?;
         if let Some((_, error)) = first_error(&preparer.send(&preparation, false)?, usize::MAX) {
@@ -262,15 +268,14 @@ impl<'a> Runner<'a> {
         } else {
             usize::MAX
         };
-        Ok(match (first_error(&replies, checked), &form.error) {
-            (None, None) => None,
-            (None, Some(expected)) => return Err(format!("it did not fail with {expected:?}").into()),
-            (Some((_, error)), Some(expected)) if error.contains(expected) => None,
+        let (position, error) = first_error(&replies, checked).unzip();
+        Ok(match position.zip(form.unexpected(error)?) {
+            None => None,
             // The queue was full, so the number of queued commands is the longest length.
-            (Some((at, error)), _) if (1..=queued).contains(&at) => {
+            Some((at, error)) if (1..=queued).contains(&at) => {
                 Some(Rejection::too_large(error, count, (at - 1) / form.commands())?)
             }
-            (Some((_, error)), _) => Some(halved(error)?),
+            Some((_, error)) => Some(halved(error)?),
         })
     }
 
@@ -333,10 +338,15 @@ fn gather_leaders(cluster: &Cluster) {
     }
 }
 
+/// Returns the items that a command prints as JSON.
+fn items(cluster: &Cluster, line: &str) -> Vec<serde_json::Value> {
+    let output = command(cluster, &format!("{line} -o json"));
+    let document: serde_json::Value = serde_json::from_slice(&output).expect("JSON");
+    document["items"].as_array().expect("a list").clone()
+}
+
 fn terms(cluster: &Cluster) -> [u64; 3] {
-    let list: serde_json::Value =
-        serde_json::from_slice(&command(cluster, "range ls -o json")).expect("JSON");
-    let rows = list["items"].as_array().expect("a list");
+    let rows = items(cluster, "range ls");
     let term = |id| rows.iter().find(|row| row["id"] == id)?["term"].as_u64();
     RANGES.map(|id| term(id).expect("the range has a term"))
 }
