@@ -39,6 +39,8 @@ pub(crate) struct Cache {
     pub(crate) cold: Vec<Bytes>,
     /// The commands at which their group is held.
     pub(crate) long: Vec<Bytes>,
+    /// The most entries that `applicable` allows at once.
+    pub(crate) applicable_max: Option<usize>,
     /// The groups that `take_resumed` returns next.
     pub(crate) resumed: Vec<GroupId>,
     /// Whether `try_apply` applies the entries before the first cold one.
@@ -178,7 +180,8 @@ impl StateMachine for Tally {
     #[cfg(test)]
     fn applicable(&mut self, _group: GroupId, entries: &[Entry]) -> usize {
         let is_long = |entry: &Entry| matches!(&entry.payload, Payload::Command(_, command) if self.cache.long.contains(command));
-        entries.iter().position(is_long).unwrap_or(entries.len())
+        let short = entries.iter().position(is_long).unwrap_or(entries.len());
+        short.min(self.cache.applicable_max.unwrap_or(usize::MAX))
     }
 
     #[cfg(test)]

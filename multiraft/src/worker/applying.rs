@@ -42,6 +42,7 @@ use crate::storage::RaftStorage;
 use crate::types::{Entries, Entry, GroupId, Index};
 use bytes::Bytes;
 use raft_core::Replica;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
@@ -157,8 +158,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         let is_one_batch =
             matches!(&committed[..], [(id, entries)] if self.groups[id].loads.is_one_batch(entries));
-        let late = (!is_one_batch).then(|| clock.now() + APPLY_TIME_SOFT);
-        let is_late = || late.is_some_and(|late| clock.now() >= late);
+        // A single batch needs no reading of the clock, unless the state machine divides it.
+        let late = LazyCell::new(|| clock.now() + APPLY_TIME_SOFT);
+        if !is_one_batch {
+            LazyCell::force(&late);
+        }
+        let is_late = || clock.now() >= *late;
         for (at, (id, entries)) in committed.drain(..).enumerate() {
             if at > 0 && is_late() {
                 queue.postponed.get_or_insert(id);

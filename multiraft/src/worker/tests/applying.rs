@@ -240,6 +240,23 @@ fn groups_that_a_turn_has_no_time_for_go_first_in_the_next() {
 }
 
 #[test]
+fn a_small_batch_that_the_machine_divides_has_a_time_limit() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &[Tally::add(1)]);
+    trio.commit_ones(8);
+    trio.set_cold(0, &[]);
+    trio.nodes[0].worker.machine.cache.applicable_max = Some(1);
+    trio.wake_after_loads(0);
+    let step = u64::try_from(APPLY_TIME_SOFT.as_nanos()).unwrap();
+    trio.clock.step.set(step);
+    trio.turn(0);
+    assert!((1..=2).contains(&trio.sum(0)), "{}", trio.sum(0));
+    trio.clock.step.set(0);
+    trio.turn(0);
+    assert_eq!(trio.sum(0), 8);
+}
+
+#[test]
 fn leaders_and_current_followers_do_not_wait_for_the_followers_that_catch_up() {
     for (leads, restarts) in [(true, true), (false, true), (true, false), (false, false)] {
         // Node 1 misses a write to groups 1 to 3, and also to group 4 if it is going to lead that group.
