@@ -13,7 +13,7 @@
 use crate::command::{Command, DecodedStep};
 use crate::info::Keys;
 use crate::keyspace::change::{Change, Content};
-use crate::limits::PROGRAM_BUDGET_PARTS;
+use crate::limits::{PROGRAM_BUDGET_PARTS, SWEPT_MEMBERS_MAX};
 use crate::operands::Step;
 use crate::query::Query;
 use crate::spans::protocol::{Write, is_for_span};
@@ -53,11 +53,14 @@ const REPEATED_MEMBER_BYTES: usize = 192;
 /// shorter entry cannot name many more rows than [`COST_MAX`] allows, and a gateway runs other costly work as a program.
 const LONG_ENTRY_BYTES_MIN: usize = 32 << 10;
 
-/// Returns the cost of applying the log entry with this payload, or 0 if it is a short command. For a write
+/// Returns the cost of applying the log entry with this payload, or 0 if it is a client's short command. For a write
 /// to a span, it counts only the rows that a feed would record from outside the entry.
 pub fn of_entry(payload: &[u8]) -> u64 {
     if is_for_span(payload) {
         return Write::decode(payload).map_or(0, |write| write.copied_bytes() * COPIED_BYTE);
+    }
+    if Command::is_clean_up(payload) {
+        return SWEPT_MEMBERS_MAX as u64 * KEY;
     }
     if payload.len() < LONG_ENTRY_BYTES_MIN {
         return 0;

@@ -93,6 +93,13 @@ fn entries_that_are_long_only_together_form_separate_batches() {
     assert_eq!(group.machine.applicable(GROUP, &log), 2);
 }
 
+#[test]
+fn a_batch_has_few_cleanup_entries() {
+    let (mut group, _jobs) = open();
+    let log = entries(FIRST, vec![kv::Command::CleanUp.encode(); 64]);
+    assert_eq!(group.machine.applicable(GROUP, &log), 3);
+}
+
 /// Returns the entries that lock and release one branch.
 fn lock_and_release(keys: &[String]) -> (Bytes, Bytes) {
     let first = Slice(keys[0].as_bytes());

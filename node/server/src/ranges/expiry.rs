@@ -45,8 +45,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const CLEANING_RANGES_MAX: usize = 16;
 /// The number of ranges that have a step in flight. It lets both halves of a split share their log writes.
 const STEPPING_RANGES_MAX: usize = 2;
-/// The number of entries in one turn. A worker may apply them without interruption, so together they change
-/// no more rows than the largest write does.
+/// The number of entries in one turn. The range's later requests wait for all of them, so together they
+/// change no more rows than the largest write does.
 const TURN_ENTRIES_MAX: usize = 64;
 /// The number of entries in one turn that reap the same collection.
 const TURN_REAPS_MAX: usize = 16;
