@@ -23,6 +23,7 @@ use flotilla_service::{DescribedRequest, Kind, Request, Source, Target, is_wante
 use multiraft::{AnswerSink, Outcome, Term, Ticket};
 use request_program::RequestProgram;
 use std::sync::{Arc, Mutex, PoisonError};
+use tokio::runtime::Handle;
 use way::{Criteria, Reach, Reread, Way};
 
 /// The command to which a request belongs.
@@ -129,7 +130,9 @@ fn send_to_ranges(node: &Arc<Node>, origin: Origin, request: DescribedRequest, m
             || (node.options.exactly_once && can_lose_answer(node, &request.target)));
     let source = if collections > Involvement::None && request.target.group().is_none() {
         let source = origin.source.clone();
+        let is_long = request.payload.len() > long_work::SHORT_BYTES_MAX;
         let fallback = Fallback {
+            runtime: is_long.then(Handle::try_current).and_then(Result::ok),
             node: node.clone(),
             origin,
             request: Request::clone(&request),
@@ -167,6 +170,8 @@ pub(crate) fn job(origin: &Origin, request: Request, ticket: Ticket) -> Job {
 
 /// A request that runs as a program if its range answers `NeedsProgram`.
 struct Fallback {
+    /// The runtime that lists the keys of a long request. The answer arrives on a worker, which must not be held.
+    runtime: Option<Handle>,
     node: Arc<Node>,
     origin: Origin,
     request: Request,
@@ -179,6 +184,7 @@ impl AnswerSink for FallbackSink {
     fn answer(&self, _number: u64, outcome: Outcome) {
         let fallback = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Fallback {
+            runtime,
             node,
             origin,
             request,
@@ -186,7 +192,11 @@ impl AnswerSink for FallbackSink {
         } = fallback.expect("a ticket is answered once");
         match &outcome {
             Outcome::Answered(answer) if answer::needs_program(answer) => {
-                node.runner.submit(job(&origin, request, ticket))
+                let start = move || node.runner.submit(job(&origin, request, ticket));
+                match runtime {
+                    Some(runtime) => drop(runtime.spawn_blocking(start)),
+                    None => start(),
+                }
             }
             _ => ticket.answer(outcome),
         }
