@@ -6,10 +6,10 @@
 
 use crate::cut::Cluster;
 use crate::{Result, pieces};
-use flotilla_client::Client;
 use flotilla_client::protocol::collections::PieceTotals;
-use flotilla_client::protocol::spans::{KeySpan, Record, SpanRequest, split_stored_key};
-use std::cell::Cell;
+use flotilla_client::protocol::spans::{KeySpan, Record, SpanRefusal, SpanRequest, split_stored_key};
+use flotilla_client::{Client, SpanError};
+use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
@@ -66,21 +66,27 @@ fn name(stored: &[u8], run: u32) -> String {
 /// No name is sent twice, not even in a retry. Another import may be clearing the earlier fence, and its
 /// `Unfence` would otherwise remove the new one between two pieces.
 async fn raise(cluster: &Cluster, leader: Option<u64>, span: &KeySpan) -> Result<u32> {
-    let last_run: Cell<Option<u32>> = Cell::new(None);
-    let attempt = async |client: Client| {
-        if let Some(run) = last_run.get() {
-            let unfence = SpanRequest::Unfence(span.clone(), name(&span.start, run));
-            client.span_call(unfence).await?;
-        }
+    let sent_names = RefCell::new(Vec::new());
+    let attempt = async |client: Client| loop {
         let run = RandomState::new().hash_one(()) as u32;
-        last_run.set(Some(run));
+        sent_names.borrow_mut().push(name(&span.start, run));
         let fence = SpanRequest::Fence {
             span: span.clone(),
             restore: name(&span.start, run),
             version_min: 0,
             may_have_keys: true,
         };
-        client.span_call(fence).await.map(|_| run)
+        let earlier = match client.span_call(fence).await {
+            Err(SpanError::Refused(SpanRefusal::Fenced(earlier)))
+                if sent_names.borrow().contains(&earlier) =>
+            {
+                earlier
+            }
+            outcome => return outcome.map(|_| run),
+        };
+        client
+            .span_call(SpanRequest::Unfence(span.clone(), earlier))
+            .await?;
     };
     Ok(cluster.retry(leader, attempt).await?)
 }
