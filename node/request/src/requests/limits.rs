@@ -81,7 +81,7 @@ pub const LOCK_WAIT_NEEDED: Duration = Duration::from_millis(400);
 /// count stays in the queue for as long.
 pub const DRAIN_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The time that a range gets to answer a `Lock` in a transaction's first attempt. It bounds how long a range
+/// The time that a range gets to answer a `Lock` in a small transaction's first attempt. It bounds how long a range
 /// without a leader blocks the transaction's keys in other ranges.
 pub const LOCK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
