@@ -45,9 +45,9 @@ def parse_arguments() -> argparse.Namespace:
 
 def list_stages() -> None:
     """Prints the stages with their last passes."""
-    print(f"{'stage':14}{'commit':10}{'minutes':9}contents")
+    print(f"{'stage':14}{'commit':10}{'time':19}{'minutes':9}contents")
     for row in record.read(ROOT / TABLE, list(STAGES)):
-        print(f"{row.stage:14}{row.commit:10}{row.minutes:9}{STAGES[row.stage].summary}")
+        print(f"{row.stage:14}{row.commit:10}{row.time:19}{row.minutes:9}{STAGES[row.stage].summary}")
 
 
 def list_jobs() -> None:
