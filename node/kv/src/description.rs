@@ -132,6 +132,11 @@ impl PayloadForm {
         matches!(self, PayloadForm::Command | PayloadForm::MarkedCommand)
     }
 
+    /// Returns `true` for a `MultiGet`, whether it is dated or not.
+    pub fn is_multi_get(self) -> bool {
+        matches!(self, PayloadForm::MultiGet | PayloadForm::DatedMultiGet)
+    }
+
     /// Returns `true` for every message of a transaction, including a `Lock`.
     pub fn is_message(self) -> bool {
         matches!(self, PayloadForm::Lock | PayloadForm::Message)

@@ -1,10 +1,9 @@
-//! Sends a request to its keys in the way that `way::choose` selects.
+//! Sends a request to its keys in the way that `flotilla_service::way` selects.
 //!
 //! The choice cannot know the stored data. A request therefore still becomes a program if its range answers that a
 //! collection is too large for one log entry.
 
 mod request_program;
-mod way;
 
 pub(crate) use flotilla_service::step_of;
 
@@ -14,17 +13,16 @@ use crate::protocol::reply::Protocol;
 use crate::{long_work, quiet_read};
 use bytes::Bytes;
 use flotilla_kv::answer;
-use flotilla_kv::cost::{COST_MAX, is_cheaper_as_program};
-use flotilla_kv::description::{Involvement, PayloadForm};
-use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
+use flotilla_kv::cost::COST_MAX;
+use flotilla_kv::description::Involvement;
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_service::journal::Journal;
+use flotilla_service::way::{GatewayCriteria, Way};
 use flotilla_service::{DescribedRequest, Kind, Request, Source, Target, is_wanted};
 use multiraft::{AnswerSink, Outcome, Term, Ticket};
 use request_program::RequestProgram;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::runtime::Handle;
-use way::{Criteria, Reach, Reread, Way};
 
 /// The command to which a request belongs.
 pub(crate) struct Origin {
@@ -47,10 +45,9 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, cost: u
     let mut request = DescribedRequest::from(request);
     let (way, keys) = find_way(node, &mut request, cost);
     match way {
-        Way::Router => send_to_ranges(node, origin, request, ticket),
+        Way::Direct | Way::Transaction => send_to_ranges(node, origin, request, ticket),
         Way::Passes => quiet_read::submit(node.service.clone(), origin.source, request.into_plain(), ticket),
         Way::Program | Way::ProgramIfPossible => {
-            let is_reread = reread_of(&request).is_some();
             let client = origin.client;
             let mut program = RequestProgram::new(request.into_plain(), origin.protocol, ticket);
             if way == Way::ProgramIfPossible {
@@ -59,10 +56,7 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, cost: u
                     move |request: Request, ticket| send_to_ranges(&node, origin, request.into(), ticket);
                 program.alternative = Some(Box::new(send));
             }
-            let mut job = program.into_job(client, keys);
-            // A reread has had a conflict already, so it reserves its keys from the start, as a write does.
-            job.is_read &= !is_reread;
-            node.runner.submit(job);
+            node.runner.submit(program.into_job(client, keys));
         }
     }
 }
@@ -70,52 +64,18 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, cost: u
 /// Returns the way of a request, and its keys in ascending order if it runs as a program.
 fn find_way(node: &Node, request: &mut DescribedRequest, cost: u64) -> (Way, Vec<Bytes>) {
     let wants_events = node.service.journal().is_some_and(Journal::wants_events);
-    let kind = request.kind;
-    let collections = request.description().collections;
-    let reread = reread_of(request);
-    // A program would not make a read of strings cheaper, because it must read the same keys.
-    let may_gain =
-        request.target.group().is_none() && (kind == Kind::Write || collections == Involvement::Reads);
-    let is_heavy = may_gain && cost > COST_MAX;
-    // The passes of a short reread divide the keys themselves.
-    let needs_keys = is_heavy || (request.target.is_atomic() && reread != Some(Reread::Short));
-    long_work::run(is_heavy || reread == Some(Reread::Large), || {
+    let gateway = GatewayCriteria { cost, wants_events };
+    let is_heavy = cost > COST_MAX && request.may_gain_from_program();
+    // The way of a `MultiGet` does not depend on its keys.
+    let needs_keys = is_heavy || (request.target.is_atomic() && !request.form().is_multi_get());
+    long_work::run(is_heavy, || {
         let keys = needs_keys.then(|| request.list_keys());
-        let count = keys.as_ref().map_or(0, |keys| keys.keys().len());
-        let reach = match request.target {
-            Target::Group(_) | Target::Batch { .. } => Reach::Group,
-            Target::Keys(_) if keys.as_ref().is_none_or(|keys| spans_ranges(node, keys)) => {
-                Reach::SeveralRanges
-            }
-            Target::Keys(_) | Target::Key(_) => Reach::OneRange,
-        };
-        let criteria = Criteria {
-            kind,
-            reach,
-            collections,
-            reread,
-            is_costly: is_heavy && is_cheaper_as_program(cost, count),
-            has_too_many_keys: count > TRANSACTION_KEYS_MAX,
-        };
-        let way = way::choose(criteria, wants_events);
-        match keys {
-            Some(keys) if way != Way::Router => (way, keys.keys().cloned().collect()),
+        let way = request.way(Some(gateway), |key| node.service.group_of(key));
+        match (way, keys) {
+            (Way::Program | Way::ProgramIfPossible, Some(keys)) => (way, keys.keys().cloned().collect()),
             _ => (way, Vec::new()),
         }
     })
-}
-
-fn spans_ranges(node: &Node, keys: &Footprint) -> bool {
-    let group_of = |key: &Bytes| node.service.group_of(key);
-    keys.keys().next().map(group_of) != keys.keys().next_back().map(group_of)
-}
-
-fn reread_of(request: &DescribedRequest) -> Option<Reread> {
-    match (&request.target, request.form()) {
-        (Target::Keys(_), PayloadForm::DatedMultiGet) => Some(Reread::Short),
-        (Target::Keys(_), PayloadForm::MultiGet) => Some(Reread::Large),
-        _ => None,
-    }
 }
 
 /// Passes a request to the router.

@@ -16,7 +16,7 @@
 //!    keys that a user may read.
 //! 3. `fanout` spreads one command over several ranges or steps, and combines the answers.
 //!    `dispatch` sends a request to its range, marks it for retries (`once`), or runs it as a `program`.
-//!    `quiet_read` repeats an MGET that a write has disturbed.
+//!    `quiet_read` repeats a short MGET that a write has disturbed.
 //!    `scripts` is the cache of Lua scripts.
 //! 4. `login` determines the user of a connection, and `directory` finds the `client`s of all nodes.
 //! 5. `bus` carries published messages between nodes, and `pubsub` holds the subscriptions of a connection.

@@ -3,7 +3,7 @@
 //! The limits also apply to clients that have not authenticated. Configurable limits are in `RespOptions`.
 //! The public ones appear in `docs/reference/limits.md`.
 
-use flotilla_kv::limits::{GET_MANY_BYTES_MAX, VALUE_BYTES_MAX};
+use flotilla_kv::limits::{EXEC_ROWS_BYTES_MAX, GET_MANY_BYTES_MAX, VALUE_BYTES_MAX};
 use std::time::Duration;
 
 pub use flotilla_kv::limits::PROGRAM_CHANGED_BYTES_MAX;
@@ -259,6 +259,8 @@ const _: () = assert!(GATHERED_BYTES_MAX > BULK_BYTES_MAX && OUTPUT_BYTES_SOFT <
 const _: () =
     assert!(WALK_KEYS_DEFAULT <= WALK_KEYS_MAX && WALK_BYTES_SOFT + BULK_BYTES_MAX < GATHERED_BYTES_MAX);
 const _: () = assert!(LINE_BYTES_MAX <= KEPT_BUFFER_BYTES && READ_BYTES <= KEPT_BUFFER_BYTES);
+// One transaction must be able to repeat the longest MGET.
+const _: () = assert!(GATHERED_BYTES_MAX <= EXEC_ROWS_BYTES_MAX);
 // A transaction that took effect must get its reply, so the limit on its answers must be below the limit on
 // the size of a reply.
 const _: () = assert!(EXEC_BYTES_MAX + (1 << 20) < GATHERED_BYTES_MAX);

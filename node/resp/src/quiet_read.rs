@@ -8,7 +8,6 @@
 use bytes::Bytes;
 use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::query::multi_get::{may_be_partial, take_age};
-use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, MultiGet, Query, Slice};
 use flotilla_service::once::random;
 use flotilla_service::{Kind, Request, Service, Source, Target, discarding_ticket};
@@ -22,8 +21,8 @@ const PASSES_MAX: u32 = 6;
 /// The timeout for beginning and for ending a pause, which also ends by itself.
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// Runs a request whose payload is a dated `MultiGet` whose keys are grouped by range. It is answered as a
-/// `Query::GetMany` of those keys is, or as a `Query::Versions` if it reads no values.
+/// Runs a request whose payload is a dated `MultiGet` whose keys are grouped by range. The answer
+/// covers all keys, and has no age.
 pub(crate) fn submit(service: Arc<dyn Service>, source: Source, request: Request, ticket: Ticket) {
     let whole = MultiGet::decode(&request.payload).expect("the gateway has encoded the query");
     let layout = service.layout();
@@ -112,11 +111,11 @@ impl QuietRead {
         let request = Request {
             target: Target::Keys(self.ranges[0][0].clone()),
             kind: Kind::Read,
-            payload: if self.values {
-                Query::GetMany { keys }.encode()
-            } else {
-                Query::Versions { keys }.encode()
-            },
+            payload: MultiGet {
+                keys,
+                values: self.values,
+            }
+            .encode(),
             timeout: self.time_left(),
         };
         self.service
@@ -135,7 +134,7 @@ struct Pass {
 
 /// The result of a pass.
 enum Finding {
-    /// No transaction has changed a key during the pass, which has read these values.
+    /// No transaction has changed a key during the pass, which has read these rows or versions.
     Quiet(Vec<Option<Bytes>>),
     Disturbed,
     /// A range has failed, or has not returned all of its keys.
@@ -184,18 +183,11 @@ impl Pass {
             is_disturbed |= may_be_partial(age, elapsed);
             all.extend(rows);
         }
-        let string = |row| {
-            Record::decode(row)
-                .filter(|record| !record.is_collection)
-                .map(|record| record.value)
-        };
         if read.service.layout() != read.layout {
             // After a merge, two requests may reach the same range, and a transaction within one range has no age.
             Finding::Incomplete
         } else if is_disturbed {
             Finding::Disturbed
-        } else if read.values {
-            Finding::Quiet(all.into_iter().map(|row| row.and_then(string)).collect())
         } else {
             Finding::Quiet(all)
         }

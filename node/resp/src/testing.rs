@@ -10,6 +10,7 @@ pub use replies::read_reply;
 
 use crate::{RespOptions, serve};
 use bytes::Bytes;
+use flotilla_kv::description::PayloadForm;
 use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::query::multi_get::{is_dated, with_age};
 use flotilla_kv::record::Record;
@@ -255,7 +256,7 @@ impl MemoryService {
 
     fn run(&self, request: &Request) -> Outcome {
         let mut installed = locked(&self.installed);
-        let mut answer = if self.spans_ranges(request) {
+        let mut answer = if self.is_transaction(request) {
             self.transact(request, &mut installed)
                 .unwrap_or_else(|failure| Answer::Failed(failure).encode())
         } else {
@@ -268,10 +269,13 @@ impl MemoryService {
         Outcome::Answered(answer)
     }
 
-    fn spans_ranges(&self, request: &Request) -> bool {
+    fn is_transaction(&self, request: &Request) -> bool {
         let Target::Keys(first) = &request.target else {
             return false;
         };
+        if PayloadForm::of(request.step()) == PayloadForm::MultiGet {
+            return true;
+        }
         let footprint = match request.kind {
             Kind::Read => Footprint::of_read(&request.payload),
             Kind::Write => Footprint::of_write(&request.payload).unwrap_or_default(),

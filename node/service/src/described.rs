@@ -4,8 +4,9 @@
 //! for one key allocates nothing here. Only the extent of the keys is kept, because their list can take many
 //! times the memory of the payload. The extent does not depend on the routes, so it stays valid after a split.
 
-use crate::Request;
-use flotilla_kv::description::{Description, PayloadForm};
+use crate::way::{Criteria, GatewayCriteria, Way, choose};
+use crate::{Kind, Request};
+use flotilla_kv::description::{Description, Involvement, PayloadForm};
 use flotilla_kv::txn::footprint::{Footprint, KeyExtent};
 use multiraft::GroupId;
 use std::ops::Deref;
@@ -67,19 +68,44 @@ impl DescribedRequest {
         if !self.plain.target.is_atomic() {
             return false;
         }
-        if self.extent.is_none() {
+        if self.extent.is_none() && !self.form().is_multi_get() {
             self.list_keys();
         }
-        self.extent
-            .as_ref()
-            .is_some_and(|extent| extent.needs_branches(group_of))
+        self.way(None, group_of) == Way::Transaction
+    }
+
+    /// Returns `true` if a program could spare the request's range work. That excludes a read of strings,
+    /// because the program must read the same keys.
+    #[inline]
+    pub fn may_gain_from_program(&self) -> bool {
+        // The sender of a request to a group handles `NeedsProgram` by separating its commands.
+        self.plain.target.group().is_none()
+            && (self.plain.kind == Kind::Write || self.description.collections == Involvement::Reads)
+    }
+
+    /// Returns the way of the request under the routes `group_of`. The caller must have listed the keys of a
+    /// costly or atomic request, except those of a `MultiGet`.
+    #[inline]
+    pub fn way(&self, gateway: Option<GatewayCriteria>, group_of: impl Fn(&[u8]) -> GroupId) -> Way {
+        let is_atomic = self.plain.target.is_atomic();
+        let extent = self.extent.as_deref();
+        let criteria = Criteria {
+            kind: self.plain.kind,
+            form: self.description.form,
+            collections: self.description.collections,
+            key_count: extent.map_or(0, |extent| extent.count),
+            is_atomic,
+            spans_ranges: is_atomic && extent.is_some_and(|extent| extent.spans_ranges(group_of)),
+            may_gain_from_program: self.may_gain_from_program(),
+        };
+        choose(criteria, gateway)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Kind, Target};
+    use crate::Target;
     use bytes::Bytes;
     use flotilla_kv::limits::BRANCH_KEYS_MAX;
     use flotilla_kv::{KeyCommand, Slice};

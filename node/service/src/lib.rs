@@ -3,7 +3,7 @@
 //! A gateway translates its protocol into encoded commands and queries of `flotilla_kv`, and submits each one
 //! to a [`Service`] as a [`Request`] with a ticket. The service answers every ticket with exactly one
 //! outcome. Gateways therefore know nothing about Raft, leaders or other nodes. On its way, a request is a
-//! [`DescribedRequest`], so that each layer need not examine its payload again.
+//! [`DescribedRequest`], so that each layer need not examine its payload again. [`way`] chooses how it runs.
 //!
 //! In the server, `requests::Requests` implements the trait, and does the routing, forwarding and retries.
 //! Gateway tests use a single in-memory group instead. The crate also holds two diagnostics that all gateways
@@ -19,6 +19,7 @@ pub mod once;
 mod slots;
 pub mod slow;
 pub mod top;
+pub mod way;
 
 pub use described::DescribedRequest;
 

@@ -4,7 +4,8 @@
 //! then sends the remaining keys to whichever range holds them at that time.
 //!
 //! A `MultiGet` has its own format byte. It cannot be a step of a transaction, because a log entry must
-//! have the same effect on all replicas.
+//! have the same effect on all replicas. It can be a whole transaction, whose coordinator answers for all keys
+//! from the locked rows (`txn/run.rs`).
 //!
 //! **Several requests can show half a transaction**, if one is answered before the transaction locks its keys
 //! and another after it has installed its changes. That installation then happened during the command. So a

@@ -5,7 +5,6 @@ use crate::command::Command;
 use crate::encoding::Slice;
 use crate::info::Keys;
 use crate::keyspace::span::Span;
-use crate::limits::BRANCH_KEYS_MAX;
 use crate::operands::Step;
 use crate::query::Query;
 use crate::query::multi_get::MultiGet;
@@ -28,17 +27,16 @@ pub struct Footprint {
 #[derive(Debug)]
 pub struct KeyExtent {
     /// The number of distinct keys.
-    count: usize,
+    pub count: usize,
     /// The least and the greatest key, if there are several.
     bounds: Option<(Bytes, Bytes)>,
 }
 
 impl KeyExtent {
-    /// Returns `true` if the keys lie in several ranges, or are too many for one log entry.
-    pub fn needs_branches(&self, group_of: impl Fn(&[u8]) -> GroupId) -> bool {
+    /// Returns `true` if the keys lie in several ranges.
+    pub fn spans_ranges(&self, group_of: impl Fn(&[u8]) -> GroupId) -> bool {
         let bounds = self.bounds.as_ref();
-        self.count > BRANCH_KEYS_MAX
-            || bounds.is_some_and(|(least, greatest)| group_of(least) != group_of(greatest))
+        bounds.is_some_and(|(least, greatest)| group_of(least) != group_of(greatest))
     }
 }
 
@@ -126,7 +124,7 @@ impl Footprint {
         }
     }
 
-    fn add_key(&mut self, key: Slice<'_>, reads_value: bool) {
+    pub(crate) fn add_key(&mut self, key: Slice<'_>, reads_value: bool) {
         *self.keys.entry(Bytes::copy_from_slice(key.0)).or_default() |= reads_value;
     }
 

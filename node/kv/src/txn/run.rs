@@ -22,6 +22,7 @@ use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, Visit, user_key};
 use crate::limits::{DEADLINE_MAX, SLOT_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX};
 use crate::operands::Mark;
+use crate::query::multi_get::{self, MultiGet};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
 use crate::txn::footprint::Footprint;
@@ -111,18 +112,23 @@ impl Transaction {
         })
     }
 
-    /// Describes an encoded query.
+    /// Describes an encoded `Query` or `MultiGet`.
     ///
     /// # Errors
     ///
     /// Fails if the query cannot be decoded, names no key or a span, or has too many keys.
     pub fn of_query(payload: &Bytes) -> Result<Transaction, Failure> {
-        let query = Query::decode(payload).map_err(|_| Failure::Undecodable)?;
-        let transaction = Transaction::new(
-            payload.clone(),
-            query.routing_key(),
-            Footprint::of(query.info().keys),
-        )?;
+        let transaction = if let Ok(read) = MultiGet::decode(payload) {
+            let mut footprint = Footprint::default();
+            for key in &read.keys {
+                footprint.add_key(*key, read.values);
+            }
+            Transaction::new(payload.clone(), read.keys.first().map(|key| key.0), footprint)?
+        } else {
+            let query = Query::decode(payload).map_err(|_| Failure::Undecodable)?;
+            let footprint = Footprint::of(query.info().keys);
+            Transaction::new(payload.clone(), query.routing_key(), footprint)?
+        };
         Ok(Transaction {
             is_read: true,
             ..transaction
@@ -229,6 +235,9 @@ impl Transaction {
 
     fn answer(&self, copies: &mut Copies, counters: Counters) -> Result<Bytes, Failure> {
         if self.is_read {
+            if let Ok(read) = MultiGet::decode(&self.payload) {
+                return Ok(copies.multi_get(&read));
+            }
             let query = Query::decode(&self.payload).map_err(|_| Failure::Undecodable)?;
             return Ok(evaluate_now(
                 copies,
@@ -289,6 +298,20 @@ pub(crate) fn shift(deadline: Option<u64>, by_ms: i64) -> Option<u64> {
 }
 
 impl Copies {
+    /// Returns the answer to `read` for all its keys. The locks have already limited the size of the rows.
+    fn multi_get(&self, read: &MultiGet<'_>) -> Bytes {
+        let find = |key: &Slice<'_>| {
+            let (row, _) = self.0.get(key.0)?.head.clone()?;
+            if read.values {
+                Some(row)
+            } else {
+                Record::decode(row).as_ref().map(multi_get::version)
+            }
+        };
+        let found: Vec<Option<Bytes>> = read.keys.iter().map(find).collect();
+        answer::values(&found)
+    }
+
     fn set(&mut self, row: &[u8], value: Option<Bytes>) {
         if let Some(key) = user_key(row) {
             let copy = self

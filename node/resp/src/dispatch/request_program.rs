@@ -1,11 +1,9 @@
 //! The program that consists of one request.
 
-use crate::limits::GATHERED_BYTES_MAX;
 use crate::program::{Environment, Job, Limit, Program};
 use crate::protocol::reply::Protocol;
 use crate::protocol::shape::prerendered;
 use bytes::Bytes;
-use flotilla_kv::{Answer, MultiGet, Query, Slice, Step};
 use flotilla_service::memory::Charge;
 use flotilla_service::{Kind, Request, is_wanted};
 use multiraft::{Outcome, Refusal, Ticket};
@@ -55,11 +53,7 @@ impl Program for RequestProgram {
         // Release the memory of an earlier run first.
         self.answer = Bytes::new();
         self.charge = Charge::default();
-        let Request { kind, payload, .. } = &self.request;
-        let mut answer = match MultiGet::decode(payload) {
-            Ok(read) if *kind == Kind::Read => read_values(environment, read.keys)?,
-            _ => environment.run(self.request.step())?,
-        };
+        let mut answer = environment.run(self.request.step())?;
         if let Some(protocol) = self.protocol {
             answer = prerendered(answer, protocol);
         }
@@ -95,24 +89,4 @@ impl Program for RequestProgram {
 fn exceeds_a_program(outcome: &Outcome) -> bool {
     let limits = [Limit::Changes, Limit::Fetched, Limit::Budget, Limit::Overloaded];
     limits.map(Limit::outcome).contains(outcome) || *outcome == Outcome::Refused(Refusal::TooLarge)
-}
-
-/// Returns the answer to a `Query::GetMany` of `keys`, without the limit that this query has in a transaction.
-///
-/// Smaller reads are not repeated in this way. A program fetches its keys with one request after the other, must
-/// then lock them anyway to check their versions, and would fetch the values for EXISTS too.
-fn read_values(environment: &mut Environment<'_, '_>, keys: Vec<Slice<'_>>) -> Result<Bytes, Limit> {
-    let mut values = Vec::with_capacity(keys.len());
-    for key in keys {
-        let answer = environment.run(Step::Read(Slice(&Query::Get { key }.encode())))?;
-        values.push(match Answer::decode(answer) {
-            Some(Answer::Record(record)) => Some(record.value),
-            // The key is absent, or holds a collection.
-            _ => None,
-        });
-    }
-    if values.iter().flatten().map(Bytes::len).sum::<usize>() > GATHERED_BYTES_MAX {
-        return Err(Limit::Reply);
-    }
-    Ok(Answer::Values(values).encode())
 }

@@ -23,7 +23,7 @@ use crate::visibility::Visibility;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::LOOKED_KEYS_MAX;
-use flotilla_kv::{Answer, Command, Failure, KeyCommand, Query, Scan, Slice, Tree, database, glob};
+use flotilla_kv::{Answer, Command, Failure, KeyCommand, Query, Scan, Slice, database, glob};
 use flotilla_service::{Kind, RangeRoute, Service, Target};
 use multiraft::{Outcome, Refusal};
 use std::collections::BTreeMap;
@@ -98,17 +98,15 @@ enum Problem {
     Refused(Outcome),
     Failed(Failure),
     Unreadable,
-    /// The error with which a program was stopped.
-    Program(Bytes),
     Other(&'static str),
 }
 
 impl Problem {
-    /// Returns `true` if the request names more keys or ranges than a transaction can lock.
+    /// Returns `true` if the request has more keys, ranges or bytes than a transaction can lock.
     fn is_limit(&self) -> bool {
         matches!(
             self,
-            Problem::Failed(Failure::TooManyKeys | Failure::TooManyRanges)
+            Problem::Failed(Failure::TooManyKeys | Failure::TooManyRanges | Failure::TooMuch)
                 | Problem::Refused(Outcome::Refused(Refusal::TooLarge))
         )
     }
@@ -231,7 +229,6 @@ impl Gather {
                 Ok(next) => next.map_or(NextAction::Done, NextAction::More),
                 Err(text) => self.fail(Problem::Other(text)),
             },
-            (Join::Reading(_), Answer::Tree(Tree::Error(text))) => self.fail(Problem::Program(text)),
             (join, answer) => join.take(part, answer, service),
         }
     }
@@ -308,7 +305,6 @@ impl Gather {
             Problem::Refused(outcome) => refusal_text(outcome).into(),
             Problem::Failed(failure) => failure_text(*failure, spec),
             Problem::Unreadable => unreadable_text(spec).into(),
-            Problem::Program(text) => Refused(text.to_vec().into()),
             Problem::Other(text) => (*text).into(),
         })
     }
@@ -371,7 +367,6 @@ impl Join {
         match (self, failure) {
             (Join::Info(info), failure) => info.instead(part, failure),
             (Join::Count(count), failure) => count.instead(part, failure),
-            (Join::Reading(reading), failure) => reading.instead(part, failure),
             _ => None,
         }
     }

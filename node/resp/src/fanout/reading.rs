@@ -13,10 +13,12 @@
 //! * Requests to several ranges are *dated*: each answer says how long ago a transaction across ranges may have
 //!   changed its keys. That must have been before the command began.
 //!
-//! The repetition is a transaction, or a program if its values are too large for one (`dispatch.rs`). A short
-//! read first tries to do without locks (`quiet_read.rs`). A command with more keys or ranges than a transaction
-//! can lock is not repeated, so each value is one that its key held at some time during the command. Keys that share
-//! a tag must still belong together, so such a command fails if the check finds that one of them has changed.
+//! The repetition is one transaction, whatever the size of the values. Only a short read, which each range
+//! answers with one response, first tries to do without locks (`quiet_read.rs`).
+//!
+//! A command that exceeds the limits of a transaction keeps its batches, so each value is one that its key held
+//! at some time during the command. Keys that share a tag must still belong together, so such a command fails
+//! if one of them may have changed.
 //!
 //! A key that the command names several times is read once. All keys are read in a single request inside a
 //! transaction, and with `resp.strict`.
@@ -27,12 +29,11 @@ use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_kv::limits::{
-    GET_AT_ONCE_BYTES_MAX, GET_MANY_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_KEYS_MAX,
-    TRANSACTION_RANGES_MAX,
+    GET_AT_ONCE_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_RANGES_MAX,
 };
 use flotilla_kv::query::multi_get::{may_be_partial, take_age};
 use flotilla_kv::record::Record;
-use flotilla_kv::{Failure, MultiGet, Query, Slice, tag};
+use flotilla_kv::{MultiGet, Query, Slice, tag};
 use flotilla_service::{Kind, Service, Target};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
@@ -74,19 +75,9 @@ enum Consistency {
     /// A write may have changed a key between two requests, so the command needs a repetition.
     Disturbed,
     /// All keys are being read again.
-    Repeated(Repetition),
+    Repeated,
     /// The command has too many keys or ranges for a repetition.
     Unrepeatable,
-}
-
-/// The way in which all keys of a command are read again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Repetition {
-    /// Passes without locks, and a transaction if they fail (`quiet_read.rs`).
-    Passes,
-    Transaction,
-    /// A program, which can return more bytes than a transaction (`dispatch.rs`).
-    Program,
 }
 
 /// The progress of reading the command's keys from one range.
@@ -125,9 +116,9 @@ struct FoundValue {
 /// The kind of pass that a `RangeRead` is making over its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pass {
-    /// Reads all keys in a single request.
+    /// Reads all keys with the request of `queries`, because the command must be atomic.
     Whole,
-    /// Reads the keys in batches.
+    /// Reads the keys with `MultiGet`.
     Read,
     /// Reads only the versions, to check whether keys have changed since they were read.
     Check,
@@ -208,7 +199,7 @@ impl MultiKeyRead {
 
     /// Returns `true` once the repetition has begun.
     pub(crate) fn is_repeated(&self) -> bool {
-        matches!(self.consistency, Consistency::Repeated(_))
+        self.consistency == Consistency::Repeated
     }
 
     /// Returns `true` if keys that share a tag may have been read by different requests.
@@ -276,12 +267,12 @@ impl MultiKeyRead {
         let needs_check = match self.consistency {
             Consistency::Undisturbed => now.looks > 1,
             Consistency::Unrepeatable => now.pass == Pass::Check || (is_read && now.may_divide_tag()),
-            Consistency::Disturbed | Consistency::Repeated(_) => false,
+            Consistency::Disturbed | Consistency::Repeated => false,
         };
         if needs_check && is_read {
             now.begin(Pass::Check);
         }
-        // A disturbed command still reads all values, because their size decides how it is repeated.
+        // A disturbed command still reads all values, because it keeps them if it exceeds a limit.
         if now.done < now.todo.len() && (needs_check || now.pass != Pass::Check) {
             return Some(self.next_read(course));
         }
@@ -289,38 +280,22 @@ impl MultiKeyRead {
         if self.unfinished > 0 || self.consistency != Consistency::Disturbed {
             return None;
         }
-        let repetition = if self.kept_bytes > GET_MANY_BYTES_MAX {
-            Repetition::Program
-        } else if self.kept_bytes > LOOK_BYTES_MAX || self.courses.iter().any(|course| course.looks > 1) {
-            Repetition::Transaction
-        } else {
-            Repetition::Passes
-        };
-        Some(self.repeat(course, repetition))
-    }
-
-    /// Returns the request for a program if the repetition has failed because its values are too large.
-    pub(crate) fn instead(&mut self, course: usize, failure: Failure) -> Option<Part> {
-        match (self.consistency, failure) {
-            (
-                Consistency::Repeated(Repetition::Passes | Repetition::Transaction),
-                Failure::AnswerTooLong | Failure::TooMuch,
-            ) if self.values => Some(self.repeat(course, Repetition::Program)),
-            _ => None,
-        }
+        Some(self.repeat(course))
     }
 
     /// Returns the request that reads all keys again. It takes the place of the requests to the range with
     /// index `course`.
-    fn repeat(&mut self, course: usize, repetition: Repetition) -> Part {
+    fn repeat(&mut self, course: usize) -> Part {
         let keys = self.courses.iter().flat_map(RangeRead::names).collect();
         let values = self.values;
-        let (payload, answer_bytes) = match repetition {
-            Repetition::Passes => (MultiGet { keys, values }.encode_dated(), GET_AT_ONCE_BYTES_MAX),
-            Repetition::Transaction => (whole(keys, values), GET_MANY_BYTES_MAX),
-            Repetition::Program => (MultiGet { keys, values }.encode(), GATHERED_BYTES_MAX),
+        let read = MultiGet { keys, values };
+        let is_long = self.kept_bytes > LOOK_BYTES_MAX || self.courses.iter().any(|course| course.looks > 1);
+        let (payload, answer_bytes) = if is_long {
+            (read.encode(), GATHERED_BYTES_MAX)
+        } else {
+            (read.encode_dated(), GET_AT_ONCE_BYTES_MAX)
         };
-        self.consistency = Consistency::Repeated(repetition);
+        self.consistency = Consistency::Repeated;
         Part {
             group: self.courses[course].group,
             target: Target::Keys(Bytes::copy_from_slice(self.courses[0].name(0))),
@@ -339,7 +314,7 @@ impl MultiKeyRead {
         }
         let mut answers = answers.into_iter();
         for at in 0..self.courses.len() {
-            self.courses[at].begin(Pass::Whole);
+            self.courses[at].begin(Pass::Read);
             let count = self.courses[at].keys.len();
             self.store(at, answers.by_ref().take(count).collect())?;
         }
@@ -394,15 +369,15 @@ impl MultiKeyRead {
             target: Target::Key(Bytes::copy_from_slice(first)),
             kind: Kind::Read,
             estimate: None,
-            answer_bytes: match (values, course.pass) {
-                (false, _) => 0,
-                (true, Pass::Whole) => GET_AT_ONCE_BYTES_MAX,
-                (true, _) => (LOOK_BYTES_MAX + self.value_bytes_max).min(keys.len() * self.value_bytes_max),
+            answer_bytes: if values {
+                (LOOK_BYTES_MAX + self.value_bytes_max).min(keys.len() * self.value_bytes_max)
+            } else {
+                0
             },
-            payload: match course.pass {
-                Pass::Whole => whole(course.names().collect(), self.values),
-                _ if self.is_dated => MultiGet { keys, values }.encode_dated(),
-                Pass::Read | Pass::Check => MultiGet { keys, values }.encode(),
+            payload: if self.is_dated {
+                MultiGet { keys, values }.encode_dated()
+            } else {
+                MultiGet { keys, values }.encode()
             },
             keys: Keys::Several,
         }

@@ -3,7 +3,9 @@
 use super::{LEFT, Rig, words};
 use crate::RespOptions;
 use flotilla_kv::limits::{LOOKED_KEYS_MAX, TRANSACTION_KEYS_MAX};
+use flotilla_kv::{Answer, Failure};
 use flotilla_service::Target;
+use multiraft::Outcome;
 
 const MIB: usize = 1 << 20;
 
@@ -66,7 +68,7 @@ fn a_read_of_as_many_keys_as_a_transaction_locks_shows_no_half_of_one() {
 
 #[test]
 fn a_read_of_large_values_shows_no_half_of_a_transaction() {
-    // The first read is repeated as a transaction, and the second as a program.
+    // These sizes exceed the limits of a `GetMany` outside and inside a transaction.
     for count in [16, 33] {
         let mut others = keys(count);
         let mut rig = filled(&others, MIB);
@@ -82,8 +84,8 @@ fn a_read_of_large_values_shows_no_half_of_a_transaction() {
 }
 
 #[test]
-fn values_that_outgrow_a_transaction_are_read_by_a_program_up_to_the_limit_of_a_reply() {
-    let too_long = "-ERR the command or script has a reply of more than 64 MiB";
+fn values_that_grow_during_a_read_are_returned_up_to_the_limit_of_a_reply() {
+    let too_long = "-ERR the reply would be too long";
     for (count, start) in [(33, "*35\r\n$1\r\n1\r\n$1\r\n1\r\n$1048576"), (65, too_long)] {
         let others = keys(count);
         let mut rig = Rig::new(RespOptions::default());
@@ -93,6 +95,18 @@ fn values_that_outgrow_a_transaction_are_read_by_a_program_up_to_the_limit_of_a_
         let reply = rig.finish();
         assert!(reply.starts_with(start), "{reply:.80}");
     }
+}
+
+#[test]
+fn a_long_read_whose_rows_exceed_a_transaction_keeps_its_batches() {
+    let mut rig = Rig::new(RespOptions::default());
+    interrupt(&mut rig, &command("MGET", &keys(LOOKED_KEYS_MAX)));
+    assert_eq!(rig.release(0), "");
+    assert!(rig.service.peek(0).0.target.is_atomic());
+    let too_much = Answer::Failed(Failure::TooMuch).encode();
+    rig.service.refuse(0, Outcome::Answered(too_much));
+    let reply = words(&rig.turn());
+    assert!(reply.starts_with("*2050 $-1 $1 1 $-1"), "{reply:.40}");
 }
 
 #[test]

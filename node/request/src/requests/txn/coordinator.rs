@@ -36,7 +36,8 @@ const PARALLEL_TRIES: u32 = 2;
 impl Shared {
     /// Runs `open` as a transaction, and answers it.
     pub(in crate::requests) fn coordinate(&self, open: OpenRequest) {
-        if open.request.payload.len() < LONG_TRANSACTION_BYTES {
+        // A short `MultiGet` can return very large values.
+        if open.request.payload.len() < LONG_TRANSACTION_BYTES && !open.request.form().is_multi_get() {
             spawn(coordinate(self.arc(), open));
         } else {
             spawn_long(&self.transactions.threads, coordinate(self.arc(), open));

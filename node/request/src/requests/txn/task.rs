@@ -5,7 +5,7 @@
 //! usually a worker, so a task that computes for a long time gets a thread of its own.
 //!
 //! A node has at most 16 such threads. Workers compute any further long transactions, and short requests for
-//! large values.
+//! large values other than a `MultiGet`.
 
 use super::lock;
 use crate::requests::Shared;

@@ -8,10 +8,11 @@ use crate::requests::limits::{FINISH_TIMEOUT, LOCK_TIMEOUT_MIN, LOCK_WAIT_MAX};
 use bytes::Bytes;
 use cluster::{Cluster, GATEWAY, LEADER, STEP, TIMEOUT, answer};
 use flotilla_kv::limits::BRANCH_KEYS_MAX;
-use flotilla_kv::limits::{EXEC_ROWS_BYTES_MAX, TRANSACTION_RANGES_MAX};
+use flotilla_kv::limits::{EXEC_ROWS_BYTES_MAX, GET_MANY_BYTES_MAX, TRANSACTION_RANGES_MAX};
+use flotilla_kv::record::Record;
 use flotilla_kv::txn::protocol::Message;
 use flotilla_kv::{
-    Answer, BitOperation, Command, Failure, KeyCommand, Mark, Query, Slice, Step, StringCommand,
+    Answer, BitOperation, Command, Failure, KeyCommand, Mark, MultiGet, Query, Slice, Step, StringCommand,
 };
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_service::Kind::{Read, Write};
@@ -477,6 +478,26 @@ fn the_values_of_all_branches_share_one_limit() {
         "one branch may exceed its share"
     );
     assert_eq!(first_bytes(&keys), Answer::Failed(Failure::TooMuch));
+    cluster.settle();
+}
+
+#[test]
+fn an_atomic_multi_get_of_one_range_returns_more_than_a_get_many() {
+    let mut cluster = Cluster::new(&[]);
+    let value = "v".repeat(GET_MANY_BYTES_MAX / 3 + 1);
+    for key in ["a", "b", "c"] {
+        cluster.run(LEADER, Write, &mset(&[key], &value));
+    }
+    let keys = ["c", "none", "a", "b"].map(slice).to_vec();
+    let read = MultiGet { keys, values: true }.encode();
+    let outcome = cluster.submit_to(LEADER, Target::Keys(Bytes::from("c")), Read, &read);
+    let Answer::Values(rows) = answer(cluster.wait(outcome)) else {
+        panic!("the read has failed");
+    };
+    let length = |row: Option<Bytes>| row.and_then(Record::decode).map(|record| record.value.len());
+    let lengths: Vec<_> = rows.into_iter().map(length).collect();
+    let full = Some(value.len());
+    assert_eq!(lengths, [full, None, full, full]);
     cluster.settle();
 }
 
