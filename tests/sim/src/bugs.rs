@@ -239,6 +239,8 @@ pub enum Bug {
     MirrorIgnoresSteps,
     /// A range stages a piece under a new generation if the earlier pieces were swept, instead of refusing it.
     StageRestartsAfterSweep,
+    /// A range refuses a repeated adoption if the key was replaced since, although no sweep can have taken the pieces.
+    AdoptionIgnoresPromise,
     /// A leader that transfers its leadership does not withdraw its published lease.
     LeaseOutlastsTransfer,
     /// A leader keeps its published lease while a committed entry, such as a split, waits to be applied.
@@ -267,7 +269,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 124] = [
+    pub const ALL: [Bug; 125] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -392,6 +394,7 @@ impl Bug {
         Bug::RestingLeaderIgnoresDisk,
         Bug::ForkSkipsFrozen,
         Bug::StageRestartsAfterSweep,
+        Bug::AdoptionIgnoresPromise,
     ];
 
     /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
@@ -549,6 +552,7 @@ impl Bug {
                 | Bug::LoadRemovesFence
                 | Bug::MirrorIgnoresSteps
                 | Bug::StageRestartsAfterSweep
+                | Bug::AdoptionIgnoresPromise
         )
     }
 

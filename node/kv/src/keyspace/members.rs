@@ -283,10 +283,15 @@ impl<S: State + ?Sized> Applier<'_, S> {
             self.note_changed_collection(found.key());
         }
         if let Some(generation) = found.generation() {
-            self.state
-                .put_borrowed(&garbage_row(found.key(), generation), Bytes::new());
-            self.counters.has_garbage = Some(true);
+            self.discard_generation(found.key(), generation);
         }
+    }
+
+    /// Leaves the member rows of this `generation` of `key` to the sweeper, even if they are staged.
+    pub(crate) fn discard_generation(&mut self, key: &[u8], generation: u64) {
+        self.state
+            .put_borrowed(&garbage_row(key, generation), Bytes::new());
+        self.counters.has_garbage = Some(true);
     }
 
     /// Deletes some member rows of deleted collections, and returns `true` if more can be deleted at once.

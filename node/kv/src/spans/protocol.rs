@@ -110,6 +110,8 @@ pub struct Adoption<'a> {
     pub head: Slice<'a>,
     /// The key's deadline.
     pub deadline: Option<u64>,
+    /// The time in the answer to the last piece. If the pieces are gone earlier, this adoption is a repetition.
+    pub kept_until: u64,
 }
 
 /// The rows of one key that a [`Read::Rows`] asks for.
@@ -212,6 +214,8 @@ pub enum Body<'a> {
     Staged {
         /// The generation that the further pieces and the head must name.
         generation: u64,
+        /// The time on the range's clock before which no piece of that generation is swept.
+        kept_until: u64,
     },
 }
 

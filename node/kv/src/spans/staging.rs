@@ -1,7 +1,9 @@
 //! Lets an import stage a large collection, and then make it appear at once (`keyspace/staged.rs`).
 //!
 //! A program ends with an `Install`, which checks versions and has a mark. An import replaces any value and
-//! repeats its requests freely, so it ends with an [`Adoption`], whose generation identifies a repetition.
+//! repeats its requests freely, so it ends with an [`Adoption`], which takes effect only while its rows are
+//! staged. A repetition succeeds even if a client has replaced the key since, because only an adoption can
+//! take staged rows before the time that the range has promised.
 //!
 //! If a feed covers the key, the adoption reads the staged rows and records them as consecutive changes, each
 //! of which fits into a reader's page. They belong to one entry, so no cut lies between them.
@@ -15,7 +17,7 @@ use crate::keyspace::head::Summary;
 use crate::keyspace::members;
 use crate::keyspace::staged::Stage;
 use crate::keyspace::state::State;
-use crate::limits::{DEADLINE_MAX, RECORDED_BYTES_MAX, RECORDED_PIECE_BYTES_MAX};
+use crate::limits::{DEADLINE_MAX, RECORDED_BYTES_MAX, RECORDED_PIECE_BYTES_MAX, STAGED_KEPT_MS};
 use bytes::Bytes;
 use std::ops::{Bound, ControlFlow};
 
@@ -59,10 +61,20 @@ impl Adoption<'_> {
         if applier.has_staged(self.key.0, summary.generation) {
             let changes = self.changes_for_feeds(applier, &summary);
             applier.adopt(&found, self.deadline, self.head.0, changes);
-        } else if found.generation() != Some(summary.generation) {
-            return Body::Refused(Refusal::PiecesMissing);
+            // If the deadline has passed, `adopt` only deletes the key. A repetition must not delete it again.
+            if applier.has_staged(self.key.0, summary.generation) {
+                applier.discard_generation(self.key.0, summary.generation);
+            }
+            return Body::Done;
         }
-        Body::Done
+        // A more distant time stems from a clock that was repaired since, so the rows may have been swept.
+        let remaining_ms = self.kept_until.saturating_sub(applier.counters.clock);
+        let is_promised = (1..=u64::from(STAGED_KEPT_MS)).contains(&remaining_ms);
+        if is_promised || found.generation() == Some(summary.generation) {
+            Body::Done
+        } else {
+            Body::Refused(Refusal::PiecesMissing)
+        }
     }
 
     /// Returns the staged rows as encoded changes, or `None` if the key has no feed or the rows are too large.
@@ -123,7 +135,10 @@ pub(super) fn stage<S: State + ?Sized>(
     piece: &Stage<'_>,
 ) -> Result<Body<'static>, Failure> {
     Ok(match piece.write(applier)? {
-        Some((generation, _)) => Body::Staged { generation },
+        Some((generation, kept_until)) => Body::Staged {
+            generation,
+            kept_until,
+        },
         None => Body::Refused(Refusal::PiecesMissing),
     })
 }

@@ -916,12 +916,17 @@ fn stage(number: usize, generation: Option<u64>) -> Bytes {
 }
 
 fn adopt(generation: u64) -> Bytes {
+    adopt_with(generation, None, 0)
+}
+
+fn adopt_with(generation: u64, deadline: Option<u64>, kept_until: u64) -> Bytes {
     let Piece { key, change, .. } = piece(0);
     let head = crate::head::with_summary(change.head.0, |summary| summary.generation = generation);
     let action = Action::Adopt(Adoption {
         key,
         head: Slice(&head),
-        deadline: None,
+        deadline,
+        kept_until,
     });
     Write {
         span: span("h", "h\0"),
@@ -934,7 +939,7 @@ impl Range {
     /// Stages three pieces, one of them twice, and returns their generation.
     fn stage_pieces(&mut self) -> u64 {
         let answer = self.apply(stage(0, None));
-        let Body::Staged { generation } = Reply::decode(&answer).unwrap().body else {
+        let Body::Staged { generation, .. } = Reply::decode(&answer).unwrap().body else {
             panic!("the piece is refused");
         };
         for number in [1, 2, 1] {
@@ -976,6 +981,37 @@ fn only_a_finished_import_replaces_the_old_value_and_does_so_once() {
         );
     }
     assert_eq!(range.imported_row(), new);
+}
+
+#[test]
+fn a_repeated_adoption_succeeds_and_keeps_a_newer_value_even_if_its_key_had_expired() {
+    let done = Body::Done.until(Some(&b"h\0"[..]));
+    for (deadline, member_rows) in [(None, 3), (Some(1), 0)] {
+        let mut range = Range::default();
+        range.time += 10;
+        let generation = range.stage_pieces();
+        let adoption = adopt_with(generation, deadline, range.time + u64::from(STAGED_KEPT_MS));
+        assert_eq!(range.apply(adoption.clone()), done);
+        assert_eq!(range.clone().member_rows(), member_rows);
+        range.apply(put("h", "newer"));
+        let newer = range.imported_row();
+        assert_eq!(range.apply(adoption), done);
+        assert_eq!(range.imported_row(), newer);
+    }
+}
+
+#[test]
+fn swept_pieces_do_not_count_as_adopted_after_their_time_or_with_an_impossible_one() {
+    let mut range = Range::default();
+    let generation = range.stage_pieces();
+    range.time += u64::from(STAGED_KEPT_MS);
+    assert_eq!(range.member_rows(), 0);
+    for kept_until in [range.time, range.time + u64::from(STAGED_KEPT_MS) + 1] {
+        assert_eq!(
+            range.apply(adopt_with(generation, None, kept_until)),
+            Body::Refused(Refusal::PiecesMissing).until(Some(&b"h\0"[..]))
+        );
+    }
 }
 
 #[test]

@@ -272,12 +272,16 @@ fn staging_seeds() -> [Bytes; 3] {
         key: KEY,
         head: piece().change.head,
         deadline: Some(9000),
+        kept_until: 6000,
     });
     let write = |action| Write {
         span: between("key", "l"),
         action,
     };
-    let body = Body::Staged { generation: 1 };
+    let body = Body::Staged {
+        generation: 1,
+        kept_until: 6000,
+    };
     [
         write(stage).encode(),
         write(adopt).encode(),

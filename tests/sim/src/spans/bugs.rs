@@ -99,6 +99,15 @@ pub(super) fn restarts_staging(bug: Option<Bug>) -> bool {
     bug == Some(Bug::StageRestartsAfterSweep)
 }
 
+/// Returns the time that an adoption states for pieces that are kept `until` then.
+pub(super) fn promised_time(bug: Option<Bug>, until: u64) -> u64 {
+    if bug == Some(Bug::AdoptionIgnoresPromise) {
+        0
+    } else {
+        until
+    }
+}
+
 impl World {
     /// Returns the function through which `node` replies to the call `request`. With a seeded bug of a cut's
     /// participant, the node confirms its captures without reading the ranges again, and may end its hold as soon

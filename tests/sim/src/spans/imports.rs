@@ -3,6 +3,9 @@
 //! Each key has one importer, which retries a request until it has a response. So the importer knows exactly
 //! which list the key must hold, and reads it through a random node after every step. It sometimes stalls for so
 //! long that the operator's upkeep entries sweep its pieces. The range must then refuse the rest of that import.
+//!
+//! Some lists have expired before their adoption. The importer also repeats an adoption after the next import,
+//! as if the response had been lost. That repetition must succeed, and must not change the key.
 
 use super::bugs;
 use super::requests::BACKOFF;
@@ -34,6 +37,8 @@ const SHORT_KEEP_MS: u32 = 100;
 const STALL: Nanos = 300 * MS;
 /// The share of pieces, in permille, after which an importer stalls.
 const STALLS: u64 = 200;
+/// The share of lists, in permille, that have expired.
+const EXPIRED: u64 = 250;
 
 struct Importer {
     port: Port,
@@ -42,6 +47,8 @@ struct Importer {
     adopted: Vec<u64>,
     /// Whether the range has promised to keep the current pieces for longer than a run lasts.
     is_promised: bool,
+    /// The last adoption, if its pieces had that promise.
+    repeatable: Option<SpanRequest>,
 }
 
 /// Replaces the list that follows key number `key` again and again.
@@ -51,13 +58,13 @@ pub(super) async fn run(port: Port, key: u8) {
         key: after_key(key, " imported"),
         adopted: Vec::new(),
         is_promised: false,
+        repeatable: None,
     };
     let mut first = 0;
     while !importer.port.is_quiet().await {
         let numbers: Vec<u64> = (first..first + ELEMENTS).collect();
         first += ELEMENTS;
         if importer.import(&numbers).await.is_some() {
-            importer.adopted = numbers;
             importer.port.with(|world| world.totals.imports += 1).await;
         }
         importer.port.pause(IMPORT_PAUSE).await;
@@ -76,6 +83,7 @@ impl Importer {
             .collect();
         let later_keep_ms = self.port.rng.pick(&[SHORT_KEEP_MS, STAGED_KEPT_MS]);
         let mut generation: Option<u64> = None;
+        let mut kept_until = 0;
         self.is_promised = false;
         for piece in parts.chunks(PIECE_ELEMENTS) {
             // Each extra copy of a first piece leaves an abandoned generation, which should be swept soon.
@@ -92,7 +100,9 @@ impl Importer {
             if response.is_none() && bugs::restarts_staging(self.port.bug) {
                 response = self.send(stage(None)).await;
             }
-            generation = Some(generation_in(&response?));
+            let (staged, until) = receipt_in(&response?);
+            generation = Some(staged);
+            kept_until = bugs::promised_time(self.port.bug, until);
             self.is_promised = keep_ms == STAGED_KEPT_MS;
             if self.port.rng.chance(STALLS) {
                 self.port.wait(STALL, |_, _| {}).await;
@@ -100,21 +110,43 @@ impl Importer {
             self.check_list().await;
         }
         let head = head_in(&rows, generation.expect("the list has member rows"));
-        let adoption = Adoption {
+        // After a short promise, the response to a retry would not show whether an expired list was adopted.
+        let has_expired = self.is_promised && self.port.rng.chance(EXPIRED);
+        let adopt = Action::Adopt(Adoption {
             key: Slice(&key),
             head: Slice(&head),
-            deadline: None,
-        };
-        self.send(Action::Adopt(adoption)).await.map(drop)
+            deadline: has_expired.then_some(0),
+            kept_until,
+        });
+        self.send(adopt.clone()).await?;
+        self.adopted = if has_expired { Vec::new() } else { numbers.to_vec() };
+        self.repeat_earlier_adoption().await;
+        self.repeatable = self.is_promised.then(|| self.request(adopt));
+        Some(())
     }
 
-    /// Retries a step until the range responds. Returns the response, or `None` if the pieces are gone.
-    async fn send(&mut self, action: Action<'_>) -> Option<SpanResponse> {
+    async fn repeat_earlier_adoption(&mut self) {
+        let Some(request) = self.repeatable.take() else {
+            return;
+        };
+        let (response, _) = self.port.ask(&request).await;
+        if !matches!(response, SpanResponse::Done { .. }) {
+            self.fail(&format!("gets {response:?} for a repeated adoption"))
+                .await;
+        }
+    }
+
+    fn request(&self, action: Action<'_>) -> SpanRequest {
         let span = KeySpan {
             start: self.key.to_vec(),
             end: Some([&self.key[..], &[0]].concat()),
         };
-        let request = SpanRequest::WriteRows(Write { span, action }.encode());
+        SpanRequest::WriteRows(Write { span, action }.encode())
+    }
+
+    /// Retries a step until the range responds. Returns the response, or `None` if the pieces are gone.
+    async fn send(&mut self, action: Action<'_>) -> Option<SpanResponse> {
+        let request = self.request(action);
         let (response, _) = self.port.ask(&request).await;
         if response != SpanResponse::Refused(SpanRefusal::PiecesMissing) {
             return Some(response);
@@ -181,11 +213,15 @@ fn head_in(rows: &BTreeMap<Bytes, Bytes>, generation: u64) -> Bytes {
     head::with_summary(&record.value, |summary| summary.generation = generation)
 }
 
-fn generation_in(response: &SpanResponse) -> u64 {
+/// Returns the generation of a staged piece, and the time until which it is kept.
+fn receipt_in(response: &SpanResponse) -> (u64, u64) {
     if let SpanResponse::Rows(reply) = response
-        && let Some(Body::Staged { generation }) = Reply::decode(reply).map(|reply| reply.body)
+        && let Some(Body::Staged {
+            generation,
+            kept_until,
+        }) = Reply::decode(reply).map(|reply| reply.body)
     {
-        return generation;
+        return (generation, kept_until);
     }
     panic!("a staged piece gets {response:?}")
 }

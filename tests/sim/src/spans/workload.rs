@@ -140,7 +140,7 @@ impl Options {
                     .iter_mut()
                     .for_each(|clients| clients.avoid_waiting());
             }
-            Bug::StageRestartsAfterSweep => {
+            Bug::StageRestartsAfterSweep | Bug::AdoptionIgnoresPromise => {
                 workload.readers = 0;
                 workload.bytes_max = 8 << 10;
                 workload.imports = keys::all(self).skip(1).step_by(3).collect();

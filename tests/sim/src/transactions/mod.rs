@@ -130,7 +130,7 @@ impl Options {
                     self.hazards.steps = None;
                 }
             }
-            Bug::StageRestartsAfterSweep => {
+            Bug::StageRestartsAfterSweep | Bug::AdoptionIgnoresPromise => {
                 workload.clients = 2;
                 workload.think = 60 * MS;
                 self.splits = every(200, 60);

@@ -37,14 +37,20 @@ fn stage(range: &mut Range, generation: Option<u64>, part: &[u8], value: &[u8]) 
     };
     let answer = range.apply(write.encode());
     match Reply::decode(&answer).unwrap().body {
-        Body::Staged { generation } => Some(generation),
+        Body::Staged {
+            generation,
+            kept_until,
+        } => {
+            assert_eq!(kept_until, range.time + u64::from(STAGED_KEPT_MS));
+            Some(generation)
+        }
         Body::Refused(Refusal::PiecesMissing) => None,
         other => panic!("{other:?}"),
     }
 }
 
 /// Returns `true` if the range accepts an adoption whose head states this size.
-fn adopt(range: &mut Range, generation: u64, stated_bytes: u64) -> bool {
+fn adopt(range: &mut Range, generation: u64, stated_bytes: u64, kept_until: u64) -> bool {
     let head = with_summary(piece(0).change.head.0, |summary| {
         summary.generation = generation;
         summary.member_bytes = stated_bytes;
@@ -53,6 +59,7 @@ fn adopt(range: &mut Range, generation: u64, stated_bytes: u64) -> bool {
         key: Slice(b"h"),
         head: Slice(&head),
         deadline: None,
+        kept_until,
     };
     range.write(span("h", "h\0"), Action::Adopt(adoption)).is_ok()
 }
@@ -127,7 +134,7 @@ fn a_feed_records_an_import_in_pieces_unless_it_exceeds_the_limit_or_its_stated_
         for part in PARTS {
             generation = stage(&mut range, generation, part, &value);
         }
-        assert!(adopt(&mut range, generation.unwrap(), stated));
+        assert!(adopt(&mut range, generation.unwrap(), stated, 0));
         assert_eq!(stored(&range).1.len(), PARTS.len());
         let mut reader = Reader::default();
         let copy = reader.catch_up(&range);
@@ -144,6 +151,7 @@ fn a_feed_records_an_import_in_pieces_unless_it_exceeds_the_limit_or_its_stated_
 #[derive(Clone, Copy, Default)]
 struct Request {
     generation: Option<u64>,
+    kept_until: u64,
     staged_parts: usize,
     value: u8,
 }
@@ -155,6 +163,8 @@ struct Model {
     staged: BTreeMap<u64, (u64, Contents)>,
     /// The generation of the key, if it holds a collection.
     adopted: Option<u64>,
+    /// All generations that the key has had.
+    finished: Vec<u64>,
     contents: Contents,
     changes: usize,
 }
@@ -167,11 +177,13 @@ impl Model {
             if let Some((_, contents)) = self.staged.remove(&generation) {
                 self.contents = contents;
                 self.adopted = Some(generation);
+                self.finished.push(generation);
                 self.changes += 1;
             }
+            let is_recent = self.finished.contains(&generation) && range.time < request.kept_until;
             assert_eq!(
-                adopt(range, generation, member_bytes(1)),
-                self.adopted == Some(generation)
+                adopt(range, generation, member_bytes(1), request.kept_until),
+                is_recent || self.adopted == Some(generation)
             );
             return None;
         };
@@ -185,6 +197,7 @@ impl Model {
         contents.insert(part.to_vec(), vec![request.value]);
         Some(Request {
             generation: expected,
+            kept_until: *until,
             staged_parts: request.staged_parts + 1,
             ..request
         })
