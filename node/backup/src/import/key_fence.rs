@@ -5,15 +5,18 @@
 //! clears it (`fence.rs`).
 
 use crate::cut::Cluster;
+use crate::format::Purpose;
 use crate::{Result, pieces};
 use flotilla_client::protocol::collections::PieceTotals;
-use flotilla_client::protocol::spans::{KeySpan, Record, SpanRefusal, SpanRequest, split_stored_key};
+use flotilla_client::protocol::spans::{
+    KeySpan, Record, SpanRefusal, SpanRequest, SpanResponse, split_stored_key,
+};
 use flotilla_client::{Client, SpanError};
 use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-/// The start of the name of a fence around one key. Other fences cover whole databases (`mirror.rs`).
+/// The start of the name of a fence around one key. It is parsed only if the fence has no purpose.
 const KEY_NAME_START: &str = "import of key ";
 /// The number of characters of a key that a name shows. It keeps the name within the limit of 256 bytes.
 const KEY_CHARS_MAX: usize = 160;
@@ -61,22 +64,22 @@ fn name(stored: &[u8], run: u32) -> String {
     format!("{KEY_NAME_START}\"{shown}\" of database {database}, run {run:08x}")
 }
 
-/// Fences the only key of `span`, and returns the random number in the name of the fence.
+/// Makes one attempt to fence the only key of `span`, and returns the random number in the name of the fence.
+/// Replaces the fence of an earlier attempt, whose name is among `sent_names`.
 ///
 /// No name is sent twice, not even in a retry. Another import may be clearing the earlier fence, and its
 /// `Unfence` would otherwise remove the new one between two pieces.
-async fn raise(cluster: &Cluster, leader: Option<u64>, span: &KeySpan) -> Result<u32> {
-    let sent_names = RefCell::new(Vec::new());
-    let attempt = async |client: Client| loop {
+async fn raise<F: Future<Output = Result<SpanResponse, SpanError>>>(
+    send: &impl Fn(SpanRequest) -> F,
+    span: &KeySpan,
+    has_purpose: bool,
+    sent_names: &RefCell<Vec<String>>,
+) -> Result<u32, SpanError> {
+    loop {
         let run = RandomState::new().hash_one(()) as u32;
-        sent_names.borrow_mut().push(name(&span.start, run));
-        let fence = SpanRequest::Fence {
-            span: span.clone(),
-            restore: name(&span.start, run),
-            version_min: 0,
-            may_have_keys: true,
-        };
-        let earlier = match client.span_call(fence).await {
+        let name = name(&span.start, run);
+        sent_names.borrow_mut().push(name.clone());
+        let earlier = match send(fence_request(span.clone(), name, has_purpose)).await {
             Err(SpanError::Refused(SpanRefusal::Fenced(earlier)))
                 if sent_names.borrow().contains(&earlier) =>
             {
@@ -84,26 +87,50 @@ async fn raise(cluster: &Cluster, leader: Option<u64>, span: &KeySpan) -> Result
             }
             outcome => return outcome.map(|_| run),
         };
-        client
-            .span_call(SpanRequest::Unfence(span.clone(), earlier))
-            .await?;
-    };
-    Ok(cluster.retry(leader, attempt).await?)
+        send(SpanRequest::Unfence(span.clone(), earlier)).await?;
+    }
+}
+
+fn fence_request(span: KeySpan, name: String, has_purpose: bool) -> SpanRequest {
+    if has_purpose {
+        SpanRequest::FenceFor {
+            span,
+            name,
+            version_min: 0,
+            may_have_keys: true,
+            purpose: Purpose::KeyImport.encode(),
+        }
+    } else {
+        SpanRequest::Fence {
+            span,
+            restore: name,
+            version_min: 0,
+            may_have_keys: true,
+        }
+    }
 }
 
 /// Writes one of several pieces. Raises the fence before the first piece, and removes it after the last one.
+/// With `has_purpose`, which needs feature level 10, the range stores the fence's purpose.
 pub(super) async fn write_piece(
     cluster: &Cluster,
     leader: Option<u64>,
     record: &Record,
     earlier: PieceTotals,
     fencing: &Fencing,
+    has_purpose: bool,
 ) -> Result<()> {
     let span = pieces::span_of(&record.key, &record.key);
     if !record.is_continuation() {
         // pace: a backup needs a moment in which no fence changes.
         tokio::time::sleep(fencing.next_pause(Instant::now())).await;
-        fencing.run.set(raise(cluster, leader, &span).await?);
+        let sent_names = &RefCell::new(Vec::new());
+        let span = &span;
+        let attempt = |client: Client| async move {
+            let send = |request| client.span_call(request);
+            raise(&send, span, has_purpose, sent_names).await
+        };
+        fencing.run.set(cluster.retry(leader, attempt).await?);
     }
     let name = name(&record.key, fencing.run.get());
     let load = |span| pieces::request(span, Some(&name), std::slice::from_ref(record), earlier);
@@ -124,8 +151,60 @@ pub(super) async fn write_piece(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::{Purpose, purpose_in_name};
+    use crate::format::purpose_in_name;
     use flotilla_client::protocol::spans::stored_key;
+
+    /// The fence of one key, in a range that loses its first response.
+    #[derive(Default)]
+    struct LossyRange {
+        fence: Option<String>,
+        requests: usize,
+    }
+
+    impl LossyRange {
+        fn respond(&mut self, request: SpanRequest) -> Result<SpanResponse, SpanError> {
+            self.requests += 1;
+            match request {
+                SpanRequest::FenceFor { name, purpose, .. } => {
+                    assert_eq!(Purpose::decode(&purpose), Some(Purpose::KeyImport));
+                    let current = self.fence.get_or_insert_with(|| name.clone());
+                    if *current != name {
+                        return Err(SpanRefusal::Fenced(current.clone()).into());
+                    }
+                }
+                SpanRequest::Unfence(_, name) => assert_eq!(self.fence.take(), Some(name)),
+                other => panic!("{other:?}"),
+            }
+            if self.requests == 1 {
+                return Err(flotilla_client::Error::Unknown.into());
+            }
+            Ok(SpanResponse::Done { end: None })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_retry_replaces_its_own_fence_but_not_that_of_another_import() {
+        let span = pieces::span_of(&"jobs".into(), b"jobs");
+        let range = RefCell::new(LossyRange::default());
+        let send = |request| std::future::ready(range.borrow_mut().respond(request));
+        let sent_names = RefCell::new(Vec::new());
+        let lost = raise(&send, &span, true, &sent_names).await;
+        assert!(lost.unwrap_err().is_transient());
+        let first = range.borrow().fence.clone().unwrap();
+
+        let run = raise(&send, &span, true, &sent_names).await.unwrap();
+        let second = name(&span.start, run);
+        assert_ne!(first, second);
+
+        let other = raise(&send, &span, true, &RefCell::new(Vec::new())).await;
+        assert_eq!(other, Err(SpanError::Refused(SpanRefusal::Fenced(second))));
+    }
+
+    #[test]
+    fn a_fence_without_a_purpose_uses_the_request_of_level_9() {
+        let request = fence_request(KeySpan::ALL, String::new(), false);
+        assert!(matches!(request, SpanRequest::Fence { .. }));
+    }
 
     #[test]
     fn an_import_pauses_only_after_a_long_series_of_fences() {

@@ -5,7 +5,8 @@
 //! * The cluster is below feature level 10. A node that has just started gives the same response, so the import
 //!   asks again before each collection.
 //! * A feed covers the key, and the collection is too large for one log entry to record it. Behind a fence, each
-//!   piece is recorded by its own entry.
+//!   piece is recorded by its own entry. Staging would leave a gap in the feed, as `RENAME` does, and so end
+//!   every watch of the key with `Compacted`. Programs written for 0.1.3 may rely on watching an import.
 
 use super::key_fence::{self, Fencing};
 use super::staging;
@@ -72,7 +73,17 @@ impl<'a> PieceWriter<'a> {
             }
             PieceRoute::Fenced => {
                 let (_, leader) = self.rows.routes().await?.locate(&record.key);
-                key_fence::write_piece(self.cluster, leader, record, window.earlier, &self.fencing).await
+                let cluster = &self.rows.cluster;
+                let has_purpose = self.can_stage.get();
+                key_fence::write_piece(
+                    cluster,
+                    leader,
+                    record,
+                    window.earlier,
+                    &self.fencing,
+                    has_purpose,
+                )
+                .await
             }
         }
     }
