@@ -16,6 +16,9 @@ pub const REPLICAS_MAX: usize = 32;
 pub const WORD_BYTES_MAX: usize = 128;
 /// The maximum number of labels on one node.
 pub const LABELS_MAX: usize = 16;
+/// The maximum number of labels that one request sets or removes. The journal lists all of them, even absent
+/// ones. The gateway enforces this limit.
+pub const CHANGED_LABELS_MAX: usize = 1024;
 /// The maximum number of node labels, such as `zone`, across whose values a range's replicas are spread.
 pub const SPREAD_MAX: usize = 4;
 /// The maximum length in bytes of a free text in a journal entry or an operation, such as a reason or the

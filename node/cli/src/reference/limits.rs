@@ -520,6 +520,11 @@ fn native_clients() -> String {
             number(transport_quic::limits::CLIENTS_MAX),
             "The node refuses further connections.",
         ),
+        (
+            "Node labels that one request sets or removes",
+            number(meta::CHANGED_LABELS_MAX),
+            "The request is rejected.",
+        ),
     ];
     section("The native client and the command line", "", &limits)
 }
