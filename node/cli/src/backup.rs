@@ -140,9 +140,8 @@ pub(crate) fn backup_failure(error: flotilla_backup::Error) -> Failure {
         ErrorKind::Interrupted => Code::Interrupted,
     };
     Failure {
-        code,
-        message: error.to_string(),
         hint: error.hint(),
+        ..Failure::new(code, error.to_string())
     }
 }
 

@@ -84,7 +84,7 @@ impl ConnectArguments {
         let cert = file(&self.cert, |profile| &profile.cert, "client.crt");
         let key = file(&self.key, |profile| &profile.key, "client.key");
         let tls = Tls::from_files(&ca, &cert, &key).map_err(|error| {
-            Failure::new(Code::CannotConnect, error.to_string()).hint(
+            Failure::new(Code::CannotConnect, error.to_string()).permanent().hint(
                 "run this in the directory where `flotilla dev` runs, or pass --ca, --cert and --key (see \
                  `flotilla cert`)",
             )
@@ -287,6 +287,19 @@ mod tests {
         std::fs::write(directory.path().join(crate::profile::FILE), "endpoints = 3").unwrap();
         assert_eq!(arguments("a:1", Some("f")).profile(directory.path()), Ok(None));
         assert!(arguments("a:1", None).profile(directory.path()).is_err());
+    }
+
+    #[test]
+    fn a_missing_certificate_file_keeps_its_exit_code_but_is_not_retryable() {
+        let directory = tempfile::tempdir().unwrap();
+        let missing = directory.path().join("ca.crt");
+        let failure = arguments("a:1", missing.to_str())
+            .resolve()
+            .map(drop)
+            .unwrap_err();
+        assert_eq!(failure.code, Code::CannotConnect);
+        let json = crate::output::render_failure(&failure, crate::output::Format::Json);
+        assert!(json.contains(r#""retryable":false"#), "{json}");
     }
 
     #[test]

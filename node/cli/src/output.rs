@@ -173,7 +173,7 @@ pub(crate) fn render_failure(failure: &Failure, format: Format) -> String {
             "code": failure.code.name(),
             "message": failure.message,
             "hint": failure.hint,
-            "retryable": failure.code.is_retryable(),
+            "retryable": failure.is_retryable(),
         }})
         .to_string(),
     }

@@ -101,6 +101,8 @@ pub struct Failure {
     pub message: String,
     /// Advice on how to fix the problem, if there is any.
     pub hint: Option<String>,
+    /// Whether the cause is known to need an intervention, even if other failures with this code do not.
+    pub is_permanent: bool,
 }
 
 impl Failure {
@@ -110,6 +112,7 @@ impl Failure {
             code,
             message: message.into(),
             hint: None,
+            is_permanent: false,
         }
     }
 
@@ -117,6 +120,17 @@ impl Failure {
     pub fn hint(mut self, hint: impl Into<String>) -> Failure {
         self.hint = Some(hint.into());
         self
+    }
+
+    /// Returns this failure, marked as one that no retry can resolve.
+    pub fn permanent(mut self) -> Failure {
+        self.is_permanent = true;
+        self
+    }
+
+    /// Returns `true` if retrying the same command may succeed without any intervention.
+    pub fn is_retryable(&self) -> bool {
+        self.code.is_retryable() && !self.is_permanent
     }
 
     /// Returns the exit code to return from `main`.
@@ -147,7 +161,10 @@ impl From<AdminError> for Failure {
             orders::ErrorKind::NotHealthy => Code::NotHealthy,
             orders::ErrorKind::TimedOut => Code::TimedOut,
         };
-        Failure { code, message, hint }
+        Failure {
+            hint,
+            ..Failure::new(code, message)
+        }
     }
 }
 
