@@ -10,6 +10,7 @@ use flotilla_kv as kv;
 use flotilla_kv::feature_level::FIELDS_LEVEL;
 use flotilla_kv::spans::protocol as range;
 use flotilla_meta as meta;
+use flotilla_meta::limits::CHANGED_LABELS_MAX;
 use flotilla_service::Service;
 
 const _: () = assert!(TRANSACTION_STEPS_MAX <= kv::limits::TRANSACTION_KEYS_MAX);
@@ -25,8 +26,6 @@ const BOUND_BYTES_MAX: usize = 128 << 10;
 
 /// The maximum size of an admin request, in bytes. The largest valid one changes the table of users.
 const ADMIN_BYTES_MAX: usize = 2 << 20;
-/// The maximum number of labels that one request sets or removes. The journal lists all of them, even absent ones.
-const CHANGED_LABELS_MAX: usize = 1024;
 
 /// Rejects an admin request that would take long to decode. The check of its rights decodes it, so this check comes first.
 pub(super) fn admin_size(action: &Action<'_>) -> CheckResult {

@@ -165,7 +165,7 @@ fn stage_hash(machine: &mut Machine) -> Vec<Entry> {
     }));
     let mut answers = Vec::new();
     machine.apply(GROUP, &entries(FIRST, [stage]), &mut answers);
-    let Body::Staged { generation } = Reply::decode(&answers[0]).unwrap().body else {
+    let Body::Staged { generation, .. } = Reply::decode(&answers[0]).unwrap().body else {
         panic!("the piece is refused");
     };
     let head = kv::head::with_summary(HEAD, |summary| {
@@ -183,6 +183,7 @@ fn stage_hash(machine: &mut Machine) -> Vec<Entry> {
         key,
         head: Slice(&head),
         deadline: None,
+        kept_until: 0,
     });
     entries(FIRST + 1, [span_write(add_feed), span_write(adopt)])
 }

@@ -428,6 +428,7 @@ async fn purposes_and_staged_imports_need_level_10_and_a_purpose_has_a_limit() {
                 key: flotilla_kv::Slice(key),
                 head: Default::default(),
                 deadline: None,
+                kept_until: 0,
             }),
         };
         SpanRequest::WriteRows(adoption.encode())
