@@ -412,7 +412,7 @@ impl Session {
         self.drain();
         self.write_invalidations();
         self.pipeline.flush();
-        if self.out.is_empty() && self.out.capacity() > KEPT_OUTPUT_BYTES {
+        if self.out.is_empty() && !self.may_keep_output(self.out.capacity()) {
             // A large reply was built and then discarded.
             self.out = BytesMut::new();
         }
@@ -508,12 +508,17 @@ impl Session {
         self.out.advance(bytes);
         self.out_sent += bytes;
         self.pipeline.note_read(bytes);
-        if self.out_sent + self.out.capacity() > KEPT_OUTPUT_BYTES && self.out.len() <= self.out_sent / 4 {
+        if !self.may_keep_output(self.out_sent + self.out.capacity()) && self.out.len() <= self.out_sent / 4 {
             self.out = BytesMut::from(&self.out[..]);
             self.out_sent = 0;
         } else if self.out.is_empty() {
             self.out_sent = 0;
         }
+    }
+
+    /// Returns `true` if an output buffer of `capacity` bytes may stay allocated for later replies.
+    fn may_keep_output(&self, capacity: usize) -> bool {
+        capacity <= KEPT_OUTPUT_BYTES && self.node.options.memory.may_keep(capacity)
     }
 
     fn is_full(&self) -> bool {

@@ -4,7 +4,7 @@
 //! The answer to a read can be *discarded* there, and the connection then repeats the read when it has room. A client
 //! that pipelines reads of unexpectedly large values would otherwise have to be disconnected.
 
-use super::budget::{ALLOWANCE_BYTES, ClientMemory, Holder};
+use super::budget::{ALLOWANCE_BYTES, ClientMemory, Holder, SMALL_BYTES};
 use bytes::Bytes;
 use multiraft::{AnswerSink, Outcome, Term};
 use std::sync::Arc;
@@ -14,10 +14,6 @@ use tokio::time::Instant;
 
 /// The size up to which an answer is counted only once its connection has received it, in bytes.
 const UNCOUNTED_BYTES: usize = 1024;
-
-/// The amount up to which a connection's memory is not counted, in bytes. Thousands of idle connections would otherwise
-/// fill the budget with their buffers, and ordinary commands would all write to its counters.
-const SMALL_BYTES: usize = 64 << 10;
 
 /// The memory that one connection holds. Dropping the account frees it.
 pub struct Account {

@@ -8,8 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The memory that a connection may hold however full the budget is, in bytes.
+/// The memory that a connection may hold even if the budget is full, in bytes.
 pub const ALLOWANCE_BYTES: usize = 256 << 10;
+
+/// The amount up to which a connection's memory is not counted, in bytes. Thousands of idle connections would otherwise
+/// fill the budget with their buffers, and ordinary commands would all write to its counters.
+pub(super) const SMALL_BYTES: usize = 64 << 10;
 
 /// The part of the budget that permits one more turn at a time. Half of it exceeds the largest command or reply.
 const TURN_BYTES: usize = 160 << 20;
@@ -23,6 +27,8 @@ pub struct ClientMemory {
     planned: AtomicUsize,
     /// The Redis connections by the addresses of their holders.
     holders: Mutex<BTreeMap<usize, Arc<Holder>>>,
+    /// The number of holders, which can be read without their lock.
+    connections: AtomicUsize,
     /// The number of holders whose `unread_since` is set. Without any, a refusal need not search the holders.
     unread: AtomicUsize,
     /// The connections that need a turn to receive a large command.
@@ -75,6 +81,7 @@ impl ClientMemory {
             held: AtomicUsize::new(0),
             planned: AtomicUsize::new(0),
             holders: Mutex::default(),
+            connections: AtomicUsize::new(0),
             unread: AtomicUsize::new(0),
             commands: TurnQueue::new(turns),
             replies: TurnQueue::new(turns),
@@ -94,6 +101,12 @@ impl ClientMemory {
     /// Returns the most that one owner can be charged, in bytes.
     pub fn charge_max(&self) -> usize {
         self.limit / 8 * 5
+    }
+
+    /// Returns `true` if a connection may keep an empty buffer of `capacity` bytes. Such buffers are not counted,
+    /// so a large one is kept only if an eighth of the budget would hold one for every connection.
+    pub fn may_keep(&self, capacity: usize) -> bool {
+        capacity <= SMALL_BYTES || capacity * self.connections.load(Ordering::Relaxed) <= self.limit / 8
     }
 
     /// Returns `true` if connections need a turn to exceed their allowance.
@@ -147,12 +160,19 @@ impl ClientMemory {
     pub(super) fn hold_for(&self, holder: &Holder, old: usize, new: usize) {
         let before = holder.bytes.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
         self.hold(old, new);
-        if new > old && before - old + new > ALLOWANCE_BYTES && self.held() > self.limit {
+        if new <= old || self.held() <= self.limit {
+            return;
+        }
+        let own = before - old + new;
+        if own > ALLOWANCE_BYTES {
             self.close_down_to(self.limit, Victims::All);
             // A closed connection frees its memory only when its task runs, and many others could grow before that.
             if self.held() > self.limit + self.limit / 4 {
                 holder.close();
             }
+        } else if own > SMALL_BYTES && self.held() > self.limit + self.limit / 2 {
+            // The allowances of thousands of connections would add up to several times the budget.
+            holder.close();
         }
     }
 
@@ -200,12 +220,14 @@ impl ClientMemory {
 
     pub(super) fn add(&self, holder: &Arc<Holder>) {
         lock(&self.holders).insert(holder.address(), holder.clone());
+        self.connections.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Removes a connection, and frees its memory. No thread may count for it afterwards.
     pub(super) fn remove(&self, holder: &Holder) {
         let mut holders = lock(&self.holders);
         holders.remove(&holder.address());
+        self.connections.fetch_sub(1, Ordering::Relaxed);
         self.hold(holder.bytes.load(Ordering::Relaxed), 0);
     }
 }

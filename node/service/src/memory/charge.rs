@@ -1,11 +1,11 @@
 //! Counts memory that belongs to no Redis connection.
 
-use super::budget::ClientMemory;
+use super::budget::{ALLOWANCE_BYTES, ClientMemory};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of bytes that are charged to one owner, such as a user's programs or a native connection.
+/// The number of bytes that are charged to one owner, such as a user's programs or native connections.
 pub type OwnerUsage = Arc<AtomicUsize>;
 
 /// An amount that counts towards the budget until it is dropped. The default is an empty charge of no budget.
@@ -13,6 +13,8 @@ pub type OwnerUsage = Arc<AtomicUsize>;
 pub struct Charge {
     memory: Option<Arc<ClientMemory>>,
     owner: Option<OwnerUsage>,
+    /// The part of the owner's usage that belongs to the same native connection.
+    connection: Option<OwnerUsage>,
     bytes: usize,
 }
 
@@ -23,6 +25,7 @@ impl Charge {
         Charge {
             memory: Some(memory.clone()),
             owner: None,
+            connection: None,
             bytes,
         }
     }
@@ -39,6 +42,26 @@ impl Charge {
         Some(charge)
     }
 
+    /// Charges `owner` and one of its connections for `bytes`. Returns `None` if the budget has no room for
+    /// that owner. Until the budget is full, the connection gets its allowance however much the owner holds.
+    pub fn admit_for_connection(
+        memory: &Arc<ClientMemory>,
+        owner: &OwnerUsage,
+        connection: &OwnerUsage,
+        bytes: usize,
+    ) -> Option<Charge> {
+        let is_small = connection.load(Ordering::Relaxed) + bytes <= ALLOWANCE_BYTES;
+        let is_allowed = is_small && memory.held() < memory.limit();
+        if !is_allowed && !memory.admits(owner.load(Ordering::Relaxed), bytes) {
+            return None;
+        }
+        let mut charge = Charge::new(memory, 0);
+        charge.owner = Some(owner.clone());
+        charge.connection = Some(connection.clone());
+        charge.resize(bytes);
+        Some(charge)
+    }
+
     /// Returns the amount, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -49,8 +72,8 @@ impl Charge {
         if let Some(memory) = &self.memory {
             memory.hold(self.bytes, bytes);
         }
-        if let Some(owner) = &self.owner {
-            owner.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+        for usage in self.owner.iter().chain(&self.connection) {
+            usage.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
         }
         self.bytes = bytes;
     }

@@ -57,6 +57,24 @@ fn no_connection_exceeds_its_allowance_while_closed_ones_hold_far_too_much() {
 }
 
 #[test]
+fn the_allowances_of_many_connections_end_at_one_and_a_half_budgets() {
+    let memory = budget();
+    let accounts: Vec<_> = (0..1000).map(|_| account(&memory, ALLOWANCE_BYTES)).collect();
+    let open = accounts.iter().filter(|account| !account.is_closed()).count();
+    assert_eq!(open * ALLOWANCE_BYTES, 120 * MIB);
+    assert!(!account(&memory, 64 << 10).is_closed());
+}
+
+#[test]
+fn large_buffers_are_kept_only_among_few_connections() {
+    let memory = budget();
+    let mut accounts: Vec<_> = (0..1000).map(|_| account(&memory, 0)).collect();
+    assert!(memory.may_keep(64 << 10) && !memory.may_keep(MIB / 2));
+    accounts.truncate(20);
+    assert!(memory.may_keep(MIB / 2));
+}
+
+#[test]
 fn an_owner_that_holds_little_has_a_reserve() {
     let memory = budget();
     let heavy = OwnerUsage::default();
