@@ -8,6 +8,7 @@ use super::is_thorough;
 use super::reads::{GROUPS, Node, begins};
 use super::seeds::fresh_seeds;
 use super::world::{Random, options};
+use crate::limits::THROTTLED_RUNS;
 use crate::testing::{
     Ended, RunBug, Task, assert_no_leaked_pages, downgrade, stored_rows, tidy_step, with_run_bug,
 };
@@ -326,6 +327,11 @@ fn operate_while_merging(seed: u64, threads: usize, steps_min: u64, bug: Option<
         let is_enough = |number| number >= 4 * PHASE_OPERATIONS && steps.load(Ordering::Relaxed) >= steps_min;
         for number in (0..).take_while(|number| !is_enough(*number) && !merger.is_finished()) {
             assert!(number < 1000 * PHASE_OPERATIONS, "INVALID: too few merges");
+            // The store refuses writes at this number of runs. Without that limit, a scan would outgrow the cache
+            // whenever the merge thread gets little CPU time.
+            while engine.runs.shape().runs_max >= 2 * THROTTLED_RUNS && !merger.is_finished() {
+                std::thread::yield_now();
+            }
             subject.operate(number);
         }
     });
