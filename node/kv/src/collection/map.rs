@@ -211,6 +211,25 @@ impl<'c> Collection<'c> {
         extent.is_some_and(|(low, high)| low[..] <= *part && *part <= high[..])
     }
 
+    /// Charges a program at once for new parts, which have at least these `sizes` with their values. If it were
+    /// charged only part by part, a busy node would refuse it without learning whether a retry can succeed.
+    pub(crate) fn reserve_parts(&self, sizes: impl Iterator<Item = usize>) -> Result<(), Failure> {
+        if !self.budget.is_program() {
+            return Ok(());
+        }
+        let mut rows = 0;
+        let mut bytes = 0;
+        for size in sizes {
+            rows += 1;
+            bytes += self.key.len() + size;
+        }
+        if self.state.reserve_rows(rows, bytes) {
+            Ok(())
+        } else {
+            Err(self.budget.exhaust())
+        }
+    }
+
     /// Sets the value of `part`, which begins with a family below `ff`. Returns the old value.
     pub(crate) fn put(&mut self, part: &[u8], value: impl Into<Bytes>) -> Result<Option<Bytes>, Failure> {
         if part.len() > PART_BYTES_MAX {

@@ -174,6 +174,10 @@ impl State for Draft<'_> {
         self.below.admit_row(bytes)
     }
 
+    fn reserve_rows(&self, rows: usize, bytes: usize) -> bool {
+        self.below.reserve_rows(rows, bytes)
+    }
+
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         match self.changed.get(key) {
             Some(value) => value.as_ref().map(|row| (row.clone(), row.len())),
@@ -239,6 +243,10 @@ impl<S: State + ?Sized> State for &mut S {
 
     fn admit_row(&self, bytes: usize) -> bool {
         (**self).admit_row(bytes)
+    }
+
+    fn reserve_rows(&self, rows: usize, bytes: usize) -> bool {
+        (**self).reserve_rows(rows, bytes)
     }
 
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {

@@ -87,6 +87,12 @@ pub trait State {
         true
     }
 
+    /// Charges a program in advance for `rows` rows of `bytes` in total, which must then each pass `admit_row`.
+    /// Returns `false` if the program must end.
+    fn reserve_rows(&self, _rows: usize, _bytes: usize) -> bool {
+        true
+    }
+
     /// Returns the head of the row at `key`, which is a prefix of the row, and the row's full length.
     ///
     /// This avoids loading a large value that the caller does not need. For a user key, the head contains
@@ -173,6 +179,10 @@ impl<S: State + ?Sized> State for ReadOnly<'_, S> {
 
     fn admit_row(&self, bytes: usize) -> bool {
         self.0.admit_row(bytes)
+    }
+
+    fn reserve_rows(&self, rows: usize, bytes: usize) -> bool {
+        self.0.reserve_rows(rows, bytes)
     }
 
     fn put(&mut self, _key: Bytes, _value: Bytes) {

@@ -135,8 +135,13 @@ impl<'s> Rows<'s> {
 
     /// Charges the source for the memory of the changes. Returns `false` if it refuses.
     fn charge(&self) -> bool {
+        self.charge_with(0)
+    }
+
+    /// Charges the source for the changes and `more` bytes. Returns `false` if it refuses.
+    fn charge_with(&self, more: usize) -> bool {
         let rows = self.changed.rows + self.undo.as_ref().map_or(0, BTreeMap::len);
-        let needed = rows * CHANGED_ROW_BYTES + self.changed.bytes + self.admitted_bytes.get();
+        let needed = rows * CHANGED_ROW_BYTES + self.changed.bytes + self.admitted_bytes.get() + more;
         if needed > self.granted_bytes.get() {
             if !self.source.charge_changes(needed + CHARGE_STEP_BYTES) {
                 return false;
@@ -240,5 +245,9 @@ impl State for Rows<'_> {
         self.admitted_bytes
             .set(self.admitted_bytes.get() + CHANGED_ROW_BYTES + bytes);
         self.charge()
+    }
+
+    fn reserve_rows(&self, rows: usize, bytes: usize) -> bool {
+        self.charge_with(rows * CHANGED_ROW_BYTES + bytes)
     }
 }

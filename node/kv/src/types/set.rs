@@ -236,6 +236,7 @@ fn store(context: &Context<'_>, combination: Combination) -> Outcome {
     let (key, sources) = context.keys().split_first().ok_or(Failure::Undecodable)?;
     let members = combination.of(open_all(context, sources)?)?;
     let mut destination = context.create(key.0, Kind::Set);
+    destination.reserve_parts(members.iter().map(Bytes::len))?;
     for member in &members {
         destination.put_named(member, b"")?;
     }

@@ -78,6 +78,7 @@ impl Operate for SortOperation<'_> {
         }
         let mut stored = context.create(context.key(1)?, Kind::List);
         let length = values.len();
+        stored.reserve_parts(values.iter().map(|value| value.as_ref().map_or(0, Bytes::len)))?;
         for value in values {
             list::push(&mut stored, End::Right, value.unwrap_or_default())?;
         }

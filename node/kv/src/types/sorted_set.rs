@@ -156,7 +156,8 @@ impl Operate for SortedSetOperation<'_> {
             )),
             Self::StoreRange(selection) => {
                 let source = context.open(context.key(1)?, Kind::SortedSet)?;
-                store(context, selection.rows(&source)?.into_iter().map(order::scored))
+                let members = selection.rows(&source)?.into_iter().map(order::scored);
+                store(context, members.collect())
             }
             Self::Random => Ok(Tree::optional(
                 distinct_sample(context, &open()?, 1)?.pop().map(|(name, _)| name),
@@ -261,8 +262,14 @@ fn pop_first(context: &Context<'_>, direction: Direction, count: Option<u64>) ->
 }
 
 /// Replaces the value of the first key with `members`, and answers with their number.
-fn store(context: &Context<'_>, members: impl IntoIterator<Item = ScoredMember>) -> Outcome {
+fn store(context: &Context<'_>, members: Vec<ScoredMember>) -> Outcome {
     let mut set = context.create(context.key(0)?, Kind::SortedSet);
+    // A member has one part for its name and one for its order, and both hold the name and the score.
+    set.reserve_parts(
+        members
+            .iter()
+            .flat_map(|(name, _)| [name.len() + size_of::<f64>(); 2]),
+    )?;
     for (name, score) in members {
         order::put(&mut set, &name, score)?;
     }

@@ -69,12 +69,19 @@ fn a_result_beyond_the_memory_for_clients_changes_nothing() {
 }
 
 #[test]
-fn a_busy_node_invites_a_retry_only_if_others_hold_much_memory() {
-    let mut rig = filled(with_memory(24 << 20));
-    for (held, error) in [(1280 << 10, "limits.client_bytes"), (8 << 20, "-TRYAGAIN")] {
-        let _others = Charge::new(&rig.node.options.memory, held);
-        let reply = send_with_long_key(&mut rig, "SUNIONSTORE @ a");
-        assert!(reply.contains(error), "{reply}");
+fn a_busy_node_invites_a_retry_only_if_the_result_can_fit() {
+    // A set or a list takes 18 MiB, and a sorted set twice as much. One user may hold five eighths of the budget.
+    for (store, budget_mib, error) in [
+        ("SUNIONSTORE @ a", 24, "limits.client_bytes"),
+        ("SUNIONSTORE @ a", 30, "limits.client_bytes"),
+        ("SUNIONSTORE @ a", 40, "-TRYAGAIN"),
+        ("SORT a STORE @", 24, "limits.client_bytes"),
+        ("ZUNIONSTORE @ 1 g", 40, "limits.client_bytes"),
+    ] {
+        let mut rig = filled(with_memory(budget_mib << 20));
+        let _others = Charge::new(&rig.node.options.memory, 10 << 20);
+        let reply = send_with_long_key(&mut rig, store);
+        assert!(reply.contains(error), "{store} with {budget_mib} MiB: {reply}");
     }
 }
 
