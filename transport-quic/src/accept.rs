@@ -10,8 +10,8 @@ use crate::framing::{FrameError, Stream};
 use crate::hello::{self, Hello, HelloError, Purpose, ReceivedHello, StreamKind};
 use crate::identity::{CertifiedName, SHARED_NODE_ID, certified_name, certified_or_shared_name};
 use crate::limits::{
-    BACKOFF_MAX, CLIENT_RECEIVE_WINDOW, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, HANDSHAKES_UNVALIDATED_MAX,
-    REFUSAL_LOG_INTERVAL, SETTLING,
+    BACKOFF_MAX, CLIENT_WINDOW, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, HANDSHAKES_UNVALIDATED_MAX,
+    PEER_RECEIVE_WINDOW, REFUSAL_LOG_INTERVAL, SETTLING,
 };
 use crate::link::{self, GreetedConnection};
 use crate::peer::{LinkRejection, Peer, Process};
@@ -218,6 +218,7 @@ async fn welcome_node(
     certified: NodeId,
     credentials: u64,
 ) -> Result<AcceptedConnection, AcceptFailure> {
+    connection.set_receive_window(PEER_RECEIVE_WINDOW.into());
     let (send, mut receive) = connection.accept_bi().await?;
     match hello::read_kind(&mut receive).await? {
         StreamKind::Hello => {}
@@ -313,7 +314,7 @@ async fn serve_client(shared: Arc<Shared>, connection: Connection, name: Certifi
         let refused = AcceptFailure::TooManyClients;
         return connection.close(refused.code().into(), refused.to_string().as_bytes());
     };
-    connection.set_receive_window(CLIENT_RECEIVE_WINDOW.into());
+    connection.set_send_window(CLIENT_WINDOW.into());
     let client = Arc::new(Client {
         name,
         address: connection.remote_address(),
@@ -358,13 +359,14 @@ async fn serve_streams(
                 let Ok((send, receive)) = stream else { return Ok(()) };
                 let shared = shared.clone();
                 let client = client.clone();
+                let budget = session.and_then(|session| session.budget());
                 let session = session.cloned();
                 streams.spawn(async move {
                     let deliver = |payload, reply| match &session {
                         Some(session) => session.call(payload, reply),
                         None => shared.sinks.clients.call(&client, payload, reply),
                     };
-                    calls::serve((Stream::new(send), receive), deliver).await
+                    calls::serve((Stream::new(send), receive), budget, deliver).await
                 });
             }
             stream = connection.accept_uni() => match stream {

@@ -27,9 +27,14 @@
 //! One write can contain many messages, so a reader must not expect message boundaries to match packet
 //! boundaries.
 
+mod budget;
+
+pub use budget::{ClientBudget, ReservedMemory};
+
 use crate::framing::{FrameError, FrameReader, Stream};
 use crate::limits::{
-    CALL_BYTES_MAX, CALLS_BYTES_MAX, CALLS_MAX, REPLIES_BYTES_MAX, REQUESTS_MAX, WRITE_BYTES,
+    CALL_BYTES_MAX, CALLS_BYTES_MAX, CALLS_MAX, REPLIES_BYTES_MAX, REQUESTS_MAX, REQUESTS_PER_RESERVATION,
+    UNRESERVED_REQUESTS_MAX, WRITE_BYTES,
 };
 use crate::writing::{self, Message, Outbound, QueueOutlook};
 use bytes::{Buf, Bytes};
@@ -358,6 +363,30 @@ struct ReplyState {
     /// The total payload bytes of the queued replies.
     bytes: usize,
     pending: VecDeque<(u64, Bytes)>,
+    /// The memory for `REQUESTS_PER_RESERVATION` requests each, if the caller has a budget.
+    reserved: Vec<ReservedMemory>,
+}
+
+impl ReplyState {
+    fn has_room(&self) -> bool {
+        self.requests < REQUESTS_MAX && self.bytes < REPLIES_BYTES_MAX
+    }
+
+    /// Returns the number of requests for which no memory is reserved.
+    fn unreserved(&self) -> usize {
+        self.requests
+            .saturating_sub(self.reserved.len() * REQUESTS_PER_RESERVATION)
+    }
+
+    /// Frees the memory of the requests whose replies have been written.
+    fn release(&mut self) {
+        let needed = self.requests / REQUESTS_PER_RESERVATION;
+        if needed < self.reserved.len() {
+            self.reserved.truncate(needed);
+            self.pending
+                .shrink_to(UNRESERVED_REQUESTS_MAX.max(8 * self.requests));
+        }
+    }
 }
 
 impl ReplyQueue {
@@ -368,6 +397,7 @@ impl ReplyQueue {
             requests: 0,
             bytes: 0,
             pending: VecDeque::new(),
+            reserved: Vec::new(),
         };
         ReplyQueue {
             state: Mutex::new(state),
@@ -395,7 +425,7 @@ impl ReplyQueue {
         loop {
             {
                 let mut state = self.lock();
-                if state.requests < REQUESTS_MAX && state.bytes < REPLIES_BYTES_MAX {
+                if state.has_room() {
                     state.requests += 1;
                     return;
                 }
@@ -440,6 +470,7 @@ impl Outbound for ReplyQueue {
             batch.push(Message::Numbered(number, payload));
         }
         if !batch.is_empty() {
+            state.release();
             self.room.notify_one();
         }
         let answered = state.finished && state.requests == 0;
@@ -468,11 +499,18 @@ impl Drop for CloseOnDrop {
 /// handle.
 pub(crate) async fn serve(
     stream: (Stream, RecvStream),
+    budget: Option<Arc<dyn ClientBudget>>,
     deliver: impl FnMut(Bytes, Reply),
 ) -> Result<(), FrameError> {
     let queue = Arc::new(ReplyQueue::new());
     let _closing = CloseOnDrop(queue.clone());
-    let reading = read_requests(&queue, FrameReader::new(stream.1, LENGTHS), deliver);
+    let reader = FrameReader::new(stream.1, LENGTHS);
+    let reading = async {
+        match budget {
+            Some(budget) => budget::read_requests(&queue, reader, &*budget, deliver).await,
+            None => read_requests(&queue, reader, deliver).await,
+        }
+    };
     let writing = writing::write_all(&*queue, stream.0);
     tokio::try_join!(reading, writing).map(|_| ())
 }

@@ -22,6 +22,9 @@ pub(crate) enum FrameError {
     /// The stream ended in the middle of a message.
     #[error("the stream ended inside a message")]
     Truncated,
+    /// A client has exhausted its budget, and keeps sending requests without reading their rejections.
+    #[error("too many replies are unread while memory is short: send fewer requests at once")]
+    Unread,
     /// Reading failed because the connection or the stream is closed.
     #[error("{0}")]
     Read(#[from] ReadError),
@@ -33,7 +36,7 @@ pub(crate) enum FrameError {
 impl FrameError {
     /// Returns `true` if the remote side violated the protocol, and `false` if it only disconnected.
     pub(crate) fn is_violation(&self) -> bool {
-        matches!(self, FrameError::Length(..))
+        matches!(self, FrameError::Length(..) | FrameError::Unread)
     }
 }
 
@@ -175,12 +178,54 @@ impl FrameReader {
             if let Some(message) = self.message.take_from(&mut self.chunk, &self.length)? {
                 return Ok(Some(message));
             }
-            match self.stream.read_chunk(READ_BYTES_MAX, true).await? {
-                Some(chunk) => self.chunk = chunk.bytes,
-                None if self.message.is_empty() => return Ok(None),
-                None => return Err(FrameError::Truncated),
+            if !self.read_chunk().await? {
+                return Ok(None);
             }
         }
+    }
+
+    /// Returns the length of the next message, or `None` if the stream ended at a message boundary.
+    pub(crate) async fn next_length(&mut self) -> Result<Option<usize>, FrameError> {
+        loop {
+            if let Some(length) = self.message.length_from(&mut self.chunk, &self.length)? {
+                return Ok(Some(length));
+            }
+            if !self.read_chunk().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Reads the message for which `next_length` has returned `length`, and returns up to `kept` bytes of its
+    /// start. They are allocated at once. Not cancel-safe.
+    pub(crate) async fn body(&mut self, length: usize, kept: usize) -> Result<Bytes, FrameError> {
+        let mut body = BytesMut::with_capacity(kept.min(length));
+        let mut missing = length;
+        loop {
+            let arrived = missing.min(self.chunk.len());
+            let copied = arrived.min(kept - body.len());
+            body.extend_from_slice(&self.chunk[..copied]);
+            self.chunk.advance(arrived);
+            missing -= arrived;
+            if missing == 0 {
+                self.message.prefix_bytes = 0;
+                return Ok(body.freeze());
+            }
+            self.read_chunk().await?;
+        }
+    }
+
+    /// Replaces the empty chunk with the next one. Returns `false` if the stream ended at a message boundary,
+    /// and fails if it ended elsewhere.
+    async fn read_chunk(&mut self) -> Result<bool, FrameError> {
+        // An empty chunk can still keep the buffer of its packets in memory.
+        self.chunk = Bytes::new();
+        match self.stream.read_chunk(READ_BYTES_MAX, true).await? {
+            Some(chunk) => self.chunk = chunk.bytes,
+            None if self.message.is_empty() => return Ok(false),
+            None => return Err(FrameError::Truncated),
+        }
+        Ok(true)
     }
 }
 
@@ -197,12 +242,12 @@ impl PartialMessage {
         self.prefix_bytes == 0
     }
 
-    /// Moves the bytes of the current message out of `chunk`, and returns the message once it is complete.
-    pub(crate) fn take_from(
+    /// Moves the length prefix of the current message out of `chunk`, and returns it once it is complete.
+    fn length_from(
         &mut self,
         chunk: &mut Bytes,
         allowed: &RangeInclusive<usize>,
-    ) -> Result<Option<Bytes>, FrameError> {
+    ) -> Result<Option<usize>, FrameError> {
         let head = chunk.len().min(PREFIX - self.prefix_bytes);
         chunk.copy_to_slice(&mut self.prefix[self.prefix_bytes..self.prefix_bytes + head]);
         self.prefix_bytes += head;
@@ -213,6 +258,18 @@ impl PartialMessage {
         if !allowed.contains(&length) {
             return Err(FrameError::Length(length, *allowed.start(), *allowed.end()));
         }
+        Ok(Some(length))
+    }
+
+    /// Moves the bytes of the current message out of `chunk`, and returns the message once it is complete.
+    pub(crate) fn take_from(
+        &mut self,
+        chunk: &mut Bytes,
+        allowed: &RangeInclusive<usize>,
+    ) -> Result<Option<Bytes>, FrameError> {
+        let Some(length) = self.length_from(chunk, allowed)? else {
+            return Ok(None);
+        };
         // Allocate a small message at once. For a large one, do not trust the announced length, and grow the
         // buffer as data arrives.
         let missing = length - self.body.len();

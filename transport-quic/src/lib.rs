@@ -49,7 +49,7 @@ mod twins;
 mod writing;
 
 pub use bulk::BulkStats;
-pub use calls::{CallError, NotSent, Reply};
+pub use calls::{CallError, ClientBudget, NotSent, Reply, ReservedMemory};
 pub use identity::{
     ANY_NODE, CLIENT_PREFIX, CLUSTER_PREFIX, CertifiedName, ClusterId, Credentials, IdentityError,
     NODE_PREFIX, SHARED_NODE_ID, SHARED_NODE_NAME, certified_name, certified_or_shared_name, client_name,

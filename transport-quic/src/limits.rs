@@ -30,6 +30,16 @@ pub const REQUESTS_MAX: usize = 32 << 10;
 /// The total size in bytes of unwritten replies on one stream at which the transport pauses reading requests
 /// from it.
 pub const REPLIES_BYTES_MAX: usize = 64 << 20;
+/// The memory that is reserved for a client's request until its reply is written, in bytes. It covers the
+/// request's state, and a short payload and reply.
+pub(crate) const REQUEST_STATE_BYTES: usize = 1024;
+/// The number of requests for which memory is reserved at once. A stream with fewer needs no reservation.
+pub(crate) const REQUESTS_PER_RESERVATION: usize = 128;
+/// The number of a stream's requests without reserved memory above which its client is disconnected. Nearly
+/// all of them are rejections that the client has not read.
+pub(crate) const UNRESERVED_REQUESTS_MAX: usize = 4096;
+/// The interval at which a paused stream checks whether its client's budget lets it continue.
+pub(crate) const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The target size of one write to a stream, in bytes. Messages are batched until they reach it.
 pub(crate) const WRITE_BYTES: usize = 64 << 10;
@@ -62,8 +72,11 @@ pub(crate) const INCOMING_BYTES_TOTAL: u64 = 16 << 20;
 pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
 /// The maximum number of bytes in flight on one connection, over all streams.
 pub(crate) const SEND_WINDOW: u64 = 32 << 20;
-/// The receive window of a client connection, which limits its unread bytes.
-pub(crate) const CLIENT_RECEIVE_WINDOW: u32 = 8 << 20;
+/// The send window and the receive window of a client connection, in bytes each.
+pub(crate) const CLIENT_WINDOW: u32 = 8 << 20;
+/// The receive window of an incoming connection from a node, in bytes. It far exceeds the windows of all
+/// streams together, so a stream that is not read cannot block the lanes.
+pub(crate) const PEER_RECEIVE_WINDOW: u32 = u32::MAX;
 /// The number of bidirectional streams that the remote side may open. A peer needs two, for the hello and for
 /// calls.
 pub(crate) const BIDI_STREAMS_MAX: u32 = 8;

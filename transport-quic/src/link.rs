@@ -291,7 +291,7 @@ async fn receive(
                     shared.sinks.calls.call(peer.id, payload, reply)
                 }
             };
-            calls::serve((send, receive), deliver).await?;
+            calls::serve((send, receive), None, deliver).await?;
             Ok(StreamKind::Calls)
         }
     }

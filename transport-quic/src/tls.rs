@@ -3,9 +3,9 @@
 use crate::congestion::BoundedFactory;
 use crate::identity::Credentials;
 use crate::limits::{
-    ACK_DELAY_MAX, BIDI_STREAMS_MAX, HANDSHAKES_MAX, IDLE_TIMEOUT, INCOMING_BYTES_MAX, INCOMING_BYTES_TOTAL,
-    INITIAL_RTT, INITIAL_WINDOW, KEEP_ALIVE, PACKET_BYTES_MAX, PACKETS_PER_ACK, SEND_WINDOW, SOCKET_BYTES,
-    STREAM_WINDOW, UNI_STREAMS_MAX,
+    ACK_DELAY_MAX, BIDI_STREAMS_MAX, CLIENT_WINDOW, HANDSHAKES_MAX, IDLE_TIMEOUT, INCOMING_BYTES_MAX,
+    INCOMING_BYTES_TOTAL, INITIAL_RTT, INITIAL_WINDOW, KEEP_ALIVE, PACKET_BYTES_MAX, PACKETS_PER_ACK,
+    SEND_WINDOW, SOCKET_BYTES, STREAM_WINDOW, UNI_STREAMS_MAX,
 };
 use crate::shared_certificate::OwnOrShared;
 use crate::socket::Datagrams;
@@ -106,7 +106,10 @@ pub(crate) fn accepting(credentials: &Credentials, options: &Options) -> Result<
     tls_config.send_tls13_tickets = 0;
     let mut config =
         ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls_config).map_err(tls)?));
-    config.transport_config(Arc::new(transport(options.congestion)));
+    // QUIC cannot take back a window, so every connection starts with that of a client.
+    let mut settings = transport(options.congestion);
+    settings.receive_window(CLIENT_WINDOW.into());
+    config.transport_config(Arc::new(settings));
     config.migration(false).max_incoming(HANDSHAKES_MAX);
     config
         .incoming_buffer_size(INCOMING_BYTES_MAX)

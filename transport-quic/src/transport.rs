@@ -4,7 +4,7 @@
 
 use crate::accept;
 use crate::bulk::{self, BulkRoom, BulkStats};
-use crate::calls::{CallCallback, CallError, NotSent, Reply};
+use crate::calls::{CallCallback, CallError, ClientBudget, NotSent, Reply};
 use crate::dial;
 use crate::hello::Identity;
 use crate::identity::{CertifiedName, ClusterId, Credentials};
@@ -161,6 +161,12 @@ pub trait ClientSession: Send + Sync {
     /// Returns a future that completes when the connection must be closed, with the reason for the client. The
     /// transport polls it before it delivers the first request.
     fn rejected(&self) -> Pin<Box<dyn Future<Output = String> + Send + '_>>;
+
+    /// Returns the budget that limits the connection's requests. The transport calls it for each new stream.
+    /// The default implementation returns `None`, with which only the fixed limits apply.
+    fn budget(&self) -> Option<Arc<dyn ClientBudget>> {
+        None
+    }
 }
 
 /// An admission check that decides whether a node with a valid certificate may connect.

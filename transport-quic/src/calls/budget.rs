@@ -1,0 +1,185 @@
+//! Reads the requests of a client whose memory the application limits.
+//!
+//! The reader reserves memory for a large request before it receives it, for the requests that await their
+//! replies, and for the receive window that the client fills during a pause. If a reservation fails, the
+//! reader discards the request and continues, because a stream that is read holds almost no memory.
+
+use super::{NUMBER, Reply, ReplyQueue};
+use crate::framing::{FrameError, FrameReader};
+use crate::limits::{
+    BUSY_POLL_INTERVAL, REQUEST_STATE_BYTES, REQUESTS_PER_RESERVATION, STREAM_WINDOW, TRUSTED_BYTES_MAX,
+    UNRESERVED_REQUESTS_MAX,
+};
+use bytes::{Buf, Bytes};
+use std::sync::Arc;
+
+/// The number of bytes that are kept of a discarded payload.
+const KEPT_BYTES: usize = 16;
+
+/// A value that returns its memory to a [`ClientBudget`] when it is dropped. Its destructor must not call
+/// the transport.
+pub type ReservedMemory = Box<dyn Send>;
+
+/// Limits the memory and the work of one client connection. Its methods run on network threads and must not
+/// block.
+pub trait ClientBudget: Send + Sync {
+    /// Reserves `bytes` for the transport's buffers. Returns `None` if there is no room for them.
+    fn reserve(&self, bytes: usize) -> Option<ReservedMemory>;
+
+    /// Returns `true` if each of the client's streams must now be limited to one request at a time.
+    fn is_busy(&self) -> bool;
+
+    /// Replies to a request that was discarded for lack of memory. `start` has up to 16 bytes of its payload.
+    fn reject(&self, start: Bytes, reply: Reply);
+}
+
+/// Passes each request of a stream to `deliver`, or rejects it through `budget`, until the stream ends.
+pub(super) async fn read_requests(
+    queue: &Arc<ReplyQueue>,
+    mut reader: FrameReader,
+    budget: &dyn ClientBudget,
+    mut deliver: impl FnMut(Bytes, Reply),
+) -> Result<(), FrameError> {
+    while let Some(length) = reader.next_length().await? {
+        let mut is_admitted = admit(queue, budget).await?;
+        let mut buffer = None;
+        if is_admitted && length > TRUSTED_BYTES_MAX {
+            buffer = budget.reserve(length);
+            is_admitted = buffer.is_some();
+        }
+        let kept = if is_admitted { length } else { NUMBER + KEPT_BYTES };
+        let mut message = reader.body(length, kept).await?;
+        // From here on, the application counts the request.
+        drop(buffer);
+        let reply = Reply {
+            queue: queue.clone(),
+            number: message.get_u64(),
+            answered: false,
+        };
+        if is_admitted {
+            deliver(message, reply);
+        } else {
+            budget.reject(message, reply);
+        }
+    }
+    queue.lock().finished = true;
+    queue.wake.notify_one();
+    Ok(())
+}
+
+/// Takes a slot for the next request, after a pause if the stream has too many. Returns `false` if the
+/// request must be rejected.
+async fn admit(queue: &ReplyQueue, budget: &dyn ClientBudget) -> Result<bool, FrameError> {
+    let mut window = None;
+    loop {
+        if try_admit(queue, budget) {
+            return Ok(true);
+        }
+        window = window.or_else(|| budget.reserve(STREAM_WINDOW as usize));
+        if window.is_none() {
+            break;
+        }
+        // Only this stream's replies raise an event, but those of others can also end the pause.
+        let _ = tokio::time::timeout(BUSY_POLL_INTERVAL, queue.room.notified()).await;
+    }
+    let unreserved = {
+        let mut state = queue.lock();
+        state.requests += 1;
+        state.unreserved()
+    };
+    if unreserved > UNRESERVED_REQUESTS_MAX {
+        return Err(FrameError::Unread);
+    }
+    // The writer runs in the same task, and must get the chance to send the rejections.
+    if unreserved.is_multiple_of(REQUESTS_PER_RESERVATION) {
+        tokio::task::yield_now().await;
+    }
+    Ok(false)
+}
+
+/// Takes a slot for the next request. Returns `false` if the stream or the budget has no room for it.
+fn try_admit(queue: &ReplyQueue, budget: &dyn ClientBudget) -> bool {
+    let is_busy = budget.is_busy();
+    let mut state = queue.lock();
+    if !state.has_room() || (is_busy && state.requests > 0) {
+        return false;
+    }
+    if state.unreserved() >= REQUESTS_PER_RESERVATION {
+        // The application's code must not run under the lock, because it may send a reply.
+        drop(state);
+        let Some(memory) = budget.reserve(REQUESTS_PER_RESERVATION * REQUEST_STATE_BYTES) else {
+            return false;
+        };
+        state = queue.lock();
+        state.reserved.push(memory);
+    }
+    state.requests += 1;
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::writing::Outbound;
+    use std::time::Duration;
+    use tokio::sync::Semaphore;
+
+    struct FixedBudget {
+        free: Arc<Semaphore>,
+        is_busy: bool,
+    }
+
+    impl ClientBudget for FixedBudget {
+        fn reserve(&self, bytes: usize) -> Option<ReservedMemory> {
+            let permit = self.free.clone().try_acquire_many_owned(bytes as u32).ok()?;
+            Some(Box::new(permit))
+        }
+
+        fn is_busy(&self) -> bool {
+            self.is_busy
+        }
+
+        fn reject(&self, _: Bytes, _: Reply) {}
+    }
+
+    fn answer(queue: &ReplyQueue, count: usize) {
+        for _ in 0..count {
+            queue.push(1, Bytes::new());
+            queue.take(&mut Vec::new());
+        }
+    }
+
+    #[tokio::test]
+    async fn requests_without_memory_are_rejected_until_too_many_rejections_are_unread() {
+        let bytes = REQUESTS_PER_RESERVATION * REQUEST_STATE_BYTES;
+        let budget = FixedBudget {
+            free: Arc::new(Semaphore::new(bytes)),
+            is_busy: false,
+        };
+        let queue = ReplyQueue::new();
+        let count = REQUESTS_PER_RESERVATION + UNRESERVED_REQUESTS_MAX;
+        for at in 0..count {
+            let is_admitted = admit(&queue, &budget).await.expect("the stream continues");
+            assert_eq!(is_admitted, at < 2 * REQUESTS_PER_RESERVATION, "request {at}");
+        }
+        assert!(matches!(admit(&queue, &budget).await, Err(FrameError::Unread)));
+        answer(&queue, count);
+        assert_eq!(budget.free.available_permits(), bytes);
+    }
+
+    #[tokio::test]
+    async fn a_busy_client_pauses_until_its_reply_and_is_charged_for_its_window() {
+        let budget = FixedBudget {
+            free: Arc::new(Semaphore::new(STREAM_WINDOW as usize)),
+            is_busy: true,
+        };
+        let queue = ReplyQueue::new();
+        assert!(try_admit(&queue, &budget));
+        let mut second = std::pin::pin!(admit(&queue, &budget));
+        assert!(tokio::time::timeout(Duration::ZERO, &mut second).await.is_err());
+        assert_eq!(budget.free.available_permits(), 0);
+        answer(&queue, 1);
+        assert!(matches!(second.await, Ok(true)));
+        assert_eq!(budget.free.available_permits(), STREAM_WINDOW as usize);
+    }
+}
