@@ -1,10 +1,10 @@
 //! The server side of the native protocol.
 //!
 //! The gateway decodes a request and submits it to the `Service`. The thread that delivers the outcome also
-//! sends the response, so there is no task per request. The only state of a connection is the client's
-//! identity (`session.rs`), against which each request is checked (`rights.rs`). Admin requests go to an `Admin`
-//! instead. The service handles routing, retries and timeouts, and transport-quic handles framing and
-//! TLS.
+//! sends the response, so there is no task per request. The state of a connection is its usage (`usage.rs`) and
+//! the client's identity (`session.rs`), against which each request is checked (`rights.rs`). Admin requests
+//! go to an `Admin` instead. The service handles routing, retries and timeouts, and transport-quic handles
+//! framing and TLS.
 //!
 //! Each response uses the protocol version of its request. A client that cannot skip unknown fields therefore
 //! never receives one.
@@ -21,6 +21,7 @@ mod rights;
 mod session;
 pub mod spans;
 mod transaction;
+mod usage;
 
 pub use collection_type::collection_type_in;
 pub use connection::Connection;
@@ -51,6 +52,7 @@ use slab::Slab;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+use usage::UsageTable;
 
 /// Handles the requests that inspect or manage the cluster. The methods are called on network threads, so
 /// they must not block.
@@ -120,7 +122,7 @@ struct Inner<R> {
     databases: u16,
     top: Arc<Top>,
     waiting: Mutex<Slab<PendingRequest<R>>>,
-    memory: Arc<ClientMemory>,
+    usages: UsageTable,
 }
 
 /// A request whose outcome is not known yet.
@@ -189,7 +191,7 @@ impl<R: Reply> Native<R> {
             databases,
             top,
             waiting,
-            memory,
+            usages: UsageTable::new(memory),
         }))
     }
 
@@ -201,7 +203,7 @@ impl<R: Reply> Native<R> {
     /// Handles a request that has already used up `waited` of its timeout.
     fn call_after(&self, waited: Duration, session: &Arc<Session>, payload: &Bytes, reply: R) {
         let version = Version::of(payload);
-        let mut reply = CheckedReply::new(reply, session, payload, &self.0.memory);
+        let mut reply = CheckedReply::new(reply, session, payload, &self.0.usages);
         let prepared = if reply.admit() {
             self.0.prepare(session, payload, waited)
         } else {
@@ -217,6 +219,7 @@ impl<R: Reply> Native<R> {
                     command: asked.name(),
                     client: Some(session.clone()),
                 };
+                reply.usage.begin_request(reply.request.len());
                 let number = self.0.lock().insert(PendingRequest {
                     type_lookup: TypeLookup::of(&request, &asked),
                     reply,
@@ -308,6 +311,7 @@ impl<R: Reply> AnswerSink for Inner<R> {
         let waiting = self.lock().try_remove(number as usize);
         let waiting = waiting.expect("a ticket is answered once");
         let reply = waiting.reply;
+        reply.usage.end_request(reply.request.len());
         let version = waiting.version;
         match waiting.type_lookup {
             Some(lookup) if TypeLookup::is_needed(&outcome) => {

@@ -9,22 +9,23 @@
 use super::Reply;
 use super::rights::Need;
 use super::session::{Principal, Session};
+use super::usage::{ConnectionUsage, UsageTable};
 use bytes::Bytes;
 use flotilla_client::protocol::{Action, Envelope, Reason, Rejection, Request, Response, Version};
-use flotilla_service::memory::{Charge, ClientMemory};
+use flotilla_service::memory::Charge;
 use std::sync::Arc;
 
-/// The size up to which a message is not counted, in bytes. The transport limits the number of messages.
+/// The size up to which a message is not counted, in bytes. The transport reserves memory for it.
 const UNCOUNTED_BYTES: usize = 256;
 
 /// A [`Reply`] that sends a rejection instead of the response if the client may no longer make the request.
 pub(super) struct CheckedReply<R> {
     pub(super) inner: R,
     session: Arc<Session>,
-    request: Bytes,
+    pub(super) request: Bytes,
     /// The client's identity when the request arrived.
     principal: Arc<Principal>,
-    memory: Arc<ClientMemory>,
+    pub(super) usage: Arc<ConnectionUsage>,
     /// The charge for `request`.
     charge: Option<Charge>,
 }
@@ -35,14 +36,14 @@ impl<R> CheckedReply<R> {
         inner: R,
         session: &Arc<Session>,
         request: &Bytes,
-        memory: &Arc<ClientMemory>,
+        usages: &UsageTable,
     ) -> CheckedReply<R> {
         CheckedReply {
             inner,
             session: session.clone(),
             request: request.clone(),
             principal: session.principal().clone(),
-            memory: memory.clone(),
+            usage: session.usage(usages).clone(),
             charge: None,
         }
     }
@@ -52,12 +53,8 @@ impl<R> CheckedReply<R> {
         if self.request.len() <= UNCOUNTED_BYTES {
             return true;
         }
-        self.charge = self.charge_for(&self.request);
+        self.charge = self.usage.charge(self.request.len());
         self.charge.is_some()
-    }
-
-    fn charge_for(&self, message: &Bytes) -> Option<Charge> {
-        Charge::admit(&self.memory, &self.session.usage, message.len())
     }
 
     /// Returns `response` with its charge, or a rejection if there is no memory for it. Returns `None` if the response to
@@ -66,12 +63,13 @@ impl<R> CheckedReply<R> {
         if response.len() <= UNCOUNTED_BYTES {
             return Some(response);
         }
-        if let Some(charge) = self.charge_for(&response) {
+        if let Some(charge) = self.usage.charge(response.len()) {
             return Some(charge.attach(response));
         }
         if Envelope::read(&self.request).is_ok_and(|envelope| envelope.action.is_write()) {
-            let has_room = self.memory.held() + response.len() <= self.memory.limit();
-            return has_room.then(|| Charge::new(&self.memory, response.len()).attach(response));
+            let memory = &self.usage.memory;
+            let has_room = memory.held() + response.len() <= memory.limit();
+            return has_room.then(|| Charge::new(memory, response.len()).attach(response));
         }
         Some(Response::Rejected(Rejection::Refused(Reason::Overloaded)).encode_in(Version::of(&self.request)))
     }

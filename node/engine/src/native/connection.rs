@@ -1,15 +1,17 @@
 //! Connects a client's QUIC connection with its session and with the gateway.
 
+use super::usage::ConnectionUsage;
 use super::{Native, Session};
 use bytes::Bytes;
 use flotilla_access::{Fingerprint, Guard};
-use flotilla_client::protocol::DENIED;
+use flotilla_client::protocol::{DENIED, Reason, Rejection, Response, Version};
 use rustls::pki_types::CertificateDer;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use transport_quic::{Client, ClientSession, Reply};
+use transport_quic::{Client, ClientBudget, ClientSession, Reply, ReservedMemory};
 
 /// Handles the requests of one QUIC connection, and closes it if its certificate is refused.
+#[derive(Clone)]
 pub struct Connection {
     /// The gateway, which is installed shortly after the port opens. Earlier requests are dropped.
     gateway: Arc<OnceLock<Native<Reply>>>,
@@ -33,6 +35,12 @@ impl Connection {
             session: Arc::new(session),
         })
     }
+
+    /// Returns the connection's usage, or `None` if the gateway is not installed yet.
+    fn usage(&self) -> Option<&Arc<ConnectionUsage>> {
+        let gateway = self.gateway.get()?;
+        Some(self.session.usage(&gateway.0.usages))
+    }
 }
 
 impl ClientSession for Connection {
@@ -44,5 +52,25 @@ impl ClientSession for Connection {
 
     fn rejected(&self) -> Pin<Box<dyn Future<Output = String> + Send + '_>> {
         Box::pin(async { format!("{DENIED}: {}", self.session.refused().await) })
+    }
+
+    fn budget(&self) -> Option<Arc<dyn ClientBudget>> {
+        Some(Arc::new(self.clone()))
+    }
+}
+
+impl ClientBudget for Connection {
+    fn reserve(&self, bytes: usize) -> Option<ReservedMemory> {
+        let charge = self.usage()?.charge(bytes)?;
+        Some(Box::new(charge))
+    }
+
+    fn is_busy(&self) -> bool {
+        self.usage().is_some_and(|usage| usage.is_busy())
+    }
+
+    fn reject(&self, start: Bytes, reply: Reply) {
+        let response = Response::Rejected(Rejection::Refused(Reason::Overloaded));
+        reply.send(response.encode_in(Version::of(&start)));
     }
 }

@@ -1,5 +1,6 @@
 //! The identity of a native client, which follows the changes of the table while the client is connected.
 
+use super::usage::{ConnectionUsage, UsageTable};
 use arc_swap::ArcSwap;
 use flotilla_access::protocol::Identity;
 use flotilla_access::{
@@ -7,10 +8,9 @@ use flotilla_access::{
 };
 use flotilla_client::protocol::{DENIED, Rejection};
 use flotilla_service::Caller;
-use flotilla_service::memory::OwnerUsage;
 use multiraft::NodeId;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use transport_quic::{CertifiedName, Client};
@@ -25,8 +25,7 @@ pub struct Session {
     certificate: Certificate,
     guard: Arc<Guard>,
     principal: ArcSwap<Principal>,
-    /// The memory that this connection holds.
-    pub(super) usage: OwnerUsage,
+    usage: OnceLock<Arc<ConnectionUsage>>,
 }
 
 /// A native client's identity according to one version of the table.
@@ -58,7 +57,7 @@ impl Session {
             client,
             certificate,
             guard,
-            usage: OwnerUsage::default(),
+            usage: OnceLock::new(),
         }
     }
 
@@ -72,6 +71,12 @@ impl Session {
             let current = Principal::new(&self.guard, &self.client, &self.certificate);
             self.principal.store(Arc::new(current));
         }
+    }
+
+    /// Returns the connection's usage, which counts for the user that the client was at its first request.
+    pub(super) fn usage(&self, table: &UsageTable) -> &Arc<ConnectionUsage> {
+        self.usage
+            .get_or_init(|| table.open(&self.principal().actor.user))
     }
 
     pub(super) fn guard(&self) -> &Guard {

@@ -1,4 +1,4 @@
-//! Tests the limits on the memory of all native clients.
+//! Tests the limits on the memory and the requests in flight of native clients.
 
 use super::*;
 use flotilla_service::memory::Charge;
@@ -18,7 +18,7 @@ fn respond(gateway: &Gateway, session: &Arc<Session>, request: Request<'_>) -> O
     let (sender, receiver) = mpsc::channel();
     Envelope::new(1000, Action::Request(request)).encode_frame_in(Version::Two, 1, &mut frame);
     let request = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
-    CheckedReply::new(ReplySender(sender), session, &request, &gateway.native.0.memory)
+    CheckedReply::new(ReplySender(sender), session, &request, &gateway.native.0.usages)
         .send(vec![1; MIB].into());
     receiver.try_recv().ok()
 }
@@ -28,7 +28,7 @@ fn at_the_limit_of_the_node_only_connections_that_hold_little_get_large_response
     let gateway = Gateway::new();
     let own = &gateway.session;
     let other = &session(&gateway.guard, "other");
-    let memory = &gateway.native.0.memory;
+    let memory = &gateway.native.0.usages.memory;
     let length = |session, request| respond(&gateway, session, request).map(|response| response.len());
     // This leaves a reserve for a connection that holds 1 MiB.
     let _others = Charge::new(memory, memory.limit() / 8 * 7 - 3 * MIB);
@@ -47,8 +47,44 @@ fn at_the_limit_of_the_node_only_connections_that_hold_little_get_large_response
 
     let rest = Charge::new(memory, memory.limit() - memory.held());
     assert_eq!(length(own, put(b"v")), None);
-    assert!(Charge::admit(memory, &other.usage, MIB / 4).is_some());
+    assert!(other.usage(&gateway.native.0.usages).charge(MIB / 4).is_some());
     drop(rest);
     drop(unread);
     assert_eq!(length(own, get(b"k")), Some(MIB));
+}
+
+#[test]
+fn a_further_connection_gives_a_user_its_allowance_but_not_the_reserve() {
+    let gateway = Gateway::new();
+    let usages = &gateway.native.0.usages;
+    let charge = |name, bytes| session(&gateway.guard, name).usage(usages).charge(bytes);
+    let held = gateway.session.usage(usages).charge(usages.memory.charge_max());
+    assert!(held.is_some());
+    assert!(charge("app", MIB / 4).is_some());
+    assert!(charge("app", MIB).is_none());
+    assert!(charge("other", MIB).is_some());
+}
+
+#[test]
+fn many_requests_in_flight_pause_all_connections_of_their_user_and_no_others() {
+    let gateway = Gateway::over(TwoRanges {
+        keep: true,
+        ..TwoRanges::default()
+    });
+    let usages = &gateway.native.0.usages;
+    let is_busy = |name| session(&gateway.guard, name).usage(usages).is_busy();
+    let mut frame = bytes::BytesMut::new();
+    Envelope::new(1000, Action::Request(get(b"k"))).encode_frame_in(Version::Two, 1, &mut frame);
+    let request = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
+    let (sender, _receiver) = mpsc::channel();
+    for _ in 0..transport_quic::limits::CALLS_MAX / 2 {
+        gateway
+            .native
+            .call(&gateway.session, &request, ReplySender(sender.clone()));
+    }
+    assert!(is_busy("app"));
+    assert!(!is_busy("other"));
+    let ticket = gateway.service.kept.lock().expect("sound").pop();
+    ticket.expect("a request").answer(Outcome::Unknown);
+    assert!(!is_busy("app"));
 }

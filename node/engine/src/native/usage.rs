@@ -1,0 +1,83 @@
+//! Counts the memory and the requests in flight of each user's native connections.
+//!
+//! The counts belong to the user, so more connections do not give a user more of the node.
+
+use flotilla_service::memory::{Charge, ClientMemory, OwnerUsage};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use transport_quic::limits::{CALLS_BYTES_MAX, CALLS_MAX};
+
+/// The weight of a user's requests in flight from which that user's streams pause. The tightest limits that
+/// users share are those of the calls to another node, and half of them remains for the other users.
+const WEIGHT_MAX: usize = CALLS_BYTES_MAX / 2;
+
+/// The least weight of a request, with which `WEIGHT_MAX` also limits their number. A longer request weighs
+/// its size in bytes.
+const WEIGHT_MIN: usize = CALLS_BYTES_MAX / CALLS_MAX;
+
+/// The usage of all users that have native connections.
+pub(super) struct UsageTable {
+    pub(super) memory: Arc<ClientMemory>,
+    users: Mutex<HashMap<String, Arc<UserUsage>>>,
+}
+
+#[derive(Default)]
+struct UserUsage {
+    bytes: OwnerUsage,
+    /// The total weight of the requests that the service has not answered yet.
+    weight: AtomicUsize,
+}
+
+/// The usage of one connection and of its user.
+pub(super) struct ConnectionUsage {
+    pub(super) memory: Arc<ClientMemory>,
+    bytes: OwnerUsage,
+    user: Arc<UserUsage>,
+}
+
+impl UsageTable {
+    pub(super) fn new(memory: Arc<ClientMemory>) -> UsageTable {
+        UsageTable {
+            memory,
+            users: Mutex::default(),
+        }
+    }
+
+    /// Returns the usage of a new connection of the user `name`, and removes the users without connections.
+    pub(super) fn open(&self, name: &str) -> Arc<ConnectionUsage> {
+        let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
+        users.retain(|_, user| Arc::strong_count(user) > 1);
+        Arc::new(ConnectionUsage {
+            memory: self.memory.clone(),
+            bytes: OwnerUsage::default(),
+            user: users.entry(name.to_owned()).or_default().clone(),
+        })
+    }
+}
+
+impl ConnectionUsage {
+    /// Charges for `bytes`. Returns `None` if the budget has no room for this connection.
+    pub(super) fn charge(&self, bytes: usize) -> Option<Charge> {
+        Charge::admit_for_connection(&self.memory, &self.user.bytes, &self.bytes, bytes)
+    }
+
+    /// Records that a request of `bytes` is submitted to the service.
+    pub(super) fn begin_request(&self, bytes: usize) {
+        self.user
+            .weight
+            .fetch_add(bytes.max(WEIGHT_MIN), Ordering::Relaxed);
+    }
+
+    /// Records that the service has answered a request of `bytes`.
+    pub(super) fn end_request(&self, bytes: usize) {
+        self.user
+            .weight
+            .fetch_sub(bytes.max(WEIGHT_MIN), Ordering::Relaxed);
+    }
+
+    /// Returns `true` if the user has its whole share of requests in flight.
+    pub(super) fn is_busy(&self) -> bool {
+        self.user.weight.load(Ordering::Relaxed) >= WEIGHT_MAX
+    }
+}
