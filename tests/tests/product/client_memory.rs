@@ -1,8 +1,10 @@
-//! Tests that many Redis clients cannot make a node hold more memory than docs/operating/sizing.md states.
+//! Tests that many clients cannot make a node hold more memory than docs/operating/sizing.md states.
 //!
 //! The test adds one kind of client after the other, and keeps them all connected. After each kind, the peak of the
 //! node's resident memory must have grown by at most twice the budget. That is stricter than the manual, which adds an
-//! amount for each connection.
+//! amount for each connection. The peak must also stay below 1.5 GiB, the limit from which a node derives this budget.
+
+mod native;
 
 use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -10,7 +12,9 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
-/// The budget that a node with the default options and a memory limit of 1.5 GiB chooses.
+/// The memory limit of a node in the Helm chart.
+const LIMIT_MIB: usize = 1536;
+/// The budget that a node with the default options and a memory limit of `LIMIT_MIB` chooses.
 const BUDGET_MIB: usize = 336;
 const PASSWORD: &str = "secret";
 /// The number of keys that hold 1 MiB each.
@@ -138,7 +142,7 @@ impl Trial {
                 "+OK\r\n"
             );
         }
-        trial.allowed = trial.peak() + 2 * BUDGET_MIB;
+        trial.allowed = (trial.peak() + 2 * BUDGET_MIB).min(LIMIT_MIB - 1);
         trial
     }
 
@@ -161,6 +165,11 @@ impl Trial {
         let field = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let kilobytes = field.expect("the field").trim().trim_end_matches(" kB");
         kilobytes.parse::<usize>().expect("a number") >> 10
+    }
+
+    /// Returns the number of bytes that count towards the budget.
+    fn held(&self) -> usize {
+        self.cluster.nodes[0].metric("flotilla_client_memory_bytes") as usize
     }
 
     /// Adds `count` clients, which all perform `action` at the same time.
@@ -236,11 +245,10 @@ fn run(crowd: &Crowd) {
     }
     trial.check("subscribers that do not read");
 
-    let held = || trial.cluster.nodes[0].metric("flotilla_client_memory_bytes");
-    assert!(held() > MIB as f64);
+    assert!(trial.held() > MIB);
     drop(publisher);
     trial.clients.clear();
-    wait_until("the clients' memory is free", || held() == 0.0);
+    wait_until("the clients' memory is free", || trial.held() == 0);
 }
 
 #[test]
