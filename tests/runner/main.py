@@ -11,6 +11,7 @@ import argparse
 import json
 import os
 import shutil
+import signal
 import sys
 import time
 
@@ -134,6 +135,8 @@ def main() -> int:
     """Returns the exit status of tests/run."""
     options = parse_arguments()
     if options.stages:
+        # A reader such as `head` may close the pipe early.
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         list_stages()
         return 0
     if options.jobs:
