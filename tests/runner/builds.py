@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
+import toolchain
 from run import ROOT, Run, Stop, git
 
 PRODUCT = [
@@ -40,14 +41,20 @@ def earlier_release(run: Run, commit: str) -> Path:
     return binary
 
 
+def instrumented_libraries(run: Run) -> None:
+    """Compiles the libraries of the binary that `trained_profile` links and trains."""
+    run.require("the instrumented libraries", ["node/packaging/compile", "--instrument"])
+
+
 def trained_profile(run: Run) -> Path:
     """Returns the profile from which the shipped binary is optimized.
 
     Every training gives another profile, which would make cargo compile everything again. So a profile is reused
-    for as long as the product's sources and the script of the training stay the same.
+    for as long as the product's sources, the compiler and the script of the training stay the same.
     """
     sources = f"{git('ls-files', '--stage', '--', *PRODUCT)}{git('diff', '--', *PRODUCT)}"
     sources += (ROOT / "node/packaging/compile").read_text()
+    sources += toolchain.version()
     profile = run.target / f"profile-{hashlib.sha256(sources.encode()).hexdigest()[:16]}.profdata"
     if not profile.exists():
         if not run.has_tools("the training", "redis", "llvm-profdata"):

@@ -172,7 +172,8 @@ _ALL = [
         Stage(f"mutants-{part}", "mutants", f"those seeded bugs, part {part}", partial(_mutants, part=part), [builds.mutants])
         for part in (1, 2, 3)
     ),
-    Stage("train", "ship", "the instrumented build and its training", builds.trained_profile, tools=SHIPPING_TOOLS),
+    Stage("instrument", "ship", "the libraries of the instrumented binary", builds.instrumented_libraries),
+    Stage("train", "ship", "that binary and its training", builds.trained_profile, [builds.instrumented_libraries], SHIPPING_TOOLS),
     Stage("ship", "ship", "the build of the binary that is shipped", builds.shipped, [builds.trained_profile], SHIPPING_TOOLS),
     *(
         Stage(

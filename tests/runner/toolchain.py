@@ -30,7 +30,6 @@ def detect(root: Path, in_ci: bool) -> Toolchain:
     Clippy compiles as rustc does, and reports lints besides. With clippy-driver as the compiler of our crates, one
     build therefore serves the lints and the tests. `cargo clippy` passes its arguments in the same way.
     """
-    version = _rustc("--version").split()[1]
     driver = Path(_rustc("--print", "sysroot")) / "bin/clippy-driver"
     variables = {
         "RUSTC_WORKSPACE_WRAPPER": str(root / "tests/compile"),
@@ -44,10 +43,15 @@ def detect(root: Path, in_ci: bool) -> Toolchain:
         variables.update(CARGO_INCREMENTAL="0", CARGO_PROFILE_DEV_DEBUG="0", CARGO_PROFILE_DEV_CODEGEN_UNITS="1")
     if not driver.exists():
         return Toolchain(variables, "clippy is missing; run `rustup component add clippy`")
-    if not in_ci and not version.startswith(f"{LINTED_VERSION}."):
-        return Toolchain(variables, f"the code meets the lints of Rust {LINTED_VERSION}, and this is Rust {version}")
+    if not in_ci and not version().startswith(f"{LINTED_VERSION}."):
+        return Toolchain(variables, f"the code meets the lints of Rust {LINTED_VERSION}, and this is Rust {version()}")
     variables.update(CLIPPY_DRIVER=str(driver), CLIPPY_ARGS=f"-D{CLIPPY_SEPARATOR}warnings{CLIPPY_SEPARATOR}")
     return Toolchain(variables, None)
+
+
+def version() -> str:
+    """Returns the version of the installed compiler."""
+    return _rustc("--version").split()[1]
 
 
 def _rustc(*arguments: str) -> str:
