@@ -35,9 +35,11 @@ pub const REPLIES_BYTES_MAX: usize = 64 << 20;
 pub(crate) const REQUEST_STATE_BYTES: usize = 1024;
 /// The number of requests for which memory is reserved at once. A stream with fewer needs no reservation.
 pub(crate) const REQUESTS_PER_RESERVATION: usize = 128;
-/// The number of a stream's requests without reserved memory above which its client is disconnected. Nearly
+/// The number of a stream's requests without reserved memory at which the transport stops reading. Nearly
 /// all of them are rejections that the client has not read.
 pub(crate) const UNRESERVED_REQUESTS_MAX: usize = 4096;
+/// The time after which a client at `UNRESERVED_REQUESTS_MAX` is disconnected if no reply can be written.
+pub(crate) const UNREAD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a paused stream checks whether its client's budget lets it continue.
 pub(crate) const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 

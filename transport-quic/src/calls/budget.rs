@@ -8,7 +8,7 @@ use super::{NUMBER, Reply, ReplyQueue};
 use crate::framing::{FrameError, FrameReader};
 use crate::limits::{
     BUSY_POLL_INTERVAL, REQUEST_STATE_BYTES, REQUESTS_PER_RESERVATION, STREAM_WINDOW, TRUSTED_BYTES_MAX,
-    UNRESERVED_REQUESTS_MAX,
+    UNREAD_TIMEOUT, UNRESERVED_REQUESTS_MAX,
 };
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
@@ -76,20 +76,23 @@ async fn admit(queue: &ReplyQueue, budget: &dyn ClientBudget) -> Result<bool, Fr
             return Ok(true);
         }
         window = window.or_else(|| budget.reserve(STREAM_WINDOW as usize));
-        if window.is_none() {
+        if window.is_some() {
+            // Only this stream's replies raise an event, but those of others can also end the pause.
+            let _ = tokio::time::timeout(BUSY_POLL_INTERVAL, queue.room.notified()).await;
+            continue;
+        }
+        if queue.lock().unreserved() < UNRESERVED_REQUESTS_MAX {
             break;
         }
-        // Only this stream's replies raise an event, but those of others can also end the pause.
-        let _ = tokio::time::timeout(BUSY_POLL_INTERVAL, queue.room.notified()).await;
+        // Rejections wait behind large replies, so they also accumulate for a client that reads.
+        let written = tokio::time::timeout(UNREAD_TIMEOUT, queue.room.notified()).await;
+        written.map_err(|_| FrameError::Unread)?;
     }
     let unreserved = {
         let mut state = queue.lock();
         state.requests += 1;
         state.unreserved()
     };
-    if unreserved > UNRESERVED_REQUESTS_MAX {
-        return Err(FrameError::Unread);
-    }
     // The writer runs in the same task, and must get the chance to send the rejections.
     if unreserved.is_multiple_of(REQUESTS_PER_RESERVATION) {
         tokio::task::yield_now().await;
@@ -162,6 +165,10 @@ mod tests {
             let is_admitted = admit(&queue, &budget).await.expect("the stream continues");
             assert_eq!(is_admitted, at < 2 * REQUESTS_PER_RESERVATION, "request {at}");
         }
+        let mut next = std::pin::pin!(admit(&queue, &budget));
+        assert!(tokio::time::timeout(Duration::ZERO, &mut next).await.is_err());
+        answer(&queue, 1);
+        assert!(matches!(next.await, Ok(false)), "a client that reads stays");
         assert!(matches!(admit(&queue, &budget).await, Err(FrameError::Unread)));
         answer(&queue, count);
         assert_eq!(budget.free.available_permits(), bytes);
