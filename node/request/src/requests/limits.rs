@@ -93,6 +93,9 @@ pub const LOCK_TIMEOUT_PER_BRANCH: Duration = Duration::from_millis(100);
 /// have more than 10,000 keys.
 pub const LONG_TRANSACTION_BYTES: usize = 128 << 10;
 
+/// The size of the values from which a node builds the answers to repeated reads one at a time.
+pub(crate) const LARGE_READ_BYTES: u64 = 1 << 20;
+
 /// The maximum number of threads that coordinate long transactions. Further ones run as short ones do.
 pub const TRANSACTION_THREADS_MAX: usize = 16;
 

@@ -41,6 +41,8 @@ pub(super) struct Transactions {
     reserving: AtomicU64,
     tracked: Mutex<recovery::Watchlist>,
     alarms: Mutex<task::Alarms>,
+    /// Held while the answer to a large `MultiGet` is built, which takes two more copies of its values.
+    large_read: Mutex<()>,
     /// One permit for each thread that long transactions may still start. The simulator has none.
     pub(super) threads: Arc<Semaphore>,
 }
@@ -67,6 +69,7 @@ impl Transactions {
             reserving: AtomicU64::new(0),
             tracked: Mutex::default(),
             alarms: Mutex::default(),
+            large_read: Mutex::default(),
             threads: Arc::new(Semaphore::new(0)),
         }
     }

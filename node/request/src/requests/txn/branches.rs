@@ -27,7 +27,7 @@ pub(super) struct Grant {
     pub(super) clock: u64,
     /// The total size of the values in the reply.
     pub(super) value_bytes: u64,
-    /// The encoded `Reply::Granted`.
+    /// The encoded `Reply::Granted`. It is empty once the transaction has run.
     pub(super) reply: Bytes,
     pub(super) sent: Instant,
     pub(super) received: Instant,

@@ -14,8 +14,8 @@ use super::task::{Response, spawn, spawn_long};
 use super::{confirmed, reply_of};
 use crate::requests::Shared;
 use crate::requests::limits::{
-    COMMIT_TIMEOUT_MIN, FINISH_TIMEOUT, LOCK_TIMEOUT_MIN, LOCK_TIMEOUT_PER_BRANCH, LOCK_WAIT_NEEDED,
-    LONG_TRANSACTION_BYTES,
+    COMMIT_TIMEOUT_MIN, FINISH_TIMEOUT, LARGE_READ_BYTES, LOCK_TIMEOUT_MIN, LOCK_TIMEOUT_PER_BRANCH,
+    LOCK_WAIT_NEEDED, LONG_TRANSACTION_BYTES,
 };
 use crate::requests::open::{LockWait, OpenRequest};
 use bytes::Bytes;
@@ -217,7 +217,7 @@ impl<'t> Coordinator<'t> {
             since: open.submitted,
             until: Some(now),
         });
-        let effects = branches::run(self.transaction, &self.branches, self.home, now);
+        let effects = self.compute(open, now);
         let kept = self.transaction.kept_answer(&effects.answer);
         let commit = self.commit_message(&effects, &kept).encode();
         self.commit(&commit).await?;
@@ -225,6 +225,23 @@ impl<'t> Coordinator<'t> {
             answer: effects.answer,
             commit,
         })
+    }
+
+    /// Runs the transaction on the locked rows, frees those rows, and returns the effects.
+    fn compute(&mut self, open: &OpenRequest, now: Instant) -> Effects {
+        let shared = self.shared;
+        let value_bytes = EXEC_ROWS_BYTES_MAX as u64 - self.values_left();
+        let is_large_read = open.request.form().is_multi_get() && value_bytes >= LARGE_READ_BYTES;
+        let _guard = is_large_read.then(|| super::lock(&shared.transactions.large_read));
+        let effects = branches::run(self.transaction, &self.branches, self.home, now);
+        for grant in self
+            .branches
+            .iter_mut()
+            .filter_map(|branch| branch.grant.as_mut())
+        {
+            grant.reply = Bytes::new();
+        }
+        effects
     }
 
     async fn lock_all(&mut self) -> Result<(), Stop> {
