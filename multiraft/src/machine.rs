@@ -142,6 +142,36 @@ pub trait StateMachine {
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let _ = (group, entries, answers);
     }
+    /// Applies a prefix of `entries`, and pushes one answer for each applied entry onto the empty `answers`. The
+    /// default calls [`try_apply`](Self::try_apply), and then [`prepare`](Self::prepare) and [`apply`](Self::apply)
+    /// for the remaining entries.
+    ///
+    /// The worker checks its time only between batches. A machine that measures its work can therefore end the batch
+    /// early, by returning `Ok` after at least one entry. The remaining entries must have had no effect, and begin
+    /// the next batch.
+    ///
+    /// # Errors
+    ///
+    /// Returns the load for which the remaining entries must wait, as `prepare` does.
+    ///
+    /// # Panics
+    ///
+    /// The default panics if `apply` does not push one answer per entry.
+    fn apply_prefix(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        answers: &mut Vec<Bytes>,
+    ) -> Result<(), LoadId> {
+        self.try_apply(group, entries, answers);
+        let rest = &entries[answers.len()..];
+        if !rest.is_empty() {
+            self.prepare(group, rest)?;
+            self.apply(group, rest, answers);
+        }
+        assert_eq!(answers.len(), entries.len(), "one answer per applied entry");
+        Ok(())
+    }
     /// Returns how many of the committed `entries`, which directly follow the applied state, the worker should apply
     /// next. The worker calls this before each batch. The default is all of them.
     ///

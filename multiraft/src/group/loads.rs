@@ -16,7 +16,8 @@ pub(crate) struct GroupLoads {
     pub(crate) awaited: Option<LoadId>,
     /// Whether the state machine holds the group, because its next entry is long.
     pub(crate) is_held: bool,
-    /// The index of the last entry in the most recent batch that had to wait for a disk load.
+    /// The index of the last entry in the most recent batch that had to wait for a disk load, or 0 if that
+    /// batch has ended early.
     batch_end: Index,
     /// The number of times that the current batch of committed entries has waited for a disk load.
     pub(crate) rounds: u8,
@@ -65,6 +66,12 @@ impl GroupLoads {
 
     pub(crate) fn batch_entries(&self) -> u32 {
         BATCH_ENTRIES_MAX >> self.halvings
+    }
+
+    /// Records that the state machine has ended the batch early. The remaining entries begin a new batch, so that
+    /// the rounds of the applied entries do not count against them.
+    pub(crate) fn end_batch(&mut self) {
+        self.batch_end = Index(0);
     }
 
     /// Records that `batch` waits for `load`.

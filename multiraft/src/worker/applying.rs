@@ -29,8 +29,8 @@
 //!   time limit. The requests of a leader do not wait for that round, and busy leaders cannot starve the
 //!   followers. Both queues still share the loads, which are awaited in the order of their IDs.
 //!
-//! A worker finishes a batch before it turns to another group. If each entry holds many pipelined writes, a
-//! replica that catches up can therefore delay the worker's other groups.
+//! A worker checks its time only between batches. A state machine whose entries can hold much work therefore
+//! ends a batch early, in [`StateMachine::apply_prefix`].
 
 use super::clock::Clock;
 use super::{Worker, touch};
@@ -42,7 +42,6 @@ use crate::storage::RaftStorage;
 use crate::types::{Entries, Entry, GroupId, Index};
 use bytes::Bytes;
 use raft_core::Replica;
-use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
@@ -159,11 +158,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let is_one_batch =
             matches!(&committed[..], [(id, entries)] if self.groups[id].loads.is_one_batch(entries));
         // A single batch needs no reading of the clock, unless the state machine divides it.
-        let late = LazyCell::new(|| clock.now() + APPLY_TIME_SOFT);
-        if !is_one_batch {
-            LazyCell::force(&late);
-        }
-        let is_late = || clock.now() >= *late;
+        let start = if is_one_batch {
+            self.moment.now
+        } else {
+            clock.now()
+        };
+        let is_late = || clock.now() >= start + APPLY_TIME_SOFT;
         for (at, (id, entries)) in committed.drain(..).enumerate() {
             if at > 0 && is_late() {
                 queue.postponed.get_or_insert(id);
@@ -206,6 +206,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 group.loads.defer(batch, load);
                 take_back(touch(&mut self.busy, id, group));
                 return self.applying.wait(id, Some(load));
+            }
+            if entries.len() < batch.len() {
+                self.groups[&id].loads.end_batch();
             }
             committed = &committed[entries.len()..];
             if committed.is_empty() {
@@ -298,8 +301,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 }
 
-/// Applies `batch`, and pushes one answer for each applied entry onto the empty `answers`. Returns the load for which the
-/// remaining entries must wait, if there are any. The batch has already waited `rounds` times.
+/// Applies a prefix of `batch`, and pushes one answer for each applied entry onto the empty `answers`. Returns
+/// the load for which the remaining entries must wait, if any. The batch has already waited `rounds` times.
 fn apply_batch(
     machine: &mut impl StateMachine,
     group: GroupId,
@@ -308,15 +311,14 @@ fn apply_batch(
     answers: &mut Vec<Bytes>,
 ) -> Option<LoadId> {
     if rounds < LOAD_ROUNDS_MAX {
-        machine.try_apply(group, batch, answers);
-        if answers.len() == batch.len() {
-            return None;
-        }
-        if let Err(load) = machine.prepare(group, &batch[answers.len()..]) {
-            return Some(load);
-        }
+        let load = machine.apply_prefix(group, batch, answers).err();
+        assert!(
+            load.is_some() || !answers.is_empty(),
+            "a batch applies an entry or waits for a load"
+        );
+        return load;
     }
-    machine.apply(group, &batch[answers.len()..], answers);
+    machine.apply(group, batch, answers);
     assert_eq!(answers.len(), batch.len(), "one answer per applied entry");
     None
 }

@@ -168,11 +168,6 @@ impl<'a> Command<'a> {
         body(payload).is_ok()
     }
 
-    /// Returns `true` if `payload` is a [`Command::CleanUp`], without decoding any other command.
-    pub(crate) fn is_clean_up(payload: &[u8]) -> bool {
-        matches!(body(payload), Ok(&[number]) if u32::from(number) == CLEAN_UP)
-    }
-
     /// Decodes the payload of a log entry.
     ///
     /// # Errors

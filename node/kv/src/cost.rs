@@ -13,11 +13,10 @@
 use crate::command::{Command, DecodedStep};
 use crate::info::Keys;
 use crate::keyspace::change::{Change, Content};
-use crate::limits::{PROGRAM_BUDGET_PARTS, SWEPT_MEMBERS_MAX};
+use crate::limits::PROGRAM_BUDGET_PARTS;
 use crate::operands::Step;
 use crate::query::Query;
 use crate::spans::protocol::{Write, is_for_span};
-use crate::txn::locks::Locks;
 use crate::txn::protocol::{Commit, Message};
 use crate::types::hash::HashOperation;
 use crate::types::set::SetOperation;
@@ -29,12 +28,14 @@ use postcard::ser_flavors::Flavor;
 /// The highest cost of a request that a range should run itself. All costs are in nanoseconds.
 pub const COST_MAX: u64 = 25_000_000;
 
+/// The number of row accesses after which a batch of entries ends, so that its worker can check the time. They are
+/// counted while the batch is applied. The effects of entries do not depend on where a batch ends.
+pub const BATCH_ROWS_SOFT: usize = 4096;
+
 /// The cost of decoding, checking and answering a request or one of its steps.
 const STEP: u64 = 1_000;
 /// The cost of finding and writing a key.
 const KEY: u64 = 2_000;
-/// The cost of locking and reading a key, or of writing and unlocking it.
-const LOCKED_KEY: u64 = 10_000;
 /// The additional cost of decoding and encoding a packed collection.
 const COLLECTION: u64 = 15_000;
 /// The additional cost of decoding a HyperLogLog, and of merging or counting it.
@@ -59,9 +60,6 @@ pub fn of_entry(payload: &[u8]) -> u64 {
     if is_for_span(payload) {
         return Write::decode(payload).map_or(0, |write| write.copied_bytes() * COPIED_BYTE);
     }
-    if Command::is_clean_up(payload) {
-        return SWEPT_MEMBERS_MAX as u64 * KEY;
-    }
     if payload.len() < LONG_ENTRY_BYTES_MIN {
         return 0;
     }
@@ -71,19 +69,6 @@ pub fn of_entry(payload: &[u8]) -> u64 {
         }
         _ => Command::decode(payload).map_or(STEP, |command| of_command_up_to(&command, COST_MAX)),
     }
-}
-
-/// Returns the cost of the keys that a log entry locks or unlocks in a range with these `locks`, which [`of_entry`] leaves
-/// out. An entry of a few bytes can unlock a whole branch.
-pub fn of_locking(payload: &[u8], locks: &Locks) -> u64 {
-    let keys = match Message::decode(payload) {
-        Some(Message::Lock(lock)) => lock.keys.len(),
-        Some(Message::Commit(Commit { home: resolve, .. }) | Message::Resolve(resolve)) => {
-            locks.holder(resolve.key.0).map_or(0, |intent| intent.keys.len())
-        }
-        _ => 0,
-    };
-    keys as u64 * LOCKED_KEY
 }
 
 /// Returns `true` if a program would spare the range more than [`COST_MAX`] of a request with this `cost` and

@@ -9,7 +9,7 @@
 
 use crate::cleanup::lock_check;
 use crate::command::{Command, DecodedStep};
-use crate::cost::{COPIED_BYTE, COST_MAX};
+use crate::cost::{BATCH_ROWS_SOFT, COPIED_BYTE, COST_MAX};
 use crate::decoded::DecodedWrite;
 use crate::encoding::Slice;
 use crate::info::{Keys, NamedKeys};
@@ -43,6 +43,9 @@ use std::ops::{Bound, ControlFlow};
 /// Applying may reject a transaction early, so without a limit the prefetch could take much longer than the
 /// batch itself.
 const SCANS_MAX: usize = 16;
+
+/// The number of full purges that end a batch. A purge accesses at least two rows for each key.
+const PURGES_SOFT: usize = BATCH_ROWS_SOFT / (2 * PURGE_KEYS_MAX);
 
 /// The prefetcher for one batch of a group's entries.
 pub struct Prefetch<'s, S: ?Sized> {
@@ -82,7 +85,14 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     /// Records the timestamp of an entry. Call it once for each entry that has one.
     pub fn stamp(&mut self, stamp: Stamp) {
         self.counters.clock = self.counters.clock.max(stamp.0);
-        self.purges += 1;
+        self.add_purges(1);
+    }
+
+    /// Records that an entry may purge `count` times, unless the earlier purges would already end the batch.
+    fn add_purges(&mut self, count: usize) {
+        if self.purges <= PURGES_SOFT {
+            self.purges += count;
+        }
     }
 
     /// Reads the rows that an encoded command, or an entry of a transaction across ranges, names.
@@ -307,7 +317,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
 
     fn clean_up(&mut self) {
         if self.may_scan() {
-            self.purges += CLEANED_KEYS_MAX / PURGE_KEYS_MAX;
+            self.add_purges(CLEANED_KEYS_MAX / PURGE_KEYS_MAX);
         }
         self.history();
         self.garbage();
@@ -371,7 +381,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
 
     fn transaction(&mut self, watched: &[Watched<'_>], steps: &[DecodedStep<'_>]) {
         watched.iter().for_each(|one| self.key(one.key, false));
-        self.purges += steps.len() / PURGE_KEYS_MAX;
+        self.add_purges(steps.len() / PURGE_KEYS_MAX);
         for step in steps {
             match step {
                 DecodedStep::Write(command) => self.write(command),

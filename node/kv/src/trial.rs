@@ -21,6 +21,7 @@ use crate::keyspace::members::is_member;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{State, Visit, VisitHeads, read_deadline_row};
 use crate::prefetch::Prefetch;
+use crate::txn::Place;
 use crate::txn::locks::Locks;
 use bytes::Bytes;
 use multiraft::Stamp;
@@ -38,6 +39,7 @@ pub struct TrialRows<'s, S> {
     rows: &'s mut S,
     phase: Cell<Phase>,
     cleanable_rows: u64,
+    accessed_rows: Cell<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,6 +60,7 @@ impl<'s, S: CachedState> TrialRows<'s, S> {
             rows,
             phase,
             cleanable_rows: 0,
+            accessed_rows: Cell::new(0),
         }
     }
 
@@ -72,6 +75,10 @@ impl<'s, S: CachedState> TrialRows<'s, S> {
         self.cleanable_rows += u64::from(is_cleanable && !self.has_missed());
     }
 
+    fn count_access(&self) {
+        self.accessed_rows.set(self.accessed_rows.get() + 1);
+    }
+
     fn begin_trial(&self) {
         self.phase.set(Phase::Undecided);
     }
@@ -82,6 +89,7 @@ impl<'s, S: CachedState> TrialRows<'s, S> {
     }
 
     fn read<T: Default>(&self, read: impl FnOnce(&dyn State) -> T) -> T {
+        self.count_access();
         match self.phase.get() {
             Phase::Direct => read(&*self.rows),
             Phase::Undecided => self.rows.read_cached(read).unwrap_or_else(|| {
@@ -95,6 +103,7 @@ impl<'s, S: CachedState> TrialRows<'s, S> {
     fn write(&mut self, write: impl FnOnce(&mut S)) {
         if !self.has_missed() {
             self.phase.set(Phase::Direct);
+            self.count_access();
             write(self.rows);
         }
     }
@@ -110,15 +119,27 @@ impl<S: CachedState> State for TrialRows<'_, S> {
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
-        self.read(|rows| rows.scan(start, end, visit));
+        let mut counted = |key: &[u8], value: &Bytes| {
+            self.count_access();
+            visit(key, value)
+        };
+        self.read(|rows| rows.scan(start, end, &mut counted));
     }
 
     fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
-        self.read(|rows| rows.scan_back(start, end, visit));
+        let mut counted = |key: &[u8], value: &Bytes| {
+            self.count_access();
+            visit(key, value)
+        };
+        self.read(|rows| rows.scan_back(start, end, &mut counted));
     }
 
     fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
-        self.read(|rows| rows.scan_heads(start, end, visit));
+        let mut counted = |key: &[u8], head: &Bytes, length: usize| {
+            self.count_access();
+            visit(key, head, length)
+        };
+        self.read(|rows| rows.scan_heads(start, end, &mut counted));
     }
 
     fn put(&mut self, key: Bytes, value: Bytes) {
@@ -143,6 +164,7 @@ impl<S: CachedState> State for TrialRows<'_, S> {
 
     fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
         if self.phase.get() == Phase::Direct {
+            self.count_access();
             return self.rows.replace_head(key, value);
         }
         let old = self.head(key);
@@ -161,6 +183,26 @@ impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
         rows.begin_trial();
         let applier = Applier::begin_within(rows, span);
         applier.state.end_trial().map(|()| applier)
+    }
+
+    /// Returns how many times the batch has read, scanned or written a row.
+    pub fn accessed_rows(&self) -> usize {
+        self.state.accessed_rows.get()
+    }
+
+    /// Calls [`Applier::command_with`], and counts each key that the entry locks or unlocks as an accessed row.
+    /// An intent is only one row, but each of its keys changes the index of `locks`.
+    pub fn counted_command(
+        &mut self,
+        locks: &mut Locks,
+        place: Place,
+        stamp: Stamp,
+        payload: &[u8],
+    ) -> Bytes {
+        let before = locks.key_count();
+        let answer = self.command_with(locks, place, stamp, payload);
+        *self.state.accessed_rows.get_mut() += locks.key_count().abs_diff(before);
+        answer
     }
 
     /// Applies an entry as [`Applier::command_with`] does. Changes nothing and returns `None` if the entry needs a row

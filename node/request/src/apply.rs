@@ -10,6 +10,9 @@
 //! submodule then applies it. Commands are first tried on the cached rows (`flotilla_kv::trial`). `cached.rs`
 //! loads the rows that the remaining entries need, so that the worker rarely waits for the disk. `long_entries.rs`
 //! moves the entries that change very many rows to another thread.
+//!
+//! A short entry can access thousands of rows, too. A batch therefore counts its row accesses, and ends after the
+//! entry that exceeds `cost::BATCH_ROWS_SOFT`, so that the worker can check its time.
 
 use crate::range_clock::{RangeClock, WallClock, shown_ahead};
 use crate::range_ops::audit::Audit;
@@ -18,7 +21,7 @@ use crate::range_ops::drain::needs_drain;
 use crate::range_ops::merge::steps::Frozen;
 use crate::range_ops::merge::{self, is_merge};
 use crate::view::View;
-use batch::{Batch, Reads};
+use batch::{Batch, Pass, Reads};
 use bytes::Bytes;
 use cached::CachedRows;
 use cleanup::CleanupFigures;
@@ -284,7 +287,7 @@ impl Machine {
 
     /// Applies entries that contain no clock repair. `clock_repairs.rs` must already have removed the repair
     /// count from their timestamps.
-    fn apply_entries(&mut self, group: GroupId, entries: &[Entry], reads: Reads, answers: &mut Vec<Bytes>) {
+    fn apply_run(&mut self, group: GroupId, entries: &[Entry], pass: &mut Pass, answers: &mut Vec<Bytes>) {
         let local = self
             .groups
             .get_mut(&group)
@@ -297,7 +300,10 @@ impl Machine {
         while !left.is_empty() {
             let usual = left.iter().position(is_of_the_range);
             let (usual, rest) = left.split_at(usual.unwrap_or(left.len()));
-            local.apply_and_report(&mut self.state, usual, reads, answers, &self.watch.view);
+            local.apply_and_report(&mut self.state, usual, pass, answers, &self.watch.view);
+            if pass.is_full() {
+                break;
+            }
             left = rest;
             if let Some((entry, rest)) = rest.split_first() {
                 if let Some(stamp) = local.must_drain(entry) {
@@ -387,14 +393,42 @@ impl Machine {
 
 impl StateMachine for Machine {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        self.apply_stamped(group, entries, Reads::Blocking, answers);
+        self.apply_stamped(
+            group,
+            entries,
+            &mut Pass::new(Reads::Blocking, usize::MAX),
+            answers,
+        );
     }
 
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        if self.state.may_miss() && self.groups[&group].serves_keys() {
-            let commands = entries.iter().take_while(|entry| is_command(entry)).count();
-            self.apply_stamped(group, &entries[..commands], Reads::CacheOnly, answers);
+        self.apply_cached(
+            group,
+            entries,
+            &mut Pass::new(Reads::CacheOnly, usize::MAX),
+            answers,
+        );
+    }
+
+    fn apply_prefix(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        answers: &mut Vec<Bytes>,
+    ) -> Result<(), LoadId> {
+        let rows_soft = self.long_entries.thread.batch_rows();
+        let mut pass = Pass::new(Reads::CacheOnly, rows_soft);
+        self.apply_cached(group, entries, &mut pass, answers);
+        let rest = &entries[answers.len()..];
+        if rest.is_empty() || pass.is_full() {
+            return Ok(());
         }
+        // The batch ends with the prefetch, because later entries could wait for the disk. A long entry needs no
+        // prefetch, because it is either rejected or already computed.
+        let ready = self.load_rows(group, rest, rows_soft)?.max(1);
+        pass.reads = Reads::Blocking;
+        self.apply_stamped(group, &rest[..ready], &mut pass, answers);
+        Ok(())
     }
 
     fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
@@ -406,21 +440,7 @@ impl StateMachine for Machine {
     }
 
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
-        let Some(local) = self.groups.get(&group).filter(|_| self.state.may_miss()) else {
-            return Ok(());
-        };
-        let is_large_meta = group == GroupId::META
-            && self.watch.view.routes().descriptors().count() > cached::META_RANGES_SMALL;
-        if is_large_meta && self.now < self.meta_cached_until {
-            return Ok(());
-        }
-        let rows = CachedRows::new(&self.state, group);
-        let short = self.long_entries.short_batch(entries, local);
-        local.prefetch(&rows, short);
-        rows.finish()?;
-        if is_large_meta {
-            self.meta_cached_until = self.now + cached::META_INTERVAL;
-        }
+        self.load_rows(group, entries, kv::cost::BATCH_ROWS_SOFT)?;
         Ok(())
     }
 
@@ -733,7 +753,7 @@ impl LocalGroup {
         &mut self,
         state: &mut WorkerState,
         entries: &[Entry],
-        reads: Reads,
+        pass: &mut Pass,
         answers: &mut Vec<Bytes>,
         view: &View,
     ) {
@@ -741,6 +761,7 @@ impl LocalGroup {
         let group = self.range.group;
         let is_on = interests.journal.is_on() && group != GroupId::META;
         let keeps_notices = is_on && view.leads(group).is_some();
+        let answered = answers.len();
         let (changed, notices) = match self.join_long(state, entries, answers) {
             Some((changed, mut notices)) => {
                 if !keeps_notices {
@@ -751,11 +772,12 @@ impl LocalGroup {
                 }
                 (changed, notices)
             }
-            None => self.apply(state, entries, reads, answers, keeps_notices),
+            None => self.apply(state, entries, pass, answers, keeps_notices),
         };
         interests.on_change(&changed, notices);
+        let applied = &entries[..answers.len() - answered];
         if is_on
-            && entries
+            && applied
                 .last()
                 .is_some_and(|last| last.id.term != self.applied_term)
         {
@@ -769,7 +791,7 @@ impl LocalGroup {
         &mut self,
         state: &mut WorkerState,
         entries: &[Entry],
-        reads: Reads,
+        pass: &mut Pass,
         answers: &mut Vec<Bytes>,
         keeps_notices: bool,
     ) -> (Vec<Bytes>, Notices) {
@@ -781,7 +803,7 @@ impl LocalGroup {
         let mut rows = Rows { state, group };
         let span: Span<'_> = self.range.span();
         let mut trial_rows = TrialRows::new(&mut rows);
-        let Some(mut applier) = Batch::begin(group, &mut trial_rows, span, reads) else {
+        let Some(mut applier) = Batch::begin(group, &mut trial_rows, span, pass.reads) else {
             return Default::default();
         };
         applier.keep_notices(keeps_notices);
@@ -790,6 +812,7 @@ impl LocalGroup {
         let mut commands = 0;
         let mut bytes = 0;
         let answered = answers.len();
+        let earlier_rows = pass.rows;
         for entry in entries {
             answers.push(match &entry.payload {
                 Payload::Command(stamp, payload) => {
@@ -816,6 +839,10 @@ impl LocalGroup {
                     Bytes::new()
                 }
             });
+            pass.rows = earlier_rows + applier.accessed_rows();
+            if pass.is_full() {
+                break;
+            }
         }
         let changed = applier.take_changes();
         let range_stats = applier.finish();

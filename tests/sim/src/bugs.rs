@@ -30,6 +30,8 @@ pub enum Bug {
     ColdRowsSeemAbsent,
     /// An entry that misses the cache in the middle of a batch keeps its writes, and is applied again later.
     MissedEntryKeepsItsWrites,
+    /// A batch that ends early also applies the next entry, which the next batch applies again.
+    BatchRunsPastItsEnd,
     /// A read is answered before an earlier committed write of the same key, which waits for its rows to be
     /// read from disk.
     ReadOvertakesWriteOfItsKey,
@@ -269,7 +271,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 125] = [
+    pub const ALL: [Bug; 126] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -279,6 +281,7 @@ impl Bug {
         Bug::FileLosesRows,
         Bug::ColdRowsSeemAbsent,
         Bug::MissedEntryKeepsItsWrites,
+        Bug::BatchRunsPastItsEnd,
         Bug::ReadOvertakesWriteOfItsKey,
         Bug::MergeDropsTombstones,
         Bug::ConversionSkipsRows,
@@ -422,6 +425,7 @@ impl Bug {
             | Bug::FileLosesRows
             | Bug::ColdRowsSeemAbsent
             | Bug::MissedEntryKeepsItsWrites
+            | Bug::BatchRunsPastItsEnd
             | Bug::ReadOvertakesWriteOfItsKey
             | Bug::MergeDropsTombstones
             | Bug::ConversionSkipsRows

@@ -298,6 +298,15 @@ impl StateMachine for Machine {
         self.lock().try_apply(group, entries, answers);
     }
 
+    fn apply_prefix(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        answers: &mut Vec<Bytes>,
+    ) -> Result<(), LoadId> {
+        self.lock().apply_prefix(group, entries, answers)
+    }
+
     fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
         self.lock().applicable(group, entries)
     }

@@ -267,6 +267,14 @@ impl Product {
         })
     }
 
+    /// Returns `true` if some of the entries are new to the observer of feeds, which must then apply them itself.
+    fn is_observed(&self, group: GroupId, entries: &[Entry]) -> bool {
+        self.frontier.as_ref().is_some_and(|frontier| {
+            let reported = frontier.lock().expect("one thread runs the world");
+            reported.get(&group).copied() < entries.last().map(|last| last.id.index)
+        })
+    }
+
     /// Applies the entries of a range, and reports its rows if the run has a feed.
     fn apply_observed(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let Some(frontier) = &self.frontier else {
@@ -401,16 +409,8 @@ impl StateMachine for Product {
     }
 
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        // The observer of feeds applies new entries itself, and the seeded bugs of transactions apply all entries.
-        let has_new_entries = |frontier: &Frontier| {
-            let reported = frontier
-                .lock()
-                .expect("one thread runs the world")
-                .get(&group)
-                .copied();
-            reported < entries.last().map(|last| last.id.index)
-        };
-        if self.frontier.as_ref().is_some_and(has_new_entries) || self.faulty(group).is_some() {
+        // The seeded bugs of transactions apply all entries themselves.
+        if self.is_observed(group, entries) || self.faulty(group).is_some() {
             return;
         }
         let before = answers.len();
@@ -426,6 +426,39 @@ impl StateMachine for Product {
         {
             self.machine.apply(group, &rest[..1], &mut Vec::new());
         }
+    }
+
+    fn apply_prefix(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        answers: &mut Vec<Bytes>,
+    ) -> Result<(), LoadId> {
+        let has_other_bug = self.bug.is_some_and(|bug| bug != Bug::BatchRunsPastItsEnd);
+        if has_other_bug || group == GroupId::META || self.is_observed(group, entries) {
+            // These bugs and checkers act in the separate steps.
+            self.try_apply(group, entries, answers);
+            let rest = &entries[answers.len()..];
+            if !rest.is_empty() {
+                self.prepare(group, rest)?;
+                self.apply(group, rest, answers);
+            }
+            assert_eq!(answers.len(), entries.len(), "one answer per applied entry");
+            return Ok(());
+        }
+        self.lease_relay.set_applying(&mut self.machine, group, true);
+        let outcome = self.machine.apply_prefix(group, entries, answers);
+        self.lease_relay.set_applying(&mut self.machine, group, false);
+        let (applied, rest) = entries.split_at(answers.len());
+        self.report(group, None, applied, answers);
+        if self.bug == Some(Bug::BatchRunsPastItsEnd)
+            && outcome.is_ok()
+            && let Some(Payload::Command(_, payload)) = rest.first().map(|next| &next.payload)
+            && decode_write(payload).is_some()
+        {
+            self.machine.apply(group, &rest[..1], &mut Vec::new());
+        }
+        outcome
     }
 
     fn split_off(&mut self) -> Vec<SplitChild> {

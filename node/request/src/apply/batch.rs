@@ -20,6 +20,30 @@ pub(super) enum Reads {
     CacheOnly,
 }
 
+/// The rules and the progress of one pass over a group's entries.
+pub(super) struct Pass {
+    pub(super) reads: Reads,
+    /// The row accesses of the entries that have been applied.
+    pub(super) rows: usize,
+    rows_soft: usize,
+}
+
+impl Pass {
+    /// Begins a pass that ends after the entry with which it exceeds `rows_soft` row accesses.
+    pub(super) fn new(reads: Reads, rows_soft: usize) -> Pass {
+        Pass {
+            reads,
+            rows: 0,
+            rows_soft,
+        }
+    }
+
+    /// Returns `true` if the pass must apply no further entry.
+    pub(super) fn is_full(&self) -> bool {
+        self.rows > self.rows_soft
+    }
+}
+
 /// A batch of one group's entries that is being applied.
 pub(super) enum Batch<'s, 'r, S: CachedState> {
     Keys(kv::Applier<'s, TrialRows<'r, S>>, Reads),
@@ -50,7 +74,9 @@ impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
         payload: &[u8],
     ) -> Option<Bytes> {
         match self {
-            Batch::Keys(applier, Reads::Blocking) => Some(applier.command_with(locks, place, stamp, payload)),
+            Batch::Keys(applier, Reads::Blocking) => {
+                Some(applier.counted_command(locks, place, stamp, payload))
+            }
             Batch::Keys(applier, Reads::CacheOnly) => applier.try_command(locks, stamp, payload),
             Batch::Meta(applier) => Some(applier.command(stamp, payload)),
         }
@@ -61,6 +87,14 @@ impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
         match self {
             Batch::Keys(applier, _) => applier.stamp(stamp),
             Batch::Meta(applier) => applier.stamp(stamp),
+        }
+    }
+
+    /// Returns how many times the batch has accessed a row. The meta group's rows are not counted.
+    pub(super) fn accessed_rows(&self) -> usize {
+        match self {
+            Batch::Keys(applier, _) => applier.accessed_rows(),
+            Batch::Meta(_) => 0,
         }
     }
 

@@ -4,7 +4,7 @@
 //! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
 
 use super::rows::{Rows, borders};
-use super::{LocalGroup, is_of_the_range};
+use super::{LocalGroup, Machine, Pass, is_command, is_of_the_range};
 use crate::range_ops::audit::Step;
 use bytes::Bytes;
 use flotilla_kv::State;
@@ -27,8 +27,8 @@ const LARGE_BYTES_MAX: usize = 16 << 20;
 const META_BYTES_MAX: usize = 1 << 20;
 /// With more ranges than this, a pass over the meta group's rows costs more than the rare read of the disk that it
 /// saves. The next pass then waits for `META_INTERVAL`.
-pub(super) const META_RANGES_SMALL: usize = 512;
-pub(super) const META_INTERVAL: Duration = Duration::from_secs(1);
+const META_RANGES_SMALL: usize = 512;
+const META_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The exclusive upper bound of a group's internal rows, such as its counters and the state of a merge.
 const OWN_ROWS_END: &[u8] = &[0x01];
@@ -44,6 +44,7 @@ pub(super) struct CachedRows<'s> {
     missed: Cell<Option<LoadId>>,
     /// The bytes of large values that were requested since the first cache miss.
     large_bytes: Cell<usize>,
+    accessed_rows: Cell<usize>,
 }
 
 impl<'s> CachedRows<'s> {
@@ -53,6 +54,7 @@ impl<'s> CachedRows<'s> {
             group,
             missed: Cell::new(None),
             large_bytes: Cell::new(0),
+            accessed_rows: Cell::new(0),
         }
     }
 
@@ -62,7 +64,12 @@ impl<'s> CachedRows<'s> {
         self.missed.get().map_or(Ok(()), Err)
     }
 
+    fn count_access(&self) {
+        self.accessed_rows.set(self.accessed_rows.get() + 1);
+    }
+
     fn or_absent<T: Default>(&self, read: Result<T, LoadId>) -> T {
+        self.count_access();
         read.unwrap_or_else(|load| {
             self.missed.set(self.missed.get().max(Some(load)));
             T::default()
@@ -104,13 +111,19 @@ impl State for CachedRows<'_> {
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
         let (start, end) = borders(start, end);
-        let visit = &mut |key: &[u8], value: &[u8]| visit(key, &Bytes::copy_from_slice(value));
+        let visit = &mut |key: &[u8], value: &[u8]| {
+            self.count_access();
+            visit(key, &Bytes::copy_from_slice(value))
+        };
         self.or_absent(self.state.try_scan(self.group, &start, end.as_deref(), visit));
     }
 
     fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
         let (start, end) = borders(start, end);
-        let visit = &mut |key: &[u8], value: &[u8]| visit(key, &Bytes::copy_from_slice(value));
+        let visit = &mut |key: &[u8], value: &[u8]| {
+            self.count_access();
+            visit(key, &Bytes::copy_from_slice(value))
+        };
         self.or_absent(
             self.state
                 .try_scan_back(self.group, &start, end.as_deref(), visit),
@@ -119,7 +132,10 @@ impl State for CachedRows<'_> {
 
     fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
         let (start, end) = borders(start, end);
-        let visit = &mut |key: &[u8], head: &store_redb::Head| visit(key, &head.bytes, head.length);
+        let visit = &mut |key: &[u8], head: &store_redb::Head| {
+            self.count_access();
+            visit(key, &head.bytes, head.length)
+        };
         self.or_absent(
             self.state
                 .try_scan_heads(self.group, &start, end.as_deref(), visit),
@@ -144,6 +160,48 @@ impl CachedState for Rows<'_> {
         let rows = CachedRows::new(self.state, self.group);
         let found = read(&rows);
         rows.finish().is_ok().then_some(found)
+    }
+}
+
+impl Machine {
+    /// Applies the leading commands of `entries` in a `pass` that reads only the cache.
+    pub(super) fn apply_cached(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        pass: &mut Pass,
+        answers: &mut Vec<Bytes>,
+    ) {
+        if self.state.may_miss() && self.groups[&group].serves_keys() {
+            let commands = entries.iter().take_while(|entry| is_command(entry)).count();
+            self.apply_stamped(group, &entries[..commands], pass, answers);
+        }
+    }
+
+    /// Starts the loads for as many of the first `entries` as read about `rows_soft` rows. Returns the number of those
+    /// entries if they need no load. It is 0 if the first entry is long and its rows may be on the disk.
+    pub(super) fn load_rows(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        rows_soft: usize,
+    ) -> Result<usize, LoadId> {
+        let Some(local) = self.groups.get(&group).filter(|_| self.state.may_miss()) else {
+            return Ok(entries.len());
+        };
+        let is_large_meta =
+            group == GroupId::META && self.watch.view.routes().descriptors().count() > META_RANGES_SMALL;
+        if is_large_meta && self.now < self.meta_cached_until {
+            return Ok(entries.len());
+        }
+        let rows = CachedRows::new(&self.state, group);
+        let short = self.long_entries.short_batch(entries, local);
+        let covered = local.prefetch(&rows, short, rows_soft);
+        rows.finish()?;
+        if is_large_meta {
+            self.meta_cached_until = self.now + META_INTERVAL;
+        }
+        Ok(covered)
     }
 }
 
@@ -176,18 +234,25 @@ impl LocalGroup {
         }
     }
 
-    /// Reads the rows that applying `entries` will read.
-    pub(super) fn prefetch(&self, rows: &CachedRows<'_>, entries: &[Entry]) {
+    /// Reads the rows that applying `entries` will read, and stops after the entry that exceeds `rows_soft` row
+    /// accesses. Returns the number of entries that it has covered.
+    pub(super) fn prefetch(&self, rows: &CachedRows<'_>, entries: &[Entry], rows_soft: usize) -> usize {
         if self.range.group == GroupId::META {
             // Load the whole meta group. It is small, and the rows that a command reads depend on other rows.
-            return rows.prefetch(&[], None, META_BYTES_MAX);
+            rows.prefetch(&[], None, META_BYTES_MAX);
+            return entries.len();
         }
         let span = self.range.span();
         let mut keys = Prefetch::begin(rows, span);
         let mut reads_own_rows = false;
         let mut repairs = self.repairs.is_unfinished();
         let serves = self.serves_keys();
+        let mut covered = 0;
         for entry in entries {
+            if covered > 0 && rows.accessed_rows.get() > rows_soft {
+                break;
+            }
+            covered += 1;
             let (Payload::Command(stamp, _) | Payload::Noop(stamp)) = entry.payload else {
                 continue;
             };
@@ -216,5 +281,6 @@ impl LocalGroup {
         if repairs {
             self.repairs.prefetch(rows, span);
         }
+        covered
     }
 }

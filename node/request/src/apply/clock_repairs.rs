@@ -3,7 +3,7 @@
 //! This module removes the repair count from each timestamp, so the rest of the state machine sees only
 //! times. It also rejects commands while a repair is in progress.
 
-use super::{LocalGroup, Machine, Reads, Rows, lock};
+use super::{LocalGroup, Machine, Pass, Rows, lock};
 use crate::range_clock::RangeClock;
 use crate::range_ops::merge::steps::is_taking;
 use bytes::Bytes;
@@ -41,10 +41,12 @@ impl Machine {
         &mut self,
         group: GroupId,
         mut entries: &[Entry],
-        reads: Reads,
+        pass: &mut Pass,
         answers: &mut Vec<Bytes>,
     ) {
-        while let Some(first) = entries.first() {
+        while let Some(first) = entries.first()
+            && !pass.is_full()
+        {
             let repairs = &self.groups[&group].repairs;
             let ordinary = if repairs.is_unfinished() {
                 usize::from(!matches!(first.payload, Payload::Command(..)))
@@ -59,9 +61,9 @@ impl Machine {
                 answers.push(self.repair(group, first));
             } else if repairs.has_any() {
                 let run: Vec<Entry> = run.iter().map(|entry| with_time(entry, repairs)).collect();
-                self.apply_entries(group, &run, reads, answers);
+                self.apply_run(group, &run, pass, answers);
             } else {
-                self.apply_entries(group, run, reads, answers);
+                self.apply_run(group, run, pass, answers);
             }
             entries = rest;
         }

@@ -18,7 +18,7 @@ use super::rows::Rows;
 use super::side_thread::{OwnThread, SideThread};
 use super::{LocalGroup, Machine, lock};
 use bytes::Bytes;
-use flotilla_kv::cost::{COST_MAX, of_locking};
+use flotilla_kv::cost::COST_MAX;
 use flotilla_kv::notices::Notices;
 use flotilla_kv::prefetch::Prefetch;
 use flotilla_kv::spans::protocol::is_for_span;
@@ -90,26 +90,19 @@ impl LongEntries {
         }
     }
 
-    /// Returns as many of the first entries as the worker can apply without a long delay. That is none if the first is long.
-    /// `local` is the group before these entries.
+    /// Returns the entries before the first long one. `local` is the group before these entries.
     pub(super) fn short_batch<'e>(&self, entries: &'e [Entry], local: &LocalGroup) -> &'e [Entry] {
-        let mut cost = 0;
         for (count, entry) in entries.iter().enumerate() {
             let Payload::Command(_, payload) = &entry.payload else {
                 continue;
             };
             // A write to a span is costly only under a feed, which an earlier entry of the batch may add.
             let may_have_feeds = local.feeds.is_some() || count > 0;
-            if Command::has_format(payload) || is_message(payload) || (may_have_feeds && is_for_span(payload))
-            {
-                cost += self.thread.cost(payload);
-            }
-            if cost > COST_MAX {
+            let may_be_long = Command::has_format(payload)
+                || is_message(payload)
+                || (may_have_feeds && is_for_span(payload));
+            if may_be_long && self.thread.cost(payload) > COST_MAX {
                 return &entries[..count];
-            }
-            // The keys of one branch never make an entry long, so they count only against the entries after it.
-            if is_message(payload) && count + 1 < entries.len() {
-                cost += of_locking(payload, &local.locks);
             }
         }
         entries
@@ -134,7 +127,7 @@ impl LongEntries {
 }
 
 impl Machine {
-    /// Returns the number of `entries` that the worker can apply quickly. If the first one is long, starts or queues it.
+    /// Returns the number of `entries` that the worker can apply itself. If the first one is long, starts or queues it.
     pub(super) fn count_applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
         let local = self.groups.get_mut(&group);
         let local = local.expect("groups are opened before they apply");

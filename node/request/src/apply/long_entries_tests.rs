@@ -4,6 +4,7 @@ use super::cached_tests::{GROUP, UncachedGroup, entries, name, put};
 use super::*;
 use flotilla_kv::spans::protocol::{Action, Adoption, Body, Reply};
 use flotilla_kv::txn::protocol::{Attempt, Lock, Resolve};
+use flotilla_kv::types::set::SetOperation;
 use flotilla_kv::{Operation, Slice, StringCommand};
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -86,18 +87,106 @@ fn a_group_that_is_opened_again_waits_for_the_old_job_and_discards_its_result() 
     assert!(jobs.try_recv().is_ok());
 }
 
-#[test]
-fn entries_that_are_long_only_together_form_separate_batches() {
-    let (mut group, _jobs) = open();
-    let log = entries(FIRST, vec![write_of(5000); 8]);
-    assert_eq!(group.machine.applicable(GROUP, &log), 2);
+/// Applies `log` as a worker does, and returns the length of each batch and the number of load rounds. Checks that
+/// the effect equals that of one call of `apply`. Both groups first apply `setup`.
+fn batches(setup: &[Bytes], log: Vec<Bytes>) -> (Vec<usize>, usize) {
+    let log = entries(FIRST + setup.len() as u64, log);
+    let setup = entries(FIRST, setup.iter().cloned());
+    let mut whole = UncachedGroup::new();
+    let mut expected = Vec::new();
+    whole.machine.apply(GROUP, &setup, &mut Vec::new());
+    whole.machine.apply(GROUP, &log, &mut expected);
+
+    let mut group = UncachedGroup::new();
+    group.machine.apply(GROUP, &setup, &mut Vec::new());
+    let mut answers = Vec::new();
+    let mut lengths = Vec::new();
+    let mut rounds = 0;
+    while answers.len() < log.len() {
+        let rest = &log[answers.len()..];
+        assert_eq!(group.machine.applicable(GROUP, rest), rest.len());
+        let mut batch = Vec::new();
+        if group.machine.apply_prefix(GROUP, rest, &mut batch).is_err() {
+            rounds += 1;
+            assert!(rounds < 20, "the rows are never found");
+            while group.store.load_once() {}
+        } else {
+            assert!(!batch.is_empty());
+        }
+        if !batch.is_empty() {
+            lengths.push(batch.len());
+        }
+        answers.append(&mut batch);
+    }
+    assert_eq!(answers, expected);
+    assert!(all_rows(&group.machine) == all_rows(&whole.machine));
+    (lengths, rounds)
+}
+
+fn on_set(operation: SetOperation<'_>) -> Bytes {
+    kv::Command::Typed(kv::Typed {
+        keys: vec![Slice(b"set")],
+        seed: 0,
+        operation: operation.into(),
+    })
+    .encode()
+}
+
+/// Returns the commands that create a set of `count` members.
+fn set_of(count: usize) -> Vec<Bytes> {
+    let members: Vec<String> = (0..count).map(name).collect();
+    let members: Vec<Slice<'_>> = members.iter().map(|member| Slice(member.as_bytes())).collect();
+    members
+        .chunks(500)
+        .map(|chunk| on_set(SetOperation::Add(chunk.to_vec())))
+        .collect()
 }
 
 #[test]
-fn a_batch_has_few_cleanup_entries() {
-    let (mut group, _jobs) = open();
-    let log = entries(FIRST, vec![kv::Command::CleanUp.encode(); 64]);
-    assert_eq!(group.machine.applicable(GROUP, &log), 3);
+fn plain_cold_writes_form_one_batch_with_one_load_round() {
+    let puts = (0..512).map(|number| put(&name(number), 1));
+    assert_eq!(batches(&[], puts.collect()), (vec![512], 1));
+}
+
+#[test]
+fn entries_that_are_long_only_together_form_separate_batches() {
+    assert_eq!(batches(&[], vec![write_of(5000); 2]).0, [1, 1]);
+}
+
+#[test]
+fn a_cleanup_ends_its_batch_only_if_it_sweeps_many_rows() {
+    let mut setup = set_of(kv::limits::SWEPT_MEMBERS_MAX);
+    setup.push(put("set", 1));
+    let (lengths, _) = batches(&setup, vec![kv::Command::CleanUp.encode(); 16]);
+    assert_eq!(lengths[0], 1);
+    assert!(lengths.len() <= 4, "{lengths:?}");
+}
+
+#[test]
+fn a_batch_has_few_large_pops() {
+    let (lengths, _) = batches(&set_of(5000), vec![on_set(SetOperation::Pop(500)); 8]);
+    assert!(lengths.iter().all(|length| *length <= 5), "{lengths:?}");
+}
+
+#[test]
+fn a_full_batch_applies_no_later_audit_or_clock_repair() {
+    let audit = crate::range_ops::audit::Step::Sum {
+        audit: 0,
+        from: Slice(b""),
+        bytes: 1,
+    };
+    let repair = kv::clock_repair::Repair {
+        shift_ms: 1000,
+        time: 2000,
+    };
+    // The first entry is no command, so the blocking pass applies the batch. Its prefetch reads too few rows to end it.
+    let (lock, _) = lock_and_release(&["locked".to_owned()]);
+    for last in [audit.encode(), repair.encode()] {
+        let mut setup = set_of(2500);
+        setup.push(put("set", 1));
+        let log = vec![lock.clone(), kv::Command::CleanUp.encode(), put("a", 1), last];
+        assert_eq!(batches(&setup, log).0[0], 2);
+    }
 }
 
 /// Returns the entries that lock and release one branch.
@@ -131,15 +220,15 @@ fn lock_and_release(keys: &[String]) -> (Bytes, Bytes) {
 
 #[test]
 fn a_batch_locks_or_unlocks_few_large_branches_and_many_small_ones() {
-    for (branch_keys, expected) in [(kv::limits::BRANCH_KEYS_MAX, 3), (2, 8)] {
-        let (mut group, _jobs) = open();
-        let machine = &mut group.machine;
-        let keys: Vec<String> = (0..8 * branch_keys).map(|at| format!("k{at:04}")).collect();
+    for (branch_keys, expected) in [(kv::limits::BRANCH_KEYS_MAX, 1..=5), (2, 6..=6)] {
+        let keys: Vec<String> = (0..6 * branch_keys).map(|at| format!("k{at:04}")).collect();
         let (locks, releases): (Vec<_>, Vec<_>) = keys.chunks(branch_keys).map(lock_and_release).unzip();
-        let locks = entries(FIRST, locks);
-        assert_eq!(machine.applicable(GROUP, &locks), expected);
-        machine.apply(GROUP, &locks, &mut Vec::new());
-        assert_eq!(machine.applicable(GROUP, &entries(FIRST + 8, releases)), expected);
+        for (lengths, _) in [batches(&locks, releases), batches(&[], locks)] {
+            assert!(
+                lengths.iter().all(|length| expected.contains(length)),
+                "{lengths:?}"
+            );
+        }
     }
 }
 

@@ -13,6 +13,11 @@ pub trait SideThread: Send {
         flotilla_kv::cost::of_entry(payload)
     }
 
+    /// Returns the number of row accesses after which the worker ends a batch of the other entries.
+    fn batch_rows(&self) -> usize {
+        flotilla_kv::cost::BATCH_ROWS_SOFT
+    }
+
     /// Starts `job`. The previous job has delivered its result.
     fn start(&mut self, job: SideJob);
 }

@@ -1,10 +1,11 @@
 //! Stands in for the threads on which the product applies long entries.
 //!
 //! No entry of a simulated client is long, so some processes treat a random share of their entries as long. The other
-//! replicas apply the same entries on their workers, and the checkers compare the states.
+//! replicas apply the same entries on their workers, and the checkers compare the states. For the same reason, half of the
+//! processes end their batches after a few rows.
 
 use flotilla_history::rng::{Rng, fold};
-use flotilla_kv::cost::COST_MAX;
+use flotilla_kv::cost::{BATCH_ROWS_SOFT, COST_MAX};
 use flotilla_request::apply::{SideJob, SideThread};
 use std::collections::VecDeque;
 use std::fmt;
@@ -64,6 +65,13 @@ impl SideThread for SideJobs {
     fn cost(&self, payload: &[u8]) -> u64 {
         let is_long = self.share > 0 && fold(self.salt, payload) % 1000 < self.share;
         if is_long { COST_MAX + 1 } else { 0 }
+    }
+
+    fn batch_rows(&self) -> usize {
+        match self.salt % 64 {
+            rows @ 1..=32 => rows as usize,
+            _ => BATCH_ROWS_SOFT,
+        }
     }
 
     fn start(&mut self, job: SideJob) {

@@ -92,6 +92,7 @@ finds! {
     a_row_that_a_node_file_lost_breaks_linearizability: FileLosesRows, "linearizability", 10;
     a_cold_row_that_seems_absent_breaks_linearizability: ColdRowsSeemAbsent, "linearizability", 10;
     a_missed_entry_that_keeps_its_writes_breaks_state_machine_safety: MissedEntryKeepsItsWrites, "state machine safety", 20;
+    a_batch_that_runs_past_its_end_breaks_state_machine_safety: BatchRunsPastItsEnd, "state machine safety", 20;
     a_read_that_overtakes_a_write_of_its_key_breaks_linearizability: ReadOvertakesWriteOfItsKey, "linearizability", 10;
     a_tombstone_that_a_merge_drops_breaks_state_machine_safety: MergeDropsTombstones, "state machine safety", 20;
     a_row_that_a_conversion_skips_breaks_state_machine_safety: ConversionSkipsRows, "state machine safety", 20;
