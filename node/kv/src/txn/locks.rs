@@ -107,6 +107,11 @@ impl Locks {
         self.intents.is_empty() && self.records.is_empty()
     }
 
+    /// Returns the number of locked keys.
+    pub(crate) fn key_count(&self) -> usize {
+        self.by_key.len()
+    }
+
     /// Returns all intents, oldest first.
     pub fn intents(&self) -> impl DoubleEndedIterator<Item = &Arc<Intent>> {
         self.intents.values()
