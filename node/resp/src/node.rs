@@ -26,6 +26,7 @@ use flotilla_access::{DefaultUser, Guard};
 use flotilla_service::Service;
 use flotilla_service::interests::changed_key;
 use flotilla_service::memory::ClientMemory;
+use flotilla_service::range_counts::RangeCounts;
 use flotilla_service::slow::SlowLog;
 use flotilla_service::top::Top;
 use std::collections::BTreeMap;
@@ -79,6 +80,8 @@ pub struct RespOptions {
     pub slow: Arc<SlowLog>,
     /// The sampler that finds the hottest keys and the busiest clients.
     pub top: Arc<Top>,
+    /// The counts of the clients' commands by range.
+    pub range_counts: Arc<RangeCounts>,
     /// The node's fitness for clients.
     pub standing: watch::Receiver<Standing>,
     /// The addresses and the names for Sentinel clients.
@@ -108,6 +111,7 @@ impl Default for RespOptions {
             counters: Arc::default(),
             slow: Arc::default(),
             top: Arc::default(),
+            range_counts: Arc::default(),
             standing: watch::channel(Standing::Ready).1,
             sentinel: SentinelOptions::default(),
             keyspace_events: String::new(),

@@ -10,12 +10,14 @@
 //! share: the slow log ([`slow`]), and the sampling of the busiest keys and clients ([`top`]).
 //! [`interests`] wakes the gateways whose clients wait for a key, [`journal`] tells them about all changes,
 //! [`once`] makes their writes safe to repeat, and [`memory`] limits what their clients can make the node hold.
+//! [`range_counts`] counts the Redis commands of each range, so that leaders can follow their clients.
 
 mod described;
 pub mod interests;
 pub mod journal;
 pub mod memory;
 pub mod once;
+pub mod range_counts;
 mod slots;
 pub mod slow;
 pub mod top;

@@ -217,7 +217,7 @@ fn ranked<'a>(samples: impl Iterator<Item = (Name, &'a Sample)>, seconds: f64) -
 
 /// Returns a pseudorandom number (Marsaglia's xorshift). Sampling every n-th command instead would always
 /// pick the same command from a client that repeats a fixed sequence.
-fn random() -> u64 {
+pub(crate) fn random() -> u64 {
     thread_local!(static STATE: Cell<u64> = const { Cell::new(0x9e37_79b9_7f4a_7c15) });
     let mut state = STATE.get();
     state ^= state << 13;

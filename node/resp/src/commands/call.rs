@@ -411,6 +411,17 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Counts the command for the range of one of its keys, so that the range's leader can follow its clients. Only
+    /// connections call this, because the place where a script's commands run says nothing about its client.
+    pub(crate) fn count_for_range(&self) {
+        self.node.options.range_counts.count(|random| {
+            let key = self.keys().nth(random.checked_rem(self.keys().count())?)?;
+            let database = self.database();
+            let stored = database.key(key).ok()?;
+            Some(self.node.service.group_of(&stored))
+        });
+    }
+
     /// Runs `handler`, and records one of the keys in the hot-key statistics if the sampler selects the command.
     fn run_sampled(&mut self, handler: &Handler) -> Outcome {
         let work = (handler.run)(self)?;

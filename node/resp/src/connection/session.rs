@@ -696,6 +696,7 @@ fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId
     // As in Redis, a malformed command aborts the transaction even if it would not have been queued.
     let spoils = is_queued || checked.is_err();
     let outcome = checked.and_then(|()| {
+        call.count_for_range();
         if is_queued && id.is_some() {
             queue(call, handler)
         } else {
