@@ -1,11 +1,13 @@
 //! Reports the size, load, learners and lock waits of the ranges that a node leads. Only the leader knows these, and the
-//! placement scheduler needs them.
+//! placement scheduler needs them. The report also has the commands of the node's Redis clients.
 
 use bytes::Bytes;
+use flotilla_placement::clients::ClientReport;
 use flotilla_placement::usage::{BorderWaits, Usage, Used};
 use flotilla_request::apply::{Audits, Loads};
 use flotilla_request::call_kind::CallKind;
 use flotilla_request::view::View;
+use flotilla_service::range_counts::RangeCounts;
 use multiraft::{GroupId, Membership, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,6 +20,9 @@ use transport_quic::Transport;
 pub struct Notes {
     learners: Mutex<BTreeMap<GroupId, Vec<u64>>>,
     moves: Mutex<BTreeMap<u64, u32>>,
+    clients: Mutex<ClientReport>,
+    /// The commands that the Redis gateway has received since the last report on its clients.
+    pub range_counts: Arc<RangeCounts>,
 }
 
 impl Notes {
@@ -36,6 +41,11 @@ impl Notes {
     /// Returns the nodes with a learner of each group, as of the last time that this node led the group.
     pub fn learners(&self) -> BTreeMap<GroupId, Vec<u64>> {
         lock(&self.learners).clone()
+    }
+
+    /// Replaces the report on this node's Redis clients.
+    pub fn set_clients(&self, report: ClientReport) {
+        *lock(&self.clients) = report;
     }
 
     /// Records how often the scheduler on this node has moved each range.
@@ -96,6 +106,7 @@ impl UsageSource {
             replicas: (self.view.led().len() + barred.len()) as u64,
             barred,
             moves: lock(&self.notes.moves).clone(),
+            clients: Some(lock(&self.notes.clients).clone()),
         }
     }
 }

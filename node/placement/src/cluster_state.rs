@@ -3,6 +3,7 @@
 //! Nodes send these types to the command line with postcard, so the order of the fields is part of the wire
 //! format.
 
+use crate::clients::ClientFacts;
 use crate::usage::BorderWaits;
 use flotilla_meta::fault::{self, Fault};
 use flotilla_meta::{NodeState, Operation, Settings};
@@ -45,14 +46,18 @@ pub struct ClusterState {
     /// serialized.
     #[serde(skip)]
     pub border_waits: BTreeMap<u64, BorderWaits>,
-    /// The option `split.bytes` of the node that collected the state. It is serialized last, and is 0 if
-    /// that node runs 0.1.2.
+    /// The option `split.bytes` of the node that collected the state. It is serialized after `meta_clock`,
+    /// and is 0 if that node runs 0.1.2.
     #[serde(skip)]
     pub split_bytes: u64,
     /// For each node whose address a new node has taken over, the ID of that new node (see `succession.rs`). Only
     /// the scheduler needs it, so it is not serialized.
     #[serde(skip)]
     pub successors: BTreeMap<u64, u64>,
+    /// The nodes at which the commands of the ranges enter. This field is serialized last, and is empty if the node
+    /// that collected the state runs 0.1.3.
+    #[serde(skip)]
+    pub clients: ClientFacts,
 }
 
 /// The value of [`Node::unfit`] for a node whose link is up but which did not answer. This happens because a
@@ -63,8 +68,14 @@ impl ClusterState {
     /// Serializes the state for the command line. Newer fields follow the original format, because older
     /// command lines ignore trailing bytes.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(&(self, &self.maintenance, self.meta_clock, self.split_bytes))
-            .expect("plain data always has a byte form")
+        postcard::to_stdvec(&(
+            self,
+            &self.maintenance,
+            self.meta_clock,
+            self.split_bytes,
+            &self.clients,
+        ))
+        .expect("plain data always has a byte form")
     }
 
     /// Decodes the state sent by a node of this or an older version. Returns `None` if the bytes are invalid.
@@ -75,9 +86,21 @@ impl ClusterState {
                 postcard::take_from_bytes(rest).ok()?;
         }
         if !rest.is_empty() {
-            cluster_state.split_bytes = postcard::from_bytes(rest).ok()?;
+            (cluster_state.split_bytes, rest) = postcard::take_from_bytes(rest).ok()?;
+        }
+        if !rest.is_empty() {
+            cluster_state.clients = postcard::from_bytes(rest).ok()?;
         }
         Some(cluster_state)
+    }
+
+    /// Returns `true` if a follower of some range receives enough of its commands to become its leader.
+    pub fn has_leader_apart_from_clients(&self) -> bool {
+        self.clients.origins.iter().any(|(id, origin)| {
+            let is_follower =
+                |range: &Range| range.homes.contains(&origin.node) && range.leader != Some(origin.node);
+            origin.is_dominant && self.ranges.get(id).is_some_and(is_follower)
+        })
     }
 
     /// Records the announced maintenance. A node in maintenance never counts as lost, so if it is

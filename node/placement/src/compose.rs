@@ -1,5 +1,6 @@
 //! Builds the cluster's state from the meta group's records and from the usage that the nodes report.
 
+use crate::clients::ClientFacts;
 use crate::cluster_state::{ClusterState, Health, NO_ANSWER, Node, Range};
 use crate::usage::{AverageUsage, Usage};
 use crate::words::counted;
@@ -77,7 +78,9 @@ pub fn add_usage(
     told: Vec<(NodeId, Usage)>,
     now: Instant,
 ) {
+    let mut client_reports = BTreeMap::new();
     for (node, usage) in told {
+        client_reports.extend(usage.clients.map(|report| (node.0, report)));
         cluster_state.held.insert(node.0, usage.replicas);
         cluster_state.border_waits.extend(usage.border_waits);
         for used in usage.led {
@@ -96,6 +99,9 @@ pub fn add_usage(
                 .and_modify(|range| range.moves += moves);
         }
     }
+    let nodes = cluster_state.nodes.iter();
+    let live = nodes.filter(|(_, node)| node.health == Health::Live && node.state.serves());
+    cluster_state.clients = ClientFacts::of(&client_reports, live.map(|(id, _)| *id));
     usual.retain(|id, _| cluster_state.ranges.contains_key(id));
     for (id, range) in &mut cluster_state.ranges {
         if let Some(AverageUsage { used, .. }) = usual.get(id) {

@@ -7,7 +7,7 @@ use crate::cluster_state::{ClusterState, Health, Node};
 use crate::health::{RangeHealth, ReplicaState, Service, Verdict};
 use crate::plan::even::MOVES_OF_A_RANGE_MAX;
 use crate::plan::repair::{because, near, need, obstacle};
-use crate::plan::{Plan, plan};
+use crate::plan::{Plan, follow, plan};
 use crate::planning::{PlanningState, lacks};
 use crate::redundancy::verdict;
 use crate::score::is_worth_it;
@@ -107,6 +107,13 @@ pub fn explain_range(cluster_state: &ClusterState, range: u64) -> Option<RangeSt
     let nodes = cluster_state.nodes.iter();
     let others = nodes.filter(|(id, node)| !known.homes.contains(id) && node.state != NodeState::Left);
     let homes = known.homes.iter();
+    let reason = |node: u64, placement: String| {
+        let why = match follow::explain(&view.planning, at, node) {
+            Some(clients) => format!("{placement}; {clients}"),
+            None => placement,
+        };
+        Reason { node, why }
+    };
     Some(RangeStory {
         range,
         wanted: view.planning.wanted(at),
@@ -373,6 +380,7 @@ impl<'a> View<'a> {
             is_worth_it(giver, &taker.replicas.weight, &placed.replica, &average)
         };
         let mut as_far = homes.filter(as_far).peekable();
+        let preferred = follow::preferred_leader(planning, at);
         // If the target node's zone already has a replica of the range, the target could only replace that
         // replica.
         let zone = self.cluster_state.settings.spread.first().and_then(|name| {
@@ -386,8 +394,10 @@ impl<'a> View<'a> {
         });
         let why = if as_far.peek().is_none() {
             "a move to it would spread the replicas less widely"
-        } else if !as_far.any(|home| helps(&home)) {
+        } else if !as_far.clone().any(|home| helps(&home)) {
             "a move to it would not improve the balance"
+        } else if as_far.filter(helps).all(|home| Some(home) == preferred) {
+            "a move to it would take the replica away from the range's clients"
         } else if self.cluster_state.settings.is_paused {
             "a move to it would improve the balance, but balancing is paused"
         } else if placed.range.moves >= MOVES_OF_A_RANGE_MAX {
@@ -397,10 +407,6 @@ impl<'a> View<'a> {
         };
         zone.map_or(why.to_owned(), |zone| format!("{zone}, and {why}"))
     }
-}
-
-fn reason(node: u64, why: String) -> Reason {
-    Reason { node, why }
 }
 
 fn is_live(cluster_state: &ClusterState, node: u64) -> bool {

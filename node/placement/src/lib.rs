@@ -10,7 +10,9 @@
 //! [`steps`]). Operations are replicated, so they survive a change of either leader.
 //!
 //! A plan puts repairs first. It replaces replicas that are lost, quarantined, on a leaving node or in breach
-//! of the placement rules, and it removes surplus replicas. Only then does it rebalance replicas and leaders.
+//! of the placement rules, and it removes surplus replicas. Only then does it move leaders to their clients,
+//! and rebalance replicas and the other leaders.
+//!
 //! The plan does not add replicas to a range that simply has too few. The range's own leader adds those,
 //! without waiting for the scheduler.
 //!
@@ -24,6 +26,7 @@
 //! |---|---|
 //! | [`cluster_state`] | The input of every decision: nodes, ranges, operations and settings. |
 //! | [`compose`], [`usage`] | Build that input from the meta group's records and the nodes' reports. |
+//! | [`clients`] | Finds the node at which most commands of each range enter. |
 //! | [`mod@plan`] | Chooses the next repairs and rebalancing steps. |
 //! | `planning`, `score` | The working state of one plan, and the arithmetic of load and spread. |
 //! | `replica_count` | The number of replicas that a group should have. |
@@ -41,6 +44,7 @@
 //! A *home* of a range is a node that has one of its replicas. A *barred* replica is one that an audit has
 //! quarantined. A node is *lost* once it has been unreachable for `placement.dead_after`.
 
+pub mod clients;
 pub mod cluster_state;
 pub mod compose;
 pub mod contention;

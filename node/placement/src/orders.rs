@@ -7,6 +7,7 @@
 
 mod conditions;
 mod error;
+mod manual_leaders;
 mod nodes;
 mod ranges;
 mod rules;
@@ -25,13 +26,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use conditions::condition_for;
+pub use manual_leaders::manual_leaders;
 pub use rules::Rules;
 pub use submit::{Channel, SubmittedOrder, operation_of, submit};
 pub use unconditional::Baseline;
 
 /// The maximum number of reasons that one message lists.
 const NAMED_MAX: usize = 8;
-/// The reason that the journal records for a change that an operator requested.
+/// The reason that the journal records for a change that an operator requested. Other nodes recognize a manual
+/// transfer by it, so it must not change.
 const BY_HAND: &str = "requested by an operator";
 
 /// A change that an operator requests.

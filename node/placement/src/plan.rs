@@ -1,10 +1,12 @@
-//! Chooses the next operations: first repairs (`plan/repair.rs`), then rebalancing (`plan/even.rs`).
+//! Chooses the next operations: first repairs (`plan/repair.rs`), then transfers of leaders to their clients
+//! (`plan/follow.rs`), and then rebalancing (`plan/even.rs`).
 //!
 //! *A plan never puts a majority at risk.* A live replica is removed only if another live node replaces it,
 //! or if the range can spare it and all its other replicas are available. A range without a majority cannot
 //! change at all, and is reported as blocked.
 
 pub(crate) mod even;
+pub(crate) mod follow;
 pub(crate) mod repair;
 
 use crate::cluster_state::ClusterState;
@@ -44,6 +46,7 @@ pub fn plan(cluster_state: &ClusterState) -> Plan {
     let are_begun = repair::repair(&mut planning, &mut plan);
     plan.repairs = plan.steps.len();
     if !cluster_state.settings.is_paused {
+        follow::leaders(&mut planning, &mut plan);
         if are_begun {
             even::replicas(&mut planning, &mut plan);
         }

@@ -29,6 +29,8 @@ const STUCK: Duration = Duration::from_secs(600);
 /// failed for a reason that only the range's leader knows. It is also the longest backoff after failed
 /// repairs.
 const PAUSE: Duration = Duration::from_secs(30);
+/// The time before a leader is transferred to its clients again, because the transfer may have failed.
+const FOLLOW_PAUSE: Duration = Duration::from_secs(20);
 /// The time for which a rebalancing move counts against the limit on how often one range may move.
 const HOUR: Duration = Duration::from_secs(3600);
 /// The time for which the planner remembers that a range's repair failed or was blocked.
@@ -60,6 +62,8 @@ pub struct PlannerMemory {
     moves: BTreeMap<u64, VecDeque<Instant>>,
     /// The start time of the latest rebalancing step, by range.
     last: BTreeMap<u64, Instant>,
+    /// The start time of the latest transfer of a leader to its clients, by range.
+    followed: BTreeMap<u64, Instant>,
     /// The repairs that were started and not yet seen to finish, by operation ID.
     repairs: BTreeMap<u64, Planned>,
     /// The number of recently failed repairs and the time of the last failure, by range.
@@ -85,6 +89,7 @@ impl PlannerMemory {
             !times.is_empty()
         });
         self.last.retain(|_, time| now - *time < PAUSE);
+        self.followed.retain(|_, time| now - *time < FOLLOW_PAUSE);
         self.failures.retain(|_, (_, time)| now - *time < LATELY);
         self.blocked.retain(|_, time| now - *time < LATELY);
     }
@@ -128,6 +133,7 @@ impl PlannerMemory {
     /// plan's limits. The wait roughly doubles with each failed repair, up to `PAUSE`.
     fn mark(&mut self, cluster_state: &mut ClusterState, now: Instant) {
         self.count_failures(cluster_state, now);
+        cluster_state.clients.in_backoff = self.followed.keys().copied().collect();
         for (id, range) in &mut cluster_state.ranges {
             let moves = self.moves.get(id).map_or(0, VecDeque::len);
             range.moves = range.moves.max(moves as u32);
@@ -237,7 +243,10 @@ impl<M: MetaGroup> Planner<M> {
             let group = planned.group;
             let kind = planned.kind;
             let balances = number >= plan.repairs;
-            if balances && begun.last.contains_key(&group.0) {
+            let origin = cluster_state.clients.origins.get(&group.0);
+            let follows = kind == OperationKind::TransferLeader
+                && origin.is_some_and(|origin| origin.node == planned.node.0);
+            if balances && !follows && begun.last.contains_key(&group.0) {
                 continue;
             }
             let answer = self
@@ -246,6 +255,9 @@ impl<M: MetaGroup> Planner<M> {
             match answer {
                 Some(Answer::Begun(_)) if balances => {
                     begun.last.insert(group.0, now);
+                    if follows {
+                        begun.followed.insert(group.0, now);
+                    }
                     if let OperationKind::MoveReplica { .. } = kind {
                         begun.moves.entry(group.0).or_default().push_back(now);
                     }

@@ -4,6 +4,7 @@
 //! steps see their effect. They also count against the limits on concurrent moves. Nodes and ranges are
 //! addressed by index, and a parameter named `at` is the index of a range.
 
+use crate::clients::ClientFacts;
 use crate::cluster_state::{ClusterState, Health, Node, Range, Rest};
 use crate::replica_count::{USUAL_REPLICAS, wanted};
 use crate::score::{Crowd, Place, Scale, Weight};
@@ -37,6 +38,7 @@ static UNKNOWN: Node = Node {
 /// each other by their index in `nodes` and `ranges`.
 pub(crate) struct PlanningState<'a> {
     pub(crate) settings: &'a Settings,
+    pub(crate) clients: &'a ClientFacts,
     /// The nodes in ID order, followed by any that the meta group does not know.
     pub(crate) nodes: Vec<Site<'a>>,
     /// The IDs of the nodes that the meta group knows, which are the first of `nodes`.
@@ -148,6 +150,7 @@ impl<'a> PlanningState<'a> {
             .filter(|site| stays(site.node.state) && fits(site.node));
         let mut planning = PlanningState {
             fitting: fitting.count(),
+            clients: &cluster_state.clients,
             settings,
             nodes,
             known: cluster_state.nodes.keys().copied().collect(),

@@ -7,6 +7,8 @@
 //! With `FLOTILLA_BALANCE_CSV=FILE`, the test of the large cluster writes its history to that file, which
 //! `docs/plots/balance.py` plots.
 
+mod following;
+
 use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::plan::even::MOVES_OF_A_RANGE_MAX;
 use crate::plan::{Plan, plan};

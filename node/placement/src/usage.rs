@@ -1,5 +1,6 @@
 //! The size and the load of ranges as their leaders report them, and the moving average that placement uses.
 
+use crate::clients::ClientReport;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -27,19 +28,26 @@ pub struct Usage {
     /// serialized after the others (see [`Usage::encode`]).
     #[serde(skip)]
     pub border_waits: BTreeMap<u64, BorderWaits>,
+    /// The commands of the node's Redis clients, or `None` if the node runs 0.1.3. This field is serialized last.
+    #[serde(skip)]
+    pub clients: Option<ClientReport>,
 }
 
 impl Usage {
     /// Serializes the report. Newer fields follow the original format, because older nodes ignore trailing bytes.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(&(self, &self.border_waits)).expect("plain data always has a byte form")
+        postcard::to_stdvec(&(self, &self.border_waits, &self.clients))
+            .expect("plain data always has a byte form")
     }
 
     /// Decodes the report of a node of any version. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &[u8]) -> Option<Usage> {
-        let (mut usage, rest): (Usage, _) = postcard::take_from_bytes(bytes).ok()?;
+        let (mut usage, mut rest): (Usage, _) = postcard::take_from_bytes(bytes).ok()?;
         if !rest.is_empty() {
-            usage.border_waits = postcard::from_bytes(rest).ok()?;
+            (usage.border_waits, rest) = postcard::take_from_bytes(rest).ok()?;
+        }
+        if !rest.is_empty() {
+            usage.clients = postcard::from_bytes(rest).ok()?;
         }
         Some(usage)
     }
@@ -128,10 +136,18 @@ mod tests {
         let end = 3;
         let new = Usage {
             border_waits: BTreeMap::from([(5, BorderWaits { node, start, end })]),
+            clients: Some(ClientReport::default()),
             ..old.clone()
         };
         assert_eq!(Usage::decode(&new.encode()), Some(new.clone()));
         assert_eq!(postcard::from_bytes(&new.encode()).as_ref(), Ok(&old));
+        let as_0_1_3: (Usage, BTreeMap<u64, BorderWaits>) = postcard::from_bytes(&new.encode()).unwrap();
+        assert_eq!(as_0_1_3.1, new.border_waits);
+        assert_eq!(
+            Usage::decode(&[0, 7, 0, 0, 0]).as_ref(),
+            Some(&old),
+            "the bytes of release 0.1.3"
+        );
         assert_eq!(
             Usage::decode(&[0, 7, 0, 0]),
             Some(old),

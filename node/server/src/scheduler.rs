@@ -4,6 +4,8 @@
 //! Once a second, `gather.rs` collects the cluster's state, and the [`Planner`] of `flotilla-placement` begins
 //! the operations that follow from it. The leaders of the ranges carry them out (`ranges/replicate.rs`).
 
+pub(crate) mod clients;
+mod cpu_load;
 pub(crate) mod gather;
 
 use crate::meta_client::MetaClient;

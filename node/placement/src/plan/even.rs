@@ -4,6 +4,7 @@
 //! improves the balance most. `score.rs` explains why this terminates.
 
 use super::Plan;
+use super::follow::preferred_leader;
 use super::repair::alternatives;
 use crate::planning::{Load, MOVES_MAX, PlannedRange, PlanningState, Site, TRANSFERS_MAX};
 use crate::score::{PARTS, Place, Weight, gain, is_ahead, is_worth_it};
@@ -137,13 +138,15 @@ fn takers(planning: &PlanningState<'_>) -> Vec<Recipients> {
 }
 
 /// Returns, for each node, the ranges on it that may be rebalanced. Such a range has all its replicas
-/// available, and is neither busy nor in backoff.
+/// available, and is neither busy nor in backoff. A replica that should lead because of its node's clients stays.
 fn whole(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
     let mut held = vec![Vec::new(); planning.nodes.len()];
     for (at, placed) in planning.ranges.iter().enumerate() {
         let is_whole = placed.homes.len() >= planning.wanted(at) && planning.live(at) == placed.homes.len();
         if is_whole && planning.may_balance(at) {
-            placed.homes.iter().for_each(|home| held[*home].push(at));
+            let preferred = preferred_leader(planning, at);
+            let movable = placed.homes.iter().filter(|home| Some(**home) != preferred);
+            movable.for_each(|home| held[*home].push(at));
         }
     }
     held
@@ -151,12 +154,15 @@ fn whole(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
 
 /// Returns, for each node, the ranges that it leads and whose leadership may be transferred. The meta group
 /// is excluded, because the scheduler runs on its leader and would forget how long ranges have been idle.
+/// Leaders that follow their clients, or that an operator has moved away from them, are excluded too.
 fn led_by(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
     let mut led = vec![Vec::new(); planning.nodes.len()];
     for (at, placed) in planning.ranges.iter().enumerate() {
         let has_majority = planning.live(at) * 2 > placed.homes.len();
         let may_change = planning.may_balance(at) && has_majority && GroupId(placed.id) != GroupId::META;
-        if let Some(leader) = placed.leader.filter(|_| may_change) {
+        let is_placed =
+            preferred_leader(planning, at).is_some() || planning.clients.manual.contains(&placed.id);
+        if let Some(leader) = placed.leader.filter(|_| may_change && !is_placed) {
             led[leader].push(at);
         }
     }

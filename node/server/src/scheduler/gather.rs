@@ -11,6 +11,7 @@ use flotilla_engine::usage::{self, UsageSource};
 use flotilla_meta::{Failed, KnownRange, NodeRecord};
 use flotilla_placement::cluster_state::{ClusterState, Health, Node};
 use flotilla_placement::compose::{add_usage, compose, mark_unresponsive};
+use flotilla_placement::orders::manual_leaders;
 use flotilla_placement::succession::successors;
 use flotilla_placement::usage::{AverageUsage, Usage};
 use flotilla_request::time::wall_clock;
@@ -62,8 +63,15 @@ impl Gatherer {
         }
         cluster_state.set_maintenance(maintenance, |id| self.silence(NodeId(id)).as_secs());
         let told = self.used().await;
-        let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);
-        add_usage(&mut cluster_state, &mut usual, told, Instant::now());
+        {
+            let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);
+            add_usage(&mut cluster_state, &mut usual, told, Instant::now());
+        }
+        // The finished operations are a long list, so they are read only if they can affect the plan.
+        if cluster_state.has_leader_apart_from_clients() {
+            let operations = client.operations().await?;
+            cluster_state.clients.manual = manual_leaders(&cluster_state, &operations, wall_clock());
+        }
         mark_unresponsive(&mut cluster_state);
         let last_seen = |node| wall_clock().saturating_sub(self.silence(node).as_millis() as u64);
         cluster_state.successors = successors(&cluster_state, &overview.nodes, last_seen);

@@ -183,6 +183,7 @@ pub(crate) fn resp_options(
         counters: counters.clone(),
         slow: overview.slow.clone(),
         top: overview.top.clone(),
+        range_counts: overview.gatherer.usage.notes.range_counts.clone(),
         standing: overview.monitor.standing.subscribe(),
         sentinel: SentinelOptions {
             addresses: client_addresses(options),

@@ -23,6 +23,7 @@ use crate::ranges::split_journal::{JournalWriter, SplitJournal};
 use crate::ranges::step_aside::StepAside;
 use crate::ranges::{merge, meta_sync, upkeep};
 use crate::scheduler::Scheduler;
+use crate::scheduler::clients::report_clients;
 use crate::scheduler::gather::Gatherer;
 use crate::start::plan::Plan;
 use crate::start::wiring::Core;
@@ -143,6 +144,7 @@ impl Core {
                 () = overview.clone().keep_history() => {}
                 () = overview.clone().keep_standing() => {}
                 () = upkeep::sample(&overview.loads) => {}
+                () = report_clients(&overview.gatherer.usage.notes, &overview.view) => {}
                 () = crate::admin::spans::peers::expire_pins(&overview.view) => {}
                 () = keep_time(&overview.clocks) => {}
                 () = upkeep::locate(&overview.view, overview.node, &overview.audits, &service) => {}

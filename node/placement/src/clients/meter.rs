@@ -1,0 +1,174 @@
+//! Keeps the recent history of one node's Redis commands and CPU load, from which the node builds its report.
+
+use super::{ClientReport, CommandCount, RangeCommands, UsePattern};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The interval between two calls of [`ClientMeter::advance`].
+pub const PERIOD: Duration = Duration::from_secs(4);
+/// The number of periods that a report covers.
+const REPORTED_PERIODS: usize = 5;
+/// The number of periods for which a steady use is remembered, so that a pause of an application does not let
+/// the balancer spread its leaders.
+const PAUSE_PERIODS: u64 = 5 * 60 / PERIOD.as_secs();
+/// The CPU load from which a period counts as busy.
+const BUSY_LOAD: f64 = 0.9;
+/// The number of consecutive busy periods after which a node is saturated. Leaders follow their clients sooner
+/// than that, because the forwarding itself may be the cause of the load.
+const BUSY_PERIODS: u64 = 8;
+/// The number of periods for which a node remains saturated after its CPU load has fallen, unless its commands
+/// halve. The load falls as soon as other nodes lead some ranges, and would rise again if the leaders returned.
+const RELIEF_PERIODS: u64 = 30 * 60 / PERIOD.as_secs();
+
+/// The recent Redis commands and CPU load of one node.
+#[derive(Debug, Default)]
+pub struct ClientMeter {
+    /// The number of the latest period.
+    period: u64,
+    ranges: BTreeMap<u64, CommandHistory>,
+    /// The number of consecutive busy periods up to the latest one.
+    busy_periods: u64,
+    saturation: Option<Saturation>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct CommandHistory {
+    /// The counts of the last periods, with the latest first.
+    counts: [CommandCount; REPORTED_PERIODS],
+    /// The last period at whose end the use was steady.
+    steady_at: Option<u64>,
+}
+
+/// The last period in which the node was both saturated and busy.
+#[derive(Clone, Copy, Debug)]
+struct Saturation {
+    period: u64,
+    /// The number of commands in that period's report.
+    commands: u64,
+}
+
+impl ClientMeter {
+    /// Ends a period, and returns the node's report.
+    ///
+    /// `counts` has the period's commands by range, and `cpu_load` is between 0 and 1. `parent_of` returns the
+    /// range that held a range's first key at the start of the period.
+    pub fn advance(
+        &mut self,
+        counts: &BTreeMap<u64, CommandCount>,
+        cpu_load: f64,
+        parent_of: &dyn Fn(u64) -> Option<u64>,
+    ) -> ClientReport {
+        self.period += 1;
+        for range in counts.keys() {
+            // The parts of a split inherit the history, because a growing application splits its ranges often.
+            let history = self
+                .ranges
+                .get(range)
+                .or_else(|| self.ranges.get(&parent_of(*range)?));
+            let history = history.copied().unwrap_or_default();
+            self.ranges.insert(*range, history);
+        }
+        let period = self.period;
+        let mut ranges = Vec::new();
+        self.ranges.retain(|&range, history| {
+            history.push(counts.get(&range).copied().unwrap_or_default(), period);
+            let count = history.total();
+            let pattern = history.pattern(period);
+            let is_used = count.commands > 0 || pattern != UsePattern::Occasional;
+            if is_used {
+                ranges.push(RangeCommands {
+                    range,
+                    count,
+                    pattern,
+                });
+            }
+            is_used
+        });
+        self.update_saturation(cpu_load, ranges.iter().map(|entry| entry.count.commands).sum());
+        ClientReport {
+            ranges,
+            is_saturated: self.saturation.is_some(),
+        }
+    }
+
+    fn update_saturation(&mut self, cpu_load: f64, commands: u64) {
+        let period = self.period;
+        self.busy_periods = if cpu_load >= BUSY_LOAD {
+            self.busy_periods + 1
+        } else {
+            0
+        };
+        if self.busy_periods >= BUSY_PERIODS {
+            self.saturation = Some(Saturation { period, commands });
+        } else if let Some(last) = self.saturation
+            && (commands <= last.commands / 2 || period >= last.period + RELIEF_PERIODS)
+        {
+            self.saturation = None;
+        }
+    }
+}
+
+impl CommandHistory {
+    fn push(&mut self, count: CommandCount, period: u64) {
+        self.counts.rotate_right(1);
+        self.counts[0] = count;
+        if self.counts.iter().all(|count| count.commands > 0) {
+            self.steady_at = Some(period);
+        }
+    }
+
+    fn total(&self) -> CommandCount {
+        CommandCount {
+            commands: self.counts.iter().map(|count| count.commands).sum(),
+            variance: self.counts.iter().map(|count| count.variance).sum(),
+        }
+    }
+
+    fn pattern(&self, period: u64) -> UsePattern {
+        match self.steady_at.map(|steady| period - steady) {
+            Some(0) => UsePattern::Steady,
+            Some(1..=PAUSE_PERIODS) => UsePattern::Interrupted,
+            _ => UsePattern::Occasional,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: CommandCount = CommandCount {
+        commands: 1,
+        variance: 1,
+    };
+
+    #[test]
+    fn only_the_parts_of_a_split_inherit_a_history() {
+        let mut meter = ClientMeter::default();
+        for _ in 0..REPORTED_PERIODS {
+            meter.advance(&BTreeMap::from([(2, ONE)]), 0.0, &|_| None);
+        }
+        let counts = BTreeMap::from([(3, ONE), (4, ONE)]);
+        let report = meter.advance(&counts, 0.0, &|range| (range == 3).then_some(2));
+        let patterns: Vec<UsePattern> = report.ranges.iter().map(|entry| entry.pattern).collect();
+        assert_eq!(
+            patterns,
+            [
+                UsePattern::Interrupted,
+                UsePattern::Steady,
+                UsePattern::Occasional
+            ]
+        );
+    }
+
+    #[test]
+    fn saturation_needs_a_lasting_load_and_expires() {
+        let mut meter = ClientMeter::default();
+        let counts = BTreeMap::from([(2, ONE)]);
+        let mut is_saturated = |load: f64| meter.advance(&counts, load, &|_| None).is_saturated;
+        assert!((1..BUSY_PERIODS).all(|_| !is_saturated(1.0)));
+        assert!(is_saturated(1.0));
+        assert!((1..RELIEF_PERIODS).all(|_| is_saturated(0.5)));
+        assert!(!is_saturated(0.5));
+    }
+}
