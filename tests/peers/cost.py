@@ -216,6 +216,9 @@ class Benchmark:
 
     def measure_redis(self, nodes: int) -> None:
         with self.systems(nodes, 1) as (ours, theirs):
+            if nodes > 1:
+                # The leader would otherwise follow the load to the other node.
+                self.cli("balance", "pause")
             leader = 1 if nodes == 1 else self.cli("range", "ls")["leader"]
             self.redis(self.quic_port(leader) + 2, FILL)
             targets = [("1 node" if nodes == 1 else "3 nodes, at the leader", leader, STRINGS + OTHERS)]

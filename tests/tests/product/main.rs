@@ -27,6 +27,7 @@ mod failing_disk;
 mod failover;
 mod files;
 mod first_run;
+mod following;
 mod formation;
 mod forwarding;
 mod full_disk;
