@@ -156,23 +156,25 @@ def measure(pids: list[int], load: LoadRunner) -> Sample:
 
 
 @dataclass
-class Benchmark:
-    """Measures one binary, and collects its results."""
+class Deployment:
+    """The ports and the commands of one binary's nodes and of Valkey."""
 
     binary: Path
     certs: Path
     valkey: Path
     valkey_port: int
-    scale: float
-    results: Results = field(default_factory=lambda: defaultdict(list))
 
     def quic_port(self, node: int) -> int:
         """Returns a node's first port, which its HTTP port and its Redis port follow."""
         return self.valkey_port + 10 * node
 
+    def advertised_port(self, node: int) -> int:
+        """Returns the port at which the other nodes reach a node."""
+        return self.quic_port(node)
+
     def node_command(self, node: int, nodes: int, ranges: int | None) -> list[object]:
         """Returns the command of a node. With a number of `ranges`, the cluster keeps that number under load."""
-        members = ",".join(f"{member}=127.0.0.1:{self.quic_port(member)}" for member in range(1, nodes + 1))
+        members = ",".join(f"{member}=127.0.0.1:{self.advertised_port(member)}" for member in range(1, nodes + 1))
         command = [self.binary, "start", "--node-id", node, "--data-dir", node, "--initial-cluster", members]
         for offset, protocol in enumerate(["quic", "http", "resp"]):
             command += [f"--listen-{protocol}", f"127.0.0.1:{self.quic_port(node) + offset}"]
@@ -180,12 +182,28 @@ class Benchmark:
             command += [f"--certs-{flag}", self.certs / file]
         return command if ranges is None else [*command, "--ranges", ranges, "--split-requests", 0]
 
+    def valkey_command(self) -> list[object]:
+        command = [self.valkey, "--bind", "127.0.0.1", "--port", self.valkey_port, "--save", ""]
+        return [*command, "--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", 0]
+
+    def sentinel_node(self) -> int:
+        """Returns the node to which Sentinel sends its clients."""
+        address = run("redis-cli", "-p", self.quic_port(1) + 2, "SENTINEL", "get-master-addr-by-name", "mymaster")
+        return next(node for node in (1, 2, 3) if str(self.quic_port(node) + 2) == address.split()[-1])
+
+
+@dataclass
+class Benchmark(Deployment):
+    """Measures one binary, and collects its results."""
+
+    scale: float
+    results: Results = field(default_factory=lambda: defaultdict(list))
+
     @contextlib.contextmanager
     def systems(self, nodes: int, ranges: int | None) -> Iterator[tuple[list[int], list[int]]]:
         """Runs an empty cluster and a filled Valkey, and yields the process IDs of both."""
         cluster = {self.quic_port(node) + 1: self.node_command(node, nodes, ranges) for node in range(1, nodes + 1)}
-        valkey = [self.valkey, "--bind", "127.0.0.1", "--port", self.valkey_port, "--save", ""]
-        valkey += ["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", 0]
+        valkey = self.valkey_command()
         with servers({self.valkey_port: valkey}, connect) as theirs, servers(cluster, check_readiness) as ours:
             self.redis(self.valkey_port, FILL)
             yield ours, theirs
@@ -228,11 +246,6 @@ class Benchmark:
                 pids = (ours[node - 1 :] + ours[: node - 1], theirs)
                 for load in loads:
                     self.compare(f"{title}, {load.name}", pids, partial(self.redis, self.quic_port(node) + 2, load), load)
-
-    def sentinel_node(self) -> int:
-        """Returns the node to which Sentinel sends its clients."""
-        address = run("redis-cli", "-p", self.quic_port(1) + 2, "SENTINEL", "get-master-addr-by-name", "mymaster")
-        return next(node for node in (1, 2, 3) if str(self.quic_port(node) + 2) == address.split()[-1])
 
     def measure_usual(self) -> None:
         with self.systems(3, None) as (ours, theirs):
