@@ -1,5 +1,5 @@
 // Adds jobs to a BullMQ queue while one worker processes them, and prints the jobs per second.
-// Usage: node bullmq.cjs PORT JOBS. data_types.py runs it.
+// Usage: node bullmq.cjs PORT JOBS. applications.py and data_types.py run it.
 const { Queue, Worker } = require('bullmq')
 
 const [port, jobs] = process.argv.slice(2).map(Number)

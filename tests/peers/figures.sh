@@ -5,12 +5,13 @@
 # Continues after a section fails or times out, and then exits with 1.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-defaults=(etcd redis sustained ranges threads types slow probe cost splits idle placement pipelines transactions backups cut
-    tls restart scrape collections)
+defaults=(applications etcd redis sustained ranges threads types slow probe cost splits idle placement pipelines transactions
+    backups cut tls restart scrape collections)
 
 # Sets `limit` to a section's timeout in seconds, which is at least twice its usual time, and `run` to its command.
 select_section() {
     case $1 in
+    applications) limit=2400 run=("$here/applications.py" "$FLOTILLA") ;;
     etcd) limit=480 run=(env CLIENTS="1 64 256" ROUNDS=3 SECONDS_EACH=3 WARMUP=1 DIR="$data" "$here/compare.sh" etcd) ;;
     redis) limit=1500 run=("$here/cost.py" "$FLOTILLA" --rounds 5) ;;
     sustained) limit=900 run=("$here/sustained.py" "$FLOTILLA" puts ycsb cold --gb 3 --settle-seconds 10 --kvrocks kvrocks
@@ -45,7 +46,7 @@ describe_machine() {
     uname -srm
     df -hT "$out"
     local program
-    for program in "$FLOTILLA" "${ETCD:-etcd}" valkey-server kvrocks redis-benchmark node; do
+    for program in "$FLOTILLA" "${ETCD:-etcd}" valkey-server kvrocks redis-benchmark node ruby sidekiq; do
         echo "${program##*/}: $("$program" --version 2>&1 | sed -n 1p)"
     done
     echo "bullmq: $(node -p 'require("bullmq/package.json").version' 2>/dev/null || echo not found)"
