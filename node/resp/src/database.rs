@@ -11,6 +11,7 @@ use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::database;
 use flotilla_service::RangeRoute;
+use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// One of the databases that SELECT chooses from.
@@ -47,6 +48,17 @@ impl Database {
     /// Returns the stored form of a bound of a scan. Unlike a key, a bound may lie in the reserved span.
     pub(crate) fn position(self, key: &[u8]) -> Cow<'_, [u8]> {
         database::key(self.0, key)
+    }
+
+    /// Returns the same bytes as [`Self::position`], and allocates only for a long key.
+    pub(crate) fn inline_position(self, key: &[u8]) -> SmallVec<[u8; 128]> {
+        let mut stored = SmallVec::new();
+        if self != Database::ZERO {
+            stored.extend_from_slice(database::RESERVED);
+            stored.extend_from_slice(&self.0.to_be_bytes());
+        }
+        stored.extend_from_slice(key);
+        stored
     }
 
     /// Returns the least stored key of the database.
@@ -96,5 +108,20 @@ impl Database {
         let has_moved = page.next != next;
         page.next = next;
         has_moved
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_of_a_position_are_equal() {
+        for database in [0, 1, 258].map(Database) {
+            assert_eq!(
+                database.inline_position(b"key")[..],
+                database.position(b"key")[..]
+            );
+        }
     }
 }

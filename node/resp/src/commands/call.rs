@@ -416,9 +416,7 @@ impl<'a> Call<'a> {
     pub(crate) fn count_for_range(&self) {
         self.node.options.range_counts.count(|random| {
             let key = self.keys().nth(random.checked_rem(self.keys().count())?)?;
-            let database = self.database();
-            let stored = database.key(key).ok()?;
-            Some(self.node.service.group_of(&stored))
+            Some(self.node.service.group_of(&self.database().inline_position(key)))
         });
     }
 
