@@ -90,8 +90,10 @@ impl LongEntries {
         }
     }
 
-    /// Returns the entries before the first long one. `local` is the group before these entries.
+    /// Returns the first entries that are not long, even together. The sum covers work that accesses few rows, such as
+    /// merging HyperLogLogs. `local` is the group before these entries.
     pub(super) fn short_batch<'e>(&self, entries: &'e [Entry], local: &LocalGroup) -> &'e [Entry] {
+        let mut cost = 0;
         for (count, entry) in entries.iter().enumerate() {
             let Payload::Command(_, payload) = &entry.payload else {
                 continue;
@@ -101,7 +103,10 @@ impl LongEntries {
             let may_be_long = Command::has_format(payload)
                 || is_message(payload)
                 || (may_have_feeds && is_for_span(payload));
-            if may_be_long && self.thread.cost(payload) > COST_MAX {
+            if may_be_long {
+                cost += self.thread.cost(payload);
+            }
+            if cost > COST_MAX {
                 return &entries[..count];
             }
         }

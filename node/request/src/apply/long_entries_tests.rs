@@ -151,6 +151,9 @@ fn plain_cold_writes_form_one_batch_with_one_load_round() {
 #[test]
 fn entries_that_are_long_only_together_form_separate_batches() {
     assert_eq!(batches(&[], vec![write_of(5000); 2]).0, [1, 1]);
+    let (mut group, _jobs) = open();
+    let log = entries(FIRST, vec![write_of(5000); 8]);
+    assert_eq!(group.machine.applicable(GROUP, &log), 2);
 }
 
 #[test]
