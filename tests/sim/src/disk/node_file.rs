@@ -215,7 +215,10 @@ impl Medium for NodeFile {
         self.loading = 0;
         self.tidying = BackgroundWork::Due;
         // Other seeded bugs change rows and entries in ways that a fork would not see.
-        if matches!(self.bug, None | Some(Bug::ForkSkipsFrozen)) {
+        if matches!(
+            self.bug,
+            None | Some(Bug::ForkSkipsFrozen | Bug::BatchRunsPastItsEnd)
+        ) {
             self.side_jobs = SideJobs::draw(self.rng.fork(&format!("long entries of {}", self.node)));
         }
         let sinks = (0..workers).map(|worker| {
