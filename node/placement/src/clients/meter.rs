@@ -19,6 +19,8 @@ const BUSY_PERIODS: u64 = 8;
 /// The number of periods for which a node remains saturated after its CPU load has fallen, unless its commands
 /// halve. The load falls as soon as other nodes lead some ranges, and would rise again if the leaders returned.
 const RELIEF_PERIODS: u64 = 30 * 60 / PERIOD.as_secs();
+/// The number of periods within which returning leaders can saturate a node again.
+const RELAPSE_PERIODS: u64 = 2 * BUSY_PERIODS;
 
 /// The recent Redis commands and CPU load of one node.
 #[derive(Debug, Default)]
@@ -29,6 +31,10 @@ pub struct ClientMeter {
     /// The number of consecutive busy periods up to the latest one.
     busy_periods: u64,
     saturation: Option<Saturation>,
+    /// The last period in which a saturation ended because the commands had halved.
+    halved_at: Option<u64>,
+    /// The period before which the node does not become saturated.
+    exempt_until: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -99,11 +105,21 @@ impl ClientMeter {
             0
         };
         if self.busy_periods >= BUSY_PERIODS {
-            self.saturation = Some(Saturation { period, commands });
-        } else if let Some(last) = self.saturation
-            && (commands <= last.commands / 2 || period >= last.period + RELIEF_PERIODS)
-        {
-            self.saturation = None;
+            // If the load returns with the leaders, forwarding has halved the commands of clients that wait for
+            // their replies. Spreading the leaders again would only repeat that cycle.
+            if self.halved_at.is_some_and(|at| period <= at + RELAPSE_PERIODS) {
+                self.exempt_until = period + RELIEF_PERIODS;
+            }
+            if period >= self.exempt_until {
+                self.saturation = Some(Saturation { period, commands });
+            }
+        } else if let Some(last) = self.saturation {
+            if commands <= last.commands / 2 {
+                self.halved_at = (commands > 0).then_some(period);
+                self.saturation = None;
+            } else if period >= last.period + RELIEF_PERIODS {
+                self.saturation = None;
+            }
         }
     }
 }
@@ -159,6 +175,21 @@ mod tests {
                 UsePattern::Occasional
             ]
         );
+    }
+
+    #[test]
+    fn clients_that_forwarding_slows_down_saturate_a_node_only_once() {
+        let mut meter = ClientMeter::default();
+        let mut is_spread = false;
+        let mut changes = 0;
+        for _ in 0..RELIEF_PERIODS {
+            let (commands, load) = if is_spread { (40, 0.5) } else { (100, 1.0) };
+            let counts = BTreeMap::from([(2, CommandCount { commands, ..ONE })]);
+            let is_saturated = meter.advance(&counts, load, &|_| None).is_saturated;
+            changes += u32::from(is_saturated != is_spread);
+            is_spread = is_saturated;
+        }
+        assert_eq!(changes, 2);
     }
 
     #[test]
