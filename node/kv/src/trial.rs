@@ -28,6 +28,9 @@ use multiraft::Stamp;
 use std::cell::Cell;
 use std::ops::Bound;
 
+/// The size of a value that takes about as long to copy as one row takes to access, in bytes.
+const BYTES_PER_ACCESS: usize = 4 << 10;
+
 /// Rows of which only some are in memory.
 pub trait CachedState: State {
     /// Runs `read` on the rows that are in memory. Returns `None` if it has needed any other row.
@@ -79,6 +82,12 @@ impl<'s, S: CachedState> TrialRows<'s, S> {
         self.accessed_rows.set(self.accessed_rows.get() + 1);
     }
 
+    /// Counts a long value as several accesses, because a command as short as SETBIT copies all of it.
+    fn count_value(&self, value: &[u8]) {
+        self.accessed_rows
+            .set(self.accessed_rows.get() + value.len() / BYTES_PER_ACCESS);
+    }
+
     fn begin_trial(&self) {
         self.phase.set(Phase::Undecided);
     }
@@ -112,6 +121,7 @@ impl<'s, S: CachedState> TrialRows<'s, S> {
 impl<S: CachedState> State for TrialRows<'_, S> {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.read(|rows| rows.get(key))
+            .inspect(|value| self.count_value(value))
     }
 
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
@@ -144,11 +154,13 @@ impl<S: CachedState> State for TrialRows<'_, S> {
 
     fn put(&mut self, key: Bytes, value: Bytes) {
         self.count_if_cleanable(&key);
+        self.count_value(&value);
         self.write(|rows| rows.put(key, value));
     }
 
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
         self.count_if_cleanable(key);
+        self.count_value(&value);
         self.write(|rows| rows.put_borrowed(key, value));
     }
 
@@ -165,6 +177,7 @@ impl<S: CachedState> State for TrialRows<'_, S> {
     fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
         if self.phase.get() == Phase::Direct {
             self.count_access();
+            self.count_value(&value);
             return self.rows.replace_head(key, value);
         }
         let old = self.head(key);
@@ -185,7 +198,7 @@ impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
         applier.state.end_trial().map(|()| applier)
     }
 
-    /// Returns how many times the batch has read, scanned or written a row.
+    /// Returns how many times the batch has read, scanned or written a row. A long value counts several times.
     pub fn accessed_rows(&self) -> usize {
         self.state.accessed_rows.get()
     }

@@ -172,6 +172,18 @@ fn a_batch_has_few_large_pops() {
 }
 
 #[test]
+fn a_batch_has_few_short_commands_that_copy_a_large_value() {
+    let set_bit = StringCommand::SetBit {
+        key: Slice(b"large"),
+        offset: 0,
+        bit: true,
+        bytes_max: u64::MAX,
+    };
+    let (lengths, _) = batches(&[put("large", 1 << 20)], vec![set_bit.encode(); 32]);
+    assert!(lengths.iter().all(|length| *length <= 17), "{lengths:?}");
+}
+
+#[test]
 fn a_full_batch_applies_no_later_audit_or_clock_repair() {
     let audit = crate::range_ops::audit::Step::Sum {
         audit: 0,
