@@ -41,7 +41,8 @@ pub(super) struct Transactions {
     reserving: AtomicU64,
     tracked: Mutex<recovery::Watchlist>,
     alarms: Mutex<task::Alarms>,
-    /// Held while the answer to a large `MultiGet` is built, which takes two more copies of its values.
+    /// Held while a transaction's own thread builds the answer to a large `MultiGet`, which takes two more copies of
+    /// its values.
     large_read: Mutex<()>,
     /// One permit for each thread that long transactions may still start. The simulator has none.
     pub(super) threads: Arc<Semaphore>,

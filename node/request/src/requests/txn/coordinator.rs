@@ -10,7 +10,7 @@
 //! if the home stays unreachable, or has meanwhile finished the attempt without this node.
 
 use super::branches::{self, Branch, Grant};
-use super::task::{Response, spawn, spawn_long};
+use super::task::{Response, may_block, spawn, spawn_long};
 use super::{confirmed, reply_of};
 use crate::requests::Shared;
 use crate::requests::limits::{
@@ -232,7 +232,7 @@ impl<'t> Coordinator<'t> {
         let shared = self.shared;
         let value_bytes = EXEC_ROWS_BYTES_MAX as u64 - self.values_left();
         let is_large_read = open.request.form().is_multi_get() && value_bytes >= LARGE_READ_BYTES;
-        let _guard = is_large_read.then(|| super::lock(&shared.transactions.large_read));
+        let _guard = (is_large_read && may_block()).then(|| super::lock(&shared.transactions.large_read));
         let effects = branches::run(self.transaction, &self.branches, self.home, now);
         for grant in self
             .branches

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use flotilla_service::{Kind, Request, Source, Target, oneshot_ticket};
 use flotilla_telemetry::metrics::Api;
 use multiraft::{Outcome, Ticket};
+use std::cell::Cell;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -20,6 +21,15 @@ use std::task::{Context, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot};
+
+thread_local! {
+    static MAY_BLOCK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Returns `true` if this thread was started for a task. Any other thread may be a worker, which must not wait.
+pub(super) fn may_block() -> bool {
+    MAY_BLOCK.get()
+}
 
 /// Polls `future` now, and again whenever it is woken.
 pub(in crate::requests) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
@@ -39,6 +49,7 @@ pub(super) fn spawn_long(threads: &Arc<Semaphore>, future: impl Future<Output = 
     let (sender, receiver) = mpsc::channel();
     let thread = threads.clone().try_acquire_owned().ok().map(|permit| {
         thread::Builder::new().name("transaction".into()).spawn(move || {
+            MAY_BLOCK.set(true);
             receiver.into_iter().for_each(block_on);
             drop(permit);
         })
@@ -159,13 +170,15 @@ mod tests {
             let (report, reported) = oneshot::channel();
             spawn_long(&threads, async move {
                 woken.await.unwrap();
-                report.send(thread::current().id()).unwrap();
+                report.send((thread::current().id(), may_block())).unwrap();
             });
             (runs_here, wake, reported)
         });
         for (runs_here, wake, reported) in tasks {
             wake.send(()).unwrap();
-            assert_eq!(reported.await.unwrap() == thread::current().id(), runs_here);
+            let (thread, may_block) = reported.await.unwrap();
+            assert_eq!(thread == thread::current().id(), runs_here);
+            assert_eq!(may_block, !runs_here);
         }
         let returned = tokio::time::timeout(Duration::from_secs(60), threads.acquire()).await;
         assert!(returned.is_ok(), "the thread ends with its task");
