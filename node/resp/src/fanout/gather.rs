@@ -102,11 +102,11 @@ enum Problem {
 }
 
 impl Problem {
-    /// Returns `true` if the request has more keys, ranges or bytes than a transaction can lock.
+    /// Returns `true` if the request has more keys or ranges than a transaction can lock.
     fn is_limit(&self) -> bool {
         matches!(
             self,
-            Problem::Failed(Failure::TooManyKeys | Failure::TooManyRanges | Failure::TooMuch)
+            Problem::Failed(Failure::TooManyKeys | Failure::TooManyRanges)
                 | Problem::Refused(Outcome::Refused(Refusal::TooLarge))
         )
     }
@@ -251,8 +251,13 @@ impl Gather {
     }
 
     fn fail(&mut self, problem: Problem) -> NextAction {
+        let is_repeated = self.reading().is_some_and(MultiKeyRead::is_repeated);
+        // The values have grown since the batches were read, so those are known to be outdated.
+        if is_repeated && matches!(problem, Problem::Failed(Failure::TooMuch)) {
+            return self.fail(Problem::Other(TOO_LONG));
+        }
         // A read whose keys cannot all be locked keeps the values that it already has.
-        if problem.is_limit() && self.reading().is_some_and(MultiKeyRead::is_repeated) {
+        if is_repeated && problem.is_limit() {
             if self.reading().is_some_and(MultiKeyRead::may_divide_tag) {
                 return self.fail(Problem::Other(TAG_CHANGED));
             }

@@ -98,7 +98,7 @@ fn values_that_grow_during_a_read_are_returned_up_to_the_limit_of_a_reply() {
 }
 
 #[test]
-fn a_long_read_whose_rows_exceed_a_transaction_keeps_its_batches() {
+fn a_long_read_whose_rows_outgrow_a_transaction_fails() {
     let mut rig = Rig::new(RespOptions::default());
     interrupt(&mut rig, &command("MGET", &keys(LOOKED_KEYS_MAX)));
     assert_eq!(rig.release(0), "");
@@ -106,7 +106,10 @@ fn a_long_read_whose_rows_exceed_a_transaction_keeps_its_batches() {
     let too_much = Answer::Failed(Failure::TooMuch).encode();
     rig.service.refuse(0, Outcome::Answered(too_much));
     let reply = words(&rig.turn());
-    assert!(reply.starts_with("*2050 $-1 $1 1 $-1"), "{reply:.40}");
+    assert!(
+        reply.starts_with("-ERR the reply would be too long"),
+        "{reply:.40}"
+    );
 }
 
 #[test]
