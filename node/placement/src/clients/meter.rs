@@ -17,8 +17,13 @@ const BUSY_LOAD: f64 = 0.9;
 /// than that, because the forwarding itself may be the cause of the load.
 const BUSY_PERIODS: u64 = 8;
 /// The number of periods for which a node remains saturated after its CPU load has fallen, unless its commands
-/// halve. The load falls as soon as other nodes lead some ranges, and would rise again if the leaders returned.
+/// fall. The load falls as soon as other nodes lead some ranges, and would rise again if the leaders returned.
 const RELIEF_PERIODS: u64 = 30 * 60 / PERIOD.as_secs();
+/// A period is slow if it has at most this percentage of the commands with which the saturation began.
+/// Forwarding typically leaves about 70 % to clients that wait for their replies.
+const SLOW_PERCENT: u64 = 90;
+/// The number of consecutive slow periods that end a saturation.
+const SLOW_PERIODS: u64 = 8;
 /// The number of periods within which returning leaders can saturate a node again.
 const RELAPSE_PERIODS: u64 = 2 * BUSY_PERIODS;
 
@@ -31,8 +36,8 @@ pub struct ClientMeter {
     /// The number of consecutive busy periods up to the latest one.
     busy_periods: u64,
     saturation: Option<Saturation>,
-    /// The last period in which a saturation ended because the commands had halved.
-    halved_at: Option<u64>,
+    /// The last period in which a saturation ended because the commands had fallen.
+    slowed_at: Option<u64>,
     /// The period before which the node does not become saturated.
     exempt_until: u64,
 }
@@ -45,12 +50,15 @@ struct CommandHistory {
     steady_at: Option<u64>,
 }
 
-/// The last period in which the node was both saturated and busy.
+/// The state of a saturated node.
 #[derive(Clone, Copy, Debug)]
 struct Saturation {
-    period: u64,
-    /// The number of commands in that period's report.
-    commands: u64,
+    /// The last period in which the node had been busy for [`BUSY_PERIODS`].
+    busy_at: u64,
+    /// The average number of commands per period before the leaders were spread.
+    initial_commands: u64,
+    /// The number of consecutive slow periods up to the latest one.
+    slow_periods: u64,
 }
 
 impl ClientMeter {
@@ -90,36 +98,58 @@ impl ClientMeter {
             }
             is_used
         });
-        self.update_saturation(cpu_load, ranges.iter().map(|entry| entry.count.commands).sum());
+        self.end_saturation_if_due(counts.values().map(|count| count.commands).sum());
+        let reported: u64 = ranges.iter().map(|entry| entry.count.commands).sum();
+        self.saturate_if_busy(cpu_load, reported / REPORTED_PERIODS as u64);
         ClientReport {
             ranges,
             is_saturated: self.saturation.is_some(),
         }
     }
 
-    fn update_saturation(&mut self, cpu_load: f64, commands: u64) {
+    /// Ends a saturation if the commands have fallen, or if it has expired. `commands` is the count of the
+    /// latest period.
+    fn end_saturation_if_due(&mut self, commands: u64) {
+        let Some(saturation) = &mut self.saturation else {
+            return;
+        };
+        if commands * 100 <= saturation.initial_commands * SLOW_PERCENT {
+            saturation.slow_periods += 1;
+        } else {
+            saturation.slow_periods = 0;
+        }
+        if saturation.slow_periods >= SLOW_PERIODS {
+            self.slowed_at = (commands > 0).then_some(self.period);
+            self.saturation = None;
+        } else if self.period >= saturation.busy_at + RELIEF_PERIODS {
+            self.saturation = None;
+        }
+    }
+
+    /// Starts or prolongs a saturation if the CPU load has been high for long enough.
+    fn saturate_if_busy(&mut self, cpu_load: f64, average_commands: u64) {
         let period = self.period;
         self.busy_periods = if cpu_load >= BUSY_LOAD {
             self.busy_periods + 1
         } else {
             0
         };
-        if self.busy_periods >= BUSY_PERIODS {
-            // If the load returns with the leaders, forwarding has halved the commands of clients that wait for
-            // their replies. Spreading the leaders again would only repeat that cycle.
-            if self.halved_at.is_some_and(|at| period <= at + RELAPSE_PERIODS) {
-                self.exempt_until = period + RELIEF_PERIODS;
-            }
-            if period >= self.exempt_until {
-                self.saturation = Some(Saturation { period, commands });
-            }
-        } else if let Some(last) = self.saturation {
-            if commands <= last.commands / 2 {
-                self.halved_at = (commands > 0).then_some(period);
-                self.saturation = None;
-            } else if period >= last.period + RELIEF_PERIODS {
-                self.saturation = None;
-            }
+        if self.busy_periods < BUSY_PERIODS {
+            return;
+        }
+        // If the load returns with the leaders, the commands fell because forwarding slowed clients that wait
+        // for their replies. Spreading the leaders again would only repeat that cycle.
+        if self.slowed_at.is_some_and(|at| period <= at + RELAPSE_PERIODS) {
+            self.exempt_until = period + RELIEF_PERIODS;
+        }
+        if let Some(saturation) = &mut self.saturation {
+            saturation.busy_at = period;
+        } else if period >= self.exempt_until {
+            self.saturation = Some(Saturation {
+                busy_at: period,
+                initial_commands: average_commands,
+                slow_periods: 0,
+            });
         }
     }
 }
@@ -177,19 +207,25 @@ mod tests {
         );
     }
 
+    /// Ends a period with `commands` for one range, and returns `true` if the node is then saturated.
+    fn run_period(meter: &mut ClientMeter, commands: u64, load: f64) -> bool {
+        let counts = BTreeMap::from([(2, CommandCount { commands, ..ONE })]);
+        meter.advance(&counts, load, &|_| None).is_saturated
+    }
+
     #[test]
     fn clients_that_forwarding_slows_down_saturate_a_node_only_once() {
-        let mut meter = ClientMeter::default();
-        let mut is_spread = false;
-        let mut changes = 0;
-        for _ in 0..RELIEF_PERIODS {
-            let (commands, load) = if is_spread { (40, 0.5) } else { (100, 1.0) };
-            let counts = BTreeMap::from([(2, CommandCount { commands, ..ONE })]);
-            let is_saturated = meter.advance(&counts, load, &|_| None).is_saturated;
-            changes += u32::from(is_saturated != is_spread);
-            is_spread = is_saturated;
+        for when_spread in [(40, 0.5), (67, 0.5), (67, 1.0)] {
+            let mut meter = ClientMeter::default();
+            let mut is_spread = false;
+            let mut spread_periods = 0;
+            for _ in 0..RELIEF_PERIODS {
+                let (commands, load) = if is_spread { when_spread } else { (100, 1.0) };
+                is_spread = run_period(&mut meter, commands, load);
+                spread_periods += u64::from(is_spread);
+            }
+            assert_eq!(spread_periods, SLOW_PERIODS, "{when_spread:?}");
         }
-        assert_eq!(changes, 2);
     }
 
     #[test]

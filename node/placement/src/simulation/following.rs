@@ -309,7 +309,7 @@ fn leaders_do_not_follow_past_a_drain_a_fault_a_rule_a_pause_or_an_old_node() {
 }
 
 #[test]
-fn a_saturated_node_shares_its_leaders_until_its_commands_halve() {
+fn a_saturated_node_shares_its_leaders_until_its_commands_fall() {
     let mut scenario = Scenario::at_first_node();
     scenario.capacity = scenario.rate * ALL as u64;
     scenario.run(2 * MINUTE, |_| 1);
@@ -317,7 +317,7 @@ fn a_saturated_node_shares_its_leaders_until_its_commands_halve() {
     assert_eq!(scenario.run(3 * MINUTE, |_| 1), 0);
     scenario.assert_explains(1, "saturated");
     scenario.rate /= 4;
-    scenario.run(30, |_| 1);
+    scenario.run(MINUTE, |_| 1);
     assert_eq!(scenario.led_by(1).len(), ALL);
 }
 
