@@ -35,8 +35,10 @@ pub struct ClientMeter {
     ranges: BTreeMap<u64, CommandHistory>,
     /// The number of consecutive busy periods up to the latest one.
     busy_periods: u64,
+    /// The last period without any command.
+    paused_at: u64,
     saturation: Option<Saturation>,
-    /// The last period in which a saturation ended because the commands had fallen.
+    /// The last period in which a saturation ended because the commands had fallen without a pause.
     slowed_at: Option<u64>,
     /// The period before which the node does not become saturated.
     exempt_until: u64,
@@ -110,6 +112,9 @@ impl ClientMeter {
     /// Ends a saturation if the commands have fallen, or if it has expired. `commands` is the count of the
     /// latest period.
     fn end_saturation_if_due(&mut self, commands: u64) {
+        if commands == 0 {
+            self.paused_at = self.period;
+        }
         let Some(saturation) = &mut self.saturation else {
             return;
         };
@@ -119,7 +124,9 @@ impl ClientMeter {
             saturation.slow_periods = 0;
         }
         if saturation.slow_periods >= SLOW_PERIODS {
-            self.slowed_at = (commands > 0).then_some(self.period);
+            // Forwarding slows clients but does not stop them, so a pause says nothing about its cost.
+            let has_paused = self.period < self.paused_at + SLOW_PERIODS;
+            self.slowed_at = (!has_paused).then_some(self.period);
             self.saturation = None;
         } else if self.period >= saturation.busy_at + RELIEF_PERIODS {
             self.saturation = None;
@@ -225,6 +232,30 @@ mod tests {
                 spread_periods += u64::from(is_spread);
             }
             assert_eq!(spread_periods, SLOW_PERIODS, "{when_spread:?}");
+        }
+    }
+
+    #[test]
+    fn a_pause_of_any_length_does_not_exempt_a_node_from_saturation() {
+        for pause in 1..=3 * SLOW_PERIODS {
+            let mut meter = ClientMeter::default();
+            let mut is_spread = false;
+            // The pause starts and ends in the middle of a period.
+            let start = 2 * BUSY_PERIODS;
+            let end = start + pause + 1;
+            for period in 0..end + RELAPSE_PERIODS {
+                let (commands, load) = if period == start || period == end {
+                    (50, 0.3)
+                } else if (start..end).contains(&period) {
+                    (0, 0.0)
+                } else if is_spread {
+                    (100, 0.5)
+                } else {
+                    (100, 1.0)
+                };
+                is_spread = run_period(&mut meter, commands, load);
+            }
+            assert!(is_spread, "a pause of {pause} periods");
         }
     }
 
