@@ -20,7 +20,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// The IDs of the data ranges. Each of three nodes leads six of them at the start.
+/// The IDs of the data ranges before any split. Each of three nodes leads six of them at the start.
 const RANGES: RangeInclusive<u64> = 2..=19;
 const ALL: usize = 18;
 
@@ -70,6 +70,8 @@ struct Scenario {
     /// A node that runs 0.1.3.
     old_node: Option<u64>,
     manual: BTreeSet<u64>,
+    /// The range from which each new range was split.
+    parents: BTreeMap<u64, u64>,
     /// The state from which the last round has planned.
     last_state: ClusterState,
 }
@@ -94,6 +96,7 @@ impl Scenario {
             capacity: u64::MAX,
             old_node: None,
             manual: BTreeSet::new(),
+            parents: BTreeMap::new(),
             last_state: ClusterState::default(),
         }
     }
@@ -106,16 +109,22 @@ impl Scenario {
         scenario
     }
 
+    fn data_ranges(&self) -> Vec<u64> {
+        RANGES.chain(self.parents.keys().copied()).collect()
+    }
+
     fn led_by(&self, node: u64) -> Vec<u64> {
         let ranges = &self.world.cluster_state.ranges;
-        RANGES.filter(|id| ranges[id].leader == Some(node)).collect()
+        let mut led = self.data_ranges();
+        led.retain(|id| ranges[id].leader == Some(node));
+        led
     }
 
     /// Sends each command through the node that `entry` returns. Returns the number of operations that started.
     fn run(&mut self, seconds: u64, entry: impl Fn(SimulatedCommand) -> u64) -> usize {
         let mut begun = 0;
         for _ in 0..seconds {
-            for range in RANGES {
+            for range in self.data_ranges() {
                 for _ in 0..self.rate {
                     let second = self.world.now;
                     let random = self.world.dice.below(300);
@@ -145,7 +154,8 @@ impl Scenario {
         // The periods of different nodes end at different times.
         if (self.world.now + node).is_multiple_of(PERIOD.as_secs()) {
             let cpu_load = (led.len() as u64 * requests) as f64 / self.capacity as f64;
-            gateway.report = gateway.meter.advance(&gateway.counts, cpu_load, &|_| None);
+            let parent_of = |range: u64| self.parents.get(&range).copied();
+            gateway.report = gateway.meter.advance(&gateway.counts, cpu_load, &parent_of);
             gateway.counts.clear();
         }
         let used = |range| Used {
@@ -195,6 +205,20 @@ impl Scenario {
             rows.any(|row| row.node == node && row.why.contains(phrase)),
             "{story:?}"
         );
+    }
+
+    /// Splits `parent` for load, and returns the ID of the new part, which `leader` leads. Both parts then
+    /// receive `rate` commands per second.
+    fn split(&mut self, parent: u64, leader: u64) -> u64 {
+        let id = *RANGES.end() + 1 + self.parents.len() as u64;
+        let ranges = &mut self.world.cluster_state.ranges;
+        let left = ranges.get_mut(&parent).expect("the range exists");
+        left.generation += 1;
+        let right = left.clone();
+        ranges.insert(id, right);
+        self.parents.insert(id, parent);
+        self.set_leader(id, leader);
+        id
     }
 
     fn set_leader(&mut self, range: u64, node: u64) {
@@ -327,14 +351,13 @@ fn a_leader_that_a_split_has_passed_on_returns_unless_the_origin_is_saturated() 
         let mut scenario = Scenario::at_first_node();
         scenario.capacity = capacity;
         scenario.run(MINUTE, |_| 1);
-        // Exchange two leaders if possible, so that the balancer has no reason to act.
-        let range = scenario.led_by(1)[0];
-        if let Some(other) = scenario.led_by(2).first().copied() {
-            scenario.set_leader(other, 1);
-        }
-        scenario.set_leader(range, 2);
-        scenario.run(5, |_| 1);
-        assert_eq!(scenario.led_by(1).contains(&range), returns);
+        let parent = scenario.led_by(1)[0];
+        // Choose the less loaded of the other nodes, so that the balancer has no reason to act.
+        let other = [2, 3].into_iter().min_by_key(|node| scenario.led_by(*node).len());
+        let part = scenario.split(parent, other.expect("there are two nodes"));
+        // This is too short for a steady use, unless the part inherits the history of its parent.
+        scenario.run(12, |_| 1);
+        assert_eq!(scenario.led_by(1).contains(&part), returns);
     }
 }
 
