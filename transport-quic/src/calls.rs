@@ -505,13 +505,14 @@ pub(crate) async fn serve(
     let queue = Arc::new(ReplyQueue::new());
     let _closing = CloseOnDrop(queue.clone());
     let reader = FrameReader::new(stream.1, LENGTHS);
+    let stall_timeout = budget.as_ref().map(|budget| budget.stall_timeout());
     let reading = async {
         match budget {
             Some(budget) => budget::read_requests(&queue, reader, &*budget, deliver).await,
             None => read_requests(&queue, reader, deliver).await,
         }
     };
-    let writing = writing::write_all(&*queue, stream.0);
+    let writing = writing::write_all(&*queue, stream.0, stall_timeout);
     tokio::try_join!(reading, writing).map(|_| ())
 }
 

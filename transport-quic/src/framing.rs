@@ -7,7 +7,9 @@ use crate::limits::{OWN_CHUNK_BYTES_MIN, PIECE_BYTES_MAX, READ_BYTES_MAX, TRUSTE
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quinn::{ReadError, RecvStream, SendStream, StoppedError, VarInt, WriteError};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 use thiserror::Error;
+use tokio::time::timeout;
 
 /// The size of a message's length prefix, in bytes.
 const PREFIX: usize = 4;
@@ -25,6 +27,9 @@ pub(crate) enum FrameError {
     /// A client has exhausted its budget, and keeps sending requests without reading their rejections.
     #[error("too many replies are unread while memory is short: send fewer requests at once")]
     Unread,
+    /// A client holds memory for a request or a reply, and has transferred none of it for this time.
+    #[error("a request or a reply made no progress for {0:?}: send whole requests and read their replies")]
+    Stalled(Duration),
     /// Reading failed because the connection or the stream is closed.
     #[error("{0}")]
     Read(#[from] ReadError),
@@ -36,7 +41,10 @@ pub(crate) enum FrameError {
 impl FrameError {
     /// Returns `true` if the remote side violated the protocol, and `false` if it only disconnected.
     pub(crate) fn is_violation(&self) -> bool {
-        matches!(self, FrameError::Length(..) | FrameError::Unread)
+        matches!(
+            self,
+            FrameError::Length(..) | FrameError::Unread | FrameError::Stalled(_)
+        )
     }
 }
 
@@ -83,6 +91,23 @@ impl Batch {
         let written = stream.inner.write_all_chunks(&mut self.pieces).await;
         self.pieces.clear();
         written
+    }
+
+    /// Writes the batch to `stream` and clears it. Fails if the stream accepts no byte for `limit`. Not
+    /// cancel-safe.
+    pub(crate) async fn write_unless_stalled(
+        &mut self,
+        stream: &mut Stream,
+        limit: Duration,
+    ) -> Result<(), FrameError> {
+        self.cut();
+        let mut complete = 0;
+        while complete < self.pieces.len() {
+            let written = timeout(limit, stream.inner.write_chunks(&mut self.pieces[complete..])).await;
+            complete += written.map_err(|_| FrameError::Stalled(limit))??.chunks;
+        }
+        self.pieces.clear();
+        Ok(())
     }
 
     fn cut(&mut self) {
@@ -197,8 +222,13 @@ impl FrameReader {
     }
 
     /// Reads the message for which `next_length` has returned `length`, and returns up to `kept` bytes of its
-    /// start. They are allocated at once. Not cancel-safe.
-    pub(crate) async fn body(&mut self, length: usize, kept: usize) -> Result<Bytes, FrameError> {
+    /// start. They are allocated at once. Fails if no byte arrives for `stall_timeout`. Not cancel-safe.
+    pub(crate) async fn body(
+        &mut self,
+        length: usize,
+        kept: usize,
+        stall_timeout: Option<Duration>,
+    ) -> Result<Bytes, FrameError> {
         let mut body = BytesMut::with_capacity(kept.min(length));
         let mut missing = length;
         loop {
@@ -211,7 +241,12 @@ impl FrameReader {
                 self.message.prefix_bytes = 0;
                 return Ok(body.freeze());
             }
-            self.read_chunk().await?;
+            if let Some(limit) = stall_timeout {
+                let read = timeout(limit, self.read_chunk()).await;
+                read.map_err(|_| FrameError::Stalled(limit))??;
+            } else {
+                self.read_chunk().await?;
+            }
         }
     }
 

@@ -40,6 +40,9 @@ pub(crate) const REQUESTS_PER_RESERVATION: usize = 128;
 pub(crate) const UNRESERVED_REQUESTS_MAX: usize = 4096;
 /// The time after which a client at `UNRESERVED_REQUESTS_MAX` is disconnected if no reply can be written.
 pub(crate) const UNREAD_TIMEOUT: Duration = Duration::from_secs(1);
+/// The default time after which a client with a budget is disconnected if it sends no byte of a request for
+/// which memory is reserved, or accepts no byte of a reply.
+pub(crate) const CLIENT_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which a paused stream checks whether its client's budget lets it continue.
 pub(crate) const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -303,7 +303,7 @@ async fn write_lane(link: Arc<Link>, lane: Lane) -> Result<StreamKind, CloseReas
         Lane::Entries => (StreamKind::Entries, ENTRIES_PRIORITY),
     };
     let stream = hello::begin(link.connection.open_uni().await?, kind, priority).await?;
-    writing::write_all(link.lane(lane), stream).await?;
+    writing::write_all(link.lane(lane), stream, None).await?;
     Ok(kind)
 }
 
@@ -311,7 +311,7 @@ async fn call(link: Arc<Link>) -> Result<StreamKind, CloseReason> {
     let (send, receive) = link.connection.open_bi().await?;
     let send = hello::begin(send, StreamKind::Calls, CALLS_PRIORITY).await?;
     let mut reading = pin!(calls::read_replies(&link.calls, receive));
-    let mut writing = pin!(writing::write_all(&link.calls, send));
+    let mut writing = pin!(writing::write_all(&link.calls, send, None));
     tokio::select! {
         biased;
         written = &mut writing => {

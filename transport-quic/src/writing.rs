@@ -7,6 +7,7 @@ use crate::framing::{Batch, FrameError, Stream};
 use crate::limits::WRITE_BYTES;
 use bytes::Bytes;
 use multiraft::Frame;
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// A queue of outgoing messages for one stream.
@@ -52,8 +53,12 @@ impl Message {
 }
 
 /// Writes messages from `queue` until it is closed and empty. Then finishes the stream and waits until the
-/// remote side has received everything.
-pub(crate) async fn write_all(queue: &impl Outbound, mut stream: Stream) -> Result<(), FrameError> {
+/// remote side has received everything. Fails if a write makes no progress for `stall_timeout`.
+pub(crate) async fn write_all(
+    queue: &impl Outbound,
+    mut stream: Stream,
+    stall_timeout: Option<Duration>,
+) -> Result<(), FrameError> {
     let mut taken = Vec::new();
     let mut batch = Batch::default();
     let mut unyielded_bytes = 0;
@@ -68,7 +73,10 @@ pub(crate) async fn write_all(queue: &impl Outbound, mut stream: Stream) -> Resu
         }
         taken.drain(..).for_each(|message| message.put(&mut batch));
         unyielded_bytes += batch.len();
-        batch.write(&mut stream).await?;
+        match stall_timeout {
+            Some(limit) => batch.write_unless_stalled(&mut stream, limit).await?,
+            None => batch.write(&mut stream).await?,
+        }
         // A write completes as soon as quinn has buffered the bytes, so a queue that never runs empty would
         // starve quinn's driver. A yield costs a system call, which a single small write does not justify.
         if unyielded_bytes >= WRITE_BYTES {

@@ -7,11 +7,12 @@
 use super::{NUMBER, Reply, ReplyQueue};
 use crate::framing::{FrameError, FrameReader};
 use crate::limits::{
-    BUSY_POLL_INTERVAL, REQUEST_STATE_BYTES, REQUESTS_PER_RESERVATION, STREAM_WINDOW, TRUSTED_BYTES_MAX,
-    UNREAD_TIMEOUT, UNRESERVED_REQUESTS_MAX,
+    BUSY_POLL_INTERVAL, CLIENT_STALL_TIMEOUT, REQUEST_STATE_BYTES, REQUESTS_PER_RESERVATION, STREAM_WINDOW,
+    TRUSTED_BYTES_MAX, UNREAD_TIMEOUT, UNRESERVED_REQUESTS_MAX,
 };
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The number of bytes that are kept of a discarded payload.
 const KEPT_BYTES: usize = 16;
@@ -31,6 +32,12 @@ pub trait ClientBudget: Send + Sync {
 
     /// Replies to a request that was discarded for lack of memory. `start` has up to 16 bytes of its payload.
     fn reject(&self, start: Bytes, reply: Reply);
+
+    /// Returns the time after which the connection is closed if the client sends no byte of a request for
+    /// which memory is reserved, or accepts no byte of a reply. The default is 60 seconds.
+    fn stall_timeout(&self) -> Duration {
+        CLIENT_STALL_TIMEOUT
+    }
 }
 
 /// Passes each request of a stream to `deliver`, or rejects it through `budget`, until the stream ends.
@@ -48,7 +55,9 @@ pub(super) async fn read_requests(
             is_admitted = buffer.is_some();
         }
         let kept = if is_admitted { length } else { NUMBER + KEPT_BYTES };
-        let mut message = reader.body(length, kept).await?;
+        // Keep-alives prevent the idle timeout, so a client could otherwise hold the reservation forever.
+        let stall_timeout = buffer.is_some().then(|| budget.stall_timeout());
+        let mut message = reader.body(length, kept, stall_timeout).await?;
         // From here on, the application counts the request.
         drop(buffer);
         let reply = Reply {
@@ -123,9 +132,22 @@ fn try_admit(queue: &ReplyQueue, budget: &dyn ClientBudget) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::calls::serve;
+    use crate::framing::Stream;
     use crate::writing::Outbound;
-    use std::time::Duration;
+    use quinn::{ClientConfig, Endpoint, RecvStream, SendStream, ServerConfig};
+    use rustls::RootCertStore;
+    use rustls::pki_types::PrivatePkcs8KeyDer;
+    use std::net::SocketAddr;
     use tokio::sync::Semaphore;
+    use tokio::task::JoinHandle;
+
+    const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+    /// The pause between the steps of a slow client. `SLOW_STEPS` of them exceed `STALL_TIMEOUT`.
+    const SLOW_PAUSE: Duration = Duration::from_millis(100);
+    const SLOW_STEPS: usize = 25;
+
+    type ServingTask = JoinHandle<Result<(), FrameError>>;
 
     struct FixedBudget {
         free: Arc<Semaphore>,
@@ -143,6 +165,74 @@ mod tests {
         }
 
         fn reject(&self, _: Bytes, _: Reply) {}
+
+        fn stall_timeout(&self) -> Duration {
+            STALL_TIMEOUT
+        }
+    }
+
+    /// Serves a stream over loopback that starts with `input`, and answers each request with 8 MiB. Returns
+    /// the client's ends of the stream and the server's task.
+    async fn serve_client(input: &[u8], free: Arc<Semaphore>) -> (SendStream, RecvStream, ServingTask) {
+        let certified = rcgen::generate_simple_self_signed(vec!["node".to_owned()]).expect("a certificate");
+        let certificate = certified.cert.der().clone();
+        let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+        let mut roots = RootCertStore::empty();
+        roots.add(certificate.clone()).expect("a root");
+        let accepting = ServerConfig::with_single_cert(vec![certificate], key.into()).expect("a valid key");
+        let dialing = ClientConfig::with_root_certificates(Arc::new(roots)).expect("a valid root");
+        let local = SocketAddr::from(([127, 0, 0, 1], 0));
+        let server = Endpoint::server(accepting, local).expect("a socket");
+        let client = Endpoint::client(local).expect("a socket");
+        let address = server.local_addr().expect("an address");
+        let serving = tokio::spawn(async move {
+            let incoming = server.accept().await.expect("a client");
+            let connection = incoming.await.expect("a handshake");
+            let (send, receive) = connection.accept_bi().await.expect("a stream");
+            let budget: Arc<dyn ClientBudget> = Arc::new(FixedBudget { free, is_busy: false });
+            let deliver = |_: Bytes, reply: Reply| reply.send(Bytes::from(vec![1_u8; 8 << 20]));
+            serve((Stream::new(send), receive), Some(budget), deliver).await
+        });
+        let connecting = client.connect_with(dialing, address, "node").expect("an address");
+        let connection = connecting.await.expect("a handshake");
+        let (mut send, receive) = connection.open_bi().await.expect("a stream");
+        send.write_all(input).await.expect("the server reads");
+        (send, receive, serving)
+    }
+
+    async fn expect_stall(serving: ServingTask) {
+        assert!(!serving.is_finished(), "a slow client stays connected");
+        let error = serving.await.expect("no panic").expect_err("a stall");
+        assert!(matches!(error, FrameError::Stalled(_)), "{error}");
+        assert!(error.is_violation(), "the connection is closed");
+    }
+
+    #[tokio::test]
+    async fn a_reserved_request_may_arrive_slowly_but_must_not_stall() {
+        let length: u32 = 1 << 20;
+        let free = Arc::new(Semaphore::new(length as usize));
+        let (mut send, _receive, serving) = serve_client(&length.to_be_bytes(), free.clone()).await;
+        for _ in 0..SLOW_STEPS {
+            // pace: the client sends slowly.
+            tokio::time::sleep(SLOW_PAUSE).await;
+            send.write_all(&[1]).await.expect("the server reads");
+        }
+        assert_eq!(free.available_permits(), 0);
+        expect_stall(serving).await;
+        assert_eq!(free.available_permits(), length as usize);
+    }
+
+    #[tokio::test]
+    async fn a_reply_may_be_read_slowly_but_must_not_stall() {
+        let request = [0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 1];
+        let (_send, mut receive, serving) = serve_client(&request, Arc::new(Semaphore::new(0))).await;
+        let mut part = vec![0_u8; 160 << 10];
+        for _ in 0..SLOW_STEPS {
+            // pace: the client reads slowly.
+            tokio::time::sleep(SLOW_PAUSE).await;
+            receive.read_exact(&mut part).await.expect("the server writes");
+        }
+        expect_stall(serving).await;
     }
 
     fn answer(queue: &ReplyQueue, count: usize) {
