@@ -27,6 +27,12 @@ pub trait ClientBudget: Send + Sync {
     /// Reserves `bytes` for the transport's buffers. Returns `None` if there is no room for them.
     fn reserve(&self, bytes: usize) -> Option<ReservedMemory>;
 
+    /// Reserves `bytes` for the receive window of a stream that pauses. Returns `None` if the stream must not
+    /// pause, so that its request is rejected instead. The default calls [`reserve`](Self::reserve).
+    fn reserve_pause(&self, bytes: usize) -> Option<ReservedMemory> {
+        self.reserve(bytes)
+    }
+
     /// Returns `true` if each of the client's streams must now be limited to one request at a time.
     fn is_busy(&self) -> bool;
 
@@ -84,7 +90,7 @@ async fn admit(queue: &ReplyQueue, budget: &dyn ClientBudget) -> Result<bool, Fr
         if try_admit(queue, budget) {
             return Ok(true);
         }
-        window = window.or_else(|| budget.reserve(STREAM_WINDOW as usize));
+        window = window.or_else(|| budget.reserve_pause(STREAM_WINDOW as usize));
         if window.is_some() {
             // Only this stream's replies raise an event, but those of others can also end the pause.
             let _ = tokio::time::timeout(BUSY_POLL_INTERVAL, queue.room.notified()).await;

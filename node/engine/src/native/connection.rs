@@ -65,6 +65,11 @@ impl ClientBudget for Connection {
         Some(Box::new(charge))
     }
 
+    fn reserve_pause(&self, bytes: usize) -> Option<ReservedMemory> {
+        let charge = self.usage()?.charge_pause(bytes)?;
+        Some(Box::new(charge))
+    }
+
     fn is_busy(&self) -> bool {
         self.usage().is_some_and(|usage| usage.is_busy())
     }

@@ -27,6 +27,22 @@ struct UserUsage {
     bytes: OwnerUsage,
     /// The total weight of the requests that the service has not answered yet.
     weight: AtomicUsize,
+    /// The bytes that are charged for the receive windows of paused streams.
+    paused_bytes: AtomicUsize,
+}
+
+/// The charge for the receive window of a paused stream.
+pub(super) struct PauseCharge {
+    charge: Charge,
+    user: Arc<UserUsage>,
+}
+
+impl Drop for PauseCharge {
+    fn drop(&mut self) {
+        self.user
+            .paused_bytes
+            .fetch_sub(self.charge.bytes(), Ordering::Relaxed);
+    }
 }
 
 /// The usage of one connection and of its user.
@@ -60,6 +76,21 @@ impl ConnectionUsage {
     /// Charges for `bytes`. Returns `None` if the budget has no room for this connection.
     pub(super) fn charge(&self, bytes: usize) -> Option<Charge> {
         Charge::admit_for_connection(&self.memory, &self.user.bytes, &self.bytes, bytes)
+    }
+
+    /// Charges for a paused stream's window of `bytes`. Returns `None` if the budget has no room, or if the
+    /// user's pauses would exceed an eighth of it. A window counts in full however little it holds, so the
+    /// pauses of one user could otherwise make memory tight for all users.
+    pub(super) fn charge_pause(&self, bytes: usize) -> Option<PauseCharge> {
+        let before = self.user.paused_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if before + bytes <= self.memory.limit() / 8
+            && let Some(charge) = self.charge(bytes)
+        {
+            let user = self.user.clone();
+            return Some(PauseCharge { charge, user });
+        }
+        self.user.paused_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        None
     }
 
     /// Records that a request of `bytes` is submitted to the service.

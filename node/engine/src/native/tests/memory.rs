@@ -88,3 +88,16 @@ fn many_requests_in_flight_pause_all_connections_of_their_user_and_no_others() {
     ticket.expect("a request").answer(Outcome::Unknown);
     assert!(!is_busy("app"));
 }
+
+#[test]
+fn the_paused_streams_of_a_user_take_at_most_an_eighth_of_the_budget() {
+    let gateway = Gateway::new();
+    let usages = &gateway.native.0.usages;
+    let pause = |name| session(&gateway.guard, name).usage(usages).charge_pause(4 * MIB);
+    let mut pauses: Vec<_> = (0..64).filter_map(|_| pause("app")).collect();
+    assert_eq!(usages.memory.held(), usages.memory.limit() / 8);
+    assert!(!usages.memory.is_tight());
+    assert!(pause("other").is_some());
+    assert!(pauses.pop().is_some());
+    assert!(pause("app").is_some());
+}
