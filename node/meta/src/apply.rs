@@ -110,7 +110,11 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 Ok(Answer::Done)
             }
             Command::Merged { group, into } => self.merged(group, into),
-            Command::Conditional { condition, order } => self.run_if(&condition, &order),
+            Command::Conditional {
+                condition,
+                order,
+                is_manual,
+            } => self.run_if(&condition, &order, is_manual),
             Command::Maintain { node, milliseconds } => self.maintain(node, milliseconds),
             Command::EndMaintenance { node } => self.end_maintenance(node),
             Command::Stay { node } => self.stay(node),

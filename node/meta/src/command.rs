@@ -10,6 +10,9 @@ use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The last byte of a `Command::Conditional` whose `is_manual` is set. Release 0.1.3 rejects such a command.
+const MANUAL: u8 = 1;
+
 /// A write to the meta group. The order of the variants is part of the format, so only append new ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -128,6 +131,10 @@ pub enum Command {
         /// The encoded admin request. It is not a nested `Command`, so that no input makes the decoder
         /// recurse.
         order: Vec<u8>,
+        /// Whether `order` starts a leadership transfer that an operator has requested. It needs `FIELDS_LEVEL`,
+        /// and is encoded as a last byte that is present only if it is set.
+        #[serde(skip)]
+        is_manual: bool,
     },
     /// Drains a node and announces maintenance, during which its replicas are not replaced. Replaces an
     /// earlier announcement. Answers `Done`.
@@ -195,7 +202,7 @@ impl Command {
     /// command must return the level of its release.
     pub fn feature_level(&self) -> u16 {
         match self {
-            Command::SetBackupFault { .. } => FIELDS_LEVEL,
+            Command::SetBackupFault { .. } | Command::Conditional { is_manual: true, .. } => FIELDS_LEVEL,
             _ => BASE_LEVEL,
         }
     }
@@ -272,16 +279,42 @@ impl Command {
         Command::Conditional {
             condition,
             order: self.encode().to_vec(),
+            is_manual: false,
         }
+    }
+
+    /// Returns the command with `is_manual` set to `value`. A command without that field is returned unchanged.
+    pub fn with_manual(mut self, value: bool) -> Command {
+        if let Command::Conditional { is_manual, .. } = &mut self {
+            *is_manual = value;
+        }
+        self
+    }
+
+    /// Returns `true` if the command has the field `is_manual`, and it is set.
+    pub fn is_manual(&self) -> bool {
+        matches!(self, Command::Conditional { is_manual: true, .. })
     }
 
     /// Encodes the command as the payload of a log entry.
     pub fn encode(&self) -> Bytes {
-        encoding::encode(self)
+        let fields = encoding::encode(self);
+        if self.is_manual() {
+            Bytes::from([&fields[..], &[MANUAL]].concat())
+        } else {
+            fields
+        }
     }
 
     /// Decodes the payload of a log entry.
     pub fn decode(bytes: &[u8]) -> Result<Command, Undecodable> {
-        encoding::decode(bytes)
+        if let Ok(command) = encoding::decode(bytes) {
+            return Ok(command);
+        }
+        let fields = bytes.strip_suffix(&[MANUAL]).ok_or(Undecodable)?;
+        match encoding::decode::<Command>(fields)? {
+            command @ Command::Conditional { .. } => Ok(command.with_manual(true)),
+            _ => Err(Undecodable),
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, KnownRange, News, NodeList, Overview, Placement, Refused, Summary};
 use crate::apply::{access, backups, maintenance};
+use crate::level_9;
 use crate::limits::{PAGE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::query::Query;
 use crate::record::{JournalEntry, Operation};
@@ -25,11 +26,14 @@ fn answer<S: State + ?Sized>(state: &S, query: Query) -> Answer {
     match query {
         Query::NodeList { known_version } => Answer::NodeList(node_list(state, &ledger, known_version)),
         Query::Ranges { from, limit } => ranges(state, &from, limit),
-        Query::Operations => {
-            let mut operations: Vec<Operation> = rows::all(state, Table::Running);
-            let ended: Vec<Operation> = rows::all(state, Table::Ended);
-            operations.extend(ended.into_iter().rev());
-            Answer::Operations(operations)
+        Query::Operations => Answer::Operations(operations(state)),
+        Query::ManualTransfers => {
+            let mut transfers = operations(state);
+            transfers.retain(|operation| {
+                let mark = rows::numbered(Table::Manual, operation.id);
+                state.get(&mark).is_some() || level_9::is_manual_transfer(&operation.planned)
+            });
+            Answer::Operations(transfers)
         }
         Query::Operation { id } => {
             let find = |table| rows::get(state, &rows::numbered(table, id));
@@ -59,6 +63,14 @@ fn answer<S: State + ?Sized>(state: &S, query: Query) -> Answer {
             map_version: ledger.map_version,
         }),
     }
+}
+
+/// Returns the operations in flight, followed by the finished ones, newest first.
+fn operations<S: State + ?Sized>(state: &S) -> Vec<Operation> {
+    let mut operations: Vec<Operation> = rows::all(state, Table::Running);
+    let ended: Vec<Operation> = rows::all(state, Table::Ended);
+    operations.extend(ended.into_iter().rev());
+    operations
 }
 
 fn node_list<S: State + ?Sized>(state: &S, ledger: &Ledger, known_version: u64) -> NodeList {

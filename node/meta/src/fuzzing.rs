@@ -294,6 +294,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
         Query::Backups,
         Query::Access { known_version: 1 },
         Query::BackupStates,
+        Query::ManualTransfers,
     ];
     queries.iter().map(|one| one.encode().to_vec()).collect()
 }

@@ -42,6 +42,7 @@ pub mod fault;
 pub mod fault_records;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+pub mod level_9;
 pub mod limits;
 mod map;
 mod nodes;

@@ -291,6 +291,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
         );
         let oldest = oldest.expect("the number of finished operations exceeds the limit, so one exists");
         self.state.delete(&rows::numbered(Table::Ended, oldest));
+        let mark = rows::numbered(Table::Manual, oldest);
+        if self.state.get(&mark).is_some() {
+            self.state.delete(&mark);
+        }
         self.ledger.ended -= 1;
     }
 }

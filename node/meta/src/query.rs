@@ -59,6 +59,9 @@ pub enum Query {
     },
     /// Reads the last backup and the faults of each repository. Answers `BackupStates`.
     BackupStates,
+    /// Reads the stored leadership transfers that an operator has requested. Needs feature level 10. Answers
+    /// `Operations`.
+    ManualTransfers,
 }
 
 impl Query {

@@ -20,6 +20,7 @@
 //! * `0x2d`: the last backup of each repository, all in one row
 //! * `0x2e`: the table of users, in one row
 //! * `0x2f`: the faults of all backup repositories, in one row
+//! * `0x30`: a mark for each stored operation that is a manual transfer, by the operation's ID
 
 use crate::answer::KnownRange;
 use crate::record::{NodeRecord, Settings};
@@ -53,6 +54,7 @@ pub(crate) enum Table {
     Backups,
     Access,
     BackupFaults,
+    Manual,
 }
 
 /// The meta group's counters, which are stored together in one row.

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 mod access;
 mod backups;
+mod manual_transfers;
 mod placement;
 
 type Rows = BTreeMap<Bytes, Bytes>;

@@ -33,9 +33,8 @@ pub use unconditional::Baseline;
 
 /// The maximum number of reasons that one message lists.
 const NAMED_MAX: usize = 8;
-/// The reason that the journal records for a change that an operator requested. Other nodes recognize a manual
-/// transfer by it, so it must not change.
-const BY_HAND: &str = "requested by an operator";
+/// The reason that the journal records for a change that an operator requested.
+const BY_HAND: &str = flotilla_meta::level_9::MANUAL_REASON;
 
 /// A change that an operator requests.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::limits::PAGE_ROWS_MAX;
 use flotilla_meta::query::Query;
 use flotilla_meta::record::{Ending, JournalEntry, Member, Operation, Planned, StoredAccess};
-use flotilla_meta::{BackupState, Failed, fault_records};
+use flotilla_meta::{BackupState, Failed, fault_records, level_9};
 use flotilla_service::{self as service, Kind, Request, Service, Target};
 use multiraft::{GroupId, NodeId, Outcome};
 use std::collections::BTreeMap;
@@ -166,6 +166,19 @@ impl MetaClient {
         }
     }
 
+    /// Returns the stored leadership transfers that an operator has requested.
+    pub async fn manual_transfers(&self) -> Result<Vec<Operation>, Failed> {
+        if !self.service.allows(FIELDS_LEVEL) {
+            let mut operations = self.operations().await?;
+            operations.retain(|operation| level_9::is_manual_transfer(&operation.planned));
+            return Ok(operations);
+        }
+        match self.read(&Query::ManualTransfers).await? {
+            Answer::Operations(transfers) => Ok(transfers),
+            other => Err(unexpected(other)),
+        }
+    }
+
     /// Returns the journal entries with sequence numbers below `before`, newest first. 0 starts at the newest
     /// entry.
     pub async fn journal(&self, before: u64, limit: u32) -> Result<Vec<JournalEntry>, Failed> {
@@ -276,6 +289,9 @@ impl MetaClient {
     /// Proposes `command`, usually an operator's admin request, and returns the answer without interpreting
     /// it.
     pub async fn order(&self, command: &Command) -> Result<Answer, Failed> {
+        if command.is_manual() && !self.service.allows(FIELDS_LEVEL) {
+            return self.write(&command.clone().with_manual(false)).await;
+        }
         self.write(command).await
     }
 

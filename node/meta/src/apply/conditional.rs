@@ -1,6 +1,6 @@
 //! Applies a command only if the state that it was checked against still holds (`condition.rs`).
 
-use crate::answer::{KnownRange, Refused};
+use crate::answer::{Answer, KnownRange, Refused};
 use crate::apply::{Applier, Outcome, maintenance};
 use crate::command::Command;
 use crate::condition::{Condition, Majorities, node_digest};
@@ -32,7 +32,7 @@ impl Condition {
 impl<S: State + ?Sized> Applier<'_, S> {
     /// Applies the encoded admin request `order` if `condition` holds. A failed condition changes no row, not
     /// even the journal, because the sender retries.
-    pub(super) fn run_if(&mut self, condition: &Condition, order: &[u8]) -> Outcome {
+    pub(super) fn run_if(&mut self, condition: &Condition, order: &[u8], is_manual: bool) -> Outcome {
         let order = Command::decode(order).map_err(|_| Refused::Undecodable)?;
         // All replicas must reach the same result. Release 0.1.3 rejects these commands inside a condition,
         // and cannot decode a command of a later level.
@@ -57,6 +57,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
             _ => None,
         };
         let answer = self.run(order)?;
+        if is_manual && let Answer::Begun(id) = answer {
+            rows::put(self.state, rows::numbered(Table::Manual, id), &true);
+        }
         // Delete the maintenance announcement of a node that is no longer draining. `SetNode` cannot do this
         // itself, because it must keep the effect that it has on older nodes.
         node.into_iter()

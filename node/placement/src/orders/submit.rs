@@ -5,7 +5,7 @@
 //! the node and the simulator share this code.
 
 use super::conditions::condition_for;
-use super::{AdminError, AdminRequest, Decision, ErrorKind, refusal, weigh};
+use super::{AdminError, AdminRequest, Change, Decision, ErrorKind, refusal, weigh};
 use crate::cluster_state::ClusterState;
 use flotilla_meta::{Answer, Command, Failed, Refused};
 
@@ -22,7 +22,8 @@ pub trait Channel {
     /// Returns the current cluster state.
     fn cluster_state(&self) -> impl Future<Output = Result<ClusterState, Self::Error>>;
 
-    /// Sends `command`, and returns the meta group's answer.
+    /// Sends `command`, and returns the meta group's answer. Below feature level 10, it must clear the field
+    /// `is_manual`.
     fn send(&self, command: &Command) -> impl Future<Output = Result<Answer, Self::Error>>;
 
     /// Writes a refusal to the journal. Errors are ignored, because the operator gets the refusal in any
@@ -48,6 +49,13 @@ pub struct SubmittedOrder {
 /// Fails if the request is refused in the latest cluster state, if it keeps conflicting with other changes,
 /// or if `channel` fails.
 pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<SubmittedOrder, C::Error> {
+    let is_transfer = matches!(
+        order,
+        AdminRequest::Range {
+            change: Change::Lead { .. },
+            ..
+        }
+    );
     let mut conflict = String::new();
     for _ in 0..ATTEMPTS_MAX {
         let cluster_state = channel.cluster_state().await?;
@@ -61,7 +69,7 @@ pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<Sub
         let answer = match &decision.command {
             Some(command) => {
                 let conditional = command.only_if(condition_for(&cluster_state, command));
-                channel.send(&conditional).await?
+                channel.send(&conditional.with_manual(is_transfer)).await?
             }
             None => Answer::Done,
         };

@@ -67,10 +67,10 @@ impl Gatherer {
             let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);
             add_usage(&mut cluster_state, &mut usual, told, Instant::now());
         }
-        // The finished operations are a long list, so they are read only if they can affect the plan.
+        // The query scans all finished operations, so it is sent only if it can affect the plan.
         if cluster_state.has_leader_apart_from_clients() {
-            let operations = client.operations().await?;
-            cluster_state.clients.manual = manual_leaders(&cluster_state, &operations, wall_clock());
+            let transfers = client.manual_transfers().await?;
+            cluster_state.clients.manual = manual_leaders(&cluster_state, &transfers, wall_clock());
         }
         mark_unresponsive(&mut cluster_state);
         let last_seen = |node| wall_clock().saturating_sub(self.silence(node).as_millis() as u64);
