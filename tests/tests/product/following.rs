@@ -108,6 +108,26 @@ fn long_run_leaders_follow_one_application_and_yield_to_an_operator() {
 }
 
 #[test]
+fn long_run_following_yields_to_a_placement_rule() {
+    // The rule needs three nodes besides the application's.
+    let cluster = Cluster::start(4, RANGES, &[]);
+    send(&cluster, DEADLINE, |_, _| 0);
+    assert!(output_of(&cluster, "ops ls -o json").contains(REASON));
+    assert!(leaders(&cluster).contains(&1));
+
+    for node in 2..=4 {
+        output_of(&cluster, &format!("node label {node} disk=ssd"));
+    }
+    output_of(&cluster, "balance rules --require disk=ssd");
+    wait_until("node 1 leads no range", || {
+        send(&cluster, Duration::from_secs(4), |_, _| 0);
+        leaders(&cluster).iter().all(|leader| *leader > 1)
+    });
+    send(&cluster, DEADLINE, |_, _| 0);
+    assert!(!leaders(&cluster).contains(&1));
+}
+
+#[test]
 fn long_run_two_applications_get_their_own_leaders() {
     let cluster = Cluster::start(3, RANGES, &[]);
     send(&cluster, DEADLINE, |range, _| range / (RANGES / 2));
