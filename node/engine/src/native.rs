@@ -52,7 +52,7 @@ use slab::Slab;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
-use usage::UsageTable;
+use usage::{InFlightGuard, UsageTable};
 
 /// Handles the requests that inspect or manage the cluster. The methods are called on network threads, so
 /// they must not block.
@@ -277,13 +277,21 @@ impl<R: Reply> Native<R> {
             SideAction::Join(newcomer) => admin.receive(session.node(), newcomer, done(reply)),
             SideAction::Split(order, timeout) => admin.split(&principal.actor, order, timeout, done(reply)),
             SideAction::Span(request, timeout) => {
-                admin
-                    .clone()
-                    .span(*request, timeout, Box::new(|response| reply.send(response)))
+                let in_flight = InFlightGuard::new(&reply.usage, payload.len());
+                let done = move |response: Bytes| {
+                    drop(in_flight);
+                    reply.send(response);
+                };
+                admin.clone().span(*request, timeout, Box::new(done));
             }
             SideAction::LimitedScan(scan) => {
                 let service = self.0.service.clone();
-                tokio::spawn(async move { reply.send(scan.run(&service, version).await) });
+                let in_flight = InFlightGuard::new(&reply.usage, payload.len());
+                tokio::spawn(async move {
+                    let response = scan.run(&service, version).await;
+                    drop(in_flight);
+                    reply.send(response);
+                });
             }
             SideAction::Hold(timeout) => {
                 tokio::spawn(

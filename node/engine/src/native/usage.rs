@@ -52,6 +52,30 @@ pub(super) struct ConnectionUsage {
     user: Arc<UserUsage>,
 }
 
+/// A guard that counts a request as in flight until it is dropped. It suits tasks and callbacks, which can be
+/// dropped without an answer.
+pub(super) struct InFlightGuard {
+    usage: Arc<ConnectionUsage>,
+    bytes: usize,
+}
+
+impl InFlightGuard {
+    /// Starts to count a request of `bytes`.
+    pub(super) fn new(usage: &Arc<ConnectionUsage>, bytes: usize) -> InFlightGuard {
+        usage.begin_request(bytes);
+        InFlightGuard {
+            usage: usage.clone(),
+            bytes,
+        }
+    }
+}
+
+impl Drop for InFlightGuard {
+    fn drop(&mut self) {
+        self.usage.end_request(self.bytes);
+    }
+}
+
 impl UsageTable {
     pub(super) fn new(memory: Arc<ClientMemory>) -> UsageTable {
         UsageTable {

@@ -463,3 +463,27 @@ async fn purposes_and_staged_imports_need_level_10_and_a_purpose_has_a_limit() {
         assert!(text.contains(expected), "{text}");
     }
 }
+
+#[tokio::test]
+async fn limited_scans_and_requests_for_spans_count_as_in_flight() {
+    let gateway = Gateway::new();
+    gateway.set_user(None, "~k* +get +scan");
+    *gateway.admin.kept.lock().unwrap() = Some(Vec::new());
+    let usage = gateway.session.usage(&gateway.native.0.usages);
+    for _ in 1..transport_quic::limits::CALLS_MAX / 2 {
+        usage.begin_request(0);
+    }
+    assert!(!usage.is_busy(), "one more request fits");
+
+    // The scan's task cannot run before this test awaits.
+    let page = gateway.start(0, Action::Request(scan("", None, 1)));
+    assert!(usage.is_busy());
+    let answered = tokio::task::spawn_blocking(move || page.recv().is_ok());
+    assert!(answered.await.unwrap());
+    assert!(!usage.is_busy());
+
+    let _listing = gateway.start(0, Action::Span(SpanRequest::List(prefix(0, "k"))));
+    assert!(usage.is_busy());
+    *gateway.admin.kept.lock().unwrap() = None;
+    assert!(!usage.is_busy(), "a dropped request no longer counts");
+}
