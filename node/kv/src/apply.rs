@@ -109,6 +109,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             Command::Key(command) => command.apply(self),
             Command::Typed(typed) => typed.apply(self),
             Command::Install(install) => install.apply(self),
+            Command::Delegate { .. } => Ok(answer::nil()),
             Command::Stage(stage) => stage.apply(self),
             Command::CleanUp => Ok(self.clean_up()),
             Command::FindDue => Ok(self.find_due()),

@@ -30,6 +30,7 @@ pub(crate) const WINDOWED: u32 = 25;
 const CLEAN_UP: u32 = 26;
 pub(crate) const STAGE: u32 = 27;
 const FIND_DUE: u32 = 28;
+pub(crate) const DELEGATE: u32 = 29;
 
 const _: () = assert_distinct(&[
     StringCommand::NUMBERS,
@@ -45,6 +46,7 @@ const _: () = assert_distinct(&[
         CLEAN_UP,
         STAGE,
         FIND_DUE,
+        DELEGATE,
     ],
 ]);
 
@@ -59,6 +61,14 @@ pub enum Command<'a> {
     Typed(Typed<'a>),
     /// The result of a program.
     Install(Install<'a>),
+    /// Asks the range's leader to run programs, and to propose their `Install` instead (`program/delegation.rs`).
+    /// If the command reaches the log itself, it changes nothing and answers `Nil`.
+    Delegate {
+        /// A key that the first program declares.
+        key: Slice<'a>,
+        /// The programs, which only gateways decode.
+        programs: Slice<'a>,
+    },
     /// Some rows of a large collection that a program will install.
     Stage(Stage<'a>),
     /// Deletes some expired keys, members of deleted collections and old changes of feeds (`cleanup.rs`).
@@ -133,7 +143,8 @@ impl<'a> Command<'a> {
             Command::String(command) => command.encode(),
             Command::Key(command) => command.encode(),
             Command::Typed(typed) => encode(&(TYPED, typed)),
-            Command::Install(install) => encode(&(INSTALL, install)),
+            Command::Install(install) => install.encode(),
+            Command::Delegate { key, programs } => encode(&(DELEGATE, key, programs)),
             Command::Stage(stage) => encode(&(STAGE, stage)),
             Command::CleanUp => encode(&CLEAN_UP),
             Command::FindDue => encode(&FIND_DUE),
@@ -197,7 +208,8 @@ impl<'a> Command<'a> {
             }),
             ATOMIC => decode(fields).map(|(steps, bytes_max)| Command::Atomic { steps, bytes_max }),
             TYPED => decode(fields).map(Command::Typed),
-            INSTALL => decode(fields).map(Command::Install),
+            INSTALL => Install::decode(fields).map(Command::Install),
+            DELEGATE => decode(fields).map(|(key, programs)| Command::Delegate { key, programs }),
             STAGE => decode(fields).map(Command::Stage),
             CLEAN_UP => decode(fields).map(|()| Command::CleanUp),
             FIND_DUE => decode(fields).map(|()| Command::FindDue),
@@ -222,6 +234,14 @@ impl<'a> Command<'a> {
             Command::Key(command) => return command.info(),
             Command::Typed(typed) => return typed.info(),
             Command::Install(install) => return install.info(),
+            Command::Delegate { key, .. } => {
+                return CommandInfo {
+                    keys: Keys::one(*key, Access::Metadata),
+                    growth: Growth::None,
+                    answer: AnswerSize::Values,
+                    level: FIELDS_LEVEL,
+                };
+            }
             Command::Stage(stage) => {
                 return CommandInfo {
                     keys: Keys::one(stage.key, Access::Write),
@@ -296,6 +316,7 @@ impl<'a> Step<'a> {
                 | Command::Exec { .. }
                 | Command::Atomic { .. }
                 | Command::Install(_)
+                | Command::Delegate { .. }
                 | Command::Stage(_)
                 | Command::FindDue
                 | Command::CleanUp

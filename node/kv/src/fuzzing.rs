@@ -208,6 +208,8 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
         combine(),
         windowed(),
         Command::CleanUp,
+        Command::Delegate { key, programs: value },
+        install_with_receipt(),
     ];
     commands
         .into_iter()
@@ -222,6 +224,20 @@ fn compare(expect: Expect<'static>, value: Option<Slice<'static>>) -> Command<'s
         expect,
         value,
         lifetime: Lifetime::Keep,
+    })
+}
+
+fn install_with_receipt() -> Command<'static> {
+    let absent = |key| Watched { key, version: None };
+    Command::Install(crate::Install {
+        grows: false,
+        sampled: None,
+        checks: vec![absent(Slice(b"absent")), absent(Slice(b"missing"))],
+        changes: Vec::new(),
+        receipt: Some(crate::Receipt {
+            routing_check: 1,
+            replies: vec![Slice(b"+OK\r\n")],
+        }),
     })
 }
 

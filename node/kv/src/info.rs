@@ -79,8 +79,8 @@ pub enum NamedKeys<'c, 'a> {
     Pairs(&'c [(Slice<'a>, Slice<'a>)]),
     /// Keys that are written or deleted.
     Operations(&'c [Operation<'a>]),
-    /// Keys whose versions are checked, and which may then be written.
-    Checked(&'c [Watched<'a>]),
+    /// Keys whose versions are checked, and which may then be written. The key at the index counts as the first.
+    Checked(&'c [Watched<'a>], usize),
 }
 
 impl<'c, 'a> NamedKeys<'c, 'a> {
@@ -92,7 +92,7 @@ impl<'c, 'a> NamedKeys<'c, 'a> {
             NamedKeys::OneAndList(_, (others, _)) => 1 + others.len(),
             NamedKeys::Pairs(pairs) => pairs.len(),
             NamedKeys::Operations(operations) => operations.len(),
-            NamedKeys::Checked(checks) => checks.len(),
+            NamedKeys::Checked(checks, _) => checks.len(),
         }
     }
 
@@ -104,7 +104,11 @@ impl<'c, 'a> NamedKeys<'c, 'a> {
             NamedKeys::OneAndList(first, _) if index == 0 => first,
             NamedKeys::OneAndList(_, (others, access)) => (*others.get(index - 1)?, access),
             NamedKeys::Pairs(pairs) => (pairs.get(index)?.0, Access::Write),
-            NamedKeys::Checked(checks) => (checks.get(index)?.key, Access::Write),
+            NamedKeys::Checked(checks, first) if index == 0 => (checks.get(first)?.key, Access::Write),
+            NamedKeys::Checked(checks, first) if index <= first => {
+                (checks.get(index - 1)?.key, Access::Write)
+            }
+            NamedKeys::Checked(checks, _) => (checks.get(index)?.key, Access::Write),
             NamedKeys::Operations(operations) => {
                 let (Operation::Put(key, _) | Operation::Delete(key)) = operations.get(index)?;
                 (*key, Access::Write)

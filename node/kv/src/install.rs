@@ -3,15 +3,17 @@
 //! A program has read keys at different times, and has computed its changes from them. If all those keys still have
 //! the versions that it read, it would compute the same changes now. So the program takes effect at the moment at
 //! which this command is applied.
+//!
+//! If a leader has run the program for another node (`program/delegation.rs`), the command carries a [`Receipt`].
 
 use crate::answer::{self, Failure};
-use crate::encoding::encode;
-use crate::feature_level::BASE_LEVEL;
+use crate::encoding::{Slice, Undecodable, decode, encode};
+use crate::feature_level::{BASE_LEVEL, FIELDS_LEVEL};
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::change::{Change, Content};
 use crate::keyspace::state::State;
-use crate::limits::STAGED_KEPT_MS;
+use crate::limits::{SLOT_ANSWER_BYTES, STAGED_KEPT_MS};
 use crate::operands::Watched;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,7 +21,8 @@ use serde::{Deserialize, Serialize};
 /// The number that identifies the command in the log.
 pub(crate) const INSTALL: u32 = 24;
 
-/// Installs changes if no checked key has changed. Answers `Done`, or `Nil` if a key has another version.
+/// Installs changes if no checked key has changed. Answers `Done` or the replies of its receipt, or `Nil` if a key
+/// has another version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Install<'a> {
     /// Whether the command is rejected while disk space is short.
@@ -32,6 +35,33 @@ pub struct Install<'a> {
     pub checks: Vec<Watched<'a>>,
     /// The changes in the order of their keys, all of which are among `checks`.
     pub changes: Vec<Change<'a>>,
+    /// The receipt of delegated programs. It follows the other fields if there is one.
+    #[serde(skip)]
+    pub receipt: Option<Receipt<'a>>,
+}
+
+/// The part of an [`Install`] from which another node can learn the result of the programs that it has delegated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt<'a> {
+    /// The index in `Install::checks` of the key that routes the command. The other node asks for the stored answer
+    /// under that key, because it does not know the other keys.
+    pub routing_check: u32,
+    /// The reply of each program.
+    #[serde(borrow)]
+    pub replies: Vec<Slice<'a>>,
+}
+
+impl Receipt<'_> {
+    /// Returns `true` if the replies take more space in their range than a full disk must accept.
+    pub(crate) fn is_long(&self) -> bool {
+        self.replies.iter().map(|reply| reply.0.len()).sum::<usize>() > SLOT_ANSWER_BYTES
+    }
+
+    /// Returns the encoded `Answer::Values` that holds the replies.
+    fn answer(&self) -> Bytes {
+        let copy = |reply: &Slice<'_>| Some(Bytes::copy_from_slice(reply.0));
+        answer::values(&Vec::from_iter(self.replies.iter().map(copy)))
+    }
 }
 
 impl<'a> Install<'a> {
@@ -42,8 +72,29 @@ impl<'a> Install<'a> {
             sampled: None,
             checks,
             changes: Vec::new(),
+            receipt: None,
         };
-        encode(&(INSTALL, install))
+        install.encode()
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        match &self.receipt {
+            Some(receipt) => encode(&(INSTALL, self, receipt)),
+            None => encode(&(INSTALL, self)),
+        }
+    }
+
+    /// Decodes the `fields` that follow the command's number.
+    pub(crate) fn decode(fields: &'a [u8]) -> Result<Install<'a>, Undecodable> {
+        let (mut install, rest) = postcard::take_from_bytes::<Install<'a>>(fields).or(Err(Undecodable))?;
+        if !rest.is_empty() {
+            let receipt: Receipt<'a> = decode(rest)?;
+            if receipt.routing_check as usize >= install.checks.len() {
+                return Err(Undecodable);
+            }
+            install.receipt = Some(receipt);
+        }
+        Ok(install)
     }
 
     /// Returns the growth of the command with these encoded `fields`, of which it decodes only the first.
@@ -53,11 +104,15 @@ impl<'a> Install<'a> {
 
     /// Returns the command's keys, growth, answer size and feature level.
     pub fn info(&self) -> CommandInfo<'_, 'a> {
+        let (routing_check, answer, level) = match &self.receipt {
+            Some(receipt) => (receipt.routing_check, AnswerSize::Values, FIELDS_LEVEL),
+            None => (0, AnswerSize::Short, BASE_LEVEL),
+        };
         CommandInfo {
-            keys: Keys::Named(NamedKeys::Checked(&self.checks)),
+            keys: Keys::Named(NamedKeys::Checked(&self.checks, routing_check as usize)),
             growth: growth(self.grows),
-            answer: AnswerSize::Short,
-            level: BASE_LEVEL,
+            answer,
+            level,
         }
     }
 
@@ -101,7 +156,7 @@ impl<'a> Install<'a> {
             return Ok(answer::nil());
         }
         self.changes.iter().for_each(|change| applier.install(change));
-        Ok(answer::done())
+        Ok(self.receipt.as_ref().map_or_else(answer::done, Receipt::answer))
     }
 }
 

@@ -102,7 +102,7 @@ pub use collection::Effect;
 pub use command::Command;
 pub use encoding::{Slice, Undecodable, key_in};
 pub use growth::growth;
-pub use install::Install;
+pub use install::{Install, Receipt};
 pub use keyspace::applier::Applier;
 pub use keyspace::change::{Change, CollectionChange, Content};
 pub use keyspace::segments::range_stats;

@@ -1,9 +1,10 @@
-//! Answers a [`Query::Get`] from the row of its key alone, without an allocation.
+//! Answers a [`Query::Get`], or the read of one head, from the row of its key alone and without an allocation.
 //!
 //! The caller must know that the key is within the range's bounds, and neither locked nor fenced.
 
 use crate::answer::{self, Failure};
 use crate::encoding::FORMAT;
+use crate::keyspace::head::Summary;
 use crate::keyspace::state::user_row_key;
 use crate::query::Query;
 use crate::record::Record;
@@ -39,6 +40,14 @@ pub fn answer(row: Option<Bytes>, time: impl FnOnce() -> Option<u64>) -> Option<
     }
 }
 
+/// Returns `true` if `Query::Heads` would return this `row` at the leader's `time`. Otherwise the key or one of its
+/// fields has a deadline that the log may have to pass first.
+pub fn is_current(row: &[u8], time: u64) -> bool {
+    let first_field = Summary::in_row(row).and_then(|summary| summary.first_field_deadline());
+    let mut deadlines = Record::deadline_in(row).into_iter().chain(first_field);
+    deadlines.all(|deadline| time < deadline)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -55,6 +64,12 @@ mod tests {
         let query = Query::Get { key: Slice(b"k") }.encode();
         for row in [false, true].into_iter().flat_map(encode).map(Some).chain([None]) {
             let rows = BTreeMap::from_iter(row.clone().map(|row| (user_row(b"k"), row)));
+            if let Some(row) = &row {
+                assert_eq!(
+                    is_current(row, 100),
+                    Record::deadline_in(row).is_none_or(|at| at == 101)
+                );
+            }
             let answer = answer(row, || Some(100)).map_or(Queried::AdvanceClock, Queried::Answer);
             assert_eq!(answer, evaluate(&rows, &query, Stamp(100)), "{rows:?}");
         }

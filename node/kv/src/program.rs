@@ -2,7 +2,7 @@
 //!
 //! A log entry must be short, deterministic and confined to one range. A script is none of these, and neither is a
 //! command that reads a million members or moves an element to another range. Such a request runs as a *program* on
-//! the node that received it:
+//! the node that received it, or on the leader to which that node [delegates](delegation) it:
 //!
 //! 1. Its commands run against a [`Workspace`], with the same code that applies them in a range. The workspace
 //!    fetches rows from the leaders as they are needed (`Query::Heads` and `Query::Members`), and buffers all writes.
@@ -15,6 +15,7 @@
 //! (`node/request/src/requests/txn/reservations.rs`).
 
 mod cache;
+pub mod delegation;
 mod routing;
 mod rows;
 mod staging;

@@ -86,8 +86,8 @@ mod tests;
 
 pub use audits::{AuditResult, Audits, Barred, Finding};
 pub use cleanup::DueWork;
-pub(crate) use leases::LeasedRead;
 pub use leases::Leases;
+pub(crate) use leases::{LeasedRead, RangeTime};
 pub use loads::{Load, Loads};
 pub use side_thread::{SideJob, SideThread};
 

@@ -30,11 +30,13 @@
 //!
 //! **Cuts.** `cut.rs` captures the state of all ranges at one moment, and holds back answers meanwhile.
 //!
-//! **Gateways.** `peers.rs` carries the messages between the gateways of two nodes.
+//! **Gateways.** `peers.rs` carries the messages between the gateways of two nodes, and `delegation.rs` passes the
+//! scripts of other nodes to this node's gateway.
 
 mod chunked;
 mod cut;
 mod deadline_timer;
+mod delegation;
 mod divide;
 mod fence;
 mod forward;
@@ -65,15 +67,15 @@ use flotilla_kv::Failure;
 use flotilla_kv::answer::{failed, failure_in, is_locked, is_wrong_range};
 use flotilla_kv::description::PayloadForm;
 use flotilla_kv::feature_level::BASE_LEVEL;
+use flotilla_service::delegation::Receiver;
 use flotilla_service::journal::Journal;
 use flotilla_service::slow::SlowLog;
 use flotilla_service::{
-    DescribedRequest, Kind, Listener, RangeRoute, Request, Respond, Service, Source, Target, is_wanted,
-    step_of,
+    DescribedRequest, Kind, LeasedHead, Listener, RangeRoute, Request, Respond, Service, Source, Target,
+    is_wanted,
 };
 use flotilla_telemetry::metrics::{Api, Code, Metrics, Op};
 use flotilla_telemetry::stages::WriteTrace;
-use forward::ForwardedRequest;
 use limits::{
     BACKOFF_MAX, BACKOFF_MIN, DEPOSED_TIMEOUT, FORWARDED_BYTES_MAX, LOCK_WAIT_MAX, LOCK_WAIT_NEEDED,
     MOVES_AT_ONCE_MAX, SWEEP_INTERVAL,
@@ -157,6 +159,8 @@ struct Shared {
     unsettled: unsettled::UnsettledWrites,
     hold: cut::Hold,
     peers: peers::Peers,
+    /// Set by `Service::accept_delegations`.
+    delegations: OnceLock<Receiver>,
     /// Set by [`Requests::use_leases`].
     leases: OnceLock<leased_reads::LeaseSource>,
     /// The check for feature levels. Until it is set, only commands of `BASE_LEVEL` are allowed.
@@ -213,6 +217,7 @@ impl Requests {
             unsettled: unsettled::UnsettledWrites::default(),
             hold: cut::Hold::default(),
             peers: peers::Peers::default(),
+            delegations: OnceLock::new(),
             leases: OnceLock::new(),
             level: OnceLock::new(),
             #[cfg(any(test, feature = "testing"))]
@@ -323,10 +328,10 @@ impl Requests {
         if let Some(answer) = self.shared.try_forwarded(&item) {
             return reply(wire::encode_outcome(&Outcome::Answered(answer)));
         }
-        let form = PayloadForm::of(step_of(item.kind, &item.payload));
-        let ticket = ForwardedRequest::ticket(self.shared.clone(), &item, form, reply);
-        self.shared
-            .push_request(item.group, item.kind, form, item.payload, ticket);
+        match self.shared.delegated_write(&item) {
+            Some(write) => self.shared.serve_delegated(&item, &write, reply),
+            None => self.shared.push_forwarded(item, reply, None),
+        }
     }
 
     /// Stops the timer thread and fails all requests in flight. Call it after the gateways have stopped.
@@ -371,6 +376,15 @@ impl Service for ServiceHandle {
 
     fn try_get(&self, source: &Source, key: &[u8]) -> Option<Bytes> {
         self.shared.read_leased(self.api, source, self.group_of(key), key)
+    }
+
+    fn try_head(&self, key: &[u8]) -> Option<LeasedHead> {
+        self.shared.read_head(self.group_of(key), key)
+    }
+
+    fn is_led_elsewhere(&self, group: GroupId) -> bool {
+        let leader = self.shared.view.routes().leader(group);
+        leader.is_some_and(|leader| leader != self.shared.node)
     }
 
     fn group_of(&self, key: &[u8]) -> GroupId {
@@ -428,6 +442,10 @@ impl Service for ServiceHandle {
 
     fn listen(&self, listener: Listener) {
         self.shared.peers.listener.get_or_init(|| listener);
+    }
+
+    fn accept_delegations(&self, receiver: Receiver) {
+        self.shared.delegations.get_or_init(|| receiver);
     }
 }
 

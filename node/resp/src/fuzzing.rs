@@ -3,12 +3,14 @@
 use crate::bus::wire::{Batch, Kind, Message, Request, Response};
 use crate::directory::{Action, Filter, Findings, Order};
 use crate::notifier::wire::{Page, Poll};
+use crate::program::wire::{ScriptBatch, ScriptCall, ScriptUser};
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::scripts;
 use crate::sentinel::wire::{Address, Report};
 use crate::standing::Standing;
 use bytes::Bytes;
 use flotilla_access::{KeyAccess, User, hide_password};
+use flotilla_kv::Slice;
 use flotilla_service::journal::Notice;
 use multiraft::NodeId;
 use std::time::Duration;
@@ -170,8 +172,8 @@ pub fn sentinel_report_seeds() -> Vec<Vec<u8>> {
     .into()
 }
 
-/// Decodes `data` as the calls for CLIENT and for journals, and as their responses. Returns `true` if it is
-/// one of them.
+/// Decodes `data` as the calls for CLIENT and for journals, as their responses, and as delegated scripts. Returns
+/// `true` if it is one of them.
 pub fn gateway_call(data: &[u8]) -> bool {
     fn round_trip<T: PartialEq + std::fmt::Debug>(
         data: &[u8],
@@ -187,6 +189,9 @@ pub fn gateway_call(data: &[u8]) -> bool {
         round_trip(data, Findings::decode, Findings::encode),
         round_trip(data, Poll::decode, Poll::encode),
         round_trip(data, Page::decode, Page::encode),
+        ScriptBatch::decode(data)
+            .inspect(|batch| assert_eq!(ScriptBatch::decode(&batch.encode()).as_ref(), Some(batch)))
+            .is_some(),
     ]
     .contains(&true)
 }
@@ -205,11 +210,29 @@ pub fn gateway_call_seeds() -> Vec<Vec<u8>> {
         ],
         ..Page::default()
     };
+    let scripts = ScriptBatch {
+        timeout_ms: 500,
+        users: vec![ScriptUser {
+            name: "u",
+            rules: Some("~a* +@all".to_owned()),
+        }],
+        calls: vec![ScriptCall {
+            user: 0,
+            client: ([127, 0, 0, 1], 1).into(),
+            database: 0,
+            is_resp3: true,
+            keys: 1,
+            arguments: ["eval", "return 1", "1", "a"]
+                .map(|word| Slice(word.as_bytes()))
+                .into(),
+        }],
+    };
     [
         order.encode(),
         Findings::default().encode(),
         Poll::default().encode(),
         page.encode(),
+        scripts.encode().into(),
     ]
     .map(Vec::from)
     .into()

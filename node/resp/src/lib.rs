@@ -107,6 +107,7 @@ pub async fn serve(
     shutdown: watch::Receiver<bool>,
 ) {
     let node = Arc::new(Node::new(service, options));
+    commands::script::delegated::accept(&node, commands::table::lookup);
     let uses_tls = |id| node.clients().get(&id).is_some_and(|client| client.is_tls);
     tokio::select! {
         () = serve_clients(node.clone(), ports, shutdown) => {}

@@ -192,6 +192,10 @@ pub(crate) const BATCH_WAIT_SOFT: Duration = Duration::from_millis(200);
 pub(crate) const BATCH_BYTES_SOFT: usize = 256 << 10;
 /// The time after which a script that is not the first of its batch is stopped, and is run again in the next batch.
 pub(crate) const LATER_PROGRAM_TIME_MAX: Duration = Duration::from_millis(100);
+/// The maximum size of the arguments of the scripts that are handed to their leader together, in bytes.
+pub(crate) const DELEGATED_BYTES_MAX: usize = 256 << 10;
+/// The maximum size of the replies of those scripts, in bytes. The range stores them if the scripts write.
+pub(crate) const DELEGATED_REPLIES_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of keys whose heads are fetched with one request.
 pub(crate) const FETCHED_KEYS_MAX: usize = 512;
 /// The maximum memory for the rows that one batch fetches, in bytes.

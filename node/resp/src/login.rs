@@ -86,6 +86,18 @@ impl Login {
         }
     }
 
+    /// Returns the state for a script of `client`, which another node has logged in as `user`.
+    pub(crate) fn of_other_node(node: Arc<Node>, client: Arc<Client>, name: &str, user: &Arc<User>) -> Login {
+        Login {
+            identity: Ok(Identity::new(name, user, Proof::Trust)),
+            version: Some(node.options.guard.version()),
+            node,
+            client,
+            certificate: None,
+            was_reset: false,
+        }
+    }
+
     pub(crate) fn node(&self) -> &Arc<Node> {
         &self.node
     }

@@ -7,11 +7,15 @@
 //!   *batch* with one workspace and one log entry. A busy key therefore serves many programs in each round of its log.
 //! * `batch.rs` runs a batch until it has taken effect, `remote.rs` fetches and reserves its keys with the requests
 //!   of `pending.rs`, and `reservations.rs` renews and releases them.
+//! * `delegating.rs` hands a batch of scripts to the leader of their range, where `delegated.rs` runs it. `wire.rs` is
+//!   the encoding of such a batch.
 //! * `scouting.rs` finds the undeclared keys of a script, and `indexing.rs` builds the index of a sorted set.
 //! * `job.rs` defines the interface of a program, and `memory.rs` limits what all programs hold.
 //! * `pacer.rs` keeps the scripts of one user from taking all cores.
 
 mod batch;
+mod delegated;
+mod delegating;
 mod indexing;
 mod job;
 mod memory;
@@ -21,19 +25,20 @@ mod queue;
 mod remote;
 mod reservations;
 mod scouting;
+pub(crate) mod wire;
 
-pub(crate) use job::{Environment, Job, Limit, Program};
+pub(crate) use job::{Environment, Job, Limit, PortableScript, Program};
 pub(crate) use memory::ScriptBudget;
 
 use crate::limits::{PROGRAM_STACK_BYTES, PROGRAM_THREADS_MAX};
 use crate::sharing::{Sharing, UserLoad, admits};
 use bytes::Bytes;
+use delegating::Declines;
 use flotilla_service::Service;
 use flotilla_service::memory::ClientMemory;
 use flotilla_service::once::{Marker, MarkerOptions};
 use memory::Memory;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Ticket};
-use pacer::Pacer;
 use queue::{Entry, Queue};
 use reservations::Holders;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -66,6 +71,7 @@ pub(crate) struct Runner {
     pub(crate) sharing: Arc<Sharing>,
     memory: Arc<ClientMemory>,
     holders: Holders,
+    declines: Declines,
     pool: Mutex<Pool>,
     wake: Condvar,
 }
@@ -108,6 +114,7 @@ impl Runner {
             sharing: Arc::default(),
             memory: memory.clone(),
             holders: Holders::default(),
+            declines: Declines::default(),
             pool: Mutex::default(),
             wake: Condvar::new(),
         })
@@ -116,6 +123,10 @@ impl Runner {
     /// Queues a program. It never blocks, so any thread may call it.
     pub(crate) fn submit(self: &Arc<Self>, job: Job) {
         let user = self.sharing.user_of(job.client);
+        self.submit_as(job, user);
+    }
+
+    fn submit_as(self: &Arc<Self>, job: Job, user: Arc<UserLoad>) {
         let mut pool = self.pool();
         if !pool.queue.has_room(&user) {
             drop(pool);
@@ -141,6 +152,7 @@ impl Runner {
     /// ranges for which programs are parked.
     pub(crate) fn tick(self: &Arc<Self>, now: Instant) {
         self.holders.renew(&*self.service, now);
+        self.declines.expire(now);
         let mut pool = self.pool();
         let expired = pool.queue.expire(now);
         let probes = pool.queue.take_probes();
@@ -148,9 +160,8 @@ impl Runner {
             self.call_thread(&mut pool);
         }
         drop(pool);
-        self.counters
-            .failed
-            .fetch_add(expired.len() as u64, Ordering::Relaxed);
+        let failed = expired.iter().filter(|(job, _)| job.program.is_counted()).count();
+        self.counters.failed.fetch_add(failed as u64, Ordering::Relaxed);
         expired
             .into_iter()
             .for_each(|(job, outcome)| job.program.finish(Err(outcome)));
@@ -206,9 +217,7 @@ impl Runner {
 
     /// Runs `jobs` with the memory and the cores of `user`, and counts the result.
     fn run_batch(&self, jobs: Vec<Entry>, user: &Arc<UserLoad>) -> batch::BatchResult {
-        let memory = self.memory(user.clone());
-        let pacer = Pacer::new(&self.sharing, user);
-        let ended = batch::run(&*self.service, &self.marker, &memory, &pacer, &self.holders, jobs);
+        let ended = batch::run(self, user, jobs, None);
         let counter = if ended.has_succeeded {
             &self.counters.completed
         } else {
@@ -223,18 +232,24 @@ impl Runner {
         let mut pool = self.pool();
         pool.is_thread_coming = false;
         loop {
-            if let Some((jobs, claim)) = pool.queue.take(|key| self.service.group_of(key)) {
+            if let Some((mut jobs, claim)) = pool.queue.take(|key| self.service.group_of(key)) {
                 if pool.queue.has_waiting() {
                     self.call_thread(&mut pool);
                 }
                 drop(pool);
                 let user = jobs[0].user.clone();
-                let ended = self.run_batch(jobs, &user);
-                pool = self.pool();
-                pool.queue.finish(&user, &claim, ended.deferred);
-                if let Some(key) = ended.stalled_at {
-                    pool.queue.note_silent(self.service.group_of(&key), key);
+                if let Some(offer) = self.offer(&mut jobs) {
+                    self.delegate(offer, jobs, claim);
+                    pool = self.pool();
+                } else {
+                    let ended = self.run_batch(jobs, &user);
+                    pool = self.pool();
+                    pool.queue.release(&claim, ended.deferred);
+                    if let Some(key) = ended.stalled_at {
+                        pool.queue.note_silent(self.service.group_of(&key), key);
+                    }
                 }
+                pool.queue.return_thread(&user);
                 continue;
             }
             pool.idle += 1;

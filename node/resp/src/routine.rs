@@ -4,7 +4,7 @@
 
 use crate::limits::PUBLISHED_BYTES_MAX;
 use crate::node::Node;
-use crate::program::{Environment, Job, Limit, Program};
+use crate::program::{Environment, Job, Limit, PortableScript, Program};
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::shape::{Shape, write_outcome};
 use crate::protocol::spec::Spec;
@@ -16,9 +16,27 @@ use multiraft::{Outcome, Ticket};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The function that runs a routine once, and returns its encoded reply. It may be called again.
-pub(crate) type Run =
-    Box<dyn FnMut(&mut Environment<'_, '_>, &mut Publications) -> Result<Bytes, Limit> + Send>;
+/// The work of a routine.
+pub(crate) trait Body: Send {
+    /// Runs the routine once, and returns its encoded reply. It may be called again.
+    fn run(
+        &mut self,
+        environment: &mut Environment<'_, '_>,
+        publications: &mut Publications,
+    ) -> Result<Bytes, Limit>;
+
+    /// See `Program::portable`.
+    fn portable(&mut self) -> Option<PortableScript<'_>> {
+        None
+    }
+}
+
+/// A body that never publishes.
+impl<F: FnMut(&mut Environment<'_, '_>) -> Result<Bytes, Limit> + Send> Body for F {
+    fn run(&mut self, environment: &mut Environment<'_, '_>, _: &mut Publications) -> Result<Bytes, Limit> {
+        self(environment)
+    }
+}
 
 /// A command that builds its requests on a program's thread, such as a script or a large RESTORE.
 pub(crate) struct Routine {
@@ -27,7 +45,7 @@ pub(crate) struct Routine {
     pub(crate) is_read: bool,
     /// The memory that the command holds, in bytes.
     pub(crate) bytes: usize,
-    pub(crate) run: Run,
+    pub(crate) body: Box<dyn Body>,
 }
 
 /// The messages that a run has published. They are sent only when the run has taken effect.
@@ -65,29 +83,42 @@ impl Routine {
     /// Returns the task that runs the routine alone, as the command `spec` of the connection `client`.
     pub(crate) fn into_task(self, client: u64, spec: &'static Spec, protocol: Protocol) -> Task {
         Task::new(Class::Program, self.bytes, move |node, ticket| {
-            node.runner.submit(Job {
-                client,
-                keys: self.keys,
-                is_read: self.is_read,
-                deadline: Instant::now() + node.options.request_timeout,
-                program: Box::new(RoutineProgram {
-                    node: node.clone(),
-                    run: self.run,
-                    spec,
-                    protocol,
-                    reply: Bytes::new(),
-                    charge: Charge::default(),
-                    publications: Publications::default(),
-                    ticket,
-                }),
-            });
+            node.runner
+                .submit(self.into_job(node, client, spec, protocol, ticket));
         })
+    }
+
+    /// Returns the job that runs the routine as `into_task` describes, and answers `ticket`.
+    pub(crate) fn into_job(
+        self,
+        node: &Arc<Node>,
+        client: u64,
+        spec: &'static Spec,
+        protocol: Protocol,
+        ticket: Ticket,
+    ) -> Job {
+        Job {
+            client,
+            keys: self.keys,
+            is_read: self.is_read,
+            deadline: Instant::now() + node.options.request_timeout,
+            program: Box::new(RoutineProgram {
+                node: node.clone(),
+                body: self.body,
+                spec,
+                protocol,
+                reply: Bytes::new(),
+                charge: Charge::default(),
+                publications: Publications::default(),
+                ticket,
+            }),
+        }
     }
 }
 
 struct RoutineProgram {
     node: Arc<Node>,
-    run: Run,
+    body: Box<dyn Body>,
     spec: &'static Spec,
     protocol: Protocol,
     reply: Bytes,
@@ -99,7 +130,7 @@ struct RoutineProgram {
 impl Program for RoutineProgram {
     fn run(&mut self, environment: &mut Environment<'_, '_>) -> Result<(), Limit> {
         self.publications = Publications::default();
-        let reply = (self.run)(environment, &mut self.publications)?;
+        let reply = self.body.run(environment, &mut self.publications)?;
         self.charge = environment.charge(reply.len())?;
         self.reply = reply;
         Ok(())
@@ -107,6 +138,14 @@ impl Program for RoutineProgram {
 
     fn is_wanted(&self) -> bool {
         flotilla_service::is_wanted(&self.ticket)
+    }
+
+    fn portable(&mut self) -> Option<PortableScript<'_>> {
+        self.body.portable()
+    }
+
+    fn reply_mut(&mut self) -> Option<&mut Bytes> {
+        Some(&mut self.reply)
     }
 
     fn finish(self: Box<Self>, result: Result<(), Outcome>) {

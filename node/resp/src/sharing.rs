@@ -115,6 +115,11 @@ impl Sharing {
         user.unwrap_or_else(|| loads.named(""))
     }
 
+    /// Returns the user `name`, who may be connected to another node.
+    pub(crate) fn user_named(&self, name: &str) -> Arc<UserLoad> {
+        self.loads().named(name)
+    }
+
     /// Decides whether the node is shared, and forgets the users that are inactive and hold nothing.
     pub(crate) fn tick(&self) {
         let mut active = 0;

@@ -361,6 +361,7 @@ fn command_for(change: Change<'_>, record: Option<Record>) -> Bytes {
         grows: true,
         checks: vec![check],
         changes: vec![change],
+        receipt: None,
     })
     .encode()
 }

@@ -23,6 +23,7 @@ mod bounds;
 mod costly;
 mod costs;
 mod databases;
+mod delegation;
 mod expansion;
 mod fences;
 mod forms;

@@ -11,7 +11,9 @@
 //! [`interests`] wakes the gateways whose clients wait for a key, [`journal`] tells them about all changes,
 //! [`once`] makes their writes safe to repeat, and [`memory`] limits what their clients can make the node hold.
 //! [`range_counts`] counts the Redis commands of each range, so that leaders can follow their clients.
+//! [`delegation`] lets a leader's gateway run the scripts of another node.
 
+pub mod delegation;
 mod described;
 pub mod interests;
 pub mod journal;
@@ -151,6 +153,14 @@ pub struct RangeRoute {
     pub end: Option<Bytes>,
 }
 
+/// The state of one key, as a leased read has found it.
+pub struct LeasedHead {
+    /// The key's row, or `None` if the key does not exist.
+    pub row: Option<Bytes>,
+    /// The time of the key's range, in milliseconds since 1970.
+    pub time: u64,
+}
+
 /// The maximum size of a message between the gateways of two nodes, and of its response, in bytes.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 12 << 20;
 
@@ -176,6 +186,17 @@ pub trait Service: Send + Sync {
     fn try_get(&self, source: &Source, key: &[u8]) -> Option<Bytes> {
         let _ = (source, key);
         None
+    }
+    /// Returns the row of `key` as `Query::Heads` would, if this thread can read it at once and no program has
+    /// reserved the key. After `None`, the caller submits the query.
+    fn try_head(&self, key: &[u8]) -> Option<LeasedHead> {
+        let _ = key;
+        None
+    }
+    /// Returns `true` if another node is known to lead `group`.
+    fn is_led_elsewhere(&self, group: GroupId) -> bool {
+        let _ = group;
+        false
     }
     /// Returns the group that serves `key` according to the current route table. Use it to batch the keys of
     /// one command by group.
@@ -234,6 +255,10 @@ pub trait Service: Send + Sync {
     /// Installs this node's only listener for the messages of `call_peer`.
     fn listen(&self, listener: Listener) {
         drop(listener);
+    }
+    /// Installs this node's only receiver of the programs that other nodes delegate to it.
+    fn accept_delegations(&self, receiver: delegation::Receiver) {
+        drop(receiver);
     }
 }
 

@@ -215,6 +215,8 @@ pub enum Bug {
     MergeDropsWindows,
     /// A sweep deletes expired slots without raising their floor.
     SweepKeepsFloor,
+    /// A range applies the `Install` of delegated programs without its slot.
+    ReceiptIsNotStored,
     /// A page of changes ends between two changes that have the same version after a merge.
     PageEndsWithinVersion,
     /// A reader whose changes were trimmed continues at the current position instead of getting `Compacted`.
@@ -271,7 +273,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 126] = [
+    pub const ALL: [Bug; 127] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -371,6 +373,7 @@ impl Bug {
         Bug::SplitDropsWindows,
         Bug::MergeDropsWindows,
         Bug::SweepKeepsFloor,
+        Bug::ReceiptIsNotStored,
         Bug::PageEndsWithinVersion,
         Bug::FloorIsIgnored,
         Bug::MergeLosesHistory,
@@ -536,6 +539,7 @@ impl Bug {
                 | Bug::SplitDropsWindows
                 | Bug::MergeDropsWindows
                 | Bug::SweepKeepsFloor
+                | Bug::ReceiptIsNotStored
         )
     }
 

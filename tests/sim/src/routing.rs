@@ -12,7 +12,7 @@ use super::meta_client::MetaProxy;
 use super::options::Options;
 use super::schedule::WorldEvent;
 use super::traffic::kind_of;
-use super::transactions::NodeMarker;
+use super::transactions::{NodeMarker, delegations};
 use super::world::World;
 use bytes::Bytes;
 use flotilla_kv::feature_level::{BASE_LEVEL, CURRENT_LEVEL};
@@ -131,10 +131,12 @@ impl Router {
         if bug == Some(Bug::WritesStayOnCutLinks) {
             requests.keep_writes_on_silent_paths();
         }
+        let service = requests.service(Api::Native);
+        delegations::accept(&service);
         Router {
             marker: NodeMarker::new(requests.service(Api::Native), time.clone()),
             meta_client: MetaProxy::new(node, (&requests, &view), time, options, bug),
-            service: requests.service(Api::Native),
+            service,
             requests,
             view,
             outbox,

@@ -1,9 +1,10 @@
-//! Tests Lua scripts on a real cluster: their isolation, their limits, and their cache.
+//! Tests Lua scripts on a real cluster: their isolation, their limits, their cache, and the node on which they run.
 
 #![cfg(test)]
 
-use flotilla_tests::cluster::{Cluster, Node, WAIT_TIMEOUT, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, WAIT_TIMEOUT, ask, wait_until};
 use redis::{Commands, Connection, RedisResult};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 /// Moves one unit between two accounts, which it does not declare. Returns the sum of both.
@@ -107,4 +108,105 @@ fn a_script_that_loops_delays_no_other_key_and_changes_nothing_when_it_is_killed
     let error = looping.join().unwrap().unwrap_err().to_string();
     assert!(error.contains("killed by user"), "{error}");
     assert_eq!(other.incr::<_, _, i64>("a", 5).unwrap(), 5);
+}
+
+/// Takes the next number from a counter, and stores it in two keys that the script does not declare.
+const DRAW: &str = "local number = redis.call('incr', KEYS[1]) \
+    redis.call('hset', KEYS[1] .. ':' .. number, 'taken', 1) \
+    redis.call('set', KEYS[1] .. ':last', number) \
+    return number";
+
+fn draw(connection: &mut Connection) -> RedisResult<i64> {
+    redis::cmd("EVAL").arg(DRAW).arg(1).arg("n").query(connection)
+}
+
+/// Returns a cluster with one range, whose leader does not follow its clients. Node 1 leads it.
+fn led_by_first_node() -> Cluster {
+    let cluster = Cluster::start(3, 1, &[]);
+    for line in ["balance pause", "range transfer-leader 2 --to 1 --wait"] {
+        let words: Vec<&str> = line.split(' ').collect();
+        wait_until(line, || {
+            ask(cluster.dir.path(), &cluster.nodes[0], &words)
+                .status
+                .success()
+        });
+    }
+    cluster
+}
+
+/// Runs [`DRAW`] through `node` until one run has needed a single call to another node.
+fn wait_for_delegation(node: &Node, connection: &mut Connection) -> i64 {
+    let mut number = 0;
+    wait_until("a script needs one call", || {
+        let before = node.metric("flotilla_requests_forwarded_total");
+        number = draw(connection).unwrap();
+        node.metric("flotilla_requests_forwarded_total") - before == 1.0
+    });
+    number
+}
+
+#[test]
+fn scripts_through_a_follower_need_one_call_and_take_effect_once_when_the_leader_is_killed() {
+    const CLIENTS: usize = 8;
+    let mut cluster = led_by_first_node();
+    let mut observer = connect(&cluster.nodes[2]);
+    let first = wait_for_delegation(&cluster.nodes[2], &mut observer);
+    let connections = [1, 2].repeat(CLIENTS / 2).into_iter();
+    let connections: Vec<_> = connections.map(|at| connect(&cluster.nodes[at])).collect();
+    let is_over = &AtomicBool::new(false);
+    let mut numbers: Vec<i64> = thread::scope(|scope| {
+        let run = |mut connection: Connection| {
+            scope.spawn(move || {
+                let draws = std::iter::repeat_with(|| draw(&mut connection));
+                let mut numbers = Vec::new();
+                for drawn in draws.take(100_000) {
+                    match drawn {
+                        Ok(number) => numbers.push(number),
+                        Err(error) => assert!(
+                            matches!(error.code(), Some("TRYAGAIN" | "CLUSTERDOWN")),
+                            "{error}"
+                        ),
+                    }
+                    if is_over.load(Ordering::Relaxed) {
+                        break;
+                    }
+                }
+                numbers
+            })
+        };
+        let clients: Vec<_> = connections.into_iter().map(run).collect();
+        let mut last = || observer.get::<_, i64>("n").unwrap_or(0);
+        wait_until("scripts run", || last() > first + 200);
+        let before = last();
+        cluster.nodes[0].kill();
+        wait_until("scripts run again", || last() > before + 400);
+        is_over.store(true, Ordering::Relaxed);
+        clients
+            .into_iter()
+            .flat_map(|client| client.join().unwrap())
+            .collect()
+    });
+    numbers.sort_unstable();
+    let last: i64 = observer.get("n:last").unwrap();
+    assert!(
+        numbers.into_iter().eq(first + 1..=last),
+        "each script has taken one number"
+    );
+}
+
+#[test]
+fn a_slow_script_through_a_follower_is_killed_there() {
+    let cluster = led_by_first_node();
+    let [mut looping, mut other] = [(); 2].map(|()| connect(&cluster.nodes[1]));
+    wait_for_delegation(&cluster.nodes[1], &mut other);
+    let looping = thread::spawn(move || {
+        let script = "redis.call('set', KEYS[1], 1) while true do end";
+        redis::cmd("EVAL").arg(script).arg(1).arg("a").exec(&mut looping)
+    });
+    wait_until("the script is killed", || {
+        redis::cmd("SCRIPT").arg("KILL").exec(&mut other).is_ok()
+    });
+    let error = looping.join().unwrap().unwrap_err().to_string();
+    assert!(error.contains("killed by user"), "{error}");
+    assert_eq!(other.get::<_, Option<i64>>("a").unwrap(), None);
 }

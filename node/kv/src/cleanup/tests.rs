@@ -51,6 +51,7 @@ fn expiring(count: usize) -> Rows {
         sampled: None,
         checks: keys.clone().map(|key| Watched { key, version: None }).collect(),
         changes: keys.map(change).collect(),
+        receipt: None,
     });
     let mut rows = Rows::new();
     assert_eq!(apply(&mut rows, 1, &install).1, count);

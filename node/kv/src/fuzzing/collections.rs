@@ -89,6 +89,7 @@ fn install<'a>(change: &CollectionChange<'a>, version: Option<u64>) -> Command<'
         sampled: None,
         checks: KEYS.map(|key| Watched { key, version }).into(),
         changes: KEYS.map(change).into(),
+        receipt: None,
     })
 }
 

@@ -14,7 +14,7 @@ use crate::answer::{self, Failure};
 use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
 use crate::info::Keys;
-use crate::install::Install;
+use crate::install::{Install, Receipt};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::budget::{Budget, BulkSizes};
 use crate::keyspace::change::{Change, CollectionChange, Content};
@@ -280,6 +280,30 @@ impl<'s> Workspace<'s> {
 
     /// Returns the encoded `Command::Install` with all changes, or `None` if no key has changed.
     pub fn install(&self) -> Option<Bytes> {
+        self.install_with(None)
+    }
+
+    /// Returns the command as [`Self::install`] does, for delegated programs that have these `replies`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `routing_key` was not fetched.
+    pub fn install_with_receipt(&self, routing_key: &[u8], replies: Vec<Slice<'_>>) -> Option<Bytes> {
+        let position = self
+            .rows
+            .cache
+            .borrow()
+            .keys
+            .keys()
+            .position(|key| key == routing_key);
+        let routing_check = position.expect("the routing key was fetched") as u32;
+        self.install_with(Some(Receipt {
+            routing_check,
+            replies,
+        }))
+    }
+
+    fn install_with(&self, receipt: Option<Receipt<'_>>) -> Option<Bytes> {
         let cache = self.rows.cache.borrow();
         let mut changed = Vec::new();
         let mut growth = 0;
@@ -321,15 +345,18 @@ impl<'s> Workspace<'s> {
         };
         let position = |key: &Bytes| cache.keys.range::<Bytes, _>(..key).count() as u32;
         let install = Install {
-            grows: growth > 0 || changes.iter().any(rewrites),
+            grows: growth > 0
+                || changes.iter().any(rewrites)
+                || receipt.as_ref().is_some_and(Receipt::is_long),
             sampled: self
                 .sampled
                 .as_ref()
                 .map(|(least, greatest)| (position(least), position(greatest))),
             checks: checks(&cache),
             changes,
+            receipt,
         };
-        (!changed.is_empty()).then(|| Command::Install(install).encode())
+        (!changed.is_empty()).then(|| install.encode())
     }
 
     /// Returns the encoded `Command::Install` that changes nothing, and only checks the versions of all fetched keys.

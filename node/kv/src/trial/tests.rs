@@ -217,7 +217,10 @@ fn a_command_has_its_whole_effect_or_none_wherever_it_misses_the_cache() {
 
 #[test]
 fn a_replica_with_cached_rows_decodes_and_runs_a_command_once() {
-    for (mut rows, command) in cases().into_iter().filter(|(_, command)| peek(command).is_some()) {
+    // Some forms are transactions, of which an `Install` cannot be a step.
+    let is_step = |command: &[u8]| Step::Write(Slice(command)).decode().is_ok();
+    let cases = cases().into_iter();
+    for (mut rows, command) in cases.filter(|(_, command)| peek(command).is_some() && is_step(command)) {
         let is_typed = matches!(Command::decode(&command), Ok(Command::Typed(_)));
         // At the later time, the entry also deletes an expired key.
         let mut applier = Applier::begin(&mut rows);

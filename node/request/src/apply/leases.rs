@@ -83,10 +83,12 @@ struct PublishedLease {
     load: Arc<RangeCounters>,
 }
 
+/// A function that returns the time that the worker would give a read, if it is known.
+pub(crate) type RangeTime<'t> = &'t dyn Fn() -> Option<u64>;
+
 /// The result of a leased read.
-pub(crate) struct LeasedRead {
-    /// The encoded answer to `Query::Get`.
-    pub(crate) answer: Bytes,
+pub(crate) struct LeasedRead<T> {
+    pub(crate) answer: T,
     pub(crate) took: Duration,
     /// Whether the caller must renew the lease, by repeating the read as a confirmed one. This is set once for each
     /// lease. Only the repetition then counts as load of the range.
@@ -95,13 +97,19 @@ pub(crate) struct LeasedRead {
 
 impl Leases {
     /// Reads `key` under the lease of `group`. Returns `None` if the worker must read it instead. `clock` must
-    /// return the workers' time.
-    pub(crate) fn read(&self, group: GroupId, key: &[u8], clock: &dyn Fn() -> Instant) -> Option<LeasedRead> {
+    /// return the workers' time, and `answer` converts the key's row.
+    pub(crate) fn read<T>(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        clock: &dyn Fn() -> Instant,
+        answer: impl FnOnce(Option<Bytes>, RangeTime<'_>) -> Option<T>,
+    ) -> Option<LeasedRead<T>> {
         self.shard(group)
             .try_read()
             .ok()?
             .get(&group)?
-            .read(group, key, clock)
+            .read(group, key, clock, answer)
     }
 
     fn set(&self, group: GroupId, lease: Option<PublishedLease>) {
@@ -118,7 +126,13 @@ impl Leases {
 }
 
 impl PublishedLease {
-    fn read(&self, group: GroupId, key: &[u8], clock: &dyn Fn() -> Instant) -> Option<LeasedRead> {
+    fn read<T>(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        clock: &dyn Fn() -> Instant,
+        answer: impl FnOnce(Option<Bytes>, RangeTime<'_>) -> Option<T>,
+    ) -> Option<LeasedRead<T>> {
         let start = &self.start[..];
         let end = self.end.as_deref();
         if !(Span { start, end }).contains(key) || self.expiries.wall.is_unconfirmed() {
@@ -131,7 +145,7 @@ impl PublishedLease {
         if now >= end {
             return None;
         }
-        let answer = point_read::answer(row.ok()?, || self.range_time(now))?;
+        let answer = answer(row.ok()?, &|| self.range_time(now))?;
         let must_renew = end - now <= self.renewal_margin && !self.is_renewing.swap(true, Ordering::Relaxed);
         if !must_renew {
             self.load.read_key(key);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use flotilla_kv::Failure;
 use flotilla_kv::answer::{failed, is_wrong_range};
 use flotilla_kv::description::PayloadForm;
-use flotilla_service::{Kind, Source};
+use flotilla_service::{Kind, Source, is_wanted, step_of};
 use flotilla_telemetry::metrics::Api;
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Term, Ticket};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -46,7 +46,7 @@ pub(super) fn result_of(answered: Result<Bytes, CallFailure>) -> CallResult {
 }
 
 /// A request that another node forwarded and that is in flight on this node.
-pub(super) struct ForwardedRequest {
+struct ForwardedRequest {
     reply: Mutex<Option<Reply>>,
     group: GroupId,
     kind: Kind,
@@ -58,12 +58,35 @@ pub(super) struct ForwardedRequest {
     started: Instant,
     /// The time at which the request met a lock. It then waits in the queue, with a ticket of its own.
     locked_at: Option<Instant>,
+    /// The ticket of the gateway that has computed the payload, if the request was delegated.
+    observer: Option<Ticket>,
     shared: Arc<Shared>,
+}
+
+impl Shared {
+    /// Passes the request of another node to its worker. An `observer` gets the outcome too, and can withdraw a write.
+    pub(super) fn push_forwarded(&self, item: Item, reply: Reply, observer: Option<Ticket>) {
+        let form = PayloadForm::of(step_of(item.kind, &item.payload));
+        let ticket = ForwardedRequest::ticket(self.arc(), &item, form, reply, observer);
+        self.push_request(item.group, item.kind, form, item.payload, ticket);
+    }
+
+    /// Answers the request of another node without its worker.
+    pub(super) fn answer_forwarded(&self, item: &Item, reply: Reply, answer: Bytes) {
+        let form = PayloadForm::of(step_of(item.kind, &item.payload));
+        ForwardedRequest::ticket(self.arc(), item, form, reply, None).answer(Outcome::Answered(answer));
+    }
 }
 
 impl ForwardedRequest {
     /// Returns a ticket that sends its outcome back to the forwarding node through `reply`.
-    pub(super) fn ticket(shared: Arc<Shared>, item: &Item, form: PayloadForm, reply: Reply) -> Ticket {
+    fn ticket(
+        shared: Arc<Shared>,
+        item: &Item,
+        form: PayloadForm,
+        reply: Reply,
+        observer: Option<Ticket>,
+    ) -> Ticket {
         let arrived = ForwardedRequest {
             reply: Mutex::new(Some(reply)),
             group: item.group,
@@ -74,6 +97,7 @@ impl ForwardedRequest {
             payload: item.payload.clone(),
             started: (shared.now)(),
             locked_at: None,
+            observer,
             shared,
         };
         let sink = Arc::new(arrived);
@@ -92,6 +116,7 @@ impl ForwardedRequest {
             rejected: OnceLock::new(),
             payload: self.payload.clone(),
             locked_at: Some((self.shared.now)()),
+            observer: self.observer.clone(),
             shared: self.shared.clone(),
             ..*self
         };
@@ -166,9 +191,15 @@ impl AnswerSink for ForwardedRequest {
         } else {
             reply(response);
         }
+        if let Some(observer) = self.observer.clone() {
+            observer.answer(outcome);
+        }
     }
 
     fn may_propose(&self, _number: u64, term: Term) -> bool {
+        if !self.observer.as_ref().is_none_or(is_wanted) {
+            return false;
+        }
         let is_absorb = fence::is_absorb(&self.payload);
         let admitted = self.shared.admit((self.group, term), self.fence, is_absorb);
         admitted.map_err(|tenure| self.rejected.set(tenure)).is_ok()

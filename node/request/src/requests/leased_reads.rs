@@ -1,6 +1,7 @@
 //! Answers a read of one key on the thread that has received it, if this node holds the lease of its range.
 //!
-//! Redis clients, native clients and other nodes all reach [`Shared::read_leased`]. Such a read needs no entry in
+//! Redis clients, native clients and other nodes all reach [`Shared::read_leased`], and scripts
+//! reach [`Shared::read_head`]. Such a read needs no entry in
 //! the table of open requests, no timer and no worker. `apply/leases.rs` explains why it is linearizable.
 //!
 //! **Cuts.** The hold is checked after the row was read. A hold that begins later also captures the range later, so
@@ -14,11 +15,11 @@ use super::open::Place;
 use super::timing::RequestPath;
 use super::wire::Item;
 use super::{Requests, Shared};
-use crate::apply::{LeasedRead, Leases};
+use crate::apply::{LeasedRead, Leases, RangeTime};
 use crate::seams::{self, Check};
 use bytes::Bytes;
 use flotilla_kv::{Query, Slice, point_read, read_batch};
-use flotilla_service::{Kind, Request, Source, Target, discarding_ticket};
+use flotilla_service::{Kind, LeasedHead, Request, Source, Target, discarding_ticket};
 use flotilla_telemetry::metrics::{Api, Code, Op};
 use multiraft::{Event, GroupId, Instant, Outcome, ReadPolicy};
 use std::sync::Arc;
@@ -92,9 +93,32 @@ impl Shared {
         Some(read.answer)
     }
 
-    fn read_key(&self, group: GroupId, key: &[u8]) -> Option<LeasedRead> {
+    /// Returns the row of `key` for a program that does not reserve it. The read is no request, so no metric counts it.
+    pub(super) fn read_head(&self, group: GroupId, key: &[u8]) -> Option<LeasedHead> {
+        // An `Install` passes reservations, so such programs could otherwise keep the key's holder from ever finishing.
+        if self.is_key_reserved(group, key) {
+            return None;
+        }
+        let read = self.read_row(group, key, |row, time| {
+            let time = time()?;
+            let is_current = row.as_ref().is_none_or(|row| point_read::is_current(row, time));
+            is_current.then_some(LeasedHead { row, time })
+        })?;
+        Some(read.answer)
+    }
+
+    fn read_key(&self, group: GroupId, key: &[u8]) -> Option<LeasedRead<Bytes>> {
+        self.read_row(group, key, |row, time| point_read::answer(row, time))
+    }
+
+    fn read_row<T>(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        answer: impl FnOnce(Option<Bytes>, RangeTime<'_>) -> Option<T>,
+    ) -> Option<LeasedRead<T>> {
         let LeaseSource { leases, clock } = self.leases.get()?;
-        let read = leases.read(group, key, clock)?;
+        let read = leases.read(group, key, clock, answer)?;
         if read.must_renew {
             self.renew_lease(group, key);
         }

@@ -9,6 +9,7 @@
 use super::open::OpenRequest;
 use super::{Shared, group_bit};
 use flotilla_kv::answer::is_failed;
+use flotilla_kv::program::delegation::DelegatedWrite;
 use multiraft::{GroupId, Outcome};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,8 +61,12 @@ impl Shared {
     pub(super) fn note_write(&self, open: &OpenRequest, outcome: &Outcome) {
         match outcome {
             Outcome::Unknown => self.unsettled.abandon(open.group, (self.now)()),
-            // Some failures are answered without an entry in the log.
-            Outcome::Answered(answer) if self.unsettled.may_contain(open.group) && !is_failed(answer) => {
+            // Some failures, and delegated programs without changes, are answered without an entry in the log.
+            Outcome::Answered(answer)
+                if self.unsettled.may_contain(open.group)
+                    && !is_failed(answer)
+                    && DelegatedWrite::decode(&open.request.payload).is_none() =>
+            {
                 let routes = self.view.routes();
                 let exists = |group| !routes.nodes(group).is_empty();
                 self.unsettled.settle(open.group, open.submitted, exists);

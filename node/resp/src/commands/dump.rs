@@ -110,7 +110,7 @@ impl LargeRestore {
             keys: vec![self.key.clone()],
             is_read: false,
             bytes: self.payload.len(),
-            run: Box::new(move |environment, _| {
+            body: Box::new(move |environment: &mut Environment<'_, '_>| {
                 let outcome = multiraft::Outcome::Answered(self.run(environment)?);
                 let mut out = BytesMut::new();
                 let mut reply = Reply {

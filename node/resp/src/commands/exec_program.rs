@@ -145,7 +145,7 @@ impl Program for ExecProgram {
                         .push(Answer::decode(answer).expect("this node has encoded it"));
                 }
                 Action::Routine(at, routine) => {
-                    let reply = (routine.run)(environment, &mut results.publications)?;
+                    let reply = routine.body.run(environment, &mut results.publications)?;
                     bytes += reply.len();
                     results.replies.push((*at, reply));
                 }

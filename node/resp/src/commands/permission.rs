@@ -84,6 +84,16 @@ pub(crate) fn check(call: &Call<'_>, id: CommandId) -> Result<(), Refused> {
     }
 }
 
+/// Returns `true` if the rights of the connection's user permit the command of `call`. It reports no denial.
+pub(crate) fn is_allowed(call: &Call<'_>, id: CommandId) -> bool {
+    let login = &call.session.login;
+    let allows =
+        |rights, command| denial(rights, call.spec, command, call.arguments, Some(call.database())).is_none();
+    login.is_unrestricted()
+        || (login.user().zip(resolve(call.spec, id, &call.arguments).ok()))
+            .is_some_and(|(user, command)| allows(&user.rights, command))
+}
+
 fn check_restricted(call: &Call<'_>, id: CommandId) -> Result<(), Refused> {
     let spec = call.spec;
     let login = &call.session.login;

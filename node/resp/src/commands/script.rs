@@ -1,27 +1,31 @@
 //! The commands EVAL, EVALSHA, their read-only forms, and SCRIPT.
 //!
 //! A script runs as a program, so it is one transaction over all keys that it accesses. `host.rs` runs the commands that
-//! it calls, and `crate::scripts` is the cache. The rows of these commands are in `table.rs`, because a script needs the
-//! table.
+//! it calls, `delegated.rs` receives the scripts of other nodes, and `crate::scripts` is the cache. The rows of these commands
+//! are in `table.rs`, because a script needs the table.
 
+pub(crate) mod delegated;
 mod host;
 
 use super::call::{Call, Outcome, QueuedCommand, SessionState, Work};
 use crate::database::user_key;
 use crate::limits::SCRIPT_BYTES_MAX;
 use crate::node::Node;
-use crate::program::{Environment, Job, Limit, ScriptBudget};
-use crate::protocol::reply::{Refused, Reply};
+use crate::program::wire::ScriptCall;
+use crate::program::{Environment, Job, Limit, PortableScript, ScriptBudget};
+use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::value::write_value;
-use crate::routine::{Publications, Routine};
+use crate::routine::{Body, Publications, Routine};
 use crate::task::{Class, Task};
 use bytes::{Bytes, BytesMut};
+use flotilla_kv::Slice;
 use flotilla_script::{Limits, Script, Stop, Value};
 pub(crate) use host::Lookup;
 use host::ScriptHost;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 const NOSCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
 
@@ -35,19 +39,14 @@ pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
         return Err("ERR Number of keys can't be greater than number of args".into());
     }
     let (handler, _) = lookup(call.argument(0)).expect("the command was found by this name");
-    let mut invocation = Invocation {
+    let invocation = Invocation {
         command: QueuedCommand::new(handler, call.arguments.iter()),
         keys,
         session: call.session.for_script(),
         lookup,
         script: None,
     };
-    let routine = Routine {
-        keys: call.keys().map(Bytes::copy_from_slice).collect(),
-        is_read: invocation.is_read_only(),
-        bytes: invocation.command.bytes.len(),
-        run: Box::new(move |environment, publications| invocation.reply(environment, publications)),
-    };
+    let routine = invocation.into_routine();
     Ok(Some(if call.is_queued {
         Work::Routine(routine)
     } else {
@@ -67,7 +66,67 @@ struct Invocation {
     script: Option<Result<Arc<Script>, Vec<u8>>>,
 }
 
+impl Body for Invocation {
+    fn run(
+        &mut self,
+        environment: &mut Environment<'_, '_>,
+        publications: &mut Publications,
+    ) -> Result<Bytes, Limit> {
+        // The script changes these settings only for itself.
+        let protocol = self.session.protocol;
+        let database = self.session.database;
+        // The budget also covers the reply, so it is kept until that is encoded.
+        let budget = environment.script_budget();
+        let value = self.evaluate(environment, publications, &budget);
+        self.session.protocol = protocol;
+        self.session.database = database;
+        let mut out = BytesMut::new();
+        write_value(
+            &mut Reply {
+                out: &mut out,
+                protocol,
+            },
+            &value?,
+        );
+        Ok(out.freeze())
+    }
+
+    fn portable(&mut self) -> Option<PortableScript<'_>> {
+        // This node must cache the script too, because the client may call it by its SHA-1 after the leader has failed.
+        let node = self.session.login.node().clone();
+        let script = self.script(&node).ok()?;
+        let session = &self.session;
+        // The client's node must learn which keys the script has read.
+        if session.tracking.is_some() {
+            return None;
+        }
+        Some(PortableScript {
+            identity: xxh3_64(script.sha().as_bytes()),
+            user_name: session.login.name(),
+            user: session.login.user()?,
+            call: ScriptCall {
+                user: 0,
+                client: session.client.address,
+                database: session.database.0,
+                is_resp3: session.protocol == Protocol::Three,
+                keys: self.keys,
+                arguments: self.command.arguments().iter().map(Slice).collect(),
+            },
+        })
+    }
+}
+
 impl Invocation {
+    fn into_routine(self) -> Routine {
+        let keys = self.command.arguments().from(FIRST_KEY);
+        Routine {
+            keys: keys.iter().take(self.keys).map(Bytes::copy_from_slice).collect(),
+            is_read: self.is_read_only(),
+            bytes: self.command.bytes.len(),
+            body: Box::new(self),
+        }
+    }
+
     fn is_read_only(&self) -> bool {
         self.command.handler.spec.name.ends_with("_ro")
     }
@@ -89,31 +148,7 @@ impl Invocation {
         }
     }
 
-    fn reply(
-        &mut self,
-        environment: &mut Environment<'_, '_>,
-        publications: &mut Publications,
-    ) -> Result<Bytes, Limit> {
-        // The script changes these settings only for itself.
-        let protocol = self.session.protocol;
-        let database = self.session.database;
-        // The budget also covers the reply, so it is kept until that is encoded.
-        let budget = environment.script_budget();
-        let value = self.run(environment, publications, &budget);
-        self.session.protocol = protocol;
-        self.session.database = database;
-        let mut out = BytesMut::new();
-        write_value(
-            &mut Reply {
-                out: &mut out,
-                protocol,
-            },
-            &value?,
-        );
-        Ok(out.freeze())
-    }
-
-    fn run(
+    fn evaluate(
         &mut self,
         environment: &mut Environment<'_, '_>,
         publications: &mut Publications,
@@ -122,7 +157,7 @@ impl Invocation {
         let node = self.session.login.node().clone();
         let script = match self.script(&node) {
             Ok(script) => script,
-            Err(error) => return Ok(Value::Error(error)),
+            Err(error) => return environment.require_own_client().map(|()| Value::Error(error)),
         };
         let words = self.command.arguments().from(FIRST_KEY);
         let keys: Vec<&[u8]> = words.iter().take(self.keys).map(user_key).collect();
@@ -227,7 +262,7 @@ fn chore(call: &Call<'_>, work: impl FnOnce(&Node) -> Value + Send + 'static) ->
         let node = call.session.login.node().clone();
         let mut encode = Some(encode);
         let mut reply = Bytes::new();
-        let run = Box::new(move |_: &mut Environment<'_, '_>, _: &mut Publications| {
+        let body = Box::new(move |_: &mut Environment<'_, '_>| {
             encode.take().into_iter().for_each(|encode| reply = encode(&node));
             Ok(reply.clone())
         });
@@ -235,7 +270,7 @@ fn chore(call: &Call<'_>, work: impl FnOnce(&Node) -> Value + Send + 'static) ->
             keys: Vec::new(),
             is_read: true,
             bytes,
-            run,
+            body,
         })));
     }
     Ok(Some(Work::Task(Task::new(

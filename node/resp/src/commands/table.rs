@@ -60,7 +60,12 @@ const SCRIPTING: &[Handler] = commands! {
 };
 
 fn eval(call: &mut Call<'_>) -> Outcome {
-    script::eval(call, |name| find(name).map(|at| (COMMANDS[at], IDS[at])))
+    script::eval(call, lookup)
+}
+
+/// Returns the handler of the command `name`, and its entry in the catalog of rights.
+pub(crate) fn lookup(name: &[u8]) -> Option<(&'static Handler, CommandId)> {
+    find(name).map(|at| (COMMANDS[at], IDS[at]))
 }
 
 /// All commands, sorted by name.

@@ -3,25 +3,30 @@
 //! The first program may use all its time and all limits. A later one that is slow or exceeds a limit is *deferred*
 //! together with those behind it, and becomes the first of the next batch. If a range does not answer, all programs return
 //! to the queue, which parks those that need it. So no program fails because of another.
+//!
+//! If another node has delegated the batch, every program counts as a later one, and the batch gets only one `Install`.
 
-use super::indexing;
 use super::job::{Environment, Limit};
 use super::memory::Memory;
 use super::pacer::Pacer;
-use super::pending::{PROGRAM_SOURCE, Pending};
+use super::pending::{PROGRAM_SOURCE, Pending, write_once};
 use super::queue::Entry;
 use super::remote::{Fault, RemoteRows, Timing};
 use super::reservations::{Holders, Reservations};
 use super::scouting::FIRST_ROUND_TRIPS;
+use super::{Runner, indexing};
 use crate::limits::{
-    BATCH_BYTES_SOFT, BATCH_TIME_SOFT, BATCH_WAIT_SOFT, FETCH_PATIENCE, FETCHED_KEYS_MAX,
-    LATER_PROGRAM_TIME_MAX,
+    BATCH_BYTES_SOFT, BATCH_TIME_SOFT, BATCH_WAIT_SOFT, DELEGATED_REPLIES_BYTES_MAX, FETCH_PATIENCE,
+    FETCHED_KEYS_MAX, LATER_PROGRAM_TIME_MAX,
 };
+use crate::sharing::UserLoad;
 use bytes::Bytes;
-use flotilla_kv::limits::KEYS_AT_ONCE_MAX;
+use flotilla_kv::answer::is_failed;
+use flotilla_kv::limits::{BRANCH_KEYS_MAX, KEYS_AT_ONCE_MAX};
 use flotilla_kv::notices::News;
 use flotilla_kv::program::{BulkSizes, Workspace};
-use flotilla_kv::{Answer, Command, Install, Slice, Watched};
+use flotilla_kv::{Answer, Command, Slice};
+use flotilla_service::delegation::{Delegation, Ending};
 use flotilla_service::once::Marker;
 use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{Outcome, Refusal};
@@ -31,7 +36,7 @@ use std::time::{Duration, Instant};
 
 /// The least time that a batch gets to install its changes, even beyond its deadline. With less, its outcome would
 /// often be unknown.
-const INSTALL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+pub(super) const INSTALL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The time in which the first `Install` that sets a short time to live must reach its logs. Slow disks and links get more
 /// time in the following attempts.
 const INSTALL_DELAY_MAX: Duration = Duration::from_millis(150);
@@ -54,25 +59,25 @@ pub(super) struct BatchResult {
     pub(super) stalled_at: Option<Bytes>,
 }
 
-/// Runs `jobs`, and finishes at least the first unless a range does not answer.
+/// Runs `jobs` with the memory and the cores of `user`, and finishes at least the first unless a range does not answer.
+/// If they come from a `delegation`, it ends that too.
 pub(super) fn run(
-    service: &dyn Service,
-    marker: &Arc<Marker>,
-    memory: &Memory,
-    pacer: &Pacer<'_>,
-    holders: &Holders,
+    runner: &Runner,
+    user: &Arc<UserLoad>,
     jobs: Vec<Entry>,
+    delegation: Option<Delegation>,
 ) -> BatchResult {
     let mut batch = Batch {
-        service,
-        marker,
-        memory,
-        pacer,
+        service: &*runner.service,
+        marker: &runner.marker,
+        memory: &runner.memory(user.clone()),
+        pacer: &Pacer::new(&runner.sharing, user),
         jobs,
         deferred: Vec::new(),
         found_keys: BTreeSet::new(),
         install_delay_max: INSTALL_DELAY_MAX,
-        round_trips_max: Some(FIRST_ROUND_TRIPS),
+        round_trips_max: delegation.is_none().then_some(FIRST_ROUND_TRIPS),
+        delegation,
         may_index: true,
         likely_limit: None,
         bulk: BulkSizes::default(),
@@ -80,7 +85,7 @@ pub(super) fn run(
         retries: 0,
         stalled_at: None,
     };
-    let result = batch.repeat(holders).map_err(|outcome| {
+    let result = batch.repeat(&runner.holders).map_err(|outcome| {
         // Each attempt of a script that scouts is short, but a retry by its client would run out of time
         // again.
         let is_late = batch
@@ -99,8 +104,23 @@ pub(super) fn run(
             _ => outcome,
         }
     });
+    if let Some(delegation) = batch.delegation.take() {
+        let answer = match &result {
+            Ok(()) if !batch.jobs.is_empty() => {
+                Answer::Values(batch.replies().into_iter().map(Some).collect())
+            }
+            // A limit has stopped the first program, or it needs its own node.
+            Err(Outcome::Answered(answer)) if !is_failed(answer) => Answer::Values(Vec::new()),
+            Ok(()) | Err(_) => Answer::Nil,
+        };
+        (delegation.end)(Ending::Answer(answer.encode()));
+    }
 
-    let finished = batch.jobs.len() as u64;
+    let finished = batch
+        .jobs
+        .iter()
+        .filter(|entry| entry.job.program.is_counted())
+        .count() as u64;
     batch
         .jobs
         .into_iter()
@@ -121,6 +141,8 @@ struct Batch<'b> {
     pacer: &'b Pacer<'b>,
     jobs: Vec<Entry>,
     deferred: Vec<Entry>,
+    /// The write of the node that has delegated the programs, until it has ended.
+    delegation: Option<Delegation>,
     /// The keys that the last attempt has accessed. The next one takes them at its start.
     found_keys: BTreeSet<Bytes>,
     install_delay_max: Duration,
@@ -196,18 +218,30 @@ impl Batch<'_> {
                     self.defer_from(1);
                     return Err(Limit::Time.outcome());
                 }
-                Fault::Failed(_) | Fault::TooMuch | Fault::OverBudget | Fault::MemoryShort
+                Fault::Failed(_)
+                | Fault::TooMuch
+                | Fault::OverBudget
+                | Fault::MemoryShort
+                | Fault::NeedsOwnNode
                     if self.jobs.len() > 1 =>
                 {
                     self.defer_from(self.jobs.len() / 2);
                     self.found_keys.clear();
                 }
                 Fault::Failed(outcome) => return Err(outcome),
+                Fault::NeedsOwnNode => return Err(Limit::Interrupted.outcome()),
                 Fault::TooMuch => return Err(Limit::Fetched.outcome()),
                 Fault::OverBudget => return Err(Limit::Budget.outcome()),
                 Fault::MemoryShort => return Err(Limit::Overloaded.outcome()),
             }
         }
+    }
+
+    /// Returns the encoded replies of delegated programs.
+    fn replies(&mut self) -> Vec<Bytes> {
+        let reply = |entry: &mut Entry| entry.job.program.reply_mut().cloned();
+        let replies = self.jobs.iter_mut().map(reply).collect::<Option<_>>();
+        replies.expect("only portable programs are delegated")
     }
 
     fn has_scouted(&self) -> bool {
@@ -221,18 +255,17 @@ impl Batch<'_> {
     /// Runs the programs once. Returns the result of those that remain in `jobs`.
     fn attempt(&mut self, reservations: Option<&Reservations<'_>>) -> Result<Result<(), Outcome>, Fault> {
         let first = &self.jobs[0];
-        let timing = Timing {
-            deadline: first.job.deadline,
-            timeout: first.timeout,
-            // A slow link also looks like silence, so each further attempt waits longer.
-            patience: FETCH_PATIENCE * 4_u32.pow(first.stalls.min(4)),
-        };
+        let timing = timing_of(first);
         if Instant::now() >= timing.deadline || !first.job.program.is_wanted() {
             self.defer_from(1);
             return Err(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
         }
         let remote = RemoteRows::new(self.service, reservations, self.memory, self.pacer, timing);
         remote.may_index.set(self.may_index);
+        remote.is_optimistic.set(self.retries == 0);
+        remote
+            .only_group
+            .set(self.delegation.as_ref().map(|delegation| delegation.group));
         let mut keys: Vec<Bytes> = self
             .jobs
             .iter()
@@ -334,20 +367,17 @@ impl Batch<'_> {
     ) -> Option<Limit> {
         let started = Instant::now();
         remote.begin_running();
+        let mut reply_bytes = 0;
         for at in 0..self.jobs.len() {
             let job = &mut self.jobs[at].job;
             let now = Instant::now();
-            let waited = remote.waited.get();
-            let is_late = now > started + waited + BATCH_TIME_SOFT || waited > BATCH_WAIT_SOFT;
             if remote.has_failed() {
                 break;
-            } else if at > 0
-                && (is_late || workspace.changed().1 > BATCH_BYTES_SOFT || workspace.needs_staging())
-            {
+            } else if at > 0 && is_full(workspace, remote, now - started) {
                 self.defer_from(at);
                 break;
             }
-            let deadline = if at == 0 {
+            let deadline = if at == 0 && self.delegation.is_none() {
                 job.deadline
             } else {
                 now + LATER_PROGRAM_TIME_MAX
@@ -357,13 +387,17 @@ impl Batch<'_> {
                 .scout
                 .round_trips_left
                 .set(self.round_trips_max.filter(|_| at == 0));
-            let result = job.program.run(&mut Environment {
+            let mut result = job.program.run(&mut Environment {
                 workspace,
                 remote,
                 deadline,
                 repetitions: Default::default(),
             });
             self.pacer.end_turn();
+            reply_bytes += job.program.reply_mut().map_or(0, |reply| reply.len());
+            if self.delegation.is_some() && reply_bytes > DELEGATED_REPLIES_BYTES_MAX {
+                result = result.and(Err(Limit::Reply));
+            }
             if remote.scout.has_begun() && !matches!(result, Err(Limit::Killed | Limit::Time)) {
                 return remote.fail(Fault::Scouted);
             }
@@ -404,7 +438,13 @@ impl Batch<'_> {
             self.defer_from(at.max(1));
             return Err(Fault::Changed);
         }
-        if let Some(install) = workspace.install() {
+        if let Some(key) = self.delegation.as_ref().map(|delegation| delegation.key.clone()) {
+            let replies = self.replies();
+            let replies = replies.iter().map(|reply| Slice(reply)).collect();
+            if let Some(install) = workspace.install_with_receipt(&key, replies) {
+                return self.install_delegated(install, workspace.shortest_lifetime_ms());
+            }
+        } else if let Some(install) = workspace.install() {
             return self.install(remote, install, workspace.shortest_lifetime_ms());
         }
         let versions = workspace.versions();
@@ -452,29 +492,20 @@ impl Batch<'_> {
             .ok()
             .and_then(|command| command.routing_key());
         let key = Bytes::copy_from_slice(key.expect("a check has a key"));
-        let now = Instant::now();
         let timeout = remote
             .deadline()
-            .saturating_duration_since(now)
+            .saturating_duration_since(Instant::now())
             .max(INSTALL_TIMEOUT_MIN);
-        let delay_max = lifetime_ms.map(|ms| Duration::from_millis(ms / 100).max(self.install_delay_max));
-        let wanted_until = delay_max
-            .filter(|delay| *delay < timeout)
-            .map(|delay| now + delay);
-        let substitute = wanted_until.map(|_| {
-            let key = Slice(&key);
-            let version = Some(u64::MAX);
-            Install::of_checks(vec![Watched { key, version }])
-        });
+        let wanted_until = self.wanted_until(lifetime_ms, timeout);
         let request = Request {
             target: Target::Keys(key),
             kind: Kind::Write,
             timeout,
             payload,
         };
-        let submit = |ticket| {
-            self.marker
-                .submit_with(PROGRAM_SOURCE, request.into(), substitute, ticket)
+        let submit = |ticket| match wanted_until {
+            Some(_) => write_once(self.marker, request, ticket),
+            None => self.marker.submit(PROGRAM_SOURCE, request.into(), ticket),
         };
         let outcome = Pending::new(wanted_until, submit).wait();
         if outcome == Outcome::Refused(Refusal::Overloaded)
@@ -493,11 +524,55 @@ impl Batch<'_> {
             _ => Err(Fault::Failed(Outcome::Unknown)),
         }
     }
+
+    /// Proposes the `Install` of delegated programs. Their node gets its outcome, and decides about another attempt.
+    fn install_delegated(&mut self, payload: Bytes, lifetime_ms: Option<u64>) -> Result<(), Fault> {
+        let delegation = self.delegation.take().expect("the programs are delegated");
+        let wanted_until = self.wanted_until(lifetime_ms, INSTALL_TIMEOUT_MIN);
+        let propose = |ticket| (delegation.end)(Ending::Install(payload, ticket));
+        match Pending::new(wanted_until, propose).wait() {
+            Outcome::Answered(answer)
+                if matches!(Answer::decode(answer.clone()), Some(Answer::Values(_))) =>
+            {
+                Ok(())
+            }
+            _ => Err(Fault::Failed(Outcome::Unknown)),
+        }
+    }
+
+    /// Returns the time at which an `Install` that sets a time to live of `lifetime_ms` must be withdrawn, if that is
+    /// within its `timeout`.
+    fn wanted_until(&self, lifetime_ms: Option<u64>, timeout: Duration) -> Option<Instant> {
+        let delay_max = Duration::from_millis(lifetime_ms? / 100).max(self.install_delay_max);
+        (delay_max < timeout).then(|| Instant::now() + delay_max)
+    }
+}
+
+/// Returns `true` if a batch whose programs have run for `elapsed` must start no further one.
+fn is_full(workspace: &Workspace<'_>, remote: &RemoteRows<'_>, elapsed: Duration) -> bool {
+    let waited = remote.waited.get();
+    let is_late = elapsed > waited + BATCH_TIME_SOFT || waited > BATCH_WAIT_SOFT;
+    // The `Install` of delegated programs must not need a transaction.
+    let has_many_keys =
+        remote.only_group.get().is_some() && remote.keys.borrow().len() > BRANCH_KEYS_MAX * 3 / 4;
+    is_late || has_many_keys || workspace.changed().1 > BATCH_BYTES_SOFT || workspace.needs_staging()
+}
+
+/// Returns the time limits of an attempt whose `first` program is this one.
+fn timing_of(first: &Entry) -> Timing {
+    Timing {
+        deadline: first.job.deadline,
+        timeout: first.timeout,
+        // A slow link also looks like silence, so each further attempt waits longer.
+        patience: FETCH_PATIENCE * 4_u32.pow(first.stalls.min(4)),
+    }
 }
 
 /// Returns the outcome of a program that has exceeded `limit`. Fails if it may have done so on a state that never existed.
 fn outcome_of(limit: Limit, workspace: &Workspace<'_>, remote: &RemoteRows<'_>) -> Result<Outcome, Fault> {
     match limit {
+        // The time for which a delegated program may run does not include its wait for its keys.
+        Limit::Time if remote.only_group.get().is_some() => {}
         Limit::Time if !remote.was_slow_at(Instant::now()) => return Ok(Limit::Overloaded.outcome()),
         Limit::Time | Limit::Killed | Limit::Overloaded => {}
         _ => remote.check_versions(workspace),

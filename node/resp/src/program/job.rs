@@ -2,11 +2,13 @@
 
 use super::memory::ScriptBudget;
 use super::remote::RemoteRows;
+use super::wire::ScriptCall;
 use crate::limits::{
     GATHERED_BYTES_MAX, PROGRAM_CHANGED_BYTES_MAX, PROGRAM_FETCHED_BYTES_MAX, PUBLISHED_BYTES_MAX,
     SCRIPT_BYTES_MAX,
 };
 use bytes::Bytes;
+use flotilla_access::User;
 use flotilla_kv::cost::repetition_bytes;
 use flotilla_kv::limits::{PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::Workspace;
@@ -15,6 +17,7 @@ use flotilla_service::Target;
 use flotilla_service::memory::Charge;
 use multiraft::{Outcome, Refusal};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The time after which a program releases its reservations while it waits for a command such as KEYS. That command may be
@@ -35,8 +38,34 @@ pub(crate) trait Program: Send {
         true
     }
 
+    /// Returns `true` if the program counts in `ProgramCounters`.
+    fn is_counted(&self) -> bool {
+        true
+    }
+
+    /// Returns the program in the form in which another node can run it, or `None` if it must run on this one. It may
+    /// block.
+    fn portable(&mut self) -> Option<PortableScript<'_>> {
+        None
+    }
+
+    /// Returns the encoded reply of a program that is portable.
+    fn reply_mut(&mut self) -> Option<&mut Bytes> {
+        None
+    }
+
     /// Replies to the client. `Ok` means that the last run has taken effect.
     fn finish(self: Box<Self>, result: Result<(), Outcome>);
+}
+
+/// A script that needs nothing from its connection except these settings.
+pub(crate) struct PortableScript<'p> {
+    /// A hash of the script's source.
+    pub(crate) identity: u64,
+    pub(crate) user_name: &'p str,
+    pub(crate) user: &'p Arc<User>,
+    /// The call, whose field `user` is not set yet.
+    pub(crate) call: ScriptCall<'p>,
 }
 
 /// A program that waits to be run.
@@ -74,6 +103,10 @@ struct Chore<F>(F);
 impl<F: FnOnce(Result<(), Outcome>) + Send> Program for Chore<F> {
     fn run(&mut self, _: &mut Environment<'_, '_>) -> Result<(), Limit> {
         Ok(())
+    }
+
+    fn is_counted(&self) -> bool {
+        false
     }
 
     fn finish(self: Box<Self>, result: Result<(), Outcome>) {
@@ -217,6 +250,16 @@ impl Environment<'_, '_> {
         self.remote.scout.has_begun()
     }
 
+    /// Returns `true` if the program runs for a client of another node.
+    pub(crate) fn is_delegated(&self) -> bool {
+        self.remote.only_group.get().is_some()
+    }
+
+    /// Fails if the program runs for a client of another node, which must then run it itself.
+    pub(crate) fn require_own_client(&self) -> Result<(), Limit> {
+        self.remote.require_own_client().ok_or(Limit::Interrupted)
+    }
+
     /// Returns the keys that the batch has changed, each with whether it now exists.
     pub(crate) fn changed_keys(&self) -> impl Iterator<Item = (Bytes, bool)> {
         self.workspace.changed_keys()
@@ -224,6 +267,7 @@ impl Environment<'_, '_> {
 
     /// Sends a read to a range. The read does not see the program's changes, and its keys are not checked.
     pub(crate) fn read_range(&self, target: Target, payload: Bytes) -> Result<Outcome, Limit> {
+        self.require_own_client()?;
         let outcome = self
             .remote
             .request(target, payload, RANGE_READ_YIELDS_AFTER)

@@ -1,6 +1,8 @@
 //! A request that a program has sent, and for whose outcome its thread waits.
 
 use bytes::Bytes;
+use flotilla_kv::program::delegation::substitute;
+use flotilla_service::once::Marker;
 use flotilla_service::{Kind, Request, Service, Source, Target};
 use multiraft::{AnswerSink, Outcome, Term, Ticket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,6 +82,16 @@ impl Drop for Pending {
     fn drop(&mut self) {
         self.0.is_dropped.store(true, Ordering::Relaxed);
     }
+}
+
+/// Submits the write `request` with a mark. If its response is lost, a write that cannot succeed is sent under that
+/// mark instead, so the answer is `Nil` unless the first one has taken effect.
+pub(super) fn write_once(marker: &Arc<Marker>, request: Request, ticket: Ticket) {
+    let (Target::Key(key) | Target::Keys(key)) = &request.target else {
+        unreachable!("a program routes its writes by a key");
+    };
+    let substitute = Some(substitute(key));
+    marker.submit_with(PROGRAM_SOURCE, request.into(), substitute, ticket);
 }
 
 /// Returns an empty read, which the leader of the range of `key` answers without waiting for any lock.

@@ -36,6 +36,24 @@ pub(super) struct Entry {
     pub(super) stalls: u32,
     /// The key in such a range that the program needed last. It may not have declared that key.
     pub(super) stalled_at: Option<Bytes>,
+    /// Whether no leader has returned the program without a result.
+    pub(super) may_be_delegated: bool,
+}
+
+impl Entry {
+    /// Returns the entry of a program that does not pass the queue, because another node has put it in order.
+    pub(super) fn unqueued(job: Job, user: Arc<UserLoad>) -> Entry {
+        Entry {
+            number: 0,
+            names: Vec::new(),
+            timeout: job.deadline.saturating_duration_since(Instant::now()),
+            stalls: 0,
+            stalled_at: None,
+            may_be_delegated: true,
+            job,
+            user,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -44,7 +62,7 @@ pub(super) struct Queue {
     running: Claim,
     /// The numbers of programs that wait for a thread or for a range.
     queued: UserCounts,
-    /// The numbers of batches that run.
+    /// The numbers of batches that have a thread.
     batches: UserCounts,
     submitted: u64,
     /// The programs that need a silent range, and the later ones of their connections.
@@ -124,11 +142,7 @@ impl Queue {
         self.waiting.push_back(Entry {
             number: self.submitted,
             names,
-            timeout: job.deadline.saturating_duration_since(Instant::now()),
-            stalls: 0,
-            stalled_at: None,
-            job,
-            user,
+            ..Entry::unqueued(job, user)
         });
         is_free
     }
@@ -188,9 +202,13 @@ impl Queue {
             .for_each(|entry| self.waiting.push_front(entry));
     }
 
-    /// Ends the batch of `user` that has `claim`. Its `deferred` programs go before all others.
-    pub(super) fn finish(&mut self, user: &UserLoad, claim: &Claim, deferred: Vec<Entry>) {
+    /// Notes that a batch of `user` no longer needs its thread.
+    pub(super) fn return_thread(&mut self, user: &UserLoad) {
         self.batches.remove(user);
+    }
+
+    /// Ends the batch that has `claim`. Its `deferred` programs go before all others.
+    pub(super) fn release(&mut self, claim: &Claim, deferred: Vec<Entry>) {
         for entry in &deferred {
             self.queued.add(&entry.user);
         }

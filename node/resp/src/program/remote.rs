@@ -3,6 +3,9 @@
 //! **No deadlock.** A batch waits for reservations only while it takes its first keys, which it does in key order. If
 //! another batch holds a key that it finds later, it releases everything and starts again with that key included.
 //!
+//! **Local keys.** If this node leads the range of an undeclared key, the first attempt reads that key on its own thread,
+//! and does not reserve it. After a conflict, the batch reserves all its keys.
+//!
 //! **Unavailable ranges.** If a request takes long, a probe shows whether its range answers at all. If not, the attempt ends,
 //! and the batch gives up its thread and its keys (`queue.rs`).
 
@@ -14,15 +17,15 @@ use super::scouting::Scout;
 use crate::limits::{FETCHED_KEYS_MAX, PROGRAM_FETCHED_BYTES_MAX};
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
-use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
+use flotilla_kv::limits::{BRANCH_KEYS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::{FetchedHead, Source, Workspace};
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, Command, Query, Slice, Stage};
 use flotilla_service::memory::Charge;
 use flotilla_service::once::now_ms;
-use flotilla_service::{Kind, Request, Service, Target};
-use multiraft::{Outcome, Refusal};
+use flotilla_service::{Kind, LeasedHead, Request, Service, Target};
+use multiraft::{GroupId, Outcome, Refusal};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Weak;
@@ -60,6 +63,8 @@ pub(super) enum Fault {
     MemoryShort,
     /// The attempt has used up its time while its ranges were answering.
     TimedOut,
+    /// A delegated program must run on the node of its client.
+    NeedsOwnNode,
     /// The range of this key does not answer.
     Stalled(Bytes),
     /// A request has failed with this outcome.
@@ -105,6 +110,10 @@ pub(super) struct RemoteRows<'s> {
     pub(super) needs_check: Cell<bool>,
     /// Whether the attempt may end with `Fault::Unindexed`.
     pub(super) may_index: Cell<bool>,
+    /// Whether the attempt may read undeclared keys without reserving them.
+    pub(super) is_optimistic: Cell<bool>,
+    /// The only range that the programs may access, if another node has delegated them.
+    pub(super) only_group: Cell<Option<GroupId>>,
     /// All keys that were requested.
     pub(super) keys: RefCell<BTreeSet<Bytes>>,
     /// Whether a key was fetched while its range had an unsettled write (`Service::has_unsettled_write`).
@@ -150,6 +159,8 @@ impl<'s> RemoteRows<'s> {
             scout: Scout::default(),
             needs_check: Cell::new(false),
             may_index: Cell::new(false),
+            is_optimistic: Cell::new(false),
+            only_group: Cell::new(None),
             keys: RefCell::default(),
             has_unsettled_write: Cell::new(false),
             head_reads: Cell::new(0),
@@ -186,6 +197,14 @@ impl<'s> RemoteRows<'s> {
     pub(super) fn fail<T>(&self, fault: Fault) -> Option<T> {
         self.fault.borrow_mut().get_or_insert(fault);
         None
+    }
+
+    /// Ends the attempt and returns `None` if another node has delegated the programs.
+    pub(super) fn require_own_client(&self) -> Option<()> {
+        match self.only_group.get() {
+            Some(_) => self.fail(Fault::NeedsOwnNode),
+            None => Some(()),
+        }
     }
 
     /// Notes that the declared keys have arrived, and that the programs begin to run.
@@ -359,6 +378,40 @@ impl<'s> RemoteRows<'s> {
         }
     }
 
+    /// Reads the head of `key` on this thread. Returns `None` if that needs a request, or if the attempt has failed.
+    fn leased_head(&self, key: &[u8]) -> Option<FetchedHead> {
+        let sent = Instant::now();
+        let LeasedHead { row, time } = self.service.try_head(key)?;
+        self.count(key.len() + row.as_ref().map_or(0, Bytes::len))?;
+        self.note_head_read(key);
+        Some(FetchedHead {
+            record: row.and_then(Record::decode),
+            skew_ms: self.skew_ms(time, sent),
+        })
+    }
+
+    /// Reads the heads of as many of the first `keys` as need no request.
+    fn leased_heads(&self, keys: &[Bytes]) -> Vec<FetchedHead> {
+        let is_undeclared = self.running_since.get().is_some();
+        // Several keys of one request are read at one moment, which saves a program that only reads its last check.
+        let is_worthwhile = if is_undeclared {
+            self.is_optimistic.get() && !self.scout.has_begun()
+        } else {
+            self.reservations.is_none() && keys.len() == 1
+        };
+        if !is_worthwhile || self.has_failed() {
+            return Vec::new();
+        }
+        keys.iter().map_while(|key| self.leased_head(key)).collect()
+    }
+
+    fn note_head_read(&self, key: &[u8]) {
+        self.head_reads.set(self.head_reads.get() + 1);
+        if self.service.has_unsettled_write(key) {
+            self.has_unsettled_write.set(true);
+        }
+    }
+
     /// Fetches the first of `keys`, and as many of the following ones as its range returns with it.
     fn first_heads(&self, keys: &[Bytes], waits: bool) -> Option<Vec<FetchedHead>> {
         let group = self.service.group_of(&keys[0]);
@@ -379,10 +432,7 @@ impl<'s> RemoteRows<'s> {
         if keys.is_empty() {
             return self.fail(Fault::Changed);
         }
-        self.head_reads.set(self.head_reads.get() + 1);
-        if self.service.has_unsettled_write(keys[0].0) {
-            self.has_unsettled_write.set(true);
-        }
+        self.note_head_read(keys[0].0);
         let Answer::Values(mut rows) = self.read(&Query::Heads { keys, reservation })? else {
             return self.fail(Fault::Reserved);
         };
@@ -431,6 +481,15 @@ impl Source for RemoteRows<'_> {
         let waits = self.reservations.is_some_and(Reservations::is_empty);
         self.keys.borrow_mut().extend(keys.iter().cloned());
         let named = self.keys.borrow().len();
+        if let Some(group) = self.only_group.get()
+            && (named > BRANCH_KEYS_MAX || keys.iter().any(|key| self.service.group_of(key) != group))
+        {
+            self.require_own_client()?;
+        }
+        let mut heads = self.leased_heads(keys);
+        if heads.len() == keys.len() {
+            return Some(heads);
+        }
         if self.scout.skips_fetch() {
             return if named <= self.scout.keys_max(named).min(TRANSACTION_KEYS_MAX) {
                 let heads: Vec<_> = keys.iter().map(|key| self.scout.stand_in(key)).collect();
@@ -446,7 +505,6 @@ impl Source for RemoteRows<'_> {
                 self.fail(Fault::Scouted)
             };
         }
-        let mut heads = Vec::with_capacity(keys.len());
         while heads.len() < keys.len() {
             heads.extend(self.first_heads(&keys[heads.len()..], waits)?);
         }
@@ -472,6 +530,10 @@ impl Source for RemoteRows<'_> {
     }
 
     fn extend_deadline(&self) {
+        // The node that has delegated the programs would not wait longer.
+        if self.require_own_client().is_none() {
+            return;
+        }
         let needed = (Instant::now() + self.timing.timeout).saturating_duration_since(self.timing.deadline);
         self.extension.set(needed.min(EXTENSION_MAX));
     }

@@ -7,6 +7,7 @@
 use bytes::{Buf, Bytes};
 use flotilla_client::protocol::spans::KeySpan;
 use flotilla_kv::clock_repair::Repair;
+use flotilla_kv::program::is_install;
 use flotilla_kv::record::Record;
 use flotilla_kv::split::rows_of;
 use flotilla_kv::state::{Counters, user_key};
@@ -52,7 +53,7 @@ pub(crate) struct Observation {
 /// The kind of entry that precedes an [`Observation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// A step of a transaction across ranges, which changes each key at most once.
+    /// A step of a transaction across ranges or an `Install`, which changes each key at most once.
     Transaction,
     /// A repair of the clock.
     Repair,
@@ -119,8 +120,10 @@ impl ObservedRange<'_> {
             Cause::Upkeep { bytes, trimmed }
         } else if Repair::decode(payload).is_some() && answers.last() == Some(&Repair::answer(true)) {
             Cause::Repair
+        } else if Message::decode(payload).is_some() || is_install(payload) {
+            Cause::Transaction
         } else {
-            Message::decode(payload).map_or(Cause::Other, |_| Cause::Transaction)
+            Cause::Other
         };
         self.view
             .frozen(self.group)

@@ -1,10 +1,12 @@
 //! Sends operations in the forms that the Redis gateway uses: writes through the node's marker, and batches of
 //! writes or reads for one range.
 
+use super::delegations;
 use super::operation::{LONG_ANSWER_BYTES, ListStep, Operation, list_key};
 use super::workload::Workload;
 use crate::world::World;
 use flotilla_history::rng::Rng;
+use flotilla_kv::feature_level::FIELDS_LEVEL;
 use flotilla_service::{Kind, Target};
 use multiraft::{NodeId, Ticket};
 use std::time::Duration;
@@ -21,6 +23,8 @@ pub(super) enum GatewayForm {
     AnyRanges,
     /// An atomic write whose keys lie in one range, according to the node's routes.
     OneRange,
+    /// An atomic write in one range that the range's leader runs as a program.
+    Delegated,
     /// A batch for one range.
     Batch,
 }
@@ -92,9 +96,19 @@ impl World {
         }
         let mut request = operation.request(None, Duration::from_nanos(clients.workload.timeout));
         request.target = batch.unwrap_or(request.target);
+        if let Target::Keys(key) = &request.target
+            && form == GatewayForm::OneRange
+            && clients.workload.delegates
+            && service.allows(FIELDS_LEVEL)
+            && service.is_led_elsewhere(service.group_of(key))
+        {
+            clients.open.get_mut(&id).expect("the operation is open").form = Some(GatewayForm::Delegated);
+            let (request, substitute) = delegations::delegate(key, &request);
+            return self.submit_to_marker((id, node), request, Some(substitute), ticket);
+        }
         match request.kind {
             Kind::Read => self.submit_at(node, request, ticket),
-            Kind::Write => self.submit_to_marker((id, node), request, ticket),
+            Kind::Write => self.submit_to_marker((id, node), request, None, ticket),
         }
     }
 }

@@ -136,6 +136,11 @@ impl FaultyRange<'_> {
         if self.bug == Bug::RangeIgnoresSlot {
             delete_windows(self.rows, self.group);
         }
+        if self.bug == Bug::ReceiptIsNotStored
+            && let Some(unmarked) = without_slot(entry)
+        {
+            return self.apply_all(&[unmarked]);
+        }
         let answer = self.apply_all(std::slice::from_ref(entry));
         if self.bug == Bug::SweepKeepsFloor {
             // Runs with this bug have no splits or merges, so every floor comes from a sweep.
@@ -218,6 +223,22 @@ impl FaultyRange<'_> {
         }
         answer
     }
+}
+
+/// Returns `entry` without its slot, if it holds an `Install` with a receipt.
+fn without_slot(entry: &Entry) -> Option<Entry> {
+    let Payload::Command(stamp, payload) = &entry.payload else {
+        return None;
+    };
+    let Ok(Command::Windowed { command, .. }) = Command::decode(payload) else {
+        return None;
+    };
+    let has_receipt =
+        matches!(Command::decode(command.0), Ok(Command::Install(install)) if install.receipt.is_some());
+    has_receipt.then(|| Entry {
+        id: entry.id,
+        payload: Payload::Command(*stamp, payload.slice_ref(command.0)),
+    })
 }
 
 /// Returns the row `new` of a collection with the `meta` of the row `old`, if that has the same length.

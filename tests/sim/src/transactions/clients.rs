@@ -9,6 +9,7 @@ use super::batches::GatewayForm;
 use super::bugs::rewrite_read;
 use super::cleanups::Cleanup;
 use super::dated::Gateway;
+use super::delegations;
 use super::marker::CopyOrigin;
 use super::operation::{Operation, Results};
 use super::program::ProgramStep;
@@ -89,7 +90,7 @@ pub(super) struct OpenOperation {
     pub(super) operation: Operation,
     mark: Option<Mark>,
     /// The form in which a gateway sends the operation, if one does.
-    form: Option<GatewayForm>,
+    pub(super) form: Option<GatewayForm>,
     began: Nanos,
     /// The time at which the first copy of the latest request was sent.
     pub(super) sent: Nanos,
@@ -360,8 +361,12 @@ impl World {
                     open.rejected += 1;
                     self.totals.batches_returned += u64::from(open.form == Some(GatewayForm::Batch));
                 }
+                Some(Answer::Nil) if open.form == Some(GatewayForm::Delegated) => open.rejected += 1,
                 Some(answer) if open.advance(&answer) => return self.continue_program(id),
-                answer => {
+                mut answer => {
+                    if open.form == Some(GatewayForm::Delegated) {
+                        answer = answer.and_then(delegations::reply_in);
+                    }
                     let results = answer.as_ref().and_then(|answer| open.operation.results(answer));
                     let Some(results) = results else {
                         let text = format!("operation {id}, {:?}, got {answer:?}", open.operation);
@@ -456,6 +461,7 @@ impl World {
             Some(Results::Queue(numbers)) => return self.checkers.on_queue_answer(id, &numbers),
             Some(Results::ReadBatch(reads)) => return self.record_reads(id, open.began, reads),
             Some(Results::Lists(accesses)) => {
+                self.totals.delegated_writes += u64::from(open.form == Some(GatewayForm::Delegated));
                 self.totals.write_batches += u64::from(open.form == Some(GatewayForm::Batch));
                 accesses
             }

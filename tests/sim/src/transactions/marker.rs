@@ -7,6 +7,7 @@
 use super::clients::ClientEvent;
 use crate::clock::{MS, Nanos, Time};
 use crate::world::World;
+use bytes::Bytes;
 use flotilla_kv::Command;
 use flotilla_service::once::{Marker, MarkerOptions};
 use flotilla_service::{RangeRoute, Request, Service, Source};
@@ -112,13 +113,21 @@ impl NodeMarker {
 
 impl World {
     /// Passes the write of the operation `id` to the marker of `node`, which must be up.
-    pub(super) fn submit_to_marker(&mut self, (id, node): (u64, NodeId), request: Request, ticket: Ticket) {
+    pub(super) fn submit_to_marker(
+        &mut self,
+        (id, node): (u64, NodeId),
+        request: Request,
+        substitute: Option<Bytes>,
+        ticket: Ticket,
+    ) {
         let now = self.now;
         let process = (node, self.node(node).life);
         let wall_ms = self.node(node).clock.stamp(now).0 - self.draw_lag_ms();
         let sender = &self.router(node).marker;
         sender.wall_ms.store(wall_ms, Ordering::Relaxed);
-        sender.marker.submit(Source::default(), request.into(), ticket);
+        sender
+            .marker
+            .submit_with(Source::default(), request.into(), substitute, ticket);
         self.carry_copies(CopyOrigin { id, process });
     }
 

@@ -12,6 +12,7 @@
 //! | `clients` | Sends and retries the requests, and records the history. |
 //! | `batches` | Sends operations as the Redis gateway does, some of them as batches for one range. |
 //! | `marker` | Sends those writes through the product's `Marker`, and disturbs their copies. |
+//! | `delegations` | Lets leaders run some of those writes as programs, as they run the scripts of other nodes. |
 //! | `queues` | Draws and encodes the operations on collections. |
 //! | `program` | Runs such an operation as a program, which fetches rows and installs its changes. |
 //! | `renewals` | Renews and releases the reservations of a program. |
@@ -28,6 +29,7 @@ mod cleanups;
 mod clients;
 mod cut_links;
 mod dated;
+pub(super) mod delegations;
 pub(crate) mod indexed;
 mod marker;
 pub(super) mod operation;
@@ -187,6 +189,15 @@ impl Options {
                 workload.stress_windows();
                 self.splits = every(100, 60);
                 self.merges = every(100, 100);
+                self.safety = 2 * SECOND;
+            }
+            Bug::ReceiptIsNotStored => {
+                workload.stress_windows();
+                workload.delegates = true;
+                workload.plain = 0;
+                self.splits = every(200, 60);
+                self.merges = every(200, 100);
+                self.transfers = every(200, 60);
                 self.safety = 2 * SECOND;
             }
             Bug::SweepKeepsFloor => {

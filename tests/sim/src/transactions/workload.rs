@@ -52,6 +52,8 @@ pub(crate) struct Workload {
     pub(super) disturbed: u64,
     /// The share of a marker's writes, in permille, for which its clock lags so far that their slots soon expire.
     pub(super) lagging: u64,
+    /// Whether gateways delegate their atomic writes in one range to that range's leader.
+    pub(super) delegates: bool,
 }
 
 /// The way in which links fail for the calls between routers.
@@ -98,6 +100,7 @@ impl Workload {
             disturbed: rng.pick(&[0, 50, 200]),
             lagging: rng.pick(&[0, 50, 300]),
             indexing: rng.pick(&[0, 0, 0, 200]),
+            delegates: rng.chance(500),
         }
     }
 
@@ -123,6 +126,7 @@ impl Workload {
             gateway: 0,
             disturbed: 0,
             lagging: 0,
+            delegates: false,
         }
     }
 

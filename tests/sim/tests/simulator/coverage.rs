@@ -349,6 +349,13 @@ fn writes_with_slots_take_effect_once_through_splits_and_merges() {
 }
 
 #[test]
+fn delegated_writes_take_effect_once_through_splits_merges_and_transfers() {
+    passes_with_faults_of(Bug::ReceiptIsNotStored, |sum| {
+        [sum.delegated_writes, sum.splits, sum.merges]
+    });
+}
+
+#[test]
 fn writes_with_slots_take_effect_once_through_sweeps() {
     passes_with_faults_of(Bug::SweepKeepsFloor, |sum| [sum.slot_answers, sum.expired_copies]);
 }

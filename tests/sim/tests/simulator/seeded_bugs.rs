@@ -182,6 +182,7 @@ finds! {
     an_ignored_slot_breaks_once_per_mark: RangeIgnoresSlot, "once_per_mark", 5;
     a_split_that_drops_windows_breaks_once_per_mark: SplitDropsWindows, "once_per_mark", 5;
     a_merge_that_drops_windows_breaks_once_per_mark: MergeDropsWindows, "once_per_mark", 5;
+    a_receipt_without_its_slot_breaks_once_per_mark: ReceiptIsNotStored, "once_per_mark", 5;
     a_sweep_that_keeps_the_floor_breaks_once_per_mark: SweepKeepsFloor, "once_per_mark", 5;
     a_page_that_ends_within_a_version_breaks_feed_whole: PageEndsWithinVersion, "feed_whole", 10;
     an_ignored_floor_breaks_feed_whole: FloorIsIgnored, "feed_whole", 5;

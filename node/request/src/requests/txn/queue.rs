@@ -328,6 +328,13 @@ impl Shared {
             })
     }
 
+    /// Returns `true` if a program has reserved `key`.
+    pub(in crate::requests) fn is_key_reserved(&self, group: GroupId, key: &[u8]) -> bool {
+        let queues = lock(&self.transactions.queues);
+        let queue = queues.get(&group);
+        queue.is_some_and(|queue| queue.holdings.reservations.is_reserved(key))
+    }
+
     /// Renews or releases reservations. Returns `true` if the read asks for new ones instead.
     fn on_reserving(&self, group: GroupId, effect: &ReservationEffect<'_>) -> bool {
         match *effect {

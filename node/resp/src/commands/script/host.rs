@@ -71,6 +71,15 @@ fn check(call: &Call<'_>, id: CommandId, is_read_only: bool) -> Result<(), Refus
     call.check_values()
 }
 
+/// Returns `true` if `call` has the same effect and reply on every node. A denial does not, because the client's node
+/// must record it.
+fn may_run_for_other_node(call: &Call<'_>, id: CommandId) -> bool {
+    let spec = call.spec;
+    let needs_only_keys = spec.has_keys() && spec.group != "pubsub";
+    (needs_only_keys || matches!(spec.name, "echo" | "ping" | "select" | "time"))
+        && (!spec.takes(call.arguments.len()) || permission::is_allowed(call, id))
+}
+
 impl ScriptHost<'_, '_, '_> {
     /// Runs one command, and writes its reply to `out`.
     fn execute(&mut self, command: &QueuedCommand, id: CommandId, out: &mut BytesMut) -> Result<(), Limit> {
@@ -90,6 +99,9 @@ impl ScriptHost<'_, '_, '_> {
             is_queued: true,
             reads_left: None,
         };
+        if self.environment.is_delegated() && !may_run_for_other_node(&call, id) {
+            self.environment.require_own_client()?;
+        }
         let expanding = spec.may_expand().then(|| EXPANSION.lock());
         let work = check(&call, id, self.is_read_only).and_then(|()| call.run(command.handler));
         if let Some(_guard) = expanding
@@ -118,7 +130,7 @@ impl ScriptHost<'_, '_, '_> {
                 self.publications.add(message)?;
             }
             Ok(Some(Work::Routine(mut routine))) => {
-                let reply = (routine.run)(self.environment, self.publications)?;
+                let reply = routine.body.run(self.environment, self.publications)?;
                 call.out.extend_from_slice(&reply);
             }
             Ok(Some(_)) => call.reply().error(NOT_ALLOWED),

@@ -288,6 +288,10 @@ impl Transactions {
         {
             return self.queues.on_logged(mark.number, answer).map(drop);
         }
+        // An `Install` whose check has failed, or whose substitute has come first, changes nothing.
+        if Answer::decode(answer.clone()) == Some(Answer::Nil) {
+            return Ok(());
+        }
         let mut plain = ExpectedResult::default();
         self.values.run(payload, &mut plain);
         let Some(id) = self.values.writer(&plain.changes) else {

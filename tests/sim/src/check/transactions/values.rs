@@ -7,7 +7,7 @@ use super::ONCE_PER_MARK;
 use crate::check::{Verdict, require};
 use crate::transactions::operation::{balance, is_list, is_list_or_account, writer};
 use bytes::Bytes;
-use flotilla_kv::{Command, Query, Step, StringCommand};
+use flotilla_kv::{Command, Content, Install, Query, Step, StringCommand};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Keys with their new values.
@@ -50,7 +50,19 @@ impl Values {
                 let sum = |old: Option<&Bytes>| balance(old).unwrap_or_default() + delta;
                 self.change(key.0, plain, |old| sum(old).to_string().into_bytes());
             }
+            Ok(Command::Install(install)) if install.receipt.is_some() => self.run_install(&install, plain),
             _ => {}
+        }
+    }
+
+    /// Notes the changes of a delegated program. The history shows whether it has computed them from current values.
+    fn run_install(&self, install: &Install<'_>, plain: &mut ExpectedResult) {
+        let keys = install.checks.iter().map(|check| check.key.0);
+        plain.keys.extend(keys.map(Bytes::copy_from_slice));
+        for change in &install.changes {
+            if let Content::String(value) = change.content {
+                self.change(change.key.0, plain, |_| value.0.to_vec());
+            }
         }
     }
 

@@ -1,0 +1,51 @@
+//! The encoding of the scripts that a gateway delegates to the leader of their range.
+
+use flotilla_kv::Slice;
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+
+/// The scripts of one batch, in the order in which they must take effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ScriptBatch<'a> {
+    /// The time within which the leader must have run the scripts, in milliseconds.
+    pub(crate) timeout_ms: u32,
+    #[serde(borrow)]
+    pub(crate) users: Vec<ScriptUser<'a>>,
+    pub(crate) calls: Vec<ScriptCall<'a>>,
+}
+
+/// A user as the gateway knows it. The leader's table of users may be older or newer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ScriptUser<'a> {
+    pub(crate) name: &'a str,
+    /// The user's rights as ACL rules, or `None` if the user has all rights.
+    pub(crate) rules: Option<String>,
+}
+
+/// One EVAL, EVALSHA or read-only form of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ScriptCall<'a> {
+    /// The index of the client's user in `ScriptBatch::users`.
+    pub(crate) user: usize,
+    pub(crate) client: SocketAddr,
+    pub(crate) database: u16,
+    pub(crate) is_resp3: bool,
+    /// The number of declared keys.
+    pub(crate) keys: usize,
+    /// The command's name and its arguments, with the keys in their stored form.
+    #[serde(borrow)]
+    pub(crate) arguments: Vec<Slice<'a>>,
+}
+
+impl<'a> ScriptBatch<'a> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        postcard::to_allocvec(self).expect("plain data always encodes")
+    }
+
+    /// Returns `None` unless `bytes` hold at least one call, and every call has a user.
+    pub(crate) fn decode(bytes: &'a [u8]) -> Option<ScriptBatch<'a>> {
+        let batch: ScriptBatch<'a> = postcard::from_bytes(bytes).ok()?;
+        let have_users = batch.calls.iter().all(|call| call.user < batch.users.len());
+        (have_users && !batch.calls.is_empty()).then_some(batch)
+    }
+}
