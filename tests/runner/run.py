@@ -68,6 +68,8 @@ class Run:
             "FLOTILLA_TESTS_BINARY": os.environ.get("FLOTILLA_TESTS_BINARY", str(self.programs / "flotilla")),
             "FLOTILLA_TESTS_TIMES": str(self._test_times),
         }
+        # Only the tests' build gets this variable, because it would make cargo compile the release build again.
+        self._variables.pop("CARGO_INCREMENTAL", None)
 
     def execute(
         self, name: str, command: Command, variables: Mapping[str, object] | None = None, aside: bool = False

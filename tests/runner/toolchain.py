@@ -37,7 +37,9 @@ def detect(root: Path, in_ci: bool) -> Toolchain:
         # processor's jitter. Without that source, AWS-LC seeds its generator from the operating system.
         "AWS_LC_SYS_NO_JITTER_ENTROPY": "1",
     }
-    if os.environ.get("CARGO_INCREMENTAL") != "1":
+    if os.environ.get("CARGO_INCREMENTAL") == "1":
+        variables.update(CARGO_INCREMENTAL="1")
+    else:
         # These settings give the shortest first build. Other crates keep the processors busy, so dividing a crate
         # into several units would only add work.
         variables.update(CARGO_INCREMENTAL="0", CARGO_PROFILE_DEV_DEBUG="0", CARGO_PROFILE_DEV_CODEGEN_UNITS="1")
