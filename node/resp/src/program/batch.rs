@@ -4,7 +4,7 @@
 //! together with those behind it, and becomes the first of the next batch. If a range does not answer, all programs return
 //! to the queue, which parks those that need it. So no program fails because of another.
 //!
-//! If another node has delegated the batch, every program counts as a later one, and the batch gets only one `Install`.
+//! If another node has delegated the batch, it has a short deadline, stays in one range, and gets only one `Install`.
 
 use super::job::{Environment, Limit};
 use super::memory::Memory;
@@ -377,7 +377,7 @@ impl Batch<'_> {
                 self.defer_from(at);
                 break;
             }
-            let deadline = if at == 0 && self.delegation.is_none() {
+            let deadline = if at == 0 {
                 job.deadline
             } else {
                 now + LATER_PROGRAM_TIME_MAX
@@ -571,8 +571,6 @@ fn timing_of(first: &Entry) -> Timing {
 /// Returns the outcome of a program that has exceeded `limit`. Fails if it may have done so on a state that never existed.
 fn outcome_of(limit: Limit, workspace: &Workspace<'_>, remote: &RemoteRows<'_>) -> Result<Outcome, Fault> {
     match limit {
-        // The time for which a delegated program may run does not include its wait for its keys.
-        Limit::Time if remote.only_group.get().is_some() => {}
         Limit::Time if !remote.was_slow_at(Instant::now()) => return Ok(Limit::Overloaded.outcome()),
         Limit::Time | Limit::Killed | Limit::Overloaded => {}
         _ => remote.check_versions(workspace),
