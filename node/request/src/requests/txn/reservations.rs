@@ -58,7 +58,11 @@ impl Reservations {
         self.refresh(holder, now).arrived
     }
 
+    /// Reserves `keys`, unless `holder` has been released since its request arrived. No later release would end them.
     pub(super) fn grant(&mut self, holder: u64, keys: &Footprint, now: Instant) {
+        if !self.holders.contains_key(&holder) {
+            return;
+        }
         self.refresh(holder, now).has_keys = true;
         self.holder_of
             .extend(keys.keys().map(|key| (key.clone(), holder)));
@@ -105,5 +109,25 @@ impl Reservations {
     pub(super) fn holders<'r>(&'r self, keys: &'r Footprint) -> impl Iterator<Item = u64> {
         let keys = keys.keys().take_while(|_| !self.holder_of.is_empty());
         keys.filter_map(|key| self.holder_of.get(key).copied())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flotilla_kv::Slice;
+
+    #[test]
+    fn a_program_that_has_given_up_while_it_waited_gets_no_keys() {
+        let mut reservations = Reservations::default();
+        let keys = Footprint::of_keys(vec![Slice(b"k")]);
+        let now = Instant::now();
+        reservations.arrive(1, now);
+        reservations.arrive(2, now);
+        reservations.release(1);
+        reservations.grant(1, &keys, now);
+        assert!(!reservations.is_reserved(b"k"));
+        reservations.grant(2, &keys, now);
+        assert!(reservations.is_reserved(b"k"));
     }
 }
