@@ -26,6 +26,10 @@ use transport_quic::{LinkState, Transport};
 
 /// The interval between two rounds of heartbeats.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while a node that has just started does not use the newest feature level, which takes two rounds.
+const EARLY_INTERVAL: Duration = Duration::from_millis(100);
+/// The time after the start for which that interval applies.
+const EARLY_PERIOD: Duration = Duration::from_secs(3);
 /// The pause before a node that has not answered its first heartbeat is asked again.
 const GREETING_RETRY: Duration = Duration::from_millis(50);
 /// The timeout of a first heartbeat (a greeting) while this node has no usable time. It is long because even
@@ -181,7 +185,8 @@ impl Heartbeater {
         }
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut kept = Instant::now();
+        let started = Instant::now();
+        let mut kept = started;
         loop {
             interval.tick().await;
             if kept.elapsed() >= KEEP_INTERVAL {
@@ -213,6 +218,9 @@ impl Heartbeater {
             }
             if !self.cluster_file.uses_level(CURRENT_LEVEL) {
                 self.raise_level(&linked, reports).await;
+                if started.elapsed() < EARLY_PERIOD {
+                    interval.reset_after(EARLY_INTERVAL);
+                }
             }
         }
     }
