@@ -24,8 +24,8 @@ use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
-
 use tokio::time::{Instant, sleep_until};
 
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
@@ -231,13 +231,18 @@ impl Connection {
         }
         let deadline = self.deadline();
         let delay = self.session.delayed_until();
+        let takes_input = self.session.takes_input();
         tokio::select! {
             () = self.arrived.client.wake.notified() => Ok(()),
-            ready = self.stream.readable(), if self.session.takes_input() => {
+            ready = self.stream.readable(), if takes_input => {
                 ready?;
                 self.read()
             }
             ready = self.stream.socket().writable(), if self.has_output() => ready,
+            // Without a read or a write, a client that has reset its connection would keep its memory and its turn.
+            ready = self.stream.socket().ready(Interest::ERROR), if !takes_input => {
+                ready.and(Err(ErrorKind::ConnectionReset.into()))
+            }
             () = expired(delay), if delay.is_some() => Ok(()),
             () = expired(deadline) => Err(self.too_late()),
         }
@@ -319,6 +324,33 @@ async fn expired(deadline: Option<Instant>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::RespOptions;
+    use crate::testing::{Gateway, MemoryService};
+    use std::io::Write;
+
+    fn wait_until(condition: impl Fn() -> bool) {
+        let deadline = Instant::now() + Duration::from_secs(20);
+        while !condition() {
+            assert!(Instant::now() < deadline, "the condition never holds");
+            std::thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn a_connection_that_neither_reads_nor_writes_ends_when_its_client_resets_it() {
+        let service = Arc::new(MemoryService::new(&[]));
+        let options = RespOptions::default();
+        let counters = options.counters.clone();
+        let gateway = Gateway::start(service.clone(), options).unwrap();
+        service.hold();
+        let mut client = std::net::TcpStream::connect(gateway.address).unwrap();
+        // The gateway reads nothing after QUIT, whose reply waits for that of GET.
+        client.write_all(b"GET k\r\nQUIT\r\n").unwrap();
+        wait_until(|| !service.held().is_empty());
+        rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO)).unwrap();
+        drop(client);
+        wait_until(|| counters.connections_open.load(Ordering::Relaxed) == 0);
+    }
 
     #[tokio::test]
     async fn tcp_keepalive_detects_vanished_clients() {
