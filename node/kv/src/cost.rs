@@ -10,6 +10,7 @@
 //! That budget counts neither the length of the key for each element that is read, nor the recently deleted
 //! elements that a scan passes.
 
+use crate::collection::named::SHORT_BYTES_MAX;
 use crate::command::{Command, DecodedStep};
 use crate::info::Keys;
 use crate::keyspace::change::{Change, Content};
@@ -46,6 +47,9 @@ const FLOAT: u64 = 15_000;
 const FIELD: u64 = 50;
 /// The cost of copying one byte of staged rows into a feed, if the rows are short.
 pub(crate) const COPIED_BYTE: u64 = 20;
+/// The cost of one byte of a member's long name. SHA-256 takes about 3 ns without hardware support. A ZADD hashes
+/// the name three times, and a worker runs it at least twice if one of its rows is not cached.
+const HASHED_BYTE: u64 = 18;
 
 /// The memory that a repeated member takes while its answer is built, encoded and decoded, in bytes.
 const REPEATED_MEMBER_BYTES: usize = 192;
@@ -53,6 +57,9 @@ const REPEATED_MEMBER_BYTES: usize = 192;
 /// The size below which an entry is not examined, because decoding every entry once more would slow down pipelines. A
 /// shorter entry cannot name many more rows than [`COST_MAX`] allows, and a gateway runs other costly work as a program.
 const LONG_ENTRY_BYTES_MIN: usize = 32 << 10;
+
+/// The size below which an entry is not searched for long names, because that decodes its steps once more.
+const HASHED_ENTRY_BYTES_MIN: usize = 512 << 10;
 
 /// Returns the cost of applying the log entry with this payload, or 0 if it is a client's short command. For a write
 /// to a span, it counts only the rows that a feed would record from outside the entry.
@@ -67,8 +74,54 @@ pub fn of_entry(payload: &[u8]) -> u64 {
         Some(Message::Commit(Commit { home: resolve, .. }) | Message::Resolve(resolve)) => {
             of_members(&resolve.changes)
         }
-        _ => Command::decode(payload).map_or(STEP, |command| of_command_up_to(&command, COST_MAX)),
+        _ => Command::decode(payload).map_or(STEP, |command| of_stored(&command, payload.len())),
     }
+}
+
+/// Returns the cost of applying `command` from an entry of `payload_bytes`. Unlike a gateway's estimate, it includes the
+/// hashing of long names, because a side thread does that work with less copying than a program.
+fn of_stored(command: &Command<'_>, payload_bytes: usize) -> u64 {
+    let cost = of_command_up_to(command, COST_MAX);
+    if cost > COST_MAX || payload_bytes < HASHED_ENTRY_BYTES_MIN {
+        return cost;
+    }
+    cost + hashed_bytes(command) * HASHED_BYTE
+}
+
+/// Returns an upper bound for the total length of the long names in `command` and in the commands that it contains.
+fn hashed_bytes(command: &Command<'_>) -> u64 {
+    if let Command::Typed(typed) = command {
+        return long_name_bytes(typed);
+    }
+    let of_step = |step: &Step<'_>| match step.decode() {
+        Ok(DecodedStep::Write(command)) => hashed_bytes(&command),
+        Ok(DecodedStep::Read(Query::Typed(typed))) => long_name_bytes(&typed),
+        _ => 0,
+    };
+    match command.info().keys {
+        Keys::Steps(_, steps) => steps.iter().map(of_step).sum(),
+        Keys::Once(wrapped) => Command::decode_once(wrapped).map_or(0, |command| hashed_bytes(&command)),
+        _ => 0,
+    }
+}
+
+/// Returns the total length of the long strings in an operation whose members may have names. The values of a hash
+/// count too, although they are not hashed.
+fn long_name_bytes(typed: &Typed<'_>) -> u64 {
+    let has_names = matches!(
+        typed.operation,
+        TypedOperation::Hash(_)
+            | TypedOperation::Fields(_)
+            | TypedOperation::Set(_)
+            | TypedOperation::SortedSet(_)
+            | TypedOperation::Geo(_)
+            | TypedOperation::Dump(_)
+    );
+    if !has_names {
+        return 0;
+    }
+    let bytes = postcard::serialize_with_flavor(&typed.operation, LongStringBytes(0));
+    bytes.expect("these types always encode")
 }
 
 /// Returns `true` if a program would spare the range more than [`COST_MAX`] of a request with this `cost` and
@@ -181,6 +234,28 @@ impl Flavor for FieldCount {
 
     fn try_push(&mut self, _byte: u8) -> postcard::Result<()> {
         self.0 += 1;
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<u64> {
+        Ok(self.0)
+    }
+}
+
+/// An encoder that only sums the lengths of the strings that are too long to be stored in a part.
+struct LongStringBytes(u64);
+
+impl Flavor for LongStringBytes {
+    type Output = u64;
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        if bytes.len() > SHORT_BYTES_MAX {
+            self.0 += bytes.len() as u64;
+        }
+        Ok(())
+    }
+
+    fn try_push(&mut self, _byte: u8) -> postcard::Result<()> {
         Ok(())
     }
 

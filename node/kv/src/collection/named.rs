@@ -18,7 +18,7 @@ const FAMILY: u8 = 0;
 /// The size of the hash in a part. JavaScript clients keep cursors in numbers, which are exact up to 53 bits.
 const HASH_BYTES: usize = 6;
 /// The length up to which a name is stored in a part as it is.
-const SHORT_BYTES_MAX: usize = 256;
+pub(crate) const SHORT_BYTES_MAX: usize = 256;
 
 /// A name with its value.
 pub(crate) type Member = (Bytes, Bytes);

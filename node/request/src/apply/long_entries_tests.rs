@@ -143,6 +143,39 @@ fn set_of(count: usize) -> Vec<Bytes> {
 }
 
 #[test]
+fn an_entry_is_long_if_it_hashes_a_very_long_name() {
+    let member = vec![b'm'; 2 << 20];
+    let add = on_set(SetOperation::Add(vec![Slice(&member)]));
+    let marked = kv::Command::Once {
+        mark: kv::Mark::scrambled(1, 1, 60_000),
+        command: Slice(&add),
+    };
+    let transaction = kv::Command::Atomic {
+        steps: vec![kv::Step::Write(Slice(&add))],
+        bytes_max: 1024,
+    };
+    for payload in [add.clone(), marked.encode(), transaction.encode()] {
+        let log = entries(FIRST, [payload]);
+        let mut inline = UncachedGroup::new();
+        let mut expected = Vec::new();
+        inline.machine.apply(GROUP, &log, &mut expected);
+
+        let (mut group, jobs) = open();
+        let machine = &mut group.machine;
+        let string = entries(FIRST, [put("string", member.len())]);
+        assert_eq!(machine.applicable(GROUP, &string), 1, "a string is not hashed");
+        assert_eq!(machine.applicable(GROUP, &log), 0);
+        jobs.try_recv().unwrap()();
+        assert_eq!(machine.take_resumed(), [GROUP]);
+        assert_eq!(machine.applicable(GROUP, &log), 1);
+        let mut answers = Vec::new();
+        machine.apply(GROUP, &log, &mut answers);
+        assert_eq!(answers, expected);
+        assert!(all_rows(machine) == all_rows(&inline.machine));
+    }
+}
+
+#[test]
 fn plain_cold_writes_form_one_batch_with_one_load_round() {
     let puts = (0..512).map(|number| put(&name(number), 1));
     assert_eq!(batches(&[], puts.collect()), (vec![512], 1));
