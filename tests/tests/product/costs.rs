@@ -6,6 +6,7 @@
 //! forms of some commands.
 
 mod accepted;
+mod evidence;
 mod forms;
 mod native;
 mod probe;

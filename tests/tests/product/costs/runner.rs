@@ -1,5 +1,6 @@
 //! Sends forms to the leader of three real nodes, and finds the largest count with which it accepts each.
 
+use super::evidence::NodeEvidence;
 use super::forms::{Form, HOLD_MAX, Kind, Table};
 use super::native::{self, NativeClient};
 use super::probe::{Hold, PROBE_TIMEOUT, Probe};
@@ -102,6 +103,10 @@ pub(super) struct Runner<'a> {
     cluster: Cluster,
     /// The term of each of `RANGES` after the previous form.
     terms: [u64; 3],
+    /// The evidence of each node after the previous form.
+    evidence: Vec<NodeEvidence>,
+    /// The worker's longest hold during the fixtures and the preparation of the current form, which are not measured.
+    preparation_hold: Hold,
     /// The count of each fixture that no form has changed since it was built.
     built: BTreeMap<String, usize>,
     /// The phase of the previous form.
@@ -130,6 +135,8 @@ impl<'a> Runner<'a> {
             gateway: Probe::start(pid, "gateway-1", pinger(cluster.nodes[0].resp_port)),
             worker: Probe::start(pid, "network-1", move || client.get(b"~").is_ok()),
             terms: terms(&cluster),
+            evidence: cluster.nodes.iter().map(NodeEvidence::read).collect(),
+            preparation_hold: Hold::default(),
             cluster,
             built: BTreeMap::new(),
             phase: None,
@@ -151,6 +158,7 @@ impl<'a> Runner<'a> {
             *self = Runner::start(self.table);
         }
         self.phase = Some(form.phase());
+        self.preparation_hold = Hold::default();
         measurement.failure = self
             .search(form, &mut measurement)
             .err()
@@ -170,13 +178,28 @@ impl<'a> Runner<'a> {
     /// Fails if the term of a range has risen since the previous form, and then returns the leaderships to the first node.
     fn check_terms(&mut self) -> Result<(), String> {
         let now = terms(&self.cluster);
-        if now == self.terms {
-            return Ok(());
+        let mut result = Ok(());
+        if now != self.terms {
+            result = Err(self.explain_rise(now));
+            gather_leaders(&self.cluster);
+            self.terms = terms(&self.cluster);
         }
-        let why = format!("the terms rose from {:?} to {now:?}", self.terms);
-        gather_leaders(&self.cluster);
-        self.terms = terms(&self.cluster);
-        Err(why)
+        self.evidence = self.cluster.nodes.iter().map(NodeEvidence::read).collect();
+        result
+    }
+
+    /// Returns the failure for terms that have risen to `now`, with the evidence of all nodes.
+    fn explain_rise(&self, now: [u64; 3]) -> String {
+        let Hold { cpu, wait } = self.preparation_hold;
+        let mut why = format!(
+            "the terms rose from {:?} to {now:?}, and the preparation held the worker for up to {wait:.0?}, with \
+             {cpu:.0?} of CPU time",
+            self.terms
+        );
+        for (before, node) in self.evidence.iter().zip(&self.cluster.nodes) {
+            why.push_str(&before.describe_changes(node));
+        }
+        why
     }
 
     /// Sends the form with rising counts. After a rejection, it lowers the count until the form is accepted.
@@ -239,6 +262,13 @@ impl<'a> Runner<'a> {
         }
     }
 
+    /// Resets the probes, and keeps the worker's hold for the explanation of an election.
+    fn end_preparation(&mut self) -> Result<(), String> {
+        let holds = self.take_holds()?;
+        self.preparation_hold.raise(holds.worker);
+        Ok(())
+    }
+
     /// Prepares the form, resets the probes, and sends it.
     fn send(&mut self, form: &Form, count: usize) -> Result<Option<Rejection>, Failure> {
         self.build_fixtures(form)?;
@@ -247,7 +277,7 @@ impl<'a> Runner<'a> {
         if form.kind == Kind::Native {
             let mut client = NativeClient::connect(&self.cluster)?;
             client.send(&preparation)?;
-            self.take_holds()?;
+            self.end_preparation()?;
             let error = client.send(&request).err().map(|error| error.to_string());
             return form.unexpected(error)?.map(halved).transpose();
         }
@@ -255,7 +285,7 @@ impl<'a> Runner<'a> {
         if let Some((_, error)) = first_error(&preparer.send(&preparation, false)?, usize::MAX) {
             return halved(error).map(Some);
         }
-        self.take_holds()?;
+        self.end_preparation()?;
         let replies = self.connect()?.send(&request, form.words[0] == "QUIT")?;
         // A transaction must be executed, and its first command must succeed. Later ones may find their data gone.
         let queued = if form.kind == Kind::Multi {
