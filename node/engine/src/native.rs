@@ -260,7 +260,11 @@ impl<R: Reply> Native<R> {
         let principal = session.principal();
         let client = Some(principal.actor.address);
         let done = |reply: CheckedReply<R>| -> ResponseCallback {
-            Box::new(move |response| reply.send(response.encode_in(version)))
+            let in_flight = InFlightGuard::new(&reply.usage, payload.len());
+            Box::new(move |response| {
+                drop(in_flight);
+                reply.send(response.encode_in(version));
+            })
         };
         match aside {
             SideAction::Answer(response) => reply.send(response.encode_in(version)),
@@ -268,7 +272,11 @@ impl<R: Reply> Native<R> {
             SideAction::Replica(range) => admin.replica(range, done(reply)),
             SideAction::Picture => admin.cluster_state(client, done(reply)),
             SideAction::Order(command, timeout) => {
-                let done = move |outcome| reply.send(answers::encode(&RequestKind::Meta, outcome, version));
+                let in_flight = InFlightGuard::new(&reply.usage, payload.len());
+                let done = move |outcome: Outcome| {
+                    drop(in_flight);
+                    reply.send(answers::encode(&RequestKind::Meta, outcome, version));
+                };
                 admin
                     .clone()
                     .order(principal.actor.clone(), *command, timeout, Box::new(done));

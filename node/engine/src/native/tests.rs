@@ -100,7 +100,7 @@ type SpanCallback = Box<dyn FnOnce(Bytes) + Send>;
 
 #[derive(Default)]
 struct StubAdmin {
-    /// If set, the requests for spans are left unanswered, and their callbacks are added to this list.
+    /// If set, the requests for spans and ranges are left unanswered, and their callbacks are added to this list.
     kept: Mutex<Option<Vec<SpanCallback>>>,
 }
 
@@ -124,6 +124,10 @@ impl Admin for StubAdmin {
     }
 
     fn ranges(&self, done: ResponseCallback) {
+        if let Some(kept) = &mut *self.kept.lock().expect("sound") {
+            kept.push(Box::new(move |_: Bytes| done(Response::Done)));
+            return;
+        }
         done(Response::Ranges(vec![RangeRow {
             id: 2,
             ..RangeRow::default()

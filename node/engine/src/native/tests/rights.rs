@@ -487,3 +487,21 @@ async fn limited_scans_and_requests_for_spans_count_as_in_flight() {
     *gateway.admin.kept.lock().unwrap() = None;
     assert!(!usage.is_busy(), "a dropped request no longer counts");
 }
+
+#[test]
+fn an_admin_request_counts_as_in_flight_until_it_is_answered() {
+    let gateway = Gateway::new();
+    *gateway.admin.kept.lock().unwrap() = Some(Vec::new());
+    let usage = gateway.session.usage(&gateway.native.0.usages);
+    for _ in 1..transport_quic::limits::CALLS_MAX / 2 {
+        usage.begin_request(0);
+    }
+    assert!(!usage.is_busy(), "one more request fits");
+
+    let listing = gateway.start(0, Action::Request(Request::RangeLs));
+    assert!(usage.is_busy());
+    let done = gateway.admin.kept.lock().unwrap().take().unwrap().remove(0);
+    done(Bytes::new());
+    assert!(listing.try_recv().is_ok());
+    assert!(!usage.is_busy());
+}
