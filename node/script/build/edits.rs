@@ -19,6 +19,9 @@ pub(crate) const EDITS: &[Edit] = &[
     edit("lstring.c", "(l>>5)+1;", "l > SHORT_BYTES_MAX ? l + 1 : 1;"),
     edit("lstring.c", "if (ts->tsv.len == l &&", "steps++; if (ts->tsv.hash != h) continue; steps += l / STEP_BYTES; @"),
 
+    // Allocate one closure for each C function without upvalues, instead of one each time that it is pushed.
+    edit("lapi.c", "lua_CFunction fn, int n) {", "@ if (n == 0) { push_shared_function(L, fn); return; }"),
+
     // Call the hook after a number of steps instead of a number of instructions.
     edit("lvm.c", "--L->hookcount == 0", "++steps >= (size_t)L->basehookcount"),
     edit("lvm.c", " && L->hookcount == 0", ""),

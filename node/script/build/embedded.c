@@ -99,6 +99,7 @@ static void limit_rehash(lua_State *L, size_t taken, Node *old_nodes, int old_si
 }
 
 static TValue *slot_for_new_key(lua_State *L, Table *table, const TValue *key);
+static void push_shared_function(lua_State *L, lua_CFunction function);
 
 /* The core. */
 #include "lapi.c"
@@ -138,4 +139,25 @@ static TValue *slot_for_new_key(lua_State *L, Table *table, const TValue *key);
 static TValue *slot_for_new_key(lua_State *L, Table *table, const TValue *key) {
   int index = arrayindex(key);
   return 0 < index && index <= table->sizearray ? &table->array[index - 1] : newkey(L, table, key);
+}
+
+/* Pushes a C function without upvalues. The registry keeps its closure under the function's address. Under a memory
+ * limit, `mlua` pushes two such functions for each string, table or field that it creates, and a new closure for each
+ * would be most of the garbage of a script. */
+static void push_shared_function(lua_State *L, lua_CFunction function) {
+  Table *shared = hvalue(registry(L));
+  TValue address;
+  setpvalue(&address, (void *)function);
+  const TValue *known = luaH_get(shared, &address);
+  if (ttisfunction(known) && clvalue(known)->c.env == getcurrenv(L)) {
+    setobj2s(L, L->top, known);
+    api_incr_top(L);
+    return;
+  }
+  Closure *closure = luaF_newCclosure(L, 0, getcurrenv(L));
+  closure->c.f = function;
+  setclvalue(L, L->top, closure);
+  api_incr_top(L);
+  setobj2t(L, luaH_set(L, shared, &address), L->top - 1);
+  luaC_barriert(L, shared, L->top - 1);
 }

@@ -91,6 +91,15 @@ fn converting_a_long_reply_checks_the_limits() {
     });
 }
 
+/// The table takes 1.6 MB, so the limit leaves no room for garbage from storing each element.
+#[test]
+fn converting_a_long_reply_needs_only_the_memory_of_its_table() {
+    with_fixture(|fixture| {
+        let reply = fixture.run_for("return #redis.call('lrange')", Duration::from_secs(60), 2 << 20);
+        assert_eq!(reply.unwrap(), ":100000");
+    });
+}
+
 #[test]
 fn records_of_equal_length_cost_the_same_wherever_they_differ() {
     with_fixture(|fixture| {
