@@ -2,23 +2,26 @@
 
 use std::cell::RefCell;
 
-use mlua::{Lua, Result, Value as LuaValue, Variadic};
+use mlua::{Lua, MultiValue, Result, Value as LuaValue};
 
 use crate::context::{Context, Stop};
 use crate::convert::to_lua;
 use crate::errors::error_table;
-use crate::host::{Host, Value};
+use crate::host::{CommandArguments, Host, Value};
 use crate::number::{format_general, number_of};
 
 // The kinds of request. `sandbox.lua` uses the same numbers.
 const CALL: u8 = 1;
 const MAY_CALL: u8 = 2;
 
+/// The initial size of the buffer for the arguments, which is enough for most commands.
+const ARGUMENTS_BYTES: usize = 256;
+
 /// A request from `sandbox.lua`: its kind, the number of arguments, and the arguments. A call without
 /// any of them is a poll of `Context`.
 ///
 /// Many arguments come in one table, because `mlua` can refer to fewer than 8,000 Lua values at a time.
-pub(crate) type Request = (Option<u8>, Option<usize>, Variadic<LuaValue>);
+pub(crate) type Request = (Option<u8>, Option<usize>, MultiValue);
 
 /// Serves `request`. Returns the result, and whether it is an error table.
 pub(crate) fn serve(
@@ -37,27 +40,11 @@ pub(crate) fn serve(
     if count == 0 {
         return failure(b"ERR Please specify at least one argument for this redis lib call");
     }
-    let mut buffer = Vec::with_capacity(128);
-    let mut ends = Vec::with_capacity(count);
-    for index in 0..count {
-        let is_valid = match values.as_slice() {
-            [LuaValue::Table(packed)] if count > 1 => {
-                append(context, &mut buffer, &packed.raw_get(index + 1)?)?
-            }
-            values => append(context, &mut buffer, values.get(index).unwrap_or(&LuaValue::Nil))?,
-        };
-        if !is_valid {
-            return failure(b"ERR Lua redis lib command arguments must be strings or integers");
-        }
-        ends.push(buffer.len());
-    }
-    let mut start = 0;
-    let arguments: Vec<&[u8]> = ends
-        .iter()
-        .map(|&end| &buffer[std::mem::replace(&mut start, end)..end])
-        .collect();
-    match (kind, arguments.as_slice()) {
-        (CALL, _) => {
+    let Some(arguments) = copy_arguments(context, count, &values)? else {
+        return failure(b"ERR Lua redis lib command arguments must be strings or integers");
+    };
+    match kind {
+        CALL => {
             let is_resp3 = context.is_resp3.get();
             let reply = host
                 .borrow_mut()
@@ -68,16 +55,39 @@ pub(crate) fn serve(
                 matches!(reply, Value::Error(_)),
             ))
         }
-        (MAY_CALL, _) => match host.borrow_mut().may_call(&arguments) {
+        MAY_CALL => match host.borrow_mut().may_call(&arguments) {
             Ok(is_allowed) => Ok((LuaValue::Boolean(is_allowed), false)),
             Err(text) => failure(&[b"ERR ", text.strip_prefix(b"ERR ").unwrap_or(&text)].concat()),
         },
-        (_, [[level @ b'0'..=b'3'], message]) => {
+        _ => {
+            let words = arguments.slices();
+            let [[level @ b'0'..=b'3'], message] = words.as_slice() else {
+                return failure(b"ERR Invalid debug level.");
+            };
             host.borrow_mut().log(level - b'0', message);
             Ok((LuaValue::Nil, false))
         }
-        _ => failure(b"ERR Invalid debug level."),
     }
+}
+
+/// Copies the `count` arguments of a request. Returns `None` if one is neither a string nor a number.
+fn copy_arguments(context: &Context, count: usize, values: &MultiValue) -> Result<Option<CommandArguments>> {
+    let mut bytes = Vec::with_capacity(ARGUMENTS_BYTES);
+    let mut ranges = Vec::with_capacity(count);
+    for index in 0..count {
+        let start = bytes.len();
+        let is_valid = match values.front() {
+            Some(LuaValue::Table(packed)) if values.len() < count => {
+                append(context, &mut bytes, &packed.raw_get(index + 1)?)?
+            }
+            _ => append(context, &mut bytes, values.get(index).unwrap_or(&LuaValue::Nil))?,
+        };
+        if !is_valid {
+            return Ok(None);
+        }
+        ranges.push(start..bytes.len());
+    }
+    Ok(Some(CommandArguments { bytes, ranges }))
 }
 
 /// Appends an argument to `buffer`. Returns `false` if it is neither a string nor a number.

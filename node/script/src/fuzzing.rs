@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-use crate::{Engine, Host, Interrupted, Limits, Script, Value};
+use crate::{CommandArguments, Engine, Host, Interrupted, Limits, Script, Value};
 
 /// One script for each decoder. It returns 1 if the input is valid, and 0 if a guarantee is broken.
 const DECODERS: [&str; 4] = [
@@ -24,11 +24,11 @@ thread_local! {
 struct NoHost;
 
 impl Host for NoHost {
-    fn call(&mut self, _: &[&[u8]], _: bool) -> Result<Value, Interrupted> {
+    fn call(&mut self, _: &CommandArguments, _: bool) -> Result<Value, Interrupted> {
         Err(Interrupted)
     }
 
-    fn may_call(&mut self, _: &[&[u8]]) -> Result<bool, Vec<u8>> {
+    fn may_call(&mut self, _: &CommandArguments) -> Result<bool, Vec<u8>> {
         Ok(false)
     }
 

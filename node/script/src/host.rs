@@ -1,5 +1,23 @@
 //! The interface through which a script runs commands.
 
+use std::ops::Range;
+
+/// The arguments of one command, starting with its name. They share one buffer, as those of a client's
+/// command do, so the host need not copy them.
+#[derive(Debug)]
+pub struct CommandArguments {
+    pub bytes: Vec<u8>,
+    /// The position of each argument in `bytes`. There is at least one.
+    pub ranges: Vec<Range<usize>>,
+}
+
+impl CommandArguments {
+    pub(crate) fn slices(&self) -> Vec<&[u8]> {
+        let ranges = self.ranges.iter();
+        ranges.map(|range| &self.bytes[range.clone()]).collect()
+    }
+}
+
 /// The reply of a command or a script.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
@@ -27,13 +45,13 @@ pub enum Value {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interrupted;
 
-/// The server, as a script sees it. The arguments of a command include its name, so they are never empty.
+/// The server, as a script sees it.
 pub trait Host {
     /// Runs one command. `is_resp3` is the state of `redis.setresp`. A command's error is `Ok(Value::Error)`.
     ///
     /// # Errors
     /// An error stops the script, and `pcall` cannot catch it.
-    fn call(&mut self, arguments: &[&[u8]], is_resp3: bool) -> Result<Value, Interrupted>;
+    fn call(&mut self, arguments: &CommandArguments, is_resp3: bool) -> Result<Value, Interrupted>;
 
     /// Checks whether the script should continue. The engine calls this about every 10 ms while a script
     /// computes, even if the script runs no command.
@@ -49,7 +67,7 @@ pub trait Host {
     /// # Errors
     /// Returns the text of the error to raise, for example if the command is unknown. The code `ERR` is added
     /// if the text does not start with it.
-    fn may_call(&mut self, arguments: &[&[u8]]) -> Result<bool, Vec<u8>>;
+    fn may_call(&mut self, arguments: &CommandArguments) -> Result<bool, Vec<u8>>;
 
     /// Logs a message of `redis.log`. The levels run from 0 (debug) to 3 (warning).
     fn log(&mut self, level: u8, message: &[u8]);

@@ -28,5 +28,5 @@ mod tests;
 pub use compile::CODE_BYTES_MAX;
 pub use context::{Budget, KillSwitch, Limits, Stop};
 pub use engine::{CompileError, Engine};
-pub use host::{Host, Interrupted, Value};
+pub use host::{CommandArguments, Host, Interrupted, Value};
 pub use script::Script;

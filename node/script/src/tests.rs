@@ -6,7 +6,9 @@ mod sandbox;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::{Budget, Engine, Host, Interrupted, KillSwitch, Limits, Script, Stop, Value, fuzzing};
+use crate::{
+    Budget, CommandArguments, Engine, Host, Interrupted, KillSwitch, Limits, Script, Stop, Value, fuzzing,
+};
 
 /// Answers a few commands as a Redis would whose only key is `text`.
 #[derive(Default)]
@@ -20,11 +22,12 @@ struct TestHost {
 }
 
 impl Host for TestHost {
-    fn call(&mut self, arguments: &[&[u8]], _: bool) -> Result<Value, Interrupted> {
+    fn call(&mut self, arguments: &CommandArguments, _: bool) -> Result<Value, Interrupted> {
         self.calls += 1;
-        Ok(match arguments {
+        Ok(match arguments.slices().as_slice() {
             [b"ping"] => Value::Status(b"PONG".to_vec()),
             [b"echo", text] => Value::Bulk(text.to_vec()),
+            [b"join", words @ ..] => Value::Bulk(words.join(&b',')),
             [b"lrange"] => Value::Array(vec![Value::Integer(1); 100_000]),
             [b"get", _] => Value::Null,
             [b"incr", _] => Value::Error(b"ERR value is not an integer or out of range".to_vec()),
@@ -52,8 +55,8 @@ impl Host for TestHost {
         Ok(())
     }
 
-    fn may_call(&mut self, arguments: &[&[u8]]) -> Result<bool, Vec<u8>> {
-        match arguments {
+    fn may_call(&mut self, arguments: &CommandArguments) -> Result<bool, Vec<u8>> {
+        match arguments.slices().as_slice() {
             [b"ping"] => Ok(true),
             _ => Err(b"ERR Invalid command passed to redis.acl_check_cmd()".to_vec()),
         }
@@ -166,6 +169,20 @@ fn an_error_names_its_line_and_the_log_reaches_the_host() {
             fixture.run("#!lua\nredis.log(redis.LOG_NOTICE, 'a', 1)\nreturn redis.call('incr', 'text')");
         assert!(reply.unwrap().ends_with(" script: SHA, on @user_script:3."));
         assert_eq!(fixture.host.messages, [(2, b"a 1".to_vec())]);
+    });
+}
+
+#[test]
+fn arguments_keep_their_bounds_however_many_there_are() {
+    with_fixture(|fixture| {
+        let reply = fixture.run("return redis.call('join', '', 'a', 12, '', 0.1, '')");
+        assert_eq!(reply.unwrap(), r#"",a,12,,0.10000000000000001,""#);
+        let source = "local t = {}
+            for i = 1, 300 do
+              t[i] = i
+              assert(redis.call('join', unpack(t)) == table.concat(t, ','))
+            end";
+        assert_eq!(fixture.run(source).unwrap(), "_");
     });
 }
 

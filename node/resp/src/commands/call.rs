@@ -272,7 +272,7 @@ impl<'a> Call<'a> {
     pub(crate) fn encoded_part(&self, key: &[u8], kind: Kind, payload: Bytes) -> Result<Part, Refused> {
         check_size(payload.len(), PAYLOAD_BYTES_MAX)?;
         Ok(Part {
-            group: self.node.service.group_of(key),
+            group: self.group_of(key),
             target: Target::Key(key_in(&payload, key)),
             kind,
             payload,
@@ -280,6 +280,16 @@ impl<'a> Call<'a> {
             keys: Keys::Several,
             estimate: None,
         })
+    }
+
+    /// Returns the group by which the connection orders a request for `key`. A script's requests run in its
+    /// workspace, so they get a group without keys, which saves the search.
+    fn group_of(&self, key: &[u8]) -> GroupId {
+        if self.session.is_script {
+            GroupId::META
+        } else {
+            self.node.service.group_of(key)
+        }
     }
 
     /// Sends `command`, which names the keys of this call, so that it takes effect atomically wherever the
@@ -297,7 +307,7 @@ impl<'a> Call<'a> {
         if others.peek().is_none() {
             return part;
         }
-        if others.any(|key| self.node.service.group_of(key) != part.group) {
+        if others.any(|key| self.group_of(key) != part.group) {
             part.keys = Keys::Spanning;
         }
         part.target = Target::Keys(first.clone());

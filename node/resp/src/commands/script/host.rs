@@ -1,15 +1,17 @@
 //! Runs the commands that a script calls.
 //!
 //! Each command passes the same checks and the same handler as a client's command. Its request then runs in the script's
-//! workspace, and its encoded reply is converted for Lua.
+//! workspace, and its encoded reply is converted for Lua. The encodings take about a tenth of the time of a call, and let
+//! one handler and one writer of replies serve both clients and scripts.
 
-use crate::commands::call::{Call, Handler, QueuedCommand, SessionState, Work};
+use crate::commands::call::{Call, Handler, SessionState, Work};
 use crate::commands::permission;
 use crate::dispatch::step_of;
 use crate::fanout::gather::Gather;
 use crate::fanout::part::{NextAction, Part};
 use crate::node::Node;
 use crate::program::{Environment, Limit};
+use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused};
 use crate::protocol::shape::write_outcome;
 use crate::protocol::spec::Spec;
@@ -17,7 +19,7 @@ use crate::protocol::value::read_value;
 use crate::routine::Publications;
 use bytes::BytesMut;
 use flotilla_access::CommandId;
-use flotilla_script::{Host, Interrupted, Value};
+use flotilla_script::{CommandArguments, Host, Interrupted, Value};
 use multiraft::Outcome;
 use std::sync::Mutex;
 
@@ -28,6 +30,9 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
 /// The maximum number of bytes of a script's message that the log shows.
 const LOGGED_BYTES_MAX: usize = 1024;
+
+/// The initial size of the buffer for a command's reply, which is enough for most replies.
+const REPLY_BYTES: usize = 256;
 
 /// Lets one script at a time expand a command, because its memory can be charged only afterwards. A handler
 /// only computes, so the lock is never held while a script waits for a range.
@@ -82,9 +87,15 @@ fn may_run_for_other_node(call: &Call<'_>, id: CommandId) -> bool {
 
 impl ScriptHost<'_, '_, '_> {
     /// Runs one command, and writes its reply to `out`.
-    fn execute(&mut self, command: &QueuedCommand, id: CommandId, out: &mut BytesMut) -> Result<(), Limit> {
+    fn execute(
+        &mut self,
+        handler: &'static Handler,
+        id: CommandId,
+        arguments: Arguments<'_>,
+        out: &mut BytesMut,
+    ) -> Result<(), Limit> {
         let node = self.node;
-        let spec = &command.handler.spec;
+        let spec = &handler.spec;
         if self.session.tracking.is_some() {
             // The command notes a key that may have been fetched earlier, so a change in between would
             // invalidate nothing.
@@ -94,7 +105,7 @@ impl ScriptHost<'_, '_, '_> {
             node,
             session: self.session,
             spec,
-            arguments: command.arguments(),
+            arguments,
             out,
             is_queued: true,
             reads_left: None,
@@ -103,7 +114,7 @@ impl ScriptHost<'_, '_, '_> {
             self.environment.require_own_client()?;
         }
         let expanding = spec.may_expand().then(|| EXPANSION.lock());
-        let work = check(&call, id, self.is_read_only).and_then(|()| call.run(command.handler));
+        let work = check(&call, id, self.is_read_only).and_then(|()| call.run(handler));
         if let Some(_guard) = expanding
             && let Ok(Some(work)) = &work
         {
@@ -171,16 +182,16 @@ fn read_ranges(
 }
 
 impl Host for ScriptHost<'_, '_, '_> {
-    fn call(&mut self, arguments: &[&[u8]], is_resp3: bool) -> Result<Value, Interrupted> {
-        let Some((handler, id)) = (self.lookup)(arguments[0]) else {
+    fn call(&mut self, arguments: &CommandArguments, is_resp3: bool) -> Result<Value, Interrupted> {
+        let arguments = Arguments::new(&arguments.bytes, &arguments.ranges);
+        let Some((handler, id)) = (self.lookup)(arguments.get(0)) else {
             return Ok(Value::Error(
                 b"ERR Unknown Redis command called from script".to_vec(),
             ));
         };
         self.session.protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
-        let command = QueuedCommand::new(handler, arguments.iter().copied());
-        let mut out = BytesMut::new();
-        self.limit = self.execute(&command, id, &mut out).err();
+        let mut out = BytesMut::with_capacity(REPLY_BYTES);
+        self.limit = self.execute(handler, id, arguments, &mut out).err();
         match self.limit {
             None => Ok(read_value(&mut &out[..]).unwrap_or_else(|| Value::Error(NOT_ALLOWED.into()))),
             Some(_) => Err(Interrupted),
@@ -193,15 +204,14 @@ impl Host for ScriptHost<'_, '_, '_> {
         self.limit.map_or(Ok(()), |_| Err(Interrupted))
     }
 
-    fn may_call(&mut self, arguments: &[&[u8]]) -> Result<bool, Vec<u8>> {
+    fn may_call(&mut self, arguments: &CommandArguments) -> Result<bool, Vec<u8>> {
+        let arguments = Arguments::new(&arguments.bytes, &arguments.ranges);
         let (handler, id) =
-            (self.lookup)(arguments[0]).ok_or(b"Invalid command passed to redis.acl_check_cmd()")?;
+            (self.lookup)(arguments.get(0)).ok_or(b"Invalid command passed to redis.acl_check_cmd()")?;
         let spec = &handler.spec;
-        let command = QueuedCommand::new(handler, arguments.iter().copied());
         if !spec.takes(arguments.len()) {
             return Err(b"Wrong number of args for redis.acl_check_cmd()".to_vec());
         }
-        let arguments = command.arguments();
         let id = permission::resolve(spec, id, &arguments).map_err(|refused| refused.0.to_vec())?;
         let fits = spec
             .keys_of(&arguments)
