@@ -22,16 +22,45 @@ use std::sync::LazyLock;
 
 /// Returns the index in `COMMANDS` of the command with this name, ignoring ASCII case.
 pub(crate) fn find(name: &[u8]) -> Option<usize> {
-    let mut lower = [0; LONGEST_NAME];
-    let lower = lower.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    COMMANDS
-        .binary_search_by(|handler| handler.spec.name.as_bytes().cmp(lower))
-        .ok()
+    if name.len() > LONGEST_NAME {
+        return None;
+    }
+    let mut slot = first_slot(name);
+    loop {
+        let at = usize::from(SLOTS[slot]?);
+        if COMMANDS[at].spec.name.as_bytes().eq_ignore_ascii_case(name) {
+            return Some(at);
+        }
+        slot = (slot + 1) % SLOT_COUNT;
+    }
 }
 
 const LONGEST_NAME: usize = 20;
+
+/// The size of `SLOTS`. Most slots must be empty, because a search for an unknown name ends at an empty one.
+const SLOT_COUNT: usize = 1021;
+
+/// A hash table of the indexes in `COMMANDS`. A command whose slot is taken gets the next empty one.
+static SLOTS: LazyLock<[Option<u16>; SLOT_COUNT]> = LazyLock::new(|| {
+    let mut slots: [Option<u16>; SLOT_COUNT] = [None; SLOT_COUNT];
+    for (at, spec) in specs().enumerate() {
+        let mut slot = first_slot(spec.name.as_bytes());
+        while slots[slot].is_some() {
+            slot = (slot + 1) % SLOT_COUNT;
+        }
+        slots[slot] = Some(at as u16);
+    }
+    slots
+});
+
+/// Returns the slot at which the search for `name` begins. It does not depend on ASCII case.
+fn first_slot(name: &[u8]) -> usize {
+    let mut hash: usize = 0;
+    for byte in name {
+        hash = hash.wrapping_mul(31) ^ usize::from(byte.to_ascii_lowercase());
+    }
+    hash % SLOT_COUNT
+}
 
 /// The commands COMMAND and ACL, which report on the table of commands itself.
 const INTROSPECTION: &[Handler] = commands! {
@@ -333,6 +362,12 @@ mod tests {
                 .all(|handler| handler.spec.name.len() <= LONGEST_NAME)
         );
         assert_eq!(find(b"GeT").map(|at| COMMANDS[at].spec.name), Some("get"));
+        assert!(2 * COMMANDS.len() < SLOT_COUNT);
+        for (at, spec) in specs().enumerate() {
+            assert_eq!(find(spec.name.as_bytes()), Some(at));
+            assert_eq!(find(spec.name.to_uppercase().as_bytes()), Some(at));
+        }
+        assert_eq!(find(b""), None);
         assert_eq!(find(b"nosuch"), None);
         assert_eq!(find(&[b'x'; 100]), None);
     }
