@@ -45,10 +45,29 @@ fn prefix(family: u8, key: &[u8]) -> RowKey {
 pub(crate) fn split(row: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let mut key = Vec::new();
     let mut rest = row.get(1..)?;
-    while !rest.starts_with(&TERMINATOR) {
-        let byte = *rest.first()?;
-        key.push(byte);
-        rest = rest.get(1 + usize::from(byte == 0)..)?;
+    loop {
+        let (piece, from_zero) = rest.split_at(rest.iter().position(|byte| *byte == 0)?);
+        key.extend_from_slice(piece);
+        if from_zero.starts_with(&TERMINATOR) {
+            return Some((key, &from_zero[TERMINATOR.len()..]));
+        }
+        key.push(0);
+        rest = from_zero.get(2..)?;
     }
-    Some((key, &rest[TERMINATOR.len()..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_key_splits_into_its_user_key_and_its_suffix() {
+        let keys: [&[u8]; 5] = [b"", b"key", b"\x00", b"\x00\x01", b"a\x00\x00\xffb\x00"];
+        let suffix: &[u8] = b"\x00\x01suffix";
+        for key in keys {
+            assert_eq!(split(&row(7, key, suffix)), Some((key.to_vec(), suffix)));
+            let whole = row(7, key, &[]);
+            assert!((0..whole.len()).all(|length| split(&whole[..length]).is_none()));
+        }
+    }
 }

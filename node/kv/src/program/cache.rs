@@ -190,6 +190,9 @@ impl<'s> Cache<'s> {
     /// Returns the row of a key, or a member row. Every other row is absent.
     pub(super) fn get(&mut self, row: &[u8]) -> Option<Bytes> {
         if let Some(key) = user_key(row) {
+            if let Some(fetched) = self.keys.get(key) {
+                return fetched.row.clone();
+            }
             self.load(std::iter::once(key));
             return self.keys.get(key)?.row.clone();
         }

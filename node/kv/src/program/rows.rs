@@ -188,6 +188,10 @@ impl<'s> Rows<'s> {
 
 impl State for Rows<'_> {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
+        // Each request looks for the range's counters, which a workspace does not have.
+        if user_key(key).is_none() && !members::is_member(key) {
+            return None;
+        }
         match (self.changes.get(key), self.sharing(key)) {
             (Some(value), _) => value.clone(),
             (None, Some((own, fetched))) => self.cache.borrow_mut().get(&join(fetched, &key[own.len()..])),
