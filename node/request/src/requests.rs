@@ -3,8 +3,10 @@
 //!
 //! If this node is the known leader of a request's group, the request goes straight into the worker's inbox.
 //! Otherwise it is forwarded to the leader. Only the node that received a request from its client chooses the
-//! destination. Each forwarded request is a separate call, and the transport batches the calls that are
-//! waiting. If they were combined into one request, all would wait for the slowest group.
+//! destination.
+//!
+//! **Bundles.** The requests that a gateway submits together share one call to each node (`bundle.rs`). They stay
+//! separate requests, so a slow group does not hold up the others (`open_bundles.rs`).
 //!
 //! **Batches.** The Redis gateway sends the commands of one connection to one group as one request (`Target::Batch`). The
 //! router returns such a request instead of retrying it if only some of its commands may be at fault.
@@ -33,6 +35,7 @@
 //! **Gateways.** `peers.rs` carries the messages between the gateways of two nodes, and `delegation.rs` passes the
 //! scripts of other nodes to this node's gateway.
 
+mod bundle;
 mod chunked;
 mod cut;
 mod deadline_timer;
@@ -45,6 +48,7 @@ pub mod fuzzing;
 mod leased_reads;
 pub mod limits;
 mod open;
+mod open_bundles;
 mod overdue;
 mod peers;
 mod reach;
@@ -151,6 +155,8 @@ struct Shared {
     now: TimeSource,
     /// The long responses that other nodes are fetching in chunks.
     chunked: ChunkedResponses,
+    /// The bundles of other nodes that are not completely answered.
+    bundles: open_bundles::OpenBundles,
     issuer: Issuer,
     checker: Checker,
     reach: Mutex<Reach>,
@@ -174,6 +180,9 @@ struct Shared {
     /// Set by [`Requests::let_locks_pass_reservations`].
     #[cfg(feature = "testing")]
     passes_reservations: OnceLock<()>,
+    /// Set by [`Requests::repeat_slow_bundled_requests`].
+    #[cfg(feature = "testing")]
+    repeats_slow_requests: OnceLock<()>,
 }
 
 impl Requests {
@@ -209,6 +218,7 @@ impl Requests {
             worker_of: wiring.worker_of,
             now: wiring.now,
             chunked: ChunkedResponses::default(),
+            bundles: open_bundles::OpenBundles::default(),
             issuer: Issuer::new(wiring.node, wiring.incarnation),
             checker: Checker::default(),
             reach: Mutex::new(Reach::new(wiring.node)),
@@ -226,6 +236,8 @@ impl Requests {
             keeps_silent_writes: OnceLock::new(),
             #[cfg(feature = "testing")]
             passes_reservations: OnceLock::new(),
+            #[cfg(feature = "testing")]
+            repeats_slow_requests: OnceLock::new(),
         });
         shared.deliver_notifications();
         let hears = Arc::downgrade(&shared);
@@ -255,9 +267,9 @@ impl Requests {
     }
 
     /// Returns `true` if [`Requests::process_deadlines`] has work that no request of this node has started, because a local
-    /// replica has locks or reservations, or another node's request waits for one.
+    /// replica has locks or reservations, another node's request waits for one, or another node's bundle is open.
     pub fn needs_attention(&self) -> bool {
-        self.shared.has_transactions()
+        self.shared.has_transactions() || !self.shared.bundles.is_empty()
     }
 
     /// Returns the unfinished transactions in the ranges that this node leads.
@@ -290,6 +302,12 @@ impl Requests {
         self.shared.passes_reservations.get_or_init(|| ());
     }
 
+    /// Treats the requests that the reply to a bundle leaves out as refused. The simulator must find this as a seeded bug.
+    #[cfg(feature = "testing")]
+    pub fn repeat_slow_bundled_requests(&self) {
+        self.shared.repeats_slow_requests.get_or_init(|| ());
+    }
+
     /// Installs the check that decides whether commands of a newer feature level may be sent (see
     /// `Service::allows`). Panics if it is called twice.
     pub fn set_level_check(&self, level: LevelCheck) {
@@ -304,6 +322,12 @@ impl Requests {
     pub fn serve(&self, request: Bytes, reply: Reply) {
         if wire::is_ping(&request) {
             return reply(wire::encode_pong(0));
+        }
+        if let Some(items) = wire::decode_bundle(&request) {
+            return self.shared.serve_bundle(items, reply);
+        }
+        if let Some(id) = wire::decode_collect(&request) {
+            return self.shared.serve_collect(id, reply);
         }
         if let Some(relayed) = wire::decode_relayed(&request) {
             return self.shared.relay(relayed, reply);
@@ -328,10 +352,7 @@ impl Requests {
         if let Some(answer) = self.shared.try_forwarded(&item) {
             return reply(wire::encode_outcome(&Outcome::Answered(answer)));
         }
-        match self.shared.delegated_write(&item) {
-            Some(write) => self.shared.serve_delegated(&item, &write, reply),
-            None => self.shared.push_forwarded(item, reply, None),
-        }
+        self.shared.run_forwarded(item, reply);
     }
 
     /// Stops the timer thread and fails all requests in flight. Call it after the gateways have stopped.
@@ -372,6 +393,10 @@ impl Service for ServiceHandle {
             Some(answer) => ticket.answer(Outcome::Answered(answer)),
             None => self.shared.submit(self.api, source, request, ticket),
         }
+    }
+
+    fn bundle(&self, submit: Box<dyn FnOnce() + '_>) {
+        self.shared.bundle(submit);
     }
 
     fn try_get(&self, source: &Source, key: &[u8]) -> Option<Bytes> {
@@ -713,7 +738,7 @@ impl Shared {
             fence,
             payload,
         };
-        self.call_over(path, group, wire::encode_request(&item), done);
+        self.forward(path, group, wire::encode_request(&item), done);
     }
 
     /// Returns the fence for a write along `path`. On an idle path, the fence has an unknown tenure, so the
@@ -923,7 +948,7 @@ impl Shared {
         for open in expired {
             self.give_up(open, Refusal::NotLeader(None));
         }
-        left + self.chunked.sweep(now) + usize::from(self.sweep_transactions(now))
+        left + self.chunked.sweep(now) + self.bundles.sweep(now) + usize::from(self.sweep_transactions(now))
     }
 
     /// Fails a request that has no response. A write that may still be applied gets the outcome `Unknown`.
@@ -1031,6 +1056,8 @@ fn code_of(outcome: &Outcome) -> Code {
     }
 }
 
+#[cfg(test)]
+mod bundle_tests;
 #[cfg(test)]
 mod cluster_tests;
 #[cfg(test)]

@@ -130,6 +130,8 @@ pub struct Requests {
     pub inflight: Gauge,
     /// The number of requests that were forwarded to the leader of their group.
     pub forwarded: Counter,
+    /// The number of calls that carried forwarded requests, or collected the responses of a bundle.
+    pub forwarding_calls: Counter,
     /// The number of retries of requests.
     pub resent: Counter,
     /// The number of responses that arrived after their request had been abandoned.
@@ -684,6 +686,10 @@ impl Maker<'_> {
             forwarded: self.counter(
                 "flotilla_requests_forwarded_total",
                 "Number of requests forwarded to the leader of their group.",
+            ),
+            forwarding_calls: self.counter(
+                "flotilla_requests_forwarding_calls_total",
+                "Number of calls to other nodes for forwarded requests. The requests of a pipeline share a call.",
             ),
             resent: self.counter(
                 "flotilla_requests_resent_total",

@@ -137,6 +137,8 @@ pub enum Bug {
     LinkDeniesSending,
     /// Nodes forward writes without a fence.
     ForwardsAreUnfenced,
+    /// A node sends a request again if the first reply to its bundle has no response for it.
+    BundleRepeatsSlowRequests,
     /// Nodes accept a peer whose disk was rolled back.
     GateTakesOldDisks,
     /// The network turns refused votes into granted ones.
@@ -273,7 +275,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 127] = [
+    pub const ALL: [Bug; 128] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -401,6 +403,7 @@ impl Bug {
         Bug::ForkSkipsFrozen,
         Bug::StageRestartsAfterSweep,
         Bug::AdoptionIgnoresPromise,
+        Bug::BundleRepeatsSlowRequests,
     ];
 
     /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
@@ -458,6 +461,7 @@ impl Bug {
             | Bug::MetaForgetsGrants
             | Bug::SnapshotCrawls
             | Bug::ForwardsAreUnfenced
+            | Bug::BundleRepeatsSlowRequests
             | Bug::LinkDeniesSending => Some(DiskKind::NodeFile),
             _ => (self.needs_placement()
                 || self.needs_transactions()

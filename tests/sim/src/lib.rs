@@ -171,6 +171,7 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
             options.network.broken_streams = 200;
             options.raft.kept_bytes_max = 0;
         }
+        Some(Bug::BundleRepeatsSlowRequests) => options.provoke_bundles(),
         Some(Bug::SnapshotCrawls) => options.draw_transactions(seed, Some(true)),
         // Unrelated bugs are found sooner without transactions.
         Some(_) if settings.transactions.or(settings.feeds).is_none() => {}

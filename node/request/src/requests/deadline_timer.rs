@@ -1,5 +1,6 @@
 //! The timer thread of the request router. It fails requests that are past their deadline, and retries
-//! refused requests after their backoff. It sleeps while no request is in flight.
+//! refused requests after their backoff. It also releases the responses that wait for a slow request of their
+//! bundle. It sleeps while no request is in flight.
 
 use super::Shared;
 use super::limits::{IDLE_SWEEPS, SWEEP_INTERVAL};
@@ -19,14 +20,40 @@ pub(super) struct DeadlineTimer {
 
 #[derive(Default)]
 struct Schedule {
-    again: BinaryHeap<Reverse<(Instant, u64)>>,
+    again: BinaryHeap<Reverse<(Instant, Job)>>,
     stopping: bool,
+}
+
+/// The work that is due at a scheduled time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Job {
+    /// The retry of the request with this number.
+    Retry(u64),
+    ReleaseBundles,
+}
+
+impl Job {
+    fn run(self, shared: &Shared) {
+        match self {
+            Job::Retry(number) => shared.send_again(number),
+            Job::ReleaseBundles => shared.release_bundles(),
+        }
+    }
 }
 
 impl DeadlineTimer {
     /// Schedules a retry of request `number` at `when`.
     pub(super) fn again(&self, when: Instant, number: u64) {
-        self.lock().again.push(Reverse((when, number)));
+        self.add(when, Job::Retry(number));
+    }
+
+    /// Schedules a call of `Shared::release_bundles` at `when`.
+    pub(super) fn release_bundles(&self, when: Instant) {
+        self.add(when, Job::ReleaseBundles);
+    }
+
+    fn add(&self, when: Instant, job: Job) {
+        self.lock().again.push(Reverse((when, job)));
         self.wake.notify_one();
     }
 
@@ -54,9 +81,9 @@ impl DeadlineTimer {
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until a retry is due or `sweep_at` is reached. Without `sweep_at`, a new request also ends the
-    /// wait. Returns the numbers of the requests to retry, or `None` if the timer is stopping.
-    fn wait(&self, sweep_at: Option<Instant>) -> Option<Vec<u64>> {
+    /// Waits until a job is due or `sweep_at` is reached. Without `sweep_at`, a new request also ends the
+    /// wait. Returns the jobs that are due, or `None` if the timer is stopping.
+    fn wait(&self, sweep_at: Option<Instant>) -> Option<Vec<Job>> {
         let mut schedule = self.lock();
         loop {
             let now = Instant::now();
@@ -85,10 +112,10 @@ impl Schedule {
         self.again.peek().map(|Reverse((when, _))| *when)
     }
 
-    fn due(&mut self, now: Instant) -> Vec<u64> {
+    fn due(&mut self, now: Instant) -> Vec<Job> {
         let mut due = Vec::new();
         while self.next().is_some_and(|when| when <= now) {
-            due.extend(self.again.pop().map(|Reverse((_, number))| number));
+            due.extend(self.again.pop().map(|Reverse((_, job))| job));
         }
         due
     }
@@ -98,7 +125,7 @@ impl Schedule {
 /// flight.
 pub(super) fn process_deadlines(shared: &Shared) -> bool {
     let due = shared.deadline_timer.lock().due((shared.now)());
-    due.into_iter().for_each(|number| shared.send_again(number));
+    due.into_iter().for_each(|job| job.run(shared));
     shared.sweep() > 0
 }
 
@@ -107,8 +134,8 @@ pub(super) fn run(shared: &Arc<Shared>) {
     let mut idle = 0;
     let mut sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
     while let Some(due) = shared.deadline_timer.wait(sweep_at) {
-        for number in due {
-            shared.send_again(number);
+        for job in due {
+            job.run(shared);
         }
         if sweep_at.is_some_and(|at| at > Instant::now()) {
             continue;

@@ -64,6 +64,14 @@ struct ForwardedRequest {
 }
 
 impl Shared {
+    /// Passes the request of another node to the gateway if it is delegated, and otherwise to its worker.
+    pub(super) fn run_forwarded(&self, item: Item, reply: Reply) {
+        match self.delegated_write(&item) {
+            Some(write) => self.serve_delegated(&item, &write, reply),
+            None => self.push_forwarded(item, reply, None),
+        }
+    }
+
     /// Passes the request of another node to its worker. An `observer` gets the outcome too, and can withdraw a write.
     pub(super) fn push_forwarded(&self, item: Item, reply: Reply, observer: Option<Ticket>) {
         let form = PayloadForm::of(step_of(item.kind, &item.payload));

@@ -3,9 +3,10 @@
 use super::cut::calls::{Call, Response};
 use super::fence::{Issuer, Tenure};
 use super::wire::{
-    CallResult, FirstChunk, Item, RelayedRequest, decode_inquiry, decode_more, decode_pong, decode_relayed,
-    decode_request, decode_result, encode_begun, encode_fenced, encode_inquiry, encode_more, encode_moved,
-    encode_outcome, encode_ping, encode_pong, encode_relayed, encode_request,
+    BundleId, BundleReply, CallResult, FirstChunk, Item, RelayedRequest, decode_bundle, decode_bundle_reply,
+    decode_collect, decode_inquiry, decode_more, decode_pong, decode_relayed, decode_request, decode_result,
+    encode_begun, encode_bundle, encode_bundle_reply, encode_collect, encode_fenced, encode_inquiry,
+    encode_more, encode_moved, encode_outcome, encode_ping, encode_pong, encode_relayed, encode_request,
 };
 use crate::range_ops::capture::Captured;
 use bytes::Bytes;
@@ -46,6 +47,7 @@ pub fn forwarded(data: &[u8]) -> bool {
     if let Some(message) = super::wire::decode_gateway_message(&data) {
         assert!(data.ends_with(&message));
     }
+    let is_bundled = bundled(&data);
     let result = decode_result(data);
     if let Ok(result) = &result {
         let again = decode_result(match result {
@@ -60,7 +62,37 @@ pub fn forwarded(data: &[u8]) -> bool {
             "what is read can be written and read again"
         );
     }
-    request.is_ok() || more.is_some() || relayed.is_some() || pong.is_some() || result.is_ok()
+    request.is_ok() || more.is_some() || relayed.is_some() || pong.is_some() || is_bundled || result.is_ok()
+}
+
+/// Decodes `data` as each message of a bundle, and checks that it has one form only. Returns `true` if it is one.
+fn bundled(data: &Bytes) -> bool {
+    let encode_items = |items: Vec<Item>| encode_bundle(&Vec::from_iter(items.iter().map(encode_request)));
+    let again = decode_bundle(data)
+        .map(encode_items)
+        .or_else(|| decode_collect(data).map(encode_collect))
+        .or_else(|| decode_bundle_reply(data).as_ref().map(encode_bundle_reply));
+    again.inspect(|again| assert_eq!(again, data)).is_some()
+}
+
+/// Returns a bundle, a request for its responses and a reply.
+fn bundle_seeds() -> [Bytes; 3] {
+    let item = |kind| Item {
+        kind,
+        group: GroupId(300),
+        fence: None,
+        payload: Bytes::from_static(b"some command"),
+    };
+    let id = BundleId {
+        incarnation: 5,
+        number: 7,
+    };
+    let responses = vec![(1, encode_outcome(&Outcome::Unknown)), (0, Bytes::new())];
+    [
+        encode_bundle(&[Kind::Read, Kind::Write].map(|kind| encode_request(&item(kind)))),
+        encode_collect(id),
+        encode_bundle_reply(&BundleReply { id, responses }),
+    ]
 }
 
 /// Returns encoded requests and outcomes as seeds for the fuzzer.
@@ -118,6 +150,7 @@ pub fn forwarded_seeds() -> Vec<Vec<u8>> {
             encode_ping(),
             encode_pong(1),
         ])
+        .chain(bundle_seeds())
         .map(|bytes| bytes.to_vec())
         .collect()
 }

@@ -40,11 +40,20 @@
 //! message to a gateway: 1 | kind 7 | 0 u64 | message
 //! ```
 //!
+//! A bundle holds reads and writes in the forms above. Its reply holds the responses to some of them, and the ID with
+//! which the sender collects the others. All three forms need `FIELDS_LEVEL`.
+//!
+//! ```text
+//! bundle:      1 | kind 8 | 0 u64 | (length u32 | request)+
+//! collection:  1 | kind 9 | number u64 | incarnation u64
+//! their reply: 1 | code 14 | number u64 | incarnation u64 | (index u8 | length u32 | response)+
+//! ```
+//!
 //! A ping is an empty read of group 0, which does not exist. The node responds with code 12, and each relay
 //! adds one to the number in the node field.
 
 use super::fence::{Era, Fence, Tenure};
-use super::limits::{HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
+use super::limits::{BUNDLE_REQUESTS_MAX, HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
 use crate::call_kind::CallKind;
 use crate::view::MOVED_RANGES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -66,6 +75,10 @@ const INQUIRY: u8 = 5;
 const CUT: u8 = 6;
 /// The kind byte of a message to a gateway.
 const GATEWAY_MESSAGE: u8 = 7;
+/// The kind byte of a bundle of requests.
+const BUNDLE: u8 = 8;
+/// The kind byte of a request for further responses of a bundle.
+const COLLECT: u8 = 9;
 const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// One forwarded request.
@@ -210,6 +223,102 @@ pub(super) fn decode_gateway_message(bytes: &Bytes) -> Option<Bytes> {
     (bytes.get(1) == Some(&GATEWAY_MESSAGE)).then(|| Some(split_head(bytes.clone()).ok()?.2))?
 }
 
+/// The ID under which a node keeps the remaining responses of a bundle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct BundleId {
+    /// The start of that node's process. Each start repeats the numbers.
+    pub(super) incarnation: u64,
+    pub(super) number: u64,
+}
+
+/// The responses to some requests of a bundle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct BundleReply {
+    pub(super) id: BundleId,
+    /// At least one encoded response, each with the index of its request.
+    pub(super) responses: Vec<(u8, Bytes)>,
+}
+
+/// Combines encoded requests into a bundle.
+pub(super) fn encode_bundle(requests: &[Bytes]) -> Bytes {
+    let length: usize = requests.iter().map(|request| 4 + request.len()).sum();
+    let mut out = begin_message(BUNDLE, 0, length);
+    for request in requests {
+        put_sized(&mut out, request);
+    }
+    out.freeze()
+}
+
+/// Returns the requests of a bundle, or `None` for any other bytes and if one request is malformed.
+pub(super) fn decode_bundle(bytes: &Bytes) -> Option<Vec<Item>> {
+    if bytes.get(1) != Some(&BUNDLE) {
+        return None;
+    }
+    let (_, id, mut body) = split_head(bytes.clone()).ok()?;
+    let mut items = Vec::new();
+    while !body.is_empty() && items.len() < BUNDLE_REQUESTS_MAX {
+        items.push(decode_request(take_sized(&mut body)?).ok()?);
+    }
+    (id == 0 && body.is_empty() && !items.is_empty()).then_some(items)
+}
+
+/// Encodes a request for further responses of the bundle `id`.
+pub(super) fn encode_collect(id: BundleId) -> Bytes {
+    encode(COLLECT, id.number, &id.incarnation.to_le_bytes())
+}
+
+/// Returns the bundle whose responses are requested, or `None` for any other bytes.
+pub(super) fn decode_collect(bytes: &Bytes) -> Option<BundleId> {
+    if bytes.get(1) != Some(&COLLECT) {
+        return None;
+    }
+    let (_, number, mut body) = split_head(bytes.clone()).ok()?;
+    let incarnation = take_u64(&mut body).ok()?;
+    body.is_empty().then_some(BundleId { incarnation, number })
+}
+
+pub(super) fn encode_bundle_reply(reply: &BundleReply) -> Bytes {
+    let lengths = reply.responses.iter().map(|(_, response)| 1 + 4 + response.len());
+    let mut out = begin_message(BUNDLE_REPLY, reply.id.number, 8 + lengths.sum::<usize>());
+    out.put_u64_le(reply.id.incarnation);
+    for (index, response) in &reply.responses {
+        out.put_u8(*index);
+        put_sized(&mut out, response);
+    }
+    out.freeze()
+}
+
+/// Returns `true` if `bytes` have the code of the reply to a bundle.
+pub(super) fn is_bundle_reply(bytes: &[u8]) -> bool {
+    bytes.get(1) == Some(&BUNDLE_REPLY)
+}
+
+/// Decodes the reply to a bundle, but not its responses. Returns `None` for any other bytes.
+pub(super) fn decode_bundle_reply(bytes: &Bytes) -> Option<BundleReply> {
+    if !is_bundle_reply(bytes) {
+        return None;
+    }
+    let (_, number, mut body) = split_head(bytes.clone()).ok()?;
+    let incarnation = take_u64(&mut body).ok()?;
+    let mut responses = Vec::new();
+    while !body.is_empty() && responses.len() < BUNDLE_REQUESTS_MAX {
+        let index = body.get_u8();
+        responses.push((index, take_sized(&mut body)?));
+    }
+    let id = BundleId { incarnation, number };
+    (body.is_empty() && !responses.is_empty()).then_some(BundleReply { id, responses })
+}
+
+fn put_sized(out: &mut BytesMut, bytes: &[u8]) {
+    out.put_u32_le(u32::try_from(bytes.len()).expect("a call is far below 4 GiB"));
+    out.put_slice(bytes);
+}
+
+fn take_sized(body: &mut Bytes) -> Option<Bytes> {
+    let length = body.try_get_u32_le().ok()? as usize;
+    (length <= body.len()).then(|| body.split_to(length))
+}
+
 /// The first chunk of a long answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FirstChunk {
@@ -244,6 +353,8 @@ const FENCED: u8 = 11;
 const PONG: u8 = 12;
 /// The code of the response to an inquiry.
 const RUNNING: u8 = 13;
+/// The code of the reply to a bundle.
+const BUNDLE_REPLY: u8 = 14;
 
 pub(super) fn encode_fenced(tenure: Tenure) -> Bytes {
     encode(FENCED, tenure.term.0, &tenure.merges.to_le_bytes())
@@ -318,9 +429,7 @@ fn decode_begun(bytes: Bytes) -> Result<FirstChunk, Malformed> {
 pub(super) fn encode_moved<'a>(known: impl IntoIterator<Item = &'a RangeDescriptor>) -> Bytes {
     let mut body = BytesMut::new();
     for range in known.into_iter().take(MOVED_RANGES_MAX) {
-        let range = range.encode();
-        body.put_u32_le(u32::try_from(range.len()).expect("keys are far below 4 GiB"));
-        body.put_slice(&range);
+        put_sized(&mut body, &range.encode());
     }
     encode(MOVED, 0, &body)
 }
@@ -399,12 +508,18 @@ fn encode(code: u8, id: u64, body: &[u8]) -> Bytes {
 
 fn encode_parts(code: u8, id: u64, parts: &[&[u8]]) -> Bytes {
     let length: usize = parts.iter().map(|part| part.len()).sum();
+    let mut out = begin_message(code, id, length);
+    parts.iter().for_each(|part| out.put_slice(part));
+    out.freeze()
+}
+
+/// Returns a buffer that holds a header, and has room for a body of `length` bytes.
+fn begin_message(code: u8, id: u64, length: usize) -> BytesMut {
     let mut out = BytesMut::with_capacity(HEAD + length);
     out.put_u8(FORMAT);
     out.put_u8(code);
     out.put_u64_le(id);
-    parts.iter().for_each(|part| out.put_slice(part));
-    out.freeze()
+    out
 }
 
 fn decode(bytes: Bytes) -> Result<(u8, u64, Bytes), Malformed> {
@@ -433,7 +548,7 @@ fn unpinned(body: Bytes) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::limits::{FENCE_BYTES, RELAY_HEAD};
+    use crate::requests::limits::{BUNDLE_REPLY_HEAD, FENCE_BYTES, RELAY_HEAD};
 
     fn items() -> Vec<Item> {
         let item = |kind, group, payload: Vec<u8>| Item {
@@ -495,6 +610,40 @@ mod tests {
         ] {
             assert_eq!(decode_relayed(&encode_relayed(&bad)), None, "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_bundle_is_decoded_whole_or_not_at_all() {
+        let requests: Vec<Bytes> = items().iter().map(encode_request).collect();
+        let good = encode_bundle(&requests);
+        assert_eq!(decode_bundle(&good), Some(items()));
+        assert_eq!(decode_request(good.clone()), Err(Malformed));
+        for bad in [
+            good.slice(..good.len() - 1),
+            encode_bundle(&[]),
+            encode_bundle(&[requests[0].clone(), good]),
+            encode_bundle(&vec![encode_ping(); BUNDLE_REQUESTS_MAX + 1]),
+        ] {
+            assert_eq!(decode_bundle(&bad), None);
+        }
+    }
+
+    #[test]
+    fn the_reply_to_a_bundle_is_no_outcome_and_has_a_response() {
+        let id = BundleId {
+            incarnation: 2,
+            number: 7,
+        };
+        assert_eq!(decode_collect(&encode_collect(id)), Some(id));
+        let responses = vec![(3, Bytes::new())];
+        let reply = BundleReply { id, responses };
+        let good = encode_bundle_reply(&reply);
+        assert_eq!(good.len(), BUNDLE_REPLY_HEAD);
+        assert_eq!(decode_bundle_reply(&good), Some(reply));
+        for cut in 0..good.len() {
+            assert_eq!(decode_bundle_reply(&good.slice(..cut)), None);
+        }
+        assert_eq!(decode_result(good), Err(Malformed));
     }
 
     fn outcomes() -> Vec<Outcome> {

@@ -1,6 +1,6 @@
 //! Combines the requests that a connection may have in flight together into one request for each range.
 //!
-//! A *batch* has one ticket, one entry in the router, one forwarded call and, if it writes, one mark and one log entry. Its
+//! A *batch* has one ticket, one entry in the router and, if it writes, one mark and one log entry. Its
 //! members are all reads, or all writes to different keys. Each keeps its place in the order of its group, so a connection
 //! can have several batches in flight. That distinguishes a batch from the joined requests of `group_order.rs`.
 //!

@@ -25,6 +25,10 @@ use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{GroupId, Outcome, Refusal};
 use std::collections::VecDeque;
 
+/// The number of outstanding reads of a group above which they count as overlapping, because comparing their keys takes
+/// quadratic time.
+const COMPARED_READS_MAX: usize = 64;
+
 /// The properties of an outstanding request that determine which other requests must wait for it.
 #[derive(Clone, Copy)]
 pub(crate) struct Claim {
@@ -128,8 +132,8 @@ enum Progress {
 }
 
 impl Read {
-    fn overlaps(&self, other: &Read) -> bool {
-        self.keys == other.keys || self.keys == Keys::Several || other.keys == Keys::Several
+    fn overlaps(&self, keys: Keys) -> bool {
+        self.keys == keys || self.keys == Keys::Several || keys == Keys::Several
     }
 }
 
@@ -208,8 +212,18 @@ impl GroupOrder {
     /// Returns the progress of the outstanding reads before `reads[at]` that may involve the same key.
     fn ahead(&self, at: usize) -> impl Iterator<Item = &Progress> {
         let earlier = self.reads.range(..at);
-        let overlapping = earlier.filter(move |read| read.overlaps(&self.reads[at]));
+        let overlapping = earlier.filter(move |read| read.overlaps(self.reads[at].keys));
         overlapping.map(|read| &read.progress)
+    }
+
+    /// Returns `true` if an outstanding read besides `members` may involve one of their keys. The `members` must be
+    /// outstanding reads.
+    pub(crate) fn overlaps_other_read(&self, members: &[QueuedRequest]) -> bool {
+        let is_other = |read: &Read| members.iter().all(|member| member.number != read.number);
+        let overlaps = |read: &Read| members.iter().any(|member| read.overlaps(member.claim.keys));
+        self.reads.len() > members.len()
+            && (self.reads.len() > COMPARED_READS_MAX
+                || self.reads.iter().any(|read| is_other(read) && overlaps(read)))
     }
 
     /// Returns the `outcome` that has arrived for read `number` if it may be passed to the client.
@@ -566,5 +580,50 @@ impl JoinedRequests {
             }
         });
         (answered.collect(), separated(again))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    fn read(number: u64, keys: Keys) -> QueuedRequest {
+        let group = GroupId(2);
+        QueuedRequest {
+            number,
+            claim: Claim {
+                group,
+                kind: Kind::Read,
+                keys,
+                bytes: 0,
+                answer_bytes: 0,
+                weight: 0,
+                cost: 0,
+            },
+            request: Request {
+                target: Target::Group(group),
+                kind: Kind::Read,
+                payload: Bytes::new(),
+                timeout: Duration::ZERO,
+            },
+            joins: true,
+        }
+    }
+
+    #[test]
+    fn a_request_overlaps_only_the_reads_of_its_keys_in_other_requests() {
+        let mut order = GroupOrder::default();
+        let reads = [
+            read(0, Keys::One(7)),
+            read(1, Keys::One(8)),
+            read(2, Keys::One(8)),
+        ];
+        reads.iter().for_each(|read| order.enter(read));
+        assert!(!order.overlaps_other_read(&reads));
+        assert!(!order.overlaps_other_read(&reads[1..]));
+        assert!(order.overlaps_other_read(&reads[2..]));
+        order.enter(&read(3, Keys::Several));
+        assert!(order.overlaps_other_read(&reads[..1]));
     }
 }

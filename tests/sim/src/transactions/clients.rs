@@ -314,7 +314,9 @@ impl World {
             }
             (Kind::Read, None) => {}
         }
-        self.router(node).service.submit(request, ticket);
+        // The first messages of a transaction are bundled, as they are in a pipeline.
+        let service = self.router(node).service.clone();
+        service.bundle(Box::new(|| service.submit(request, ticket)));
         self.ensure_request_check(node);
         self.route(node);
     }

@@ -1,42 +1,76 @@
 //! Passes the requests of a pipeline to the service, in as few requests as possible.
+//!
+//! The requests for different ranges are bundled, so that they share one call to each other node (`Service::bundle`).
 
 use super::Pipeline;
 use crate::connection::batch;
-use crate::connection::group_order::QueuedRequest;
+use crate::connection::group_order::{GroupOrder, QueuedRequest};
 use crate::dispatch;
 use crate::limits::{BATCH_COMMANDS_MAX, JOINED_BYTES_MAX};
 use crate::long_work::{self, SHORT_BYTES_MAX};
 use flotilla_service::Kind;
 use multiraft::{Outcome, Ticket};
+use std::vec::Drain;
 
 impl Pipeline {
     /// Submits the requests that have become ready. Call it after all answers and commands that have arrived.
     pub(crate) fn flush(&mut self) {
         let bytes: usize = self.outgoing.iter().map(|next| next.request.payload.len()).sum();
         let is_costly = |next: &QueuedRequest| (JOINED_BYTES_MAX..usize::MAX).contains(&next.claim.weight);
-        long_work::run(
-            bytes > SHORT_BYTES_MAX || self.outgoing.iter().any(is_costly),
-            || self.submit_outgoing(),
-        );
+        let is_long = bytes > SHORT_BYTES_MAX || self.outgoing.iter().any(is_costly);
+        long_work::run(is_long, || {
+            // The sort is stable, so the requests to each group keep their order.
+            self.outgoing.sort_by_key(|next| next.claim.group);
+            self.recall_writes();
+            // A bundle leaves after its last request was submitted, so long work would delay the first ones.
+            if !is_long && self.spans_groups() {
+                let service = self.service.clone();
+                service.bundle(Box::new(|| self.submit_outgoing(true)));
+            } else {
+                self.submit_outgoing(false);
+            }
+        });
     }
 
-    fn submit_outgoing(&mut self) {
-        // The sort is stable, so the requests to each group keep their order.
-        self.outgoing.sort_by_key(|next| next.claim.group);
-        self.recall_writes();
+    /// Returns `true` if the outgoing requests have more than one group.
+    fn spans_groups(&self) -> bool {
+        let mut pairs = self.outgoing.windows(2);
+        pairs.any(|pair| pair[0].claim.group != pair[1].claim.group)
+    }
+
+    fn submit_outgoing(&mut self, is_bundled: bool) {
         let mut outgoing = std::mem::take(&mut self.outgoing);
         let mut left = outgoing.drain(..);
         while !left.as_slice().is_empty() {
-            let length = batch::length(left.as_slice(), self.usual);
-            if length > 1 {
-                self.submit_batch(left.by_ref().take(length).collect());
-            } else if let Some(next) = left.next() {
-                self.submit_single(next);
+            let length = batch::length(left.as_slice(), self.usual).max(1);
+            if is_bundled && self.overlaps_other_read(&left.as_slice()[..length]) {
+                // `GroupOrder::arrive` trusts that two reads of one key are answered in the order in which they ran,
+                // but a bundle can hold back the older value. Alone in a nested bundle, the read gets its own call.
+                let service = self.service.clone();
+                service.bundle(Box::new(|| self.submit_next(&mut left, length)));
+            } else {
+                self.submit_next(&mut left, length);
             }
         }
         drop(left);
         outgoing.shrink_to(BATCH_COMMANDS_MAX);
         self.outgoing = outgoing;
+    }
+
+    /// Returns `true` if the `members` of one request are reads, and another outstanding read may have one of their keys.
+    fn overlaps_other_read(&self, members: &[QueuedRequest]) -> bool {
+        let claim = &members[0].claim;
+        let overlaps = |order: &GroupOrder| order.overlaps_other_read(members);
+        claim.kind == Kind::Read && self.orders.get(&claim.group).is_some_and(overlaps)
+    }
+
+    /// Submits the first `length` requests of `left` as one request.
+    fn submit_next(&mut self, left: &mut Drain<'_, QueuedRequest>, length: usize) {
+        if length > 1 {
+            self.submit_batch(left.by_ref().take(length).collect());
+        } else if let Some(next) = left.next() {
+            self.submit_single(next);
+        }
     }
 
     /// Joins the outgoing writes to each group with the requests that wait for them, which saves those a round trip.
