@@ -52,6 +52,7 @@ use slab::Slab;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
 use usage::{InFlightGuard, UsageTable};
 
 /// Handles the requests that inspect or manage the cluster. The methods are called on network threads, so
@@ -131,6 +132,8 @@ struct PendingRequest<R> {
     asked: RequestKind,
     version: Version,
     type_lookup: Option<TypeLookup>,
+    /// The part of its user's share that the request holds, if the node is shared.
+    _share: Option<OwnedSemaphorePermit>,
 }
 
 /// A request to submit to the service, or an `SideAction` if the request is handled in another way.
@@ -202,7 +205,6 @@ impl<R: Reply> Native<R> {
 
     /// Handles a request that has already used up `waited` of its timeout.
     fn call_after(&self, waited: Duration, session: &Arc<Session>, payload: &Bytes, reply: R) {
-        let version = Version::of(payload);
         let mut reply = CheckedReply::new(reply, session, payload, &self.0.usages);
         let prepared = if reply.admit() {
             self.0.prepare(session, payload, waited)
@@ -215,24 +217,77 @@ impl<R: Reply> Native<R> {
                 {
                     self.0.top.note(key, request.kind == Kind::Write, session.clone());
                 }
-                let source = Source {
-                    command: asked.name(),
-                    client: Some(session.clone()),
-                };
-                reply.usage.begin_request(reply.request.len());
-                let number = self.0.lock().insert(PendingRequest {
-                    type_lookup: TypeLookup::of(&request, &asked),
-                    reply,
-                    asked,
-                    version,
-                }) as u64;
-                let sink = self.0.clone();
-                self.0
-                    .service
-                    .submit_for(source, request.into(), Ticket { sink, number });
+                self.submit_in_turn(request, asked, reply);
             }
             Err(aside) => self.answer_aside(session, payload, aside, reply),
         }
+    }
+
+    /// Submits a request at once, unless the node is shared and the user's share is taken (`usage.rs`).
+    fn submit_in_turn(&self, request: service::Request, asked: RequestKind, reply: CheckedReply<R>) {
+        let uses_keys = matches!(request.target, Target::Key(_) | Target::Keys(_));
+        if uses_keys {
+            reply.usage.note_active();
+        }
+        let bytes = reply.request.len();
+        if !uses_keys || !self.0.usages.memory.active_users.is_shared() {
+            self.submit(request, asked, reply, None);
+        } else if let Some(share) = reply.usage.try_take_share(bytes) {
+            self.submit(request, asked, reply, Some(share));
+        } else {
+            // A waiting request counts as in flight, so the user's streams pause before too many of them wait.
+            let in_flight = InFlightGuard::new(&reply.usage, bytes);
+            tokio::spawn(self.clone().submit_later(request, asked, reply, in_flight));
+        }
+    }
+
+    /// Submits a request once its user's share has room, or rejects it shortly before its timeout.
+    async fn submit_later(
+        self,
+        mut request: service::Request,
+        asked: RequestKind,
+        reply: CheckedReply<R>,
+        in_flight: InFlightGuard,
+    ) {
+        let since = Instant::now();
+        let usage = reply.usage.clone();
+        let bytes = reply.request.len();
+        // Leave a part of the timeout for the request to run.
+        let share = tokio::time::timeout(request.timeout * 3 / 4, usage.take_share(bytes)).await;
+        drop(in_flight);
+        if let Ok(share) = share {
+            request.timeout = request.timeout.saturating_sub(since.elapsed());
+            self.submit(request, asked, reply, Some(share));
+        } else {
+            let version = Version::of(&reply.request);
+            reply.send(Response::Rejected(Rejection::Refused(Reason::Overloaded)).encode_in(version));
+        }
+    }
+
+    /// Submits a request to the service. `share` is released when the outcome arrives.
+    fn submit(
+        &self,
+        request: service::Request,
+        asked: RequestKind,
+        reply: CheckedReply<R>,
+        share: Option<OwnedSemaphorePermit>,
+    ) {
+        let source = Source {
+            command: asked.name(),
+            client: Some(reply.session.clone()),
+        };
+        reply.usage.begin_request(reply.request.len());
+        let number = self.0.lock().insert(PendingRequest {
+            type_lookup: TypeLookup::of(&request, &asked),
+            version: Version::of(&reply.request),
+            reply,
+            asked,
+            _share: share,
+        }) as u64;
+        let sink = self.0.clone();
+        self.0
+            .service
+            .submit_for(source, request.into(), Ticket { sink, number });
     }
 
     /// Handles a request as soon as the table of users is synchronized. Until then the node has no link to a peer, so
@@ -293,6 +348,7 @@ impl<R: Reply> Native<R> {
                 admin.clone().span(*request, timeout, Box::new(done));
             }
             SideAction::LimitedScan(scan) => {
+                reply.usage.note_active();
                 let service = self.0.service.clone();
                 let in_flight = InFlightGuard::new(&reply.usage, payload.len());
                 tokio::spawn(async move {

@@ -2,21 +2,17 @@
 //!
 //! A user who is alone may exhaust every limit. Each limit on programs therefore has a reserve for the users
 //! who hold little (`admits`). Time cannot be kept in reserve, so it is divided only while the node is
-//! *shared*, which means that several users have recently accessed keys:
+//! *shared*, which means that several users have recently accessed keys through any port (`ActiveUsers`):
 //!
 //! * The connections of each user take turns on the gateway's threads (`UserLoad::wait_for_turn`).
 //! * Long scripts leave cores to other users (`program/pacer.rs`).
 
-use flotilla_service::memory::OwnerUsage;
+use flotilla_service::memory::{ActiveUsers, OwnerUsage, UserActivity};
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-
-/// The number of calls of `Sharing::tick` for which a user counts as active. They take two seconds.
-pub(crate) const ACTIVE_TICKS: u8 = 20;
 
 /// Returns `true` if a user may hold `own` of a resource while all users together hold `total`.
 ///
@@ -29,8 +25,7 @@ pub(crate) fn admits(own: usize, total: usize, limit: usize) -> bool {
 /// The resources that all connections of one user take.
 pub(crate) struct UserLoad {
     pub(crate) name: Arc<str>,
-    /// The number of ticks for which the user still counts as active.
-    active_ticks: AtomicU8,
+    activity: Arc<UserActivity>,
     /// The memory that is charged to the user's programs, in bytes.
     pub(crate) program_bytes: OwnerUsage,
     /// The threads of the user's long scripts, in the order of their turns.
@@ -40,10 +35,10 @@ pub(crate) struct UserLoad {
 }
 
 impl UserLoad {
-    fn new(name: &str) -> UserLoad {
+    fn new(name: &str, active_users: &ActiveUsers) -> UserLoad {
         UserLoad {
             name: name.into(),
-            active_ticks: AtomicU8::new(0),
+            activity: active_users.named(name),
             program_bytes: OwnerUsage::default(),
             long_scripts: Mutex::default(),
             turns: OnceLock::new(),
@@ -56,10 +51,7 @@ impl UserLoad {
 
     /// Records that the user accesses keys.
     pub(crate) fn note_active(&self) {
-        // A store for each command would move the cache line between the gateway's threads.
-        if self.active_ticks.load(Ordering::Relaxed) != ACTIVE_TICKS {
-            self.active_ticks.store(ACTIVE_TICKS, Ordering::Relaxed);
-        }
+        self.activity.note();
     }
 
     /// Yields the thread. In each round of the scheduler, only one waiting connection of this user continues on
@@ -72,20 +64,13 @@ impl UserLoad {
         let _permit = turns.acquire().await;
         tokio::task::yield_now().await;
     }
-
-    /// Counts one tick. Returns `true` if the user is still active.
-    fn tick(&self) -> bool {
-        self.active_ticks
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |ticks| ticks.checked_sub(1))
-            .is_ok()
-    }
 }
 
 /// The loads of all users of a node.
 #[derive(Default)]
 pub(crate) struct Sharing {
     loads: Mutex<UserLoads>,
-    is_shared: AtomicBool,
+    active_users: Arc<ActiveUsers>,
 }
 
 #[derive(Default)]
@@ -95,16 +80,25 @@ struct UserLoads {
 }
 
 impl UserLoads {
-    fn named(&mut self, name: &str) -> Arc<UserLoad> {
+    fn named(&mut self, name: &str, active_users: &ActiveUsers) -> Arc<UserLoad> {
         let entry = self.by_name.entry(name.into());
-        entry.or_insert_with(|| Arc::new(UserLoad::new(name))).clone()
+        entry
+            .or_insert_with(|| Arc::new(UserLoad::new(name, active_users)))
+            .clone()
     }
 }
 
 impl Sharing {
+    pub(crate) fn new(active_users: Arc<ActiveUsers>) -> Sharing {
+        Sharing {
+            loads: Mutex::default(),
+            active_users,
+        }
+    }
+
     /// Returns `true` if several users were active at the last tick.
     pub(crate) fn is_shared(&self) -> bool {
-        self.is_shared.load(Ordering::Relaxed)
+        self.active_users.is_shared()
     }
 
     /// Returns the user of the connection `client`. The work of other nodes and of closed connections belongs
@@ -112,23 +106,20 @@ impl Sharing {
     pub(crate) fn user_of(&self, client: u64) -> Arc<UserLoad> {
         let mut loads = self.loads();
         let user = loads.by_client.get(&client).cloned();
-        user.unwrap_or_else(|| loads.named(""))
+        user.unwrap_or_else(|| loads.named("", &self.active_users))
     }
 
     /// Returns the user `name`, who may be connected to another node.
     pub(crate) fn user_named(&self, name: &str) -> Arc<UserLoad> {
-        self.loads().named(name)
+        self.loads().named(name, &self.active_users)
     }
 
     /// Decides whether the node is shared, and forgets the users that are inactive and hold nothing.
     pub(crate) fn tick(&self) {
-        let mut active = 0;
-        self.loads().by_name.retain(|name, user| {
-            let is_active = user.tick() && !name.is_empty();
-            active += usize::from(is_active);
-            is_active || Arc::strong_count(user) > 1
-        });
-        self.is_shared.store(active > 1, Ordering::Relaxed);
+        self.active_users.tick();
+        self.loads()
+            .by_name
+            .retain(|_, user| user.activity.is_active() || Arc::strong_count(user) > 1);
     }
 
     fn loads(&self) -> MutexGuard<'_, UserLoads> {
@@ -146,7 +137,7 @@ pub(crate) struct UserLink {
 impl UserLink {
     /// Returns the link of the connection `client`, which has no user yet.
     pub(crate) fn new(sharing: Arc<Sharing>, client: u64) -> UserLink {
-        let user = sharing.loads().named("");
+        let user = sharing.user_named("");
         UserLink {
             sharing,
             client,
@@ -177,7 +168,7 @@ impl UserLink {
     #[cold]
     fn switch(&mut self, name: &str) {
         let mut loads = self.sharing.loads();
-        self.user = loads.named(name);
+        self.user = loads.named(name, &self.sharing.active_users);
         loads.by_client.insert(self.client, self.user.clone());
     }
 }

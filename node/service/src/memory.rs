@@ -10,8 +10,11 @@
 //!    arrives, and because a client may never read it.
 //!
 //! Connections whose clients do not read are closed first, and also to make room for a charge.
+//!
+//! Both gateways hold the budget, so it also carries the record of the users who share the node ([`ActiveUsers`]).
 
 mod account;
+mod activity;
 mod budget;
 mod charge;
 #[cfg(test)]
@@ -19,6 +22,7 @@ mod tests;
 mod turn;
 
 pub use account::Account;
+pub use activity::{ACTIVE_TICKS, ActiveUsers, UserActivity};
 pub use budget::{ALLOWANCE_BYTES, ClientMemory};
 pub use charge::{Charge, OwnerUsage};
 pub use turn::{STALLED_AFTER, Turn, TurnQueue};

@@ -21,7 +21,7 @@ const UNCOUNTED_BYTES: usize = 256;
 /// A [`Reply`] that sends a rejection instead of the response if the client may no longer make the request.
 pub(super) struct CheckedReply<R> {
     pub(super) inner: R,
-    session: Arc<Session>,
+    pub(super) session: Arc<Session>,
     pub(super) request: Bytes,
     /// The client's identity when the request arrived.
     principal: Arc<Principal>,

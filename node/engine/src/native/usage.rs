@@ -1,11 +1,17 @@
 //! Counts the memory and the requests in flight of each user's native connections.
 //!
 //! The counts belong to the user, so more connections do not give a user more of the node.
+//!
+//! While the node is shared (`ActiveUsers`), a request for keys needs a part of its user's *share* before it is
+//! submitted. The queues behind the gateway are served in order, so a small share keeps them short for the other
+//! users. Further requests wait in the gateway. Pausing their streams instead would cost a receive window each,
+//! and would still admit one request of any size on each stream.
 
-use flotilla_service::memory::{Charge, ClientMemory, OwnerUsage};
+use flotilla_service::memory::{Charge, ClientMemory, OwnerUsage, UserActivity};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use transport_quic::limits::{CALLS_BYTES_MAX, CALLS_MAX};
 
 /// The weight of a user's requests in flight from which that user's streams pause. The tightest limits that
@@ -16,19 +22,44 @@ const WEIGHT_MAX: usize = CALLS_BYTES_MAX / 2;
 /// its size in bytes.
 const WEIGHT_MIN: usize = CALLS_BYTES_MAX / CALLS_MAX;
 
+/// The bytes of a user's requests that the service works on while the node is shared. A longer request runs alone.
+const SHARE_BYTES: usize = 1 << 20;
+
+/// The number of a user's requests that the service works on while the node is shared.
+pub(super) const SHARE_REQUESTS: usize = 64;
+
+/// Returns the number of permits of its user's share that a request of `bytes` takes.
+fn permits_for(bytes: usize) -> u32 {
+    bytes.clamp(SHARE_BYTES / SHARE_REQUESTS, SHARE_BYTES) as u32
+}
+
 /// The usage of all users that have native connections.
 pub(super) struct UsageTable {
     pub(super) memory: Arc<ClientMemory>,
     users: Mutex<HashMap<String, Arc<UserUsage>>>,
 }
 
-#[derive(Default)]
 struct UserUsage {
+    activity: Arc<UserActivity>,
+    /// One permit for each of `SHARE_BYTES`.
+    share: Arc<Semaphore>,
     bytes: OwnerUsage,
     /// The total weight of the requests that the service has not answered yet.
     weight: AtomicUsize,
     /// The bytes that are charged for the receive windows of paused streams.
     paused_bytes: AtomicUsize,
+}
+
+impl UserUsage {
+    fn new(activity: Arc<UserActivity>) -> UserUsage {
+        UserUsage {
+            activity,
+            share: Arc::new(Semaphore::new(SHARE_BYTES)),
+            bytes: OwnerUsage::default(),
+            weight: AtomicUsize::new(0),
+            paused_bytes: AtomicUsize::new(0),
+        }
+    }
 }
 
 /// The charge for the receive window of a paused stream.
@@ -88,10 +119,13 @@ impl UsageTable {
     pub(super) fn open(&self, name: &str) -> Arc<ConnectionUsage> {
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
         users.retain(|_, user| Arc::strong_count(user) > 1);
+        let user = users
+            .entry(name.to_owned())
+            .or_insert_with(|| Arc::new(UserUsage::new(self.memory.active_users.named(name))));
         Arc::new(ConnectionUsage {
             memory: self.memory.clone(),
             bytes: OwnerUsage::default(),
-            user: users.entry(name.to_owned()).or_default().clone(),
+            user: user.clone(),
         })
     }
 }
@@ -117,6 +151,24 @@ impl ConnectionUsage {
         None
     }
 
+    /// Records that the user accesses keys.
+    pub(super) fn note_active(&self) {
+        self.user.activity.note();
+    }
+
+    /// Takes a part of the user's share for a request of `bytes`. Returns `None` if the request must wait.
+    pub(super) fn try_take_share(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let share = self.user.share.clone();
+        share.try_acquire_many_owned(permits_for(bytes)).ok()
+    }
+
+    /// Waits behind the user's other waiting requests, and takes a part of its share for a request of `bytes`.
+    pub(super) async fn take_share(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let share = self.user.share.clone();
+        let permit = share.acquire_many_owned(permits_for(bytes)).await;
+        permit.expect("the semaphore is never closed")
+    }
+
     /// Records that a request of `bytes` is submitted to the service.
     pub(super) fn begin_request(&self, bytes: usize) {
         self.user
@@ -131,7 +183,7 @@ impl ConnectionUsage {
             .fetch_sub(bytes.max(WEIGHT_MIN), Ordering::Relaxed);
     }
 
-    /// Returns `true` if the user has its whole share of requests in flight.
+    /// Returns `true` if the user has so many requests in flight that its streams must pause.
     pub(super) fn is_busy(&self) -> bool {
         self.user.weight.load(Ordering::Relaxed) >= WEIGHT_MAX
     }

@@ -5,8 +5,8 @@ use super::program_faults::wait_until;
 use crate::RespOptions;
 use crate::limits::{PROGRAM_THREADS_MAX, PROGRAMS_WAITING_MAX};
 use crate::program::Job;
-use crate::sharing::ACTIVE_TICKS;
 use flotilla_script::Budget;
+use flotilla_service::memory::ACTIVE_TICKS;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
@@ -132,6 +132,16 @@ fn a_large_script_runs_although_another_user_holds_all_memory() {
     assert!(held.reserve(heavy.room_for_programs()));
     assert!(heavy.reply_to(LARGE).starts_with("-TRYAGAIN"));
     assert_eq!(light.reply_to(LARGE), ":4000000\r\n");
+}
+
+#[test]
+fn a_user_of_the_native_port_shares_the_node() {
+    let mut rig = rig();
+    let runner = rig.node.runner.clone();
+    rig.reply_to("GET a");
+    rig.node.options.memory.active_users.named("native").note();
+    runner.sharing.tick();
+    assert!(runner.sharing.is_shared());
 }
 
 #[test]

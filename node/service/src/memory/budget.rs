@@ -1,5 +1,6 @@
 //! Counts the memory of all clients, and chooses the connections to close.
 
+use super::activity::ActiveUsers;
 use super::turn::{STALLED_AFTER, TurnQueue};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -35,6 +36,8 @@ pub struct ClientMemory {
     pub commands: Arc<TurnQueue>,
     /// The connections that need a turn to build a large reply. They do not wait for clients that send slowly.
     pub replies: Arc<TurnQueue>,
+    /// The users who have recently accessed keys through any gateway.
+    pub active_users: Arc<ActiveUsers>,
 }
 
 /// The part of a connection's account that other threads can reach.
@@ -85,6 +88,7 @@ impl ClientMemory {
             unread: AtomicUsize::new(0),
             commands: TurnQueue::new(turns),
             replies: TurnQueue::new(turns),
+            active_users: Arc::default(),
         })
     }
 

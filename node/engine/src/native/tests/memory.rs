@@ -1,6 +1,7 @@
 //! Tests the limits on the memory and the requests in flight of native clients.
 
 use super::*;
+use crate::native::usage::SHARE_REQUESTS;
 use flotilla_service::memory::Charge;
 
 const MIB: usize = 1 << 20;
@@ -87,6 +88,98 @@ fn many_requests_in_flight_pause_all_connections_of_their_user_and_no_others() {
     let ticket = gateway.service.kept.lock().expect("sound").pop();
     ticket.expect("a request").answer(Outcome::Unknown);
     assert!(!is_busy("app"));
+}
+
+/// Sends `count` writes of the user `name`, and returns the channel that receives their responses.
+fn start_writes(gateway: &Gateway, name: &str, count: usize, timeout_ms: u32) -> mpsc::Receiver<Bytes> {
+    let mut frame = bytes::BytesMut::new();
+    Envelope::new(timeout_ms, Action::Request(put(b"v"))).encode_frame_in(Version::Two, 1, &mut frame);
+    let request = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
+    let client = session(&gateway.guard, name);
+    let (sender, receiver) = mpsc::channel();
+    for _ in 0..count {
+        gateway
+            .native
+            .call(&client, &request, ReplySender(sender.clone()));
+    }
+    receiver
+}
+
+/// Returns a gateway that two users have just written through, and whose service keeps all further requests.
+fn shared_gateway() -> Gateway {
+    let gateway = Gateway::over(TwoRanges {
+        keep: true,
+        ..TwoRanges::default()
+    });
+    for name in ["app", "other"] {
+        let _response = start_writes(&gateway, name, 1, 60_000);
+        answer_one(&gateway);
+    }
+    gateway.native.0.usages.memory.active_users.tick();
+    gateway
+}
+
+fn answer_one(gateway: &Gateway) {
+    let ticket = gateway.service.kept.lock().expect("sound").remove(0);
+    ticket.answer(Outcome::Unknown);
+}
+
+#[tokio::test]
+async fn on_a_shared_node_requests_beyond_the_share_wait_and_other_users_pass() {
+    let gateway = shared_gateway();
+    let heavy = start_writes(&gateway, "app", SHARE_REQUESTS + 2, 60_000);
+    tokio::task::yield_now().await;
+    assert_eq!(gateway.native.waiting(), SHARE_REQUESTS);
+    assert!(heavy.try_recv().is_err(), "no request is rejected");
+
+    let _light = start_writes(&gateway, "other", 1, 60_000);
+    assert_eq!(gateway.native.waiting(), SHARE_REQUESTS + 1);
+
+    answer_one(&gateway);
+    tokio::task::yield_now().await;
+    assert_eq!(
+        gateway.native.waiting(),
+        SHARE_REQUESTS + 1,
+        "one request follows"
+    );
+}
+
+#[tokio::test]
+async fn a_user_is_not_limited_to_its_share_once_it_is_alone() {
+    let gateway = shared_gateway();
+    for _ in 0..flotilla_service::memory::ACTIVE_TICKS {
+        gateway.session.usage(&gateway.native.0.usages).note_active();
+        gateway.native.0.usages.memory.active_users.tick();
+    }
+    let _responses = start_writes(&gateway, "app", 2 * SHARE_REQUESTS, 60_000);
+    assert_eq!(gateway.native.waiting(), 2 * SHARE_REQUESTS);
+}
+
+#[tokio::test]
+async fn a_request_that_gets_no_share_before_its_timeout_is_rejected() {
+    let gateway = shared_gateway();
+    let _earlier = start_writes(&gateway, "app", SHARE_REQUESTS, 60_000);
+    let late = start_writes(&gateway, "app", 1, 20);
+    let receiving = tokio::task::spawn_blocking(move || late.recv_timeout(Duration::from_secs(30)));
+    let response = receiving.await.expect("no panic").expect("a response");
+    assert_eq!(
+        shown(&Response::read(&response).expect("a response")),
+        "Rejected(Refused(Overloaded))"
+    );
+    assert_eq!(gateway.native.waiting(), SHARE_REQUESTS);
+}
+
+#[test]
+fn a_large_request_takes_the_share_of_all_connections_of_its_user() {
+    let gateway = Gateway::new();
+    let usages = &gateway.native.0.usages;
+    let take = |name, bytes| session(&gateway.guard, name).usage(usages).try_take_share(bytes);
+    let large = gateway.session.usage(usages).try_take_share(8 * MIB);
+    assert!(large.is_some());
+    assert!(take("app", 1).is_none());
+    assert!(take("other", 8 * MIB).is_some());
+    drop(large);
+    assert!(take("app", 8 * MIB).is_some());
 }
 
 #[test]
