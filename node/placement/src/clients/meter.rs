@@ -33,6 +33,9 @@ pub struct ClientMeter {
     /// The number of the latest period.
     period: u64,
     ranges: BTreeMap<u64, CommandHistory>,
+    /// The node's commands in each of the last periods, with the latest first. The sum over `ranges` can be higher,
+    /// because each part of a split has a copy of its parent's history.
+    totals: [u64; REPORTED_PERIODS],
     /// The number of consecutive busy periods up to the latest one.
     busy_periods: u64,
     /// The last period without any command.
@@ -100,9 +103,12 @@ impl ClientMeter {
             }
             is_used
         });
-        self.end_saturation_if_due(counts.values().map(|count| count.commands).sum());
-        let reported: u64 = ranges.iter().map(|entry| entry.count.commands).sum();
-        self.saturate_if_busy(cpu_load, reported / REPORTED_PERIODS as u64);
+        let commands: u64 = counts.values().map(|count| count.commands).sum();
+        self.totals.rotate_right(1);
+        self.totals[0] = commands;
+        self.end_saturation_if_due(commands);
+        let average_commands = self.totals.iter().sum::<u64>() / REPORTED_PERIODS as u64;
+        self.saturate_if_busy(cpu_load, average_commands);
         ClientReport {
             ranges,
             is_saturated: self.saturation.is_some(),
@@ -256,6 +262,23 @@ mod tests {
                 is_spread = run_period(&mut meter, commands, load);
             }
             assert!(is_spread, "a pause of {pause} periods");
+        }
+    }
+
+    #[test]
+    fn a_split_just_before_a_saturation_does_not_count_as_a_fall_of_the_commands() {
+        let mut meter = ClientMeter::default();
+        for _ in 1..BUSY_PERIODS {
+            run_period(&mut meter, 100, 1.0);
+        }
+        let half = CommandCount { commands: 50, ..ONE };
+        let parts = BTreeMap::from([(2, half), (3, half)]);
+        assert!(meter.advance(&parts, 1.0, &|_| Some(2)).is_saturated);
+        for period in 0..2 * SLOW_PERIODS {
+            assert!(
+                meter.advance(&parts, 0.5, &|_| None).is_saturated,
+                "period {period}"
+            );
         }
     }
 
