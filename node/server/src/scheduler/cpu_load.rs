@@ -2,7 +2,7 @@
 //!
 //! That limit is reached if the process uses all its cores, or if one worker or network thread uses a whole core.
 //! A busy gateway thread does not count, because another leader would not relieve it. Without `/proc`, the load
-//! is 0.
+//! is 0. The CPU quota of a container counts as its cores, even if it is a fraction.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -16,7 +16,7 @@ const EXAMINED_CORES: f64 = 0.5;
 
 /// The CPU times at the last measurement, in clock ticks.
 pub(super) struct CpuMeter {
-    cores: usize,
+    cores: f64,
     measured: Instant,
     process: u64,
     threads: BTreeMap<PathBuf, u64>,
@@ -24,8 +24,10 @@ pub(super) struct CpuMeter {
 
 impl CpuMeter {
     pub(super) fn new() -> CpuMeter {
+        let whole_cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let read = |path: &Path| std::fs::read_to_string(path).ok();
         CpuMeter {
-            cores: std::thread::available_parallelism().map_or(1, NonZero::get),
+            cores: usable_cores(whole_cores as f64, &read),
             measured: Instant::now(),
             process: process_ticks(),
             threads: BTreeMap::new(),
@@ -51,8 +53,54 @@ impl CpuMeter {
         self.measured = Instant::now();
         self.process = process;
         self.threads = threads;
-        cores_of(busiest.unwrap_or(0)).max(used / self.cores as f64)
+        cores_of(busiest.unwrap_or(0)).max(used / self.cores)
     }
+}
+
+/// Returns the number of cores that the process can keep busy. `read` returns the text of a file.
+///
+/// The standard library rounds a CPU quota down to `whole_cores`, but to at least one. By that number, a node with half
+/// a core would never be saturated, and a node with 1.9 cores would be saturated at half of its limit.
+fn usable_cores(whole_cores: f64, read: &dyn Fn(&Path) -> Option<String>) -> f64 {
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let quotas = groups.lines().filter_map(|line| lowest_quota(line, read));
+    let Some(quota) = quotas.reduce(f64::min) else {
+        return whole_cores;
+    };
+    let status = read(Path::new("/proc/self/status")).unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed:"));
+    let digits = mask
+        .unwrap_or_default()
+        .chars()
+        .filter_map(|digit| digit.to_digit(16));
+    let allowed: u32 = digits.map(u32::count_ones).sum();
+    if quota < whole_cores + 1.0 {
+        quota.min(whole_cores.max(f64::from(allowed)))
+    } else {
+        whole_cores
+    }
+}
+
+/// Returns the lowest CPU quota, in cores, of a control group and its ancestors. `line` is the group's line in
+/// `/proc/self/cgroup`, which names no controllers in version 2.
+fn lowest_quota(line: &str, read: &dyn Fn(&Path) -> Option<String>) -> Option<f64> {
+    let (controllers, own) = line.split_once(':')?.1.split_once(":/")?;
+    let quota_of = |group: &Path| -> Option<f64> {
+        let directory = Path::new("/sys/fs/cgroup").join(controllers).join(group);
+        let text = if controllers.is_empty() {
+            read(&directory.join("cpu.max"))?
+        } else {
+            let time = read(&directory.join("cpu.cfs_quota_us"))?;
+            let period = read(&directory.join("cpu.cfs_period_us"))?;
+            format!("{time} {period}")
+        };
+        // The time of a group without a quota is "max" or -1.
+        let mut words = text.split_whitespace();
+        let time: NonZero<u64> = words.next()?.parse().ok()?;
+        let period: NonZero<u64> = words.next()?.parse().ok()?;
+        Some(time.get() as f64 / period.get() as f64)
+    };
+    Path::new(own).ancestors().filter_map(quota_of).reduce(f64::min)
 }
 
 fn process_ticks() -> u64 {
@@ -91,6 +139,43 @@ fn read_stat(directory: &Path) -> Option<(String, u64)> {
 mod tests {
     use super::*;
     use std::time::Duration;
+
+    /// Returns the usable cores of a process with this `/proc/self/cgroup`, affinity mask and further files.
+    fn cores_with(whole_cores: f64, groups: &str, mask: &str, files: &[(&str, &str)]) -> f64 {
+        let status = format!("Cpus_allowed:\t{mask}\n");
+        let mut all = vec![
+            ("/proc/self/cgroup", groups),
+            ("/proc/self/status", status.as_str()),
+        ];
+        all.extend_from_slice(files);
+        let read = |path: &Path| {
+            let (_, text) = all.iter().find(|(name, _)| Path::new(name) == path)?;
+            Some((*text).to_owned())
+        };
+        usable_cores(whole_cores, &read)
+    }
+
+    #[test]
+    fn a_fractional_cpu_quota_is_not_rounded() {
+        for (whole_cores, mask, quota, expected) in [
+            (1.0, "ff", "50000 100000\n", 0.5),
+            (1.0, "ff", "150000 100000\n", 1.5),
+            (1.0, "02", "150000 100000\n", 1.0),
+            (2.0, "03", "800000 100000\n", 2.0),
+            (8.0, "ff", "max 100000\n", 8.0),
+        ] {
+            let files = [("/sys/fs/cgroup/pod/cpu.max", quota)];
+            let cores = cores_with(whole_cores, "0::/pod/node\n", mask, &files);
+            assert_eq!(cores, expected, "{mask}, {quota}");
+        }
+        for (quota, expected) in [("25000\n", 0.25), ("-1\n", 1.0)] {
+            let files = [
+                ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_quota_us", quota),
+                ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_period_us", "100000\n"),
+            ];
+            assert_eq!(cores_with(1.0, "3:cpu,cpuacct:/node\n", "1", &files), expected);
+        }
+    }
 
     #[test]
     fn the_cpu_time_of_a_worker_is_measured() {
