@@ -1,5 +1,7 @@
 //! Tests with real processes that leaders follow their Redis clients.
 
+mod yielding;
+
 use flotilla_tests::cluster::{Cluster, Node, ask, wait_until};
 use redis::{Commands, Connection};
 use serde_json::Value;
