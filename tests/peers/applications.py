@@ -137,7 +137,9 @@ def loads_of(case: str, write_clients: list[int]) -> list[Load]:
         loads += [CommandLoad("`SET`", SET, clients) for clients in counts]
         loads += [CommandLoad("`SET` x16", SET, clients, 16) for clients in counts]
     else:
-        for name, key in [("limiter, one key", "limit"), ("limiter, many keys", f"user:{RANDOM}:limit")]:
+        # The single key lies among the others, so the first load brings the leaders of both loads to the clients.
+        for name, user in [("limiter, many keys", RANDOM), ("limiter, one key", f"{KEYS // 3:012}")]:
+            key = f"user:{user}:limit"
             loads += [CommandLoad(name, ("EVAL", LIMITER, "1", key), clients) for clients in counts]
     return loads
 
@@ -195,8 +197,8 @@ class Rig(cost.Deployment):
     def running_systems(self) -> Iterator[Processes]:
         # redis-benchmark pads its random numbers to twelve digits.
         user_borders = [f"user:{KEYS * number // USER_RANGES:012}" for number in range(USER_RANGES)]
-        # Sentinel's node usually leads the first range at the start. The border "a" puts the queues and the limiter's
-        # single key into the second range, so that they do not get the best case for free.
+        # Sentinel's node usually leads the first range at the start. The border "a" puts the queues into the
+        # second range, so that they do not get the best case for free.
         borders = ",".join(["a", *user_borders])
         cluster = {
             self.quic_port(node) + 1: [*self.node_command(node, len(NODES), None), "--split-keys", borders]
