@@ -59,8 +59,9 @@ impl CpuMeter {
 
 /// Returns the number of cores that the process can keep busy. `read` returns the text of a file.
 ///
-/// The standard library rounds a CPU quota down to `whole_cores`, but to at least one. By that number, a node with half
-/// a core would never be saturated, and a node with 1.9 cores would be saturated at half of its limit.
+/// The standard library rounds a CPU quota down to `whole_cores`, but to at least one. By that number, a node
+/// with half a core would never be saturated, and a node with 1.9 cores would be saturated at half of its
+/// limit.
 fn usable_cores(whole_cores: f64, read: &dyn Fn(&Path) -> Option<String>) -> f64 {
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let quotas = groups.lines().filter_map(|line| lowest_quota(line, read));
@@ -81,8 +82,8 @@ fn usable_cores(whole_cores: f64, read: &dyn Fn(&Path) -> Option<String>) -> f64
     }
 }
 
-/// Returns the lowest CPU quota, in cores, of a control group and its ancestors. `line` is the group's line in
-/// `/proc/self/cgroup`, which names no controllers in version 2.
+/// Returns the lowest CPU quota, in cores, of a control group and its ancestors. `line` is the group's line
+/// in `/proc/self/cgroup`, which names no controllers in version 2.
 fn lowest_quota(line: &str, read: &dyn Fn(&Path) -> Option<String>) -> Option<f64> {
     let (controllers, own) = line.split_once(':')?.1.split_once(":/")?;
     let quota_of = |group: &Path| -> Option<f64> {

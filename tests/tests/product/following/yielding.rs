@@ -1,6 +1,7 @@
 //! Tests with real processes that leaders do not follow their clients to a node that is unfit or saturated.
 //!
-//! In each test, an application keeps reading all ranges through node 1 while the test changes that node's condition.
+//! In each test, an application keeps reading all ranges through node 1 while the test changes that node's
+//! condition.
 
 use super::{RANGES, REASON, connect, leaders, output_of};
 use flotilla_placement::clients::PERIOD;
@@ -18,8 +19,8 @@ const FIRST_RANGE: u64 = 2;
 const BELONGS: &str = "so the leader belongs on it";
 const UNFIT: &str = "but it is draining, leaving or unfit";
 const SATURATED: &str = "but its CPU is saturated";
-/// The number of clients that keep a node's core busy. The kernel divides a core among threads, so the node gets
-/// more than 90 % of it even while a thread of another process competes.
+/// The number of clients that keep a node's core busy. The kernel divides a core among threads, so the node
+/// gets more than 90 % of it even while a thread of another process competes.
 const SCRIPT_CLIENTS: usize = 12;
 
 /// Sets a flag when it is dropped, so that clients also stop after an assertion has failed.
@@ -104,8 +105,8 @@ fn wait_for_explanation(cluster: &Cluster, range: u64, phrase: &str) {
     });
 }
 
-/// Asserts that the scheduler starts no transfer to clients besides the `earlier` ones, for long enough that it plans
-/// with two further reports of each node.
+/// Asserts that the scheduler starts no transfer to clients besides the `earlier` ones, for long enough that
+/// it plans with two further reports of each node.
 fn assert_no_leader_follows(cluster: &Cluster, earlier: &BTreeSet<u64>) {
     let end = Instant::now() + 2 * PERIOD;
     wait_until("two periods have passed", || {
@@ -146,7 +147,8 @@ fn long_run_following_yields_to_an_unfit_node() {
     make_unfit();
     with_clients(first, 1, read_all_ranges, || {
         wait_for_explanation(&cluster, FIRST_RANGE, UNFIT);
-        // An unfit node gives leaders away by itself, so only the operations show whether it has received any.
+        // An unfit node gives leaders away by itself, so only the operations show whether it has received
+        // any.
         assert_no_leader_follows(&cluster, &BTreeSet::new());
 
         preload.set(first, InjectedFault::Clock, 0);
@@ -157,8 +159,8 @@ fn long_run_following_yields_to_an_unfit_node() {
     });
 }
 
-/// Node 1 has a single core, which scripts keep busy. The load of other processes does not count as saturation, so
-/// this test fails if they take more than a tenth of that core.
+/// Node 1 has a single core, which scripts keep busy. The load of other processes does not count as
+/// saturation, so this test fails if they take more than a tenth of that core.
 #[test]
 fn long_run_following_yields_to_a_saturated_node_and_to_its_split_for_load() {
     let cluster = Cluster::start_prepared(3, RANGES, |node| {
@@ -200,7 +202,8 @@ fn long_run_following_yields_to_a_saturated_node_and_to_its_split_for_load() {
     });
 }
 
-/// Waits until `parent` has been split and its parts have different leaders. Returns a part that node 1 does not lead.
+/// Waits until `parent` has been split and its parts have different leaders. Returns a part that node 1 does
+/// not lead.
 fn wait_for_part_on_another_node(cluster: &Cluster, parent: u64) -> u64 {
     let mut found = None;
     wait_until("the parts of the hot range have different leaders", || {
