@@ -145,6 +145,8 @@ static TValue *slot_for_new_key(lua_State *L, Table *table, const TValue *key) {
  * limit, `mlua` pushes two such functions for each string, table or field that it creates, and a new closure for each
  * would be most of the garbage of a script. */
 static void push_shared_function(lua_State *L, lua_CFunction function) {
+  /* Lua takes one step of collection for each check, so fewer checks would let more garbage build up. */
+  luaC_checkGC(L);
   Table *shared = hvalue(registry(L));
   TValue address;
   setpvalue(&address, (void *)function);
