@@ -12,6 +12,7 @@
 
 use crate::collection::named::SHORT_BYTES_MAX;
 use crate::command::{Command, DecodedStep};
+use crate::encoding::Slice;
 use crate::info::Keys;
 use crate::keyspace::change::{Change, Content};
 use crate::limits::PROGRAM_BUDGET_PARTS;
@@ -58,8 +59,8 @@ const REPEATED_MEMBER_BYTES: usize = 192;
 /// shorter entry cannot name many more rows than [`COST_MAX`] allows, and a gateway runs other costly work as a program.
 const LONG_ENTRY_BYTES_MIN: usize = 32 << 10;
 
-/// The size below which an entry is not searched for long names, because that decodes its steps once more.
-const HASHED_ENTRY_BYTES_MIN: usize = 512 << 10;
+/// The size below which an entry is not searched for long names, because that decodes it once more.
+const HASHED_ENTRY_BYTES_MIN: usize = 128 << 10;
 
 /// Returns the cost of applying the log entry with this payload, or 0 if it is a client's short command. For a write
 /// to a span, it counts only the rows that a feed would record from outside the entry.
@@ -74,18 +75,17 @@ pub fn of_entry(payload: &[u8]) -> u64 {
         Some(Message::Commit(Commit { home: resolve, .. }) | Message::Resolve(resolve)) => {
             of_members(&resolve.changes)
         }
-        _ => Command::decode(payload).map_or(STEP, |command| of_stored(&command, payload.len())),
+        _ => Command::decode(payload).map_or(STEP, |command| of_command_up_to(&command, COST_MAX)),
     }
 }
 
-/// Returns the cost of applying `command` from an entry of `payload_bytes`. Unlike a gateway's estimate, it includes the
-/// hashing of long names, because a side thread does that work with less copying than a program.
-fn of_stored(command: &Command<'_>, payload_bytes: usize) -> u64 {
-    let cost = of_command_up_to(command, COST_MAX);
-    if cost > COST_MAX || payload_bytes < HASHED_ENTRY_BYTES_MIN {
-        return cost;
+/// Returns the cost of hashing the long names in the log entry with this payload. [`of_entry`] and a gateway's estimate
+/// omit it, because a side thread does that work with less copying than a program.
+pub fn of_hashing(payload: &[u8]) -> u64 {
+    if payload.len() < HASHED_ENTRY_BYTES_MIN {
+        return 0;
     }
-    cost + hashed_bytes(command) * HASHED_BYTE
+    Command::decode(payload).map_or(0, |command| hashed_bytes(&command) * HASHED_BYTE)
 }
 
 /// Returns an upper bound for the total length of the long names in `command` and in the commands that it contains.
@@ -105,23 +105,28 @@ fn hashed_bytes(command: &Command<'_>) -> u64 {
     }
 }
 
-/// Returns the total length of the long strings in an operation whose members may have names. The values of a hash
-/// count too, although they are not hashed.
+/// Returns the total length of the long names of members in an operation.
 fn long_name_bytes(typed: &Typed<'_>) -> u64 {
-    let has_names = matches!(
-        typed.operation,
+    let of_name = |name: &Slice<'_>| match name.0.len() {
+        ..=SHORT_BYTES_MAX => 0,
+        length => length as u64,
+    };
+    match &typed.operation {
+        TypedOperation::Hash(HashOperation::Set(pairs) | HashOperation::SetMany(pairs)) => {
+            pairs.iter().map(|(field, _)| of_name(field)).sum()
+        }
+        TypedOperation::Hash(HashOperation::SetIfAbsent(field, _)) => of_name(field),
+        TypedOperation::Fields(operation) => operation.fields.iter().map(of_name).sum(),
+        // Every long string of these operations is a name.
         TypedOperation::Hash(_)
-            | TypedOperation::Fields(_)
-            | TypedOperation::Set(_)
-            | TypedOperation::SortedSet(_)
-            | TypedOperation::Geo(_)
-            | TypedOperation::Dump(_)
-    );
-    if !has_names {
-        return 0;
+        | TypedOperation::Set(_)
+        | TypedOperation::SortedSet(_)
+        | TypedOperation::Geo(_) => {
+            let bytes = postcard::serialize_with_flavor(&typed.operation, LongStringBytes(0));
+            bytes.expect("these types always encode")
+        }
+        _ => 0,
     }
-    let bytes = postcard::serialize_with_flavor(&typed.operation, LongStringBytes(0));
-    bytes.expect("these types always encode")
 }
 
 /// Returns `true` if a program would spare the range more than [`COST_MAX`] of a request with this `cost` and

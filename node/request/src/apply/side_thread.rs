@@ -10,7 +10,7 @@ pub type SideJob = Box<dyn FnOnce() + Send>;
 pub trait SideThread: Send {
     /// Returns the cost of the entry with this payload. The entry is long if that exceeds `cost::COST_MAX`.
     fn cost(&self, payload: &[u8]) -> u64 {
-        flotilla_kv::cost::of_entry(payload)
+        flotilla_kv::cost::of_entry(payload).saturating_add(flotilla_kv::cost::of_hashing(payload))
     }
 
     /// Returns the number of row accesses after which the worker ends a batch of the other entries.
