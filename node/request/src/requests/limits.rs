@@ -53,9 +53,9 @@ pub const BUNDLE_LINGER: Duration = Duration::from_millis(5);
 pub const BUNDLE_REPLY_BYTES_SOFT: usize = PIECE_BYTES_MAX;
 /// The maximum number of bundles of other nodes that are open on this node. Further ones are refused as overloaded.
 pub const OPEN_BUNDLES_MAX: usize = 32 << 10;
-/// The maximum total size of the responses in open bundles. Beyond it, a read is retried and a write gets an unknown
-/// outcome.
-pub const OPEN_BUNDLES_BYTES_MAX: usize = 256 << 20;
+/// The total size of the responses in open bundles above which long ones are dropped. A read is then retried, and a
+/// write gets an unknown outcome.
+pub const OPEN_BUNDLES_BYTES_MAX: usize = 64 << 20;
 
 // One byte numbers the requests of a bundle.
 const _: () = assert!(BUNDLE_REQUESTS_MAX <= u8::MAX as usize);

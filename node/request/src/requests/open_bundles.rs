@@ -19,6 +19,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
+/// The length up to which a response is kept even if the table is full.
+const SHORT_RESPONSE_BYTES: usize = 256;
+
 /// The bundles of other nodes of which some responses have not been sent.
 #[derive(Default)]
 pub(super) struct OpenBundles(Mutex<BundleTable>);
@@ -221,7 +224,8 @@ impl Shared {
     fn add_response(&self, number: u64, index: u8, mut response: Bytes) {
         let now = (self.now)();
         let mut table = self.bundles.lock();
-        if table.bytes + response.len() > OPEN_BUNDLES_BYTES_MAX {
+        // The large reads of one node must not cost the writes of other nodes their outcomes.
+        if response.len() > SHORT_RESPONSE_BYTES && table.bytes + response.len() > OPEN_BUNDLES_BYTES_MAX {
             // An empty response means that the outcome is unknown.
             response = Bytes::new();
         }
