@@ -9,8 +9,10 @@
 
 use flotilla_service::memory::{Charge, ClientMemory, OwnerUsage, UserActivity};
 use std::collections::HashMap;
+use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::thread::available_parallelism;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use transport_quic::limits::{CALLS_BYTES_MAX, CALLS_MAX};
 
@@ -22,15 +24,17 @@ const WEIGHT_MAX: usize = CALLS_BYTES_MAX / 2;
 /// its size in bytes.
 const WEIGHT_MIN: usize = CALLS_BYTES_MAX / CALLS_MAX;
 
-/// The bytes of a user's requests that the service works on while the node is shared. A longer request runs alone.
-const SHARE_BYTES: usize = 1 << 20;
+/// The number of a user's requests that the service works on while the node is shared. A core needs about a
+/// millisecond for 64 writes, which is the time for which they can delay another user.
+pub(super) static SHARE_REQUESTS: LazyLock<usize> =
+    LazyLock::new(|| 64 * available_parallelism().map_or(1, NonZero::get));
 
-/// The number of a user's requests that the service works on while the node is shared.
-pub(super) const SHARE_REQUESTS: usize = 64;
+/// The bytes for which a request takes the place of one more in its user's share.
+const SHARED_REQUEST_BYTES: usize = 16 << 10;
 
 /// Returns the number of permits of its user's share that a request of `bytes` takes.
 fn permits_for(bytes: usize) -> u32 {
-    bytes.clamp(SHARE_BYTES / SHARE_REQUESTS, SHARE_BYTES) as u32
+    bytes.div_ceil(SHARED_REQUEST_BYTES).clamp(1, *SHARE_REQUESTS) as u32
 }
 
 /// The usage of all users that have native connections.
@@ -41,7 +45,7 @@ pub(super) struct UsageTable {
 
 struct UserUsage {
     activity: Arc<UserActivity>,
-    /// One permit for each of `SHARE_BYTES`.
+    /// One permit for each of `SHARE_REQUESTS`.
     share: Arc<Semaphore>,
     bytes: OwnerUsage,
     /// The total weight of the requests that the service has not answered yet.
@@ -54,7 +58,7 @@ impl UserUsage {
     fn new(activity: Arc<UserActivity>) -> UserUsage {
         UserUsage {
             activity,
-            share: Arc::new(Semaphore::new(SHARE_BYTES)),
+            share: Arc::new(Semaphore::new(*SHARE_REQUESTS)),
             bytes: OwnerUsage::default(),
             weight: AtomicUsize::new(0),
             paused_bytes: AtomicUsize::new(0),

@@ -127,19 +127,19 @@ fn answer_one(gateway: &Gateway) {
 #[tokio::test]
 async fn on_a_shared_node_requests_beyond_the_share_wait_and_other_users_pass() {
     let gateway = shared_gateway();
-    let heavy = start_writes(&gateway, "app", SHARE_REQUESTS + 2, 60_000);
+    let heavy = start_writes(&gateway, "app", *SHARE_REQUESTS + 2, 60_000);
     tokio::task::yield_now().await;
-    assert_eq!(gateway.native.waiting(), SHARE_REQUESTS);
+    assert_eq!(gateway.native.waiting(), *SHARE_REQUESTS);
     assert!(heavy.try_recv().is_err(), "no request is rejected");
 
     let _light = start_writes(&gateway, "other", 1, 60_000);
-    assert_eq!(gateway.native.waiting(), SHARE_REQUESTS + 1);
+    assert_eq!(gateway.native.waiting(), *SHARE_REQUESTS + 1);
 
     answer_one(&gateway);
     tokio::task::yield_now().await;
     assert_eq!(
         gateway.native.waiting(),
-        SHARE_REQUESTS + 1,
+        *SHARE_REQUESTS + 1,
         "one request follows"
     );
 }
@@ -151,14 +151,14 @@ async fn a_user_is_not_limited_to_its_share_once_it_is_alone() {
         gateway.session.usage(&gateway.native.0.usages).note_active();
         gateway.native.0.usages.memory.active_users.tick();
     }
-    let _responses = start_writes(&gateway, "app", 2 * SHARE_REQUESTS, 60_000);
-    assert_eq!(gateway.native.waiting(), 2 * SHARE_REQUESTS);
+    let _responses = start_writes(&gateway, "app", 2 * *SHARE_REQUESTS, 60_000);
+    assert_eq!(gateway.native.waiting(), 2 * *SHARE_REQUESTS);
 }
 
 #[tokio::test]
 async fn a_request_that_gets_no_share_before_its_timeout_is_rejected() {
     let gateway = shared_gateway();
-    let _earlier = start_writes(&gateway, "app", SHARE_REQUESTS, 60_000);
+    let _earlier = start_writes(&gateway, "app", *SHARE_REQUESTS, 60_000);
     let late = start_writes(&gateway, "app", 1, 20);
     let receiving = tokio::task::spawn_blocking(move || late.recv_timeout(Duration::from_secs(30)));
     let response = receiving.await.expect("no panic").expect("a response");
@@ -166,7 +166,7 @@ async fn a_request_that_gets_no_share_before_its_timeout_is_rejected() {
         shown(&Response::read(&response).expect("a response")),
         "Rejected(Refused(Overloaded))"
     );
-    assert_eq!(gateway.native.waiting(), SHARE_REQUESTS);
+    assert_eq!(gateway.native.waiting(), *SHARE_REQUESTS);
 }
 
 #[test]
@@ -174,12 +174,12 @@ fn a_large_request_takes_the_share_of_all_connections_of_its_user() {
     let gateway = Gateway::new();
     let usages = &gateway.native.0.usages;
     let take = |name, bytes| session(&gateway.guard, name).usage(usages).try_take_share(bytes);
-    let large = gateway.session.usage(usages).try_take_share(8 * MIB);
+    let large = gateway.session.usage(usages).try_take_share(usize::MAX);
     assert!(large.is_some());
     assert!(take("app", 1).is_none());
-    assert!(take("other", 8 * MIB).is_some());
+    assert!(take("other", usize::MAX).is_some());
     drop(large);
-    assert!(take("app", 8 * MIB).is_some());
+    assert!(take("app", usize::MAX).is_some());
 }
 
 #[test]
