@@ -12,7 +12,7 @@
 pub const BASE_LEVEL: u16 = 9;
 
 /// The level of release 0.1.4, which adds fields for the meanings that earlier levels encode in other fields
-/// (`level_9.rs`), and delegated programs.
+/// (`level_9.rs`), delegated programs, and the receipts of an `Install`.
 pub const FIELDS_LEVEL: u16 = 10;
 
 /// The highest level that this build can apply.

@@ -11,8 +11,8 @@ use crate::clock_repair::{Repair, Repairs};
 use crate::record::Record;
 use crate::{
     Answer, Applier, BitOperation, Command, Condition, Expect, ExpireCondition, Expiring, Failure,
-    KeyCommand, Lifetime, Mark, MultiGet, Operation, Query, Scan, Slice, Span, Step, StringCommand, Tree,
-    Watched, WindowMark, evaluate, read_batch,
+    KeyCommand, Lifetime, Mark, MultiGet, Operation, Query, Receipt, Scan, Slice, Span, Step, StringCommand,
+    Tree, Watched, WindowMark, evaluate, read_batch,
 };
 use bytes::Bytes;
 use multiraft::{Queried, Stamp};
@@ -209,7 +209,11 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
         windowed(),
         Command::CleanUp,
         Command::Delegate { key, programs: value },
-        install_with_receipt(),
+        install_with(Receipt::Replies {
+            routing_check: 1,
+            replies: vec![Slice(b"+OK\r\n")],
+        }),
+        install_with(Receipt::Versions),
     ];
     commands
         .into_iter()
@@ -227,17 +231,14 @@ fn compare(expect: Expect<'static>, value: Option<Slice<'static>>) -> Command<'s
     })
 }
 
-fn install_with_receipt() -> Command<'static> {
+fn install_with(receipt: Receipt<'static>) -> Command<'static> {
     let absent = |key| Watched { key, version: None };
     Command::Install(crate::Install {
         grows: false,
         sampled: None,
         checks: vec![absent(Slice(b"absent")), absent(Slice(b"missing"))],
         changes: Vec::new(),
-        receipt: Some(crate::Receipt {
-            routing_check: 1,
-            replies: vec![Slice(b"+OK\r\n")],
-        }),
+        receipt: Some(receipt),
     })
 }
 

@@ -4,9 +4,9 @@
 //! the versions that it read, it would compute the same changes now. So the program takes effect at the moment at
 //! which this command is applied.
 //!
-//! If a leader has run the program for another node (`program/delegation.rs`), the command carries a [`Receipt`].
+//! The command can ask for a [`Receipt`], which it then answers in place of `Done`.
 
-use crate::answer::{self, Failure};
+use crate::answer::{self, Answer, Failure};
 use crate::encoding::{Slice, Undecodable, decode, encode};
 use crate::feature_level::{BASE_LEVEL, FIELDS_LEVEL};
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
@@ -15,14 +15,15 @@ use crate::keyspace::change::{Change, Content};
 use crate::keyspace::state::State;
 use crate::limits::{SLOT_ANSWER_BYTES, STAGED_KEPT_MS};
 use crate::operands::Watched;
+use crate::tree::Tree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// The number that identifies the command in the log.
 pub(crate) const INSTALL: u32 = 24;
 
-/// Installs changes if no checked key has changed. Answers `Done` or the replies of its receipt, or `Nil` if a key
-/// has another version.
+/// Installs changes if no checked key has changed. Answers `Done` or its receipt, or `Nil` if a key has another
+/// version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Install<'a> {
     /// Whether the command is rejected while disk space is short.
@@ -35,32 +36,38 @@ pub struct Install<'a> {
     pub checks: Vec<Watched<'a>>,
     /// The changes in the order of their keys, all of which are among `checks`.
     pub changes: Vec<Change<'a>>,
-    /// The receipt of delegated programs. It follows the other fields if there is one.
+    /// The answer in place of `Done`. It follows the other fields if there is one.
     #[serde(skip)]
     pub receipt: Option<Receipt<'a>>,
 }
 
-/// The part of an [`Install`] from which another node can learn the result of the programs that it has delegated.
+/// The answer of an [`Install`] that has taken effect. A transaction across ranges answers only `Done`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipt<'a> {
-    /// The index in `Install::checks` of the key that routes the command. The other node asks for the stored answer
-    /// under that key, because it does not know the other keys.
-    pub routing_check: u32,
-    /// The reply of each program.
-    #[serde(borrow)]
-    pub replies: Vec<Slice<'a>>,
+pub enum Receipt<'a> {
+    /// The replies of the programs that another node has delegated (`program/delegation.rs`), as `Answer::Values`.
+    Replies {
+        /// The index in `Install::checks` of the key that routes the command. The other node asks for the stored
+        /// answer under that key, because it does not know the other keys.
+        routing_check: u32,
+        /// The reply of each program.
+        #[serde(borrow)]
+        replies: Vec<Slice<'a>>,
+    },
+    /// The new version of each changed key, which the next batch of programs checks (`program/inheritance.rs`).
+    /// [`Install::versions_in`] reads it.
+    Versions,
 }
 
 impl Receipt<'_> {
-    /// Returns `true` if the replies take more space in their range than a full disk must accept.
+    /// Returns `true` if the answer takes more space in its range than a full disk must accept.
     pub(crate) fn is_long(&self) -> bool {
-        self.replies.iter().map(|reply| reply.0.len()).sum::<usize>() > SLOT_ANSWER_BYTES
-    }
-
-    /// Returns the encoded `Answer::Values` that holds the replies.
-    fn answer(&self) -> Bytes {
-        let copy = |reply: &Slice<'_>| Some(Bytes::copy_from_slice(reply.0));
-        answer::values(&Vec::from_iter(self.replies.iter().map(copy)))
+        match self {
+            Receipt::Replies { replies, .. } => {
+                replies.iter().map(|reply| reply.0.len()).sum::<usize>() > SLOT_ANSWER_BYTES
+            }
+            // A workspace asks for few versions.
+            Receipt::Versions => false,
+        }
     }
 }
 
@@ -89,12 +96,28 @@ impl<'a> Install<'a> {
         let (mut install, rest) = postcard::take_from_bytes::<Install<'a>>(fields).or(Err(Undecodable))?;
         if !rest.is_empty() {
             let receipt: Receipt<'a> = decode(rest)?;
-            if receipt.routing_check as usize >= install.checks.len() {
+            if let Receipt::Replies { routing_check, .. } = receipt
+                && routing_check as usize >= install.checks.len()
+            {
                 return Err(Undecodable);
             }
             install.receipt = Some(receipt);
         }
         Ok(install)
+    }
+
+    /// Returns the new version of the key of each change, if `answer` shows that the command has taken effect without
+    /// `Receipt::Replies`. The version of an absent key is `None`, and the list is empty if the answer is `Done`.
+    pub fn versions_in(answer: Bytes) -> Option<Vec<Option<u64>>> {
+        let version = |tree: &Tree| match tree {
+            Tree::Integer(version) => Some(version.cast_unsigned()),
+            _ => None,
+        };
+        match Answer::decode(answer)? {
+            Answer::Done => Some(Vec::new()),
+            Answer::Tree(Tree::Array(versions)) => Some(versions.iter().map(version).collect()),
+            _ => None,
+        }
     }
 
     /// Returns the growth of the command with these encoded `fields`, of which it decodes only the first.
@@ -105,7 +128,10 @@ impl<'a> Install<'a> {
     /// Returns the command's keys, growth, answer size and feature level.
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         let (routing_check, answer, level) = match &self.receipt {
-            Some(receipt) => (receipt.routing_check, AnswerSize::Values, FIELDS_LEVEL),
+            Some(Receipt::Replies { routing_check, .. }) => {
+                (*routing_check, AnswerSize::Values, FIELDS_LEVEL)
+            }
+            Some(Receipt::Versions) => (0, AnswerSize::Short, FIELDS_LEVEL),
             None => (0, AnswerSize::Short, BASE_LEVEL),
         };
         CommandInfo {
@@ -156,7 +182,20 @@ impl<'a> Install<'a> {
             return Ok(answer::nil());
         }
         self.changes.iter().for_each(|change| applier.install(change));
-        Ok(self.receipt.as_ref().map_or_else(answer::done, Receipt::answer))
+        let copy = |reply: &Slice<'_>| Some(Bytes::copy_from_slice(reply.0));
+        let new_version = |change: &Change<'_>| {
+            let version = applier.version(change.key.0);
+            version.map_or(Tree::Nil, |version| Tree::Integer(version.cast_signed()))
+        };
+        Ok(match &self.receipt {
+            None => answer::done(),
+            Some(Receipt::Replies { replies, .. }) => {
+                answer::values(&Vec::from_iter(replies.iter().map(copy)))
+            }
+            Some(Receipt::Versions) => {
+                answer::tree(&Tree::Array(self.changes.iter().map(new_version).collect()))
+            }
+        })
     }
 }
 

@@ -43,9 +43,13 @@ pub fn answer(row: Option<Bytes>, time: impl FnOnce() -> Option<u64>) -> Option<
 /// Returns `true` if `Query::Heads` would return this `row` at the leader's `time`. Otherwise the key or one of its
 /// fields has a deadline that the log may have to pass first.
 pub fn is_current(row: &[u8], time: u64) -> bool {
+    first_deadline(row).is_none_or(|deadline| time < deadline)
+}
+
+/// Returns the first time at which the key with this `row` or one of its fields expires.
+pub(crate) fn first_deadline(row: &[u8]) -> Option<u64> {
     let first_field = Summary::in_row(row).and_then(|summary| summary.first_field_deadline());
-    let mut deadlines = Record::deadline_in(row).into_iter().chain(first_field);
-    deadlines.all(|deadline| time < deadline)
+    Record::deadline_in(row).into_iter().chain(first_field).min()
 }
 
 #[cfg(test)]

@@ -407,6 +407,10 @@ impl Service for ServiceHandle {
         self.shared.read_head(self.group_of(key), key)
     }
 
+    fn uncontended_time(&self, key: &[u8]) -> Option<u64> {
+        self.shared.uncontended_time(self.group_of(key), key)
+    }
+
     fn is_led_elsewhere(&self, group: GroupId) -> bool {
         let leader = self.shared.view.routes().leader(group);
         leader.is_some_and(|leader| leader != self.shared.node)

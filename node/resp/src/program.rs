@@ -7,6 +7,7 @@
 //!   *batch* with one workspace and one log entry. A busy key therefore serves many programs in each round of its log.
 //! * `batch.rs` runs a batch until it has taken effect, `remote.rs` fetches and reserves its keys with the requests
 //!   of `pending.rs`, and `reservations.rs` renews and releases them.
+//! * `batch/overlap.rs` runs the next scripts on the same keys while a batch commits.
 //! * `delegating.rs` hands a batch of scripts to the leader of their range, where `delegated.rs` runs it. `wire.rs` is
 //!   the encoding of such a batch.
 //! * `scouting.rs` finds the undeclared keys of a script, and `indexing.rs` builds the index of a sorted set.
@@ -32,6 +33,7 @@ pub(crate) use memory::ScriptBudget;
 
 use crate::limits::{PROGRAM_STACK_BYTES, PROGRAM_THREADS_MAX};
 use crate::sharing::{Sharing, UserLoad, admits};
+use batch::Origin;
 use bytes::Bytes;
 use delegating::Declines;
 use flotilla_service::Service;
@@ -39,7 +41,7 @@ use flotilla_service::memory::ClientMemory;
 use flotilla_service::once::{Marker, MarkerOptions};
 use memory::Memory;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Ticket};
-use queue::{Entry, Queue};
+use queue::{Claim, Entry, Queue};
 use reservations::Holders;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -111,7 +113,7 @@ impl Runner {
             marker: Marker::new(service.clone(), MarkerOptions::default()),
             service,
             counters,
-            sharing: Arc::default(),
+            sharing: Arc::new(Sharing::new(memory.active_users.clone())),
             memory: memory.clone(),
             holders: Holders::default(),
             declines: Declines::default(),
@@ -177,6 +179,11 @@ impl Runner {
         self.pool().queue.is_idle()
     }
 
+    #[cfg(test)]
+    pub(crate) fn counters(&self) -> &ProgramCounters {
+        &self.counters
+    }
+
     /// Returns a budget that charges the memory of a script to the user of the connection `client`.
     pub(crate) fn script_budget(&self, client: u64) -> std::rc::Rc<dyn flotilla_script::Budget> {
         self.memory(self.sharing.user_of(client)).budget()
@@ -216,8 +223,13 @@ impl Runner {
     }
 
     /// Runs `jobs` with the memory and the cores of `user`, and counts the result.
-    fn run_batch(&self, jobs: Vec<Entry>, user: &Arc<UserLoad>) -> batch::BatchResult {
-        let ended = batch::run(self, user, jobs, None);
+    fn run_batch(
+        self: &Arc<Self>,
+        jobs: Vec<Entry>,
+        user: &Arc<UserLoad>,
+        claim: &mut Claim,
+    ) -> batch::BatchResult {
+        let ended = batch::run(self, user, jobs, Origin::Queue(claim));
         let counter = if ended.has_succeeded {
             &self.counters.completed
         } else {
@@ -232,7 +244,7 @@ impl Runner {
         let mut pool = self.pool();
         pool.is_thread_coming = false;
         loop {
-            if let Some((mut jobs, claim)) = pool.queue.take(|key| self.service.group_of(key)) {
+            if let Some((mut jobs, mut claim)) = pool.queue.take(|key| self.service.group_of(key)) {
                 if pool.queue.has_waiting() {
                     self.call_thread(&mut pool);
                 }
@@ -242,7 +254,7 @@ impl Runner {
                     self.delegate(offer, jobs, claim);
                     pool = self.pool();
                 } else {
-                    let ended = self.run_batch(jobs, &user);
+                    let ended = self.run_batch(jobs, &user, &mut claim);
                     pool = self.pool();
                     pool.queue.release(&claim, ended.deferred);
                     if let Some(key) = ended.stalled_at {

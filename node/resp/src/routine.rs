@@ -25,6 +25,11 @@ pub(crate) trait Body: Send {
         publications: &mut Publications,
     ) -> Result<Bytes, Limit>;
 
+    /// See `Program::is_script`.
+    fn is_script(&self) -> bool {
+        false
+    }
+
     /// See `Program::portable`.
     fn portable(&mut self) -> Option<PortableScript<'_>> {
         None
@@ -138,6 +143,10 @@ impl Program for RoutineProgram {
 
     fn is_wanted(&self) -> bool {
         flotilla_service::is_wanted(&self.ticket)
+    }
+
+    fn is_script(&self) -> bool {
+        self.body.is_script()
     }
 
     fn portable(&mut self) -> Option<PortableScript<'_>> {

@@ -44,6 +44,12 @@ pub(crate) struct Scripts {
     log_limit: LogLimit,
 }
 
+/// Returns `sha` as the cache stores it, or `None` if it cannot be a SHA-1.
+fn normal_sha(sha: &[u8]) -> Option<String> {
+    let sha = str::from_utf8(sha).ok().filter(|sha| sha.len() == 40)?;
+    Some(sha.to_ascii_lowercase())
+}
+
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -78,15 +84,17 @@ impl Scripts {
         locked(&self.cache).len()
     }
 
+    /// Returns the script with this SHA-1 if this node has it.
+    pub(crate) fn cached(&self, sha: &[u8]) -> Option<Arc<Script>> {
+        let sha = normal_sha(sha)?;
+        locked(&self.cache).get(&sha)
+    }
+
     /// Returns the script with this SHA-1 if any live node has it. It may block, but not beyond `deadline`. From then
     /// on, only this node's cache is searched.
     pub(crate) fn find(&self, sha: &[u8], deadline: Option<Instant>) -> Option<Arc<Script>> {
-        let sha = str::from_utf8(sha)
-            .ok()
-            .filter(|sha| sha.len() == 40)?
-            .to_ascii_lowercase();
-        let cached = locked(&self.cache).get(&sha);
-        cached.or_else(|| {
+        self.cached(sha).or_else(|| {
+            let sha = normal_sha(sha)?;
             let left = deadline.map_or(Some(PEER_TIMEOUT), |at| at.checked_duration_since(Instant::now()))?;
             let responses = self.ask_peers(&Request::Find(sha.clone().into()), left.min(PEER_TIMEOUT));
             let mut found = responses.filter_map(|source| Script::new(&source).ok());

@@ -56,6 +56,10 @@ pub struct MemoryService {
     pub has_old_node: AtomicBool,
     /// The answer to `Service::has_only_replica` for every group.
     pub is_alone: AtomicBool,
+    /// Whether `Service::uncontended_time` returns a time, so that batches of scripts overlap.
+    pub is_uncontended: AtomicBool,
+    /// The number of calls of `Service::uncontended_time`.
+    pub time_readings: AtomicUsize,
 }
 
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -81,6 +85,8 @@ impl MemoryService {
             interests: Interests::default(),
             is_unsettled: AtomicBool::new(false),
             is_alone: AtomicBool::new(false),
+            is_uncontended: AtomicBool::new(false),
+            time_readings: AtomicUsize::new(0),
             has_old_node: AtomicBool::new(false),
         };
         let listeners = service.listeners.clone();
@@ -457,6 +463,12 @@ impl Service for MemoryService {
 
     fn has_unsettled_write(&self, _key: &[u8]) -> bool {
         self.is_unsettled.load(Ordering::Relaxed)
+    }
+
+    fn uncontended_time(&self, _key: &[u8]) -> Option<u64> {
+        let time = self.now().0;
+        self.time_readings.fetch_add(1, Ordering::SeqCst);
+        self.is_uncontended.load(Ordering::Relaxed).then_some(time)
     }
 
     fn has_only_replica(&self, _group: GroupId) -> bool {

@@ -201,6 +201,12 @@ pub trait Service: Send + Sync {
         let _ = key;
         None
     }
+    /// Returns the time of the range of `key`, if this node holds the range's lease and no request waits for a lock or a
+    /// reservation there. A program may then keep its reservations for the next one.
+    fn uncontended_time(&self, key: &[u8]) -> Option<u64> {
+        let _ = key;
+        None
+    }
     /// Returns `true` if another node is known to lead `group`.
     fn is_led_elsewhere(&self, group: GroupId) -> bool {
         let _ = group;

@@ -60,7 +60,14 @@ pub trait Source {
         let _ = key;
     }
 
-    /// Returns the program's time in milliseconds since 1970. It must not change once this was called.
+    /// Returns the version that the `Install` of the previous workspace has given the key of the change with this
+    /// index. Only a workspace with an [`Inheritance`] calls it.
+    fn installed_version(&self, _change: usize) -> Option<u64> {
+        None
+    }
+
+    /// Returns the program's time in milliseconds since 1970. Once this was called, the time may advance only between two
+    /// programs, and must stay before `Workspace::first_deadline`.
     fn time(&self) -> u64;
 }
 
@@ -79,12 +86,50 @@ pub(super) struct FetchedKey {
     /// The key's deadline by the program's clock. It is always in the future, because the range has found the key.
     pub(super) deadline: Option<u64>,
     /// The key's row with that deadline.
-    row: Option<Bytes>,
+    pub(super) row: Option<Bytes>,
     /// The number of parts in the next page.
     page_parts: u32,
+    /// The index of the key's change in the `Install` of the previous workspace, if that `Install` has yet to assign
+    /// the key's version.
+    change: Option<usize>,
+}
+
+/// The rows that a workspace leaves to the next one (`inheritance.rs`).
+#[derive(Default)]
+pub struct Inheritance {
+    pub(super) keys: BTreeMap<Bytes, FetchedKey>,
+    pub(super) members: BTreeMap<Bytes, Bytes>,
+    pub(super) known: BTreeMap<Bytes, Bytes>,
+    pub(super) first_deadline: Option<u64>,
 }
 
 impl FetchedKey {
+    /// Returns the version that the key has in its range, or `None` if it does not exist.
+    pub(super) fn version(&self, source: &dyn Source) -> Option<u64> {
+        let record = self.head.record.as_ref()?;
+        Some(match self.change {
+            // No key has the highest version, so a program that has used this row cannot take effect.
+            Some(change) => source.installed_version(change).unwrap_or(u64::MAX),
+            None => record.version,
+        })
+    }
+
+    /// Replaces the key's row with the one that the change with this index installs.
+    pub(super) fn set_row(&mut self, row: Option<Bytes>, change: usize) {
+        self.head.record = row.clone().and_then(Record::decode);
+        self.deadline = self.head.record.as_ref().and_then(|record| record.deadline);
+        self.row = row;
+        self.change = Some(change);
+    }
+
+    /// Stores the version from the previous workspace's `Install`, which the next source cannot return.
+    pub(super) fn keep_version(&mut self, source: &dyn Source) {
+        if let Some((version, record)) = self.version(source).zip(self.head.record.as_mut()) {
+            record.version = version;
+        }
+        self.change = None;
+    }
+
     /// Returns the summary of the collection that was fetched, if the key holds one.
     pub(super) fn summary(&self) -> Option<Summary> {
         Summary::of(self.head.record.as_ref()?)
@@ -134,31 +179,42 @@ struct Stretch {
 pub(super) struct Cache<'s> {
     source: &'s dyn Source,
     pub(super) keys: BTreeMap<Bytes, FetchedKey>,
+    /// The inherited keys that no command has accessed yet, so that the `Install` need not check them.
+    pub(super) inherited: BTreeMap<Bytes, FetchedKey>,
     /// The sorted sets in which the current command needs a rank.
     pub(super) ranked: BTreeSet<Bytes>,
     /// Whether the current request renames or copies a key.
     pub(super) is_copying: bool,
-    members: BTreeMap<Bytes, Bytes>,
+    pub(super) members: BTreeMap<Bytes, Bytes>,
     /// The disjoint intervals of member rows that `members` holds completely. Each maps its start to its end.
-    known: BTreeMap<Bytes, Bytes>,
+    pub(super) known: BTreeMap<Bytes, Bytes>,
 }
 
 impl<'s> Cache<'s> {
-    pub(super) fn new(source: &'s dyn Source) -> Cache<'s> {
+    pub(super) fn new(source: &'s dyn Source, inheritance: Inheritance) -> Cache<'s> {
         Cache {
             source,
             keys: BTreeMap::new(),
+            inherited: inheritance.keys,
             ranked: BTreeSet::new(),
             is_copying: false,
-            members: BTreeMap::new(),
-            known: BTreeMap::new(),
+            members: inheritance.members,
+            known: inheritance.known,
         }
     }
 
     /// Fetches those of `keys` that are not fetched yet.
     pub(super) fn load<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
-        let missing = keys.filter(|key| !self.keys.contains_key(*key));
-        let mut missing: Vec<Bytes> = missing.map(Bytes::copy_from_slice).collect();
+        let mut missing = Vec::new();
+        for key in keys {
+            if self.keys.contains_key(key) {
+                continue;
+            }
+            match self.inherited.remove_entry(key) {
+                Some((key, inherited)) => drop(self.keys.insert(key, inherited)),
+                None => missing.push(Bytes::copy_from_slice(key)),
+            }
+        }
         if missing.is_empty() {
             return;
         }
@@ -182,6 +238,7 @@ impl<'s> Cache<'s> {
                     deadline,
                     row,
                     page_parts,
+                    change: None,
                 },
             );
         }
@@ -265,7 +322,7 @@ impl<'s> Cache<'s> {
     }
 
     /// Returns the known interval in which a scan from `edge` in `direction` begins, if there is one.
-    fn known_around(&self, edge: &[u8], direction: Direction) -> Option<(Bytes, Bytes)> {
+    pub(super) fn known_around(&self, edge: &[u8], direction: Direction) -> Option<(Bytes, Bytes)> {
         let is_forward = direction == Direction::Forward;
         let last = if is_forward {
             Included(edge)
@@ -310,7 +367,7 @@ impl<'s> Cache<'s> {
             within_deadlines(&record.value, &start[prefix.len()..], end.strip_prefix(prefix)?);
         let read = Members {
             key: Slice(&key),
-            version: record.version,
+            version: fetched.version(self.source)?,
             start: Slice(&first),
             end: Slice(&after),
             direction,

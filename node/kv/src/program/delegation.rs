@@ -83,7 +83,7 @@ mod tests {
                 content: Content::String(Slice(b"1")),
                 deadline: None,
             }],
-            receipt: Some(Receipt {
+            receipt: Some(Receipt::Replies {
                 routing_check,
                 replies: vec![Slice(reply)],
             }),

@@ -1,6 +1,6 @@
 //! The rows of a workspace, which are its changes on top of the fetched rows.
 
-use super::cache::{Cache, Source};
+use super::cache::{Cache, Inheritance, Source};
 use crate::keyspace::members;
 use crate::keyspace::overlay::{self, Changes};
 use crate::keyspace::row_key::join;
@@ -65,10 +65,10 @@ pub(super) struct Rows<'s> {
 }
 
 impl<'s> Rows<'s> {
-    pub(super) fn new(source: &'s dyn Source) -> Rows<'s> {
+    pub(super) fn new(source: &'s dyn Source, inheritance: Inheritance) -> Rows<'s> {
         Rows {
             source,
-            cache: RefCell::new(Cache::new(source)),
+            cache: RefCell::new(Cache::new(source, inheritance)),
             changes: Changes::new(),
             changed: ChangeSize::default(),
             unstageable: ChangeSize::default(),

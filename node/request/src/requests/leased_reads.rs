@@ -107,6 +107,14 @@ impl Shared {
         Some(read.answer)
     }
 
+    /// Returns the time of `group`, which holds `key`, unless a request waits in its queue.
+    pub(super) fn uncontended_time(&self, group: GroupId, key: &[u8]) -> Option<u64> {
+        if self.has_waiters(group) {
+            return None;
+        }
+        Some(self.read_row(group, key, |_, time| time())?.answer)
+    }
+
     fn read_key(&self, group: GroupId, key: &[u8]) -> Option<LeasedRead<Bytes>> {
         self.read_row(group, key, |row, time| point_read::answer(row, time))
     }

@@ -5,14 +5,17 @@
 //! to the queue, which parks those that need it. So no program fails because of another.
 //!
 //! If another node has delegated the batch, it has a short deadline, stays in one range, and gets only one `Install`.
+//! Otherwise the next scripts on its keys may take its place while it commits (`overlap.rs`).
+
+mod overlap;
 
 use super::job::{Environment, Limit};
 use super::memory::Memory;
 use super::pacer::Pacer;
 use super::pending::{PROGRAM_SOURCE, Pending, write_once};
-use super::queue::Entry;
+use super::queue::{Claim, Entry};
 use super::remote::{Fault, RemoteRows, Timing};
-use super::reservations::{Holders, Reservations};
+use super::reservations::Reservations;
 use super::scouting::FIRST_ROUND_TRIPS;
 use super::{Runner, indexing};
 use crate::limits::{
@@ -25,11 +28,12 @@ use flotilla_kv::answer::is_failed;
 use flotilla_kv::limits::{BRANCH_KEYS_MAX, KEYS_AT_ONCE_MAX};
 use flotilla_kv::notices::News;
 use flotilla_kv::program::{BulkSizes, Workspace};
-use flotilla_kv::{Answer, Command, Slice};
+use flotilla_kv::{Answer, Command, Install, Slice};
 use flotilla_service::delegation::{Delegation, Ending};
-use flotilla_service::once::Marker;
+use flotilla_service::journal::Journal;
 use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{Outcome, Refusal};
+use overlap::{CommittingBatch, Handover};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -59,17 +63,32 @@ pub(super) struct BatchResult {
     pub(super) stalled_at: Option<Bytes>,
 }
 
+/// The place from which the programs of a batch come.
+pub(super) enum Origin<'c> {
+    /// This node's queue, in which the batch has this claim.
+    Queue(&'c mut Claim),
+    /// Another node. The batch ends this write.
+    Delegation(Delegation),
+}
+
 /// Runs `jobs` with the memory and the cores of `user`, and finishes at least the first unless a range does not answer.
-/// If they come from a `delegation`, it ends that too.
 pub(super) fn run(
-    runner: &Runner,
+    runner: &Arc<Runner>,
     user: &Arc<UserLoad>,
     jobs: Vec<Entry>,
-    delegation: Option<Delegation>,
+    origin: Origin<'_>,
 ) -> BatchResult {
+    let (claim, delegation) = match origin {
+        Origin::Queue(claim) => (Some(claim), None),
+        Origin::Delegation(delegation) => (None, Some(delegation)),
+    };
     let mut batch = Batch {
+        runner,
         service: &*runner.service,
-        marker: &runner.marker,
+        user,
+        claim,
+        committing: None,
+        overlaps: 0,
         memory: &runner.memory(user.clone()),
         pacer: &Pacer::new(&runner.sharing, user),
         jobs,
@@ -85,25 +104,7 @@ pub(super) fn run(
         retries: 0,
         stalled_at: None,
     };
-    let result = batch.repeat(&runner.holders).map_err(|outcome| {
-        // Each attempt of a script that scouts is short, but a retry by its client would run out of time
-        // again.
-        let is_late = batch
-            .jobs
-            .first()
-            .is_some_and(|first| first.job.deadline <= Instant::now());
-        match batch.likely_limit {
-            Some(limit)
-                if is_late
-                    && [Limit::Overloaded, Limit::Time]
-                        .map(Limit::outcome)
-                        .contains(&outcome) =>
-            {
-                limit.outcome()
-            }
-            _ => outcome,
-        }
-    });
+    let result = batch.repeat().map_err(|outcome| batch.explain(outcome));
     if let Some(delegation) = batch.delegation.take() {
         let answer = match &result {
             Ok(()) if !batch.jobs.is_empty() => {
@@ -134,9 +135,24 @@ pub(super) fn run(
     }
 }
 
+/// The state of a batch after an attempt without a fault.
+enum Progress {
+    /// The programs in `jobs` have this result.
+    Ended(Result<(), Outcome>),
+    /// The programs are committing, and `jobs` holds the next ones.
+    Committing(Box<Handover>),
+}
+
 struct Batch<'b> {
+    runner: &'b Arc<Runner>,
     service: &'b dyn Service,
-    marker: &'b Arc<Marker>,
+    user: &'b Arc<UserLoad>,
+    /// The batch's claim in the queue, unless it is delegated.
+    claim: Option<&'b mut Claim>,
+    /// The programs whose `Install` the current attempt has sent, if `jobs` already holds the next ones.
+    committing: Option<CommittingBatch>,
+    /// The number of successors that have taken the place of `jobs`.
+    overlaps: usize,
     memory: &'b Memory,
     pacer: &'b Pacer<'b>,
     jobs: Vec<Entry>,
@@ -160,13 +176,14 @@ struct Batch<'b> {
 
 impl Batch<'_> {
     /// Makes attempts until one has a result for the programs that remain in `jobs`.
-    fn repeat(&mut self, holders: &Holders) -> Result<(), Outcome> {
+    fn repeat(&mut self) -> Result<(), Outcome> {
         let service = self.service;
+        let holders = &self.runner.holders;
         let reserve = || Reservations::new(service, holders);
         // Reads reserve their keys only after a conflict, so that they do not wait for each other.
         let mut reservations = self.jobs.iter().any(|entry| !entry.job.is_read).then(reserve);
         loop {
-            let fault = match self.attempt(reservations.as_ref()) {
+            let fault = match self.attempt_with_successors(reservations.as_ref()) {
                 Ok(result) => return result,
                 Err(fault) => fault,
             };
@@ -237,6 +254,22 @@ impl Batch<'_> {
         }
     }
 
+    /// Returns the outcome for the clients of programs that have ended with `outcome`.
+    fn explain(&self, outcome: Outcome) -> Outcome {
+        // Each attempt of a script that scouts is short, but a retry by its client would run out of time again.
+        let first = self.jobs.first();
+        let is_late = first.is_some_and(|first| first.job.deadline <= Instant::now());
+        let is_timeout = || {
+            [Limit::Overloaded, Limit::Time]
+                .map(Limit::outcome)
+                .contains(&outcome)
+        };
+        match self.likely_limit {
+            Some(limit) if is_late && is_timeout() => limit.outcome(),
+            _ => outcome,
+        }
+    }
+
     /// Returns the encoded replies of delegated programs.
     fn replies(&mut self) -> Vec<Bytes> {
         let reply = |entry: &mut Entry| entry.job.program.reply_mut().cloned();
@@ -252,63 +285,108 @@ impl Batch<'_> {
         self.deferred.splice(0..0, self.jobs.split_off(first));
     }
 
-    /// Runs the programs once. Returns the result of those that remain in `jobs`.
-    fn attempt(&mut self, reservations: Option<&Reservations<'_>>) -> Result<Result<(), Outcome>, Fault> {
-        let first = &self.jobs[0];
-        let timing = timing_of(first);
-        if Instant::now() >= timing.deadline || !first.job.program.is_wanted() {
+    /// Defers the program at index `at`, which needs the time or the limits of a first one, and those behind it.
+    fn make_first_of_next(&mut self, at: usize) {
+        self.jobs[at].must_be_first = true;
+        self.defer_from(at);
+    }
+
+    /// Makes one attempt, and one for each batch that takes its place. Returns the result of the programs that remain in
+    /// `jobs`.
+    fn attempt_with_successors(
+        &mut self,
+        reservations: Option<&Reservations<'_>>,
+    ) -> Result<Result<(), Outcome>, Fault> {
+        let first = &self.jobs[0].job;
+        if Instant::now() >= first.deadline || !first.program.is_wanted() {
             self.defer_from(1);
             return Err(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
         }
-        let remote = RemoteRows::new(self.service, reservations, self.memory, self.pacer, timing);
+        let mut handover = None;
+        loop {
+            match self.attempt(reservations, handover)? {
+                Progress::Ended(result) => return Ok(result),
+                Progress::Committing(next) => handover = Some(next),
+            }
+        }
+    }
+
+    /// Runs the programs once. With a `handover`, they run on the rows of a batch that is still committing.
+    fn attempt(
+        &mut self,
+        reservations: Option<&Reservations<'_>>,
+        mut handover: Option<Box<Handover>>,
+    ) -> Result<Progress, Fault> {
+        let inheritance = handover.as_mut().map(|handover| handover.take_rows());
+        let timing = timing_of(&self.jobs[0]);
+        let mut remote = RemoteRows::new(self.service, reservations, self.memory, self.pacer, timing);
         remote.may_index.set(self.may_index);
         remote.is_optimistic.set(self.retries == 0);
         remote
             .only_group
             .set(self.delegation.as_ref().map(|delegation| delegation.group));
-        let mut keys: Vec<Bytes> = self
-            .jobs
-            .iter()
-            .flat_map(|entry| &entry.job.keys)
-            .cloned()
-            .collect();
+        let predecessor = handover.as_deref().map(|handover| handover.lead(&mut remote));
+        // The later scripts of a successor often declare keys that they do not access, and need no reservations.
+        let declaring = if predecessor.is_some() { 1 } else { self.jobs.len() };
+        let declared = self.jobs[..declaring].iter().flat_map(|entry| &entry.job.keys);
+        let mut keys: Vec<Bytes> = declared.cloned().collect();
         keys.extend(std::mem::take(&mut self.found_keys));
-        let mut workspace = Workspace::new(&remote, &keys);
+        let mut workspace = Workspace::inheriting(&remote, &keys, inheritance.unwrap_or_default());
         workspace.bulk = Some(self.bulk);
         workspace.always_stages = self.always_stages;
-        if self.jobs.len() > 1 {
+        if self.jobs.len() > 1 || predecessor.is_some() {
             workspace.sample(&self.jobs[0].job.keys);
         }
-        let journal = self.service.journal().filter(|journal| journal.wants_events());
-        workspace.notices.is_on = journal.is_some();
-        let limit = self
-            .run_programs(&mut workspace, &remote)
-            .or_else(|| self.stage(&mut workspace, &remote));
+        workspace.notices.is_on = self.service.journal().is_some_and(Journal::wants_events);
+        let limit = self.run_programs(&mut workspace, &remote, predecessor);
+        if let Some(predecessor) = predecessor {
+            self.succeed(predecessor, &remote)?;
+            if self.jobs.is_empty() {
+                return Ok(Progress::Ended(Ok(())));
+            }
+        }
+        let limit = limit.or_else(|| self.stage(&mut workspace, &remote));
+        let result = self.end_attempt(limit, &mut workspace, &remote, reservations)?;
+        Ok(match self.committing.take() {
+            Some(committing) => Progress::Committing(Handover::new(committing, workspace, &remote)),
+            None => Progress::Ended(result),
+        })
+    }
+
+    /// Makes programs that have run take effect unless they have exceeded a `limit`, and prepares a retry after a fault.
+    fn end_attempt(
+        &mut self,
+        limit: Option<Limit>,
+        workspace: &mut Workspace<'_>,
+        remote: &RemoteRows<'_>,
+        reservations: Option<&Reservations<'_>>,
+    ) -> Result<Result<(), Outcome>, Fault> {
         let mut ended = match (remote.fault.take(), limit) {
             (Some(fault), _) => Err(fault),
-            (None, Some(limit)) => outcome_of(limit, &workspace, &remote).map(Err),
+            (None, Some(limit)) => outcome_of(limit, workspace, remote).map(Err),
             (None, None) => match reservations {
                 Some(reservations) => reservations
-                    .blocked(|| self.conclude(&workspace, &remote, true))
+                    .blocked(|| self.conclude(workspace, remote, true))
                     .map(Ok),
-                None => self.conclude(&workspace, &remote, false).map(Ok),
+                None => self.conclude(workspace, remote, false).map(Ok),
             },
         };
         // A batch is halved first, so that no program is staged because of another.
-        if self.jobs.len() == 1 && self.widen_staging(&ended, &workspace) {
+        if self.jobs.len() == 1 && self.widen_staging(&ended, workspace) {
             ended = Err(Fault::Changed);
         }
         // A long walk or copy may start again, for example after a change of leader.
         if ended.is_err() && self.retries + u64::from(self.jobs[0].stalls) < LONG_RETRIES_MAX {
             self.jobs[0].job.deadline = remote.deadline();
         }
+        let journal = self.service.journal().filter(|_| workspace.notices.is_on);
         if let (Some(journal), Ok(Ok(()))) = (journal, &ended) {
             // The ranges report which keys have changed, but do not know the commands.
             workspace
                 .notices
                 .list
                 .retain(|(_, news)| matches!(news, News::Event(..)));
-            journal.add(workspace.notices);
+            journal.add(std::mem::take(&mut workspace.notices));
         }
         if matches!(ended, Err(Fault::Reserved | Fault::Scouted))
             || (self.has_scouted() && matches!(ended, Err(Fault::Changed)))
@@ -359,34 +437,45 @@ impl Batch<'_> {
         (started.elapsed() > lifetime / 2).then_some(Limit::Lifetime)
     }
 
-    /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any.
+    /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any. Behind a
+    /// `predecessor`, none of them counts as the first, and more may join.
     fn run_programs<'s>(
         &mut self,
         workspace: &mut Workspace<'s>,
         remote: &'s RemoteRows<'s>,
+        predecessor: Option<&CommittingBatch>,
     ) -> Option<Limit> {
         let started = Instant::now();
         remote.begin_running();
         let mut reply_bytes = 0;
-        for at in 0..self.jobs.len() {
-            let job = &mut self.jobs[at].job;
-            let now = Instant::now();
+        for at in 0.. {
+            // Computing delays no commit for as long as the predecessor's lasts.
+            let delay = predecessor
+                .is_none_or(CommittingBatch::has_ended)
+                .then(|| started.elapsed());
             if remote.has_failed() {
                 break;
-            } else if at > 0 && is_full(workspace, remote, now - started) {
+            } else if at > 0 && is_full(workspace, remote, delay.unwrap_or_default()) {
                 self.defer_from(at);
                 break;
             }
-            let deadline = if at == 0 {
+            if let Some(predecessor) = predecessor {
+                self.serve_predecessor(predecessor, at, workspace, remote);
+            }
+            let Some(Entry { job, .. }) = self.jobs.get_mut(at) else {
+                break;
+            };
+            let is_first = at == 0 && predecessor.is_none();
+            let deadline = if is_first {
                 job.deadline
             } else {
-                now + LATER_PROGRAM_TIME_MAX
+                Instant::now() + LATER_PROGRAM_TIME_MAX
             };
             workspace.checkpoint();
             remote
                 .scout
                 .round_trips_left
-                .set(self.round_trips_max.filter(|_| at == 0));
+                .set(self.round_trips_max.filter(|_| is_first));
             let mut result = job.program.run(&mut Environment {
                 workspace,
                 remote,
@@ -402,25 +491,26 @@ impl Batch<'_> {
                 return remote.fail(Fault::Scouted);
             }
             // The earlier programs must not wait for the index.
-            if at > 0 && matches!(*remote.fault.borrow(), Some(Fault::Unindexed(_))) {
+            if !is_first && matches!(*remote.fault.borrow(), Some(Fault::Unindexed(_))) {
                 remote.fault.replace(Some(Fault::Changed));
-                self.defer_from(at);
+                self.make_first_of_next(at);
                 break;
             }
             if let Some(Fault::Stalled(key)) = &*remote.fault.borrow() {
                 self.jobs[at].stalled_at = Some(key.clone());
             }
             match result {
-                Ok(()) if at > 0 && workspace.needs_staging() => {
+                Ok(()) if is_first || !workspace.needs_staging() => {}
+                Err(Limit::Interrupted) => {}
+                Err(limit) if is_first => {
                     workspace.roll_back();
-                    self.defer_from(at);
-                    break;
+                    self.defer_from(1);
+                    return Some(limit);
                 }
-                Ok(()) | Err(Limit::Interrupted) => {}
-                Err(limit) => {
+                Ok(()) | Err(_) => {
                     workspace.roll_back();
-                    self.defer_from(at.max(1));
-                    return (at == 0).then_some(limit);
+                    self.make_first_of_next(at);
+                    break;
                 }
             }
         }
@@ -443,6 +533,11 @@ impl Batch<'_> {
             let replies = replies.iter().map(|reply| Slice(reply)).collect();
             if let Some(install) = workspace.install_with_receipt(&key, replies) {
                 return self.install_delegated(install, workspace.shortest_lifetime_ms());
+            }
+        } else if self.may_have_successor(workspace, remote) {
+            if let Some(install) = workspace.install_with_versions() {
+                let sent = self.send_install(remote, install, workspace.shortest_lifetime_ms());
+                return self.commit_or_hand_over(sent, workspace);
             }
         } else if let Some(install) = workspace.install() {
             return self.install(remote, install, workspace.shortest_lifetime_ms());
@@ -478,16 +573,22 @@ impl Batch<'_> {
         }
     }
 
-    /// Sends an encoded `Install`. `lifetime_ms` is the shortest time to live that it sets.
-    ///
-    /// The deadlines count from the programs' time, so a late `Install` would make keys expire early. It is therefore
-    /// withdrawn if it cannot reach its logs soon, or if its response is lost. The programs then run again at a later time.
+    /// Sends an encoded `Install`, and waits for it. `lifetime_ms` is the shortest time to live that it sets.
     fn install(
         &mut self,
         remote: &RemoteRows<'_>,
         payload: Bytes,
         lifetime_ms: Option<u64>,
     ) -> Result<(), Fault> {
+        let sent = self.send_install(remote, payload, lifetime_ms);
+        self.result_of(&sent, sent.wait())
+    }
+
+    /// Sends an encoded `Install` that sets no shorter time to live than `lifetime_ms`.
+    ///
+    /// The deadlines count from the programs' time, so a late `Install` would make keys expire early. It is therefore
+    /// withdrawn if it cannot reach its logs soon, or if its response is lost. The programs then run again at a later time.
+    fn send_install(&self, remote: &RemoteRows<'_>, payload: Bytes, lifetime_ms: Option<u64>) -> Pending {
         let key = Command::decode(&payload)
             .ok()
             .and_then(|command| command.routing_key());
@@ -496,7 +597,7 @@ impl Batch<'_> {
             .deadline()
             .saturating_duration_since(Instant::now())
             .max(INSTALL_TIMEOUT_MIN);
-        let wanted_until = self.wanted_until(lifetime_ms, timeout);
+        let wanted_until = self.wanted_until(remote.delayed_since(), lifetime_ms, timeout);
         let request = Request {
             target: Target::Keys(key),
             kind: Kind::Write,
@@ -504,31 +605,33 @@ impl Batch<'_> {
             payload,
         };
         let submit = |ticket| match wanted_until {
-            Some(_) => write_once(self.marker, request, ticket),
-            None => self.marker.submit(PROGRAM_SOURCE, request.into(), ticket),
+            Some(_) => write_once(&self.runner.marker, request, ticket),
+            None => self.runner.marker.submit(PROGRAM_SOURCE, request.into(), ticket),
         };
-        let outcome = Pending::new(wanted_until, submit).wait();
-        if outcome == Outcome::Refused(Refusal::Overloaded)
-            && wanted_until.is_some_and(|until| until <= Instant::now())
-        {
+        Pending::new(wanted_until, submit)
+    }
+
+    /// Returns the result of an `Install` that was `sent`, and has ended with `outcome`.
+    fn result_of(&mut self, sent: &Pending, outcome: Outcome) -> Result<(), Fault> {
+        if outcome == Outcome::Refused(Refusal::Overloaded) && sent.is_late() {
             self.install_delay_max *= 4;
             return Err(Fault::Changed);
         }
-        let Outcome::Answered(answer) = &outcome else {
-            return Err(Fault::Failed(outcome));
-        };
-        match Answer::decode(answer.clone()) {
-            Some(Answer::Done) => Ok(()),
-            Some(Answer::Nil) => Err(Fault::Changed),
-            Some(Answer::Failed(_)) => Err(Fault::Failed(outcome)),
-            _ => Err(Fault::Failed(Outcome::Unknown)),
+        match &outcome {
+            Outcome::Answered(answer) if Install::versions_in(answer.clone()).is_some() => Ok(()),
+            Outcome::Answered(answer) => match Answer::decode(answer.clone()) {
+                Some(Answer::Nil) => Err(Fault::Changed),
+                Some(Answer::Failed(_)) => Err(Fault::Failed(outcome)),
+                _ => Err(Fault::Failed(Outcome::Unknown)),
+            },
+            Outcome::Refused(_) | Outcome::Unknown => Err(Fault::Failed(outcome)),
         }
     }
 
     /// Proposes the `Install` of delegated programs. Their node gets its outcome, and decides about another attempt.
     fn install_delegated(&mut self, payload: Bytes, lifetime_ms: Option<u64>) -> Result<(), Fault> {
         let delegation = self.delegation.take().expect("the programs are delegated");
-        let wanted_until = self.wanted_until(lifetime_ms, INSTALL_TIMEOUT_MIN);
+        let wanted_until = self.wanted_until(Instant::now(), lifetime_ms, INSTALL_TIMEOUT_MIN);
         let propose = |ticket| (delegation.end)(Ending::Install(payload, ticket));
         match Pending::new(wanted_until, propose).wait() {
             Outcome::Answered(answer)
@@ -541,10 +644,10 @@ impl Batch<'_> {
     }
 
     /// Returns the time at which an `Install` that sets a time to live of `lifetime_ms` must be withdrawn, if that is
-    /// within its `timeout`.
-    fn wanted_until(&self, lifetime_ms: Option<u64>, timeout: Duration) -> Option<Instant> {
+    /// within its `timeout`. Its delay counts `since` that moment.
+    fn wanted_until(&self, since: Instant, lifetime_ms: Option<u64>, timeout: Duration) -> Option<Instant> {
         let delay_max = Duration::from_millis(lifetime_ms? / 100).max(self.install_delay_max);
-        (delay_max < timeout).then(|| Instant::now() + delay_max)
+        (delay_max < timeout).then(|| since + delay_max)
     }
 }
 

@@ -3,7 +3,7 @@
 //! They form a batch of their own, because their node has already put them in order. Reservations order that batch
 //! among the programs of this node.
 
-use super::batch;
+use super::batch::{self, Origin};
 use super::queue::Entry;
 use super::wire::ScriptBatch;
 use super::{Job, Runner};
@@ -42,7 +42,7 @@ impl Runner {
             };
             let entries = jobs.into_iter().map(|job| Entry::unqueued(job, owner.clone()));
             // The other node counts the scripts, and queues the deferred ones again.
-            let ended = batch::run(&runner, &owner, entries.collect(), Some(delegation));
+            let ended = batch::run(&runner, &owner, entries.collect(), Origin::Delegation(delegation));
             runner
                 .counters
                 .retries

@@ -32,7 +32,7 @@ pub(super) fn build(service: &dyn Service, key: &Bytes, deadline: Instant) -> bo
         };
         let outcomes = [(); STEPS_IN_FLIGHT]
             .map(|()| Pending::submit(service, request.clone()))
-            .map(Pending::wait);
+            .map(|pending| pending.wait());
         if outcomes.iter().any(|outcome| *outcome != unfinished) {
             return outcomes.contains(&complete);
         }

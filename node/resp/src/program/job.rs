@@ -43,6 +43,11 @@ pub(crate) trait Program: Send {
         true
     }
 
+    /// Returns `true` if the program is a script, which never sees the version of a key.
+    fn is_script(&self) -> bool {
+        false
+    }
+
     /// Returns the program in the form in which another node can run it, or `None` if it must run on this one. It may
     /// block.
     fn portable(&mut self) -> Option<PortableScript<'_>> {
@@ -81,6 +86,11 @@ pub(crate) struct Job {
 }
 
 impl Job {
+    /// Returns `true` if the program may run while an earlier one on its keys commits.
+    pub(super) fn may_overlap(&self) -> bool {
+        self.program.is_script() && !self.keys.is_empty()
+    }
+
     /// Returns a job that accesses no key, and only calls `work` on a thread that may block. `work` gets an error if the
     /// job is rejected, and must not block then.
     pub(crate) fn chore(
@@ -238,6 +248,11 @@ impl Environment<'_, '_> {
         (!self.remote.has_failed())
             .then_some(())
             .ok_or(Limit::Interrupted)
+    }
+
+    /// Waits until the batch before this one has got its replies. A program calls it before it may block for long.
+    pub(crate) fn await_predecessor(&self) {
+        self.remote.await_predecessor();
     }
 
     /// Makes the batch check its keys at its end, even if it has read them at one moment and changes nothing.

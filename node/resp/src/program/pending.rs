@@ -7,6 +7,7 @@ use flotilla_service::{Kind, Request, Service, Source, Target};
 use multiraft::{AnswerSink, Outcome, Term, Ticket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 /// The origin that the slow log shows for the requests of programs. A batch may serve several clients.
@@ -18,10 +19,11 @@ pub(super) const PROGRAM_SOURCE: Source = Source {
 /// A request in flight. Dropping the value withdraws the request, so that the service does not retry it.
 pub(super) struct Pending(Arc<Slot>);
 
-#[derive(Default)]
 struct Slot {
     outcome: Mutex<Option<Outcome>>,
     answered: Condvar,
+    /// The program's thread, which may be parked instead of waiting for `answered`.
+    thread: Thread,
     is_dropped: AtomicBool,
     wanted_until: Option<Instant>,
 }
@@ -30,6 +32,7 @@ impl AnswerSink for Slot {
     fn answer(&self, _number: u64, outcome: Outcome) {
         *self.outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
         self.answered.notify_one();
+        self.thread.unpark();
     }
 
     fn may_propose(&self, _number: u64, _term: Term) -> bool {
@@ -42,8 +45,11 @@ impl Pending {
     /// Calls `submit` with a ticket, whose request is withdrawn at `wanted_until`.
     pub(super) fn new(wanted_until: Option<Instant>, submit: impl FnOnce(Ticket)) -> Pending {
         let slot = Arc::new(Slot {
+            outcome: Mutex::default(),
+            answered: Condvar::new(),
+            thread: thread::current(),
+            is_dropped: AtomicBool::new(false),
             wanted_until,
-            ..Slot::default()
         });
         let sink = slot.clone();
         submit(Ticket { sink, number: 0 });
@@ -64,8 +70,19 @@ impl Pending {
         waited.unwrap_or_else(PoisonError::into_inner).0.take()
     }
 
-    /// Blocks the thread until the outcome arrives.
-    pub(super) fn wait(self) -> Outcome {
+    /// Returns `true` if [`Self::wait`] would not block for long. The outcome unparks the thread that has sent the request.
+    pub(super) fn has_ended(&self) -> bool {
+        let outcome = self.0.outcome.lock().unwrap_or_else(PoisonError::into_inner);
+        outcome.is_some() || Arc::strong_count(&self.0) == 1
+    }
+
+    /// Returns `true` if the request has been withdrawn because its time is over.
+    pub(super) fn is_late(&self) -> bool {
+        self.0.wanted_until.is_some_and(|until| until <= Instant::now())
+    }
+
+    /// Blocks the thread until the outcome arrives, and takes it.
+    pub(super) fn wait(&self) -> Outcome {
         loop {
             if let Some(outcome) = self.wait_for(Duration::from_secs(1)) {
                 return outcome;

@@ -3,6 +3,8 @@
 //! A program never overtakes an earlier one with which it shares a key or its connection. Unrelated programs run in
 //! different batches, so a slow script delays only the programs that have to do with it.
 //!
+//! While a batch commits, its own thread may take the scripts that wait only for that batch (`batch/overlap.rs`).
+//!
 //! A program that needs a range which does not answer is *parked* until a probe of that range succeeds. It holds no thread
 //! and no key meanwhile, and only the later programs of its connection wait for it.
 //!
@@ -16,6 +18,7 @@ use bytes::Bytes;
 use multiraft::{GroupId, Outcome, Refusal};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -38,6 +41,8 @@ pub(super) struct Entry {
     pub(super) stalled_at: Option<Bytes>,
     /// Whether no leader has returned the program without a result.
     pub(super) may_be_delegated: bool,
+    /// Whether the program was stopped because it was not the first of its batch.
+    pub(super) must_be_first: bool,
 }
 
 impl Entry {
@@ -50,6 +55,7 @@ impl Entry {
             stalls: 0,
             stalled_at: None,
             may_be_delegated: true,
+            must_be_first: false,
             job,
             user,
         }
@@ -59,7 +65,8 @@ impl Entry {
 #[derive(Default)]
 pub(super) struct Queue {
     waiting: VecDeque<Entry>,
-    running: Claim,
+    /// The claims of the batches that run. Each name has the thread that has claimed it.
+    running: HashMap<u64, Thread>,
     /// The numbers of programs that wait for a thread or for a range.
     queued: UserCounts,
     /// The numbers of batches that have a thread.
@@ -128,7 +135,7 @@ impl Queue {
         self.waiting.is_empty() && self.running.is_empty()
     }
 
-    /// Adds a program. Returns `false` if it must wait for a running batch.
+    /// Adds a program. Returns `false` if it must wait for a running batch, whose thread is then unparked.
     pub(super) fn push(&mut self, job: Job, user: Arc<UserLoad>) -> bool {
         let names: Vec<u64> = job
             .keys
@@ -136,7 +143,11 @@ impl Queue {
             .map(|key| xxh3_64(key))
             .chain([job.client])
             .collect();
-        let is_free = !overlaps(&self.running, &names) && self.has_thread(&user.name);
+        let owner = self.owner_of(&names);
+        if let Some(thread) = owner {
+            thread.unpark();
+        }
+        let is_free = owner.is_none() && self.has_thread(&user.name);
         self.queued.add(&user);
         self.submitted += 1;
         self.waiting.push_back(Entry {
@@ -145,6 +156,11 @@ impl Queue {
             ..Entry::unqueued(job, user)
         });
         is_free
+    }
+
+    /// Returns the thread of a running batch that has claimed one of `names`.
+    fn owner_of(&self, names: &[u64]) -> Option<&Thread> {
+        names.iter().find_map(|name| self.running.get(name))
     }
 
     /// Removes the first program that may run, together with the later ones that would have to wait for it.
@@ -160,7 +176,7 @@ impl Queue {
             let Some(entry) = self.waiting.pop_front() else {
                 break;
             };
-            let must_wait = overlaps(&self.running, &entry.names) || overlaps(&passed_claim, &entry.names);
+            let must_wait = self.owner_of(&entry.names).is_some() || overlaps(&passed_claim, &entry.names);
             let fits = if jobs.is_empty() {
                 self.has_thread(&entry.user.name)
             } else {
@@ -180,9 +196,66 @@ impl Queue {
             }
         }
         self.put_back(passed);
-        self.running.extend(&claim);
+        self.note_running(&claim);
         self.batches.add(&jobs.first()?.user);
         Some((jobs, claim))
+    }
+
+    fn note_running(&mut self, claim: &Claim) {
+        for name in claim {
+            self.running.entry(*name).or_insert_with(thread::current);
+        }
+    }
+
+    /// Removes up to `count` programs of `user` that wait for nothing but the batch with `claim`, and that `may_join`
+    /// accepts. Extends `claim` by their names.
+    pub(super) fn take_behind(
+        &mut self,
+        claim: &mut Claim,
+        user: &Arc<UserLoad>,
+        count: usize,
+        may_join: impl Fn(&Job) -> bool,
+    ) -> Vec<Entry> {
+        let mut jobs = Vec::new();
+        // Other programs may be waiting for this thread, or may have to be parked.
+        if !self.has_thread(&user.name) || !self.silent.is_empty() {
+            return jobs;
+        }
+        let mut passed = Vec::new();
+        let mut passed_claim = Claim::new();
+        while jobs.len() < count && passed.len() < PROGRAMS_EXAMINED_MAX {
+            let Some(entry) = self.waiting.pop_front() else {
+                break;
+            };
+            let is_foreign = |name| !claim.contains(name) && self.running.contains_key(name);
+            let must_wait = entry.names.iter().any(is_foreign) || overlaps(&passed_claim, &entry.names);
+            let fits =
+                !entry.must_be_first && Arc::ptr_eq(&entry.user, user) && overlaps(claim, &entry.names);
+            if !must_wait && fits && may_join(&entry.job) {
+                self.queued.remove(&entry.user);
+                claim.extend(&entry.names);
+                jobs.push(entry);
+            } else {
+                passed_claim.extend(&entry.names);
+                passed.push(entry);
+            }
+        }
+        self.put_back(passed);
+        if !jobs.is_empty() {
+            self.note_running(claim);
+        }
+        jobs
+    }
+
+    /// Reduces `claim` to the names of `entries`. Returns `true` if a waiting program may now be free to run.
+    pub(super) fn narrow<'e>(&mut self, claim: &mut Claim, entries: impl Iterator<Item = &'e Entry>) -> bool {
+        let needed: Claim = entries.flat_map(|entry| &entry.names).copied().collect();
+        for name in claim.difference(&needed) {
+            self.running.remove(name);
+        }
+        *claim = needed;
+        let is_free = |entry: &Entry| self.owner_of(&entry.names).is_none();
+        self.waiting.len() > PROGRAMS_EXAMINED_MAX || self.waiting.iter().any(is_free)
     }
 
     fn must_park(&self, entry: &Entry, group_of: impl Fn(&[u8]) -> GroupId) -> bool {
@@ -207,12 +280,17 @@ impl Queue {
         self.batches.remove(user);
     }
 
-    /// Ends the batch that has `claim`. Its `deferred` programs go before all others.
+    /// Ends the batch that has `claim`, and queues its `deferred` programs again.
     pub(super) fn release(&mut self, claim: &Claim, deferred: Vec<Entry>) {
+        self.running.retain(|name, _| !claim.contains(name));
+        self.requeue(deferred);
+    }
+
+    /// Returns the `deferred` programs of a batch to the queue, before all others.
+    pub(super) fn requeue(&mut self, deferred: Vec<Entry>) {
         for entry in &deferred {
             self.queued.add(&entry.user);
         }
-        self.running.retain(|name| !claim.contains(name));
         self.put_back(deferred);
     }
 

@@ -6,6 +6,9 @@
 //! **Local keys.** If this node leads the range of an undeclared key, the first attempt reads that key on its own thread,
 //! and does not reserve it. After a conflict, the batch reserves all its keys.
 //!
+//! **Behind another batch.** An attempt that overlaps the commit of its predecessor reads all keys as it does local ones. It
+//! sends no request before that commit has ended, so a range that is slow cannot delay the predecessor's replies.
+//!
 //! **Unavailable ranges.** If a request takes long, a probe shows whether its range answers at all. If not, the attempt ends,
 //! and the batch gives up its thread and its keys (`queue.rs`).
 
@@ -81,6 +84,12 @@ pub(super) struct Timing {
     pub(super) patience: Duration,
 }
 
+/// The batch whose rows an attempt has inherited, and whose `Install` may still be in flight.
+pub(super) trait Predecessor {
+    /// Waits for that `Install`. Returns the new versions of its keys, or `None` unless it has certainly taken effect.
+    fn wait(&self) -> Option<&[Option<u64>]>;
+}
+
 /// The first reading of a range's clock in an attempt.
 #[derive(Clone, Copy)]
 struct FirstClock {
@@ -95,11 +104,15 @@ pub(super) struct RemoteRows<'s> {
     service: &'s dyn Service,
     reservations: Option<&'s Reservations<'s>>,
     timing: Timing,
+    /// The batch that the attempt overlaps, and the moment at which the attempt began.
+    predecessor: Option<(&'s dyn Predecessor, Instant)>,
+    /// Whether the predecessor's `Install` is known to have ended.
+    has_awaited: Cell<bool>,
     first_clock: OnceCell<FirstClock>,
     /// The time of the latest read of heads, by the clock of the first range.
     latest_time: Cell<Option<u64>>,
-    /// The programs' time, which is fixed when their first keys have all arrived.
-    time: OnceCell<u64>,
+    /// The programs' time, which is fixed when their first keys have all arrived, or when they join the batch.
+    time: Cell<Option<u64>>,
     /// The moment at which the programs began to run.
     running_since: Cell<Option<Instant>>,
     /// The value of `head_reads` at the last check of the versions, and the running time before the next one.
@@ -150,9 +163,11 @@ impl<'s> RemoteRows<'s> {
             service,
             reservations,
             timing,
+            predecessor: None,
+            has_awaited: Cell::new(false),
             first_clock: OnceCell::new(),
             latest_time: Cell::new(None),
-            time: OnceCell::new(),
+            time: Cell::new(None),
             running_since: Cell::new(None),
             checked: Cell::new((0, FIRST_CHECK_AFTER)),
             fault: RefCell::default(),
@@ -176,6 +191,64 @@ impl<'s> RemoteRows<'s> {
         }
     }
 
+    /// Makes the attempt run behind `predecessor`, whose rows take `inherited_bytes`.
+    pub(super) fn follow(&mut self, predecessor: &'s dyn Predecessor, inherited_bytes: usize) {
+        self.predecessor = Some((predecessor, Instant::now()));
+        // Another write may have followed that of the predecessor.
+        self.needs_check.set(true);
+        self.count(inherited_bytes);
+        self.begin_running();
+    }
+
+    /// Gives the next programs the `time` that the range of `key` has just shown.
+    pub(super) fn advance_time(&self, key: &[u8], time: u64) {
+        self.first_clock(time, Instant::now());
+        self.time.set(self.time.get().max(Some(time)));
+        self.note_head_read(key);
+    }
+
+    /// Returns the moment from which the delay of the attempt's `Install` counts.
+    pub(super) fn delayed_since(&self) -> Instant {
+        self.predecessor.map_or_else(Instant::now, |(_, began)| began)
+    }
+
+    /// Returns the memory of the fetched and the inherited rows, in bytes.
+    pub(super) fn fetched_bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    /// Waits until the predecessor, if any, has committed. Ends the attempt and returns `None` if it has failed.
+    pub(super) fn await_predecessor(&self) -> Option<&'s [Option<u64>]> {
+        let Some((predecessor, _)) = self.predecessor else {
+            return Some(&[]);
+        };
+        if !self.has_awaited.get() {
+            self.idle(|| predecessor.wait());
+            self.has_awaited.set(true);
+        }
+        predecessor.wait().or_else(|| self.fail(Fault::Changed))
+    }
+
+    /// Calls `wait`, which waits for the predecessor or for more programs.
+    pub(super) fn idle<T>(&self, wait: impl FnOnce() -> T) -> T {
+        self.pacer.end_turn();
+        let paused = Instant::now();
+        let result = match self.reservations {
+            Some(reservations) => reservations.blocked(wait),
+            None => wait(),
+        };
+        self.waited.set(self.waited.get() + paused.elapsed());
+        self.discount(paused);
+        result
+    }
+
+    /// Notes that the programs have not run since they were `paused`.
+    fn discount(&self, paused: Instant) {
+        let since = self.running_since.get();
+        self.running_since
+            .set(since.map(|since| since + paused.elapsed()));
+    }
+
     pub(super) fn deadline(&self) -> Instant {
         self.timing.deadline + self.extension.get()
     }
@@ -185,9 +258,7 @@ impl<'s> RemoteRows<'s> {
     pub(super) fn pace(&self, deadline: Instant) {
         let paused = Instant::now();
         self.pacer.next_turn(deadline);
-        let since = self.running_since.get();
-        self.running_since
-            .set(since.map(|since| since + paused.elapsed()));
+        self.discount(paused);
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -244,6 +315,7 @@ impl<'s> RemoteRows<'s> {
     /// Sends a read, and returns its outcome unless its range does not answer or an earlier request has failed.
     /// The batch releases its reservations if the read takes longer than `yields_after`.
     pub(super) fn request(&self, target: Target, payload: Bytes, yields_after: Duration) -> Option<Outcome> {
+        self.await_predecessor()?;
         self.pacer.end_turn();
         match self.reservations {
             Some(reservations) => reservations.blocked(|| self.wait_for_read(target, payload, yields_after)),
@@ -584,11 +656,18 @@ impl Source for RemoteRows<'_> {
         }
     }
 
+    fn installed_version(&self, change: usize) -> Option<u64> {
+        let version = self.await_predecessor()?.get(change).copied().flatten();
+        version.or_else(|| self.fail(Fault::Changed))
+    }
+
     fn time(&self) -> u64 {
-        *self.time.get_or_init(|| {
+        let time = self.time.get().unwrap_or_else(|| {
             self.latest_time
                 .get()
                 .unwrap_or_else(|| self.first_clock(now_ms(), Instant::now()).time)
-        })
+        });
+        self.time.set(Some(time));
+        time
     }
 }

@@ -9,7 +9,7 @@
 //! | `verdict` | Repeats a step until its result does not depend on timing. |
 //! | `background` | Runs a second client beside a step, and counts its successes. |
 //! | `contention` | Has the steps in which another client writes the same keys. |
-//! | `cuts` | Has the steps in which one link is cut. |
+//! | `cuts` | Has the steps in which links are cut. |
 //! | `outages` | Has the steps in which one range has no majority. |
 
 mod background;
@@ -30,7 +30,7 @@ use verdict::Finding;
 /// A function that makes one attempt of a step.
 type Step = fn(&Testbed) -> Result<(), Finding>;
 
-const STEPS: [(&str, Step); 10] = [
+const STEPS: [(&str, Step); 11] = [
     ("script beside transactions", contention::script_gets_its_turn),
     (
         "long MGET beside renames",
@@ -48,6 +48,7 @@ const STEPS: [(&str, Step); 10] = [
         "script after an unknown write",
         cuts::script_settles_unknown_write,
     ),
+    ("script behind a commit", cuts::script_waits_for_commit),
     ("pop over a cut link", cuts::pop_uses_relay),
     (
         "pop of a closed connection",
