@@ -183,6 +183,8 @@ pub const PROGRAMS_WAITING_MAX: usize = 64 << 10;
 pub(crate) const PROGRAMS_EXAMINED_MAX: usize = 256;
 /// The maximum number of programs in one batch.
 pub(crate) const BATCH_PROGRAMS_MAX: usize = 256;
+/// The number of running batches from which unrelated scripts of one user and one range share a batch.
+pub(crate) const BUSY_BATCHES: usize = 16;
 /// The computing time after which a batch starts no further program.
 pub(crate) const BATCH_TIME_SOFT: Duration = Duration::from_millis(20);
 /// The time spent waiting for rows after which a batch starts no further program. It is longer than `BATCH_TIME_SOFT`,

@@ -32,6 +32,7 @@ mod hyperloglog;
 mod joined;
 mod list;
 mod long_reads;
+mod mixed_batches;
 mod overlap;
 mod peer_calls;
 mod program_faults;

@@ -71,7 +71,7 @@ pub(super) enum Origin<'c> {
     Delegation(Delegation),
 }
 
-/// Runs `jobs` with the memory and the cores of `user`, and finishes at least the first unless a range does not answer.
+/// Runs `jobs` with the memory and the cores of `user`, and finishes or defers each of them.
 pub(super) fn run(
     runner: &Arc<Runner>,
     user: &Arc<UserLoad>,
@@ -341,9 +341,9 @@ impl Batch<'_> {
         let limit = self.run_programs(&mut workspace, &remote, predecessor);
         if let Some(predecessor) = predecessor {
             self.succeed(predecessor, &remote)?;
-            if self.jobs.is_empty() {
-                return Ok(Progress::Ended(Ok(())));
-            }
+        }
+        if self.jobs.is_empty() {
+            return Ok(Progress::Ended(Ok(())));
         }
         let limit = limit.or_else(|| self.stage(&mut workspace, &remote));
         let result = self.end_attempt(limit, &mut workspace, &remote, reservations)?;
@@ -437,8 +437,8 @@ impl Batch<'_> {
         (started.elapsed() > lifetime / 2).then_some(Limit::Lifetime)
     }
 
-    /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any. Behind a
-    /// `predecessor`, none of them counts as the first, and more may join.
+    /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any. None
+    /// counts as the first in a mixed batch or behind a `predecessor`, where more may join.
     fn run_programs<'s>(
         &mut self,
         workspace: &mut Workspace<'s>,
@@ -448,6 +448,7 @@ impl Batch<'_> {
         let started = Instant::now();
         remote.begin_running();
         let mut reply_bytes = 0;
+        let has_first = predecessor.is_none() && !self.jobs[1..].iter().any(|entry| entry.is_unrelated);
         for at in 0.. {
             // Computing delays no commit for as long as the predecessor's lasts.
             let delay = predecessor
@@ -465,7 +466,7 @@ impl Batch<'_> {
             let Some(Entry { job, .. }) = self.jobs.get_mut(at) else {
                 break;
             };
-            let is_first = at == 0 && predecessor.is_none();
+            let is_first = at == 0 && has_first;
             let deadline = if is_first {
                 job.deadline
             } else {

@@ -86,8 +86,8 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Returns `true` if the program may run while an earlier one on its keys commits.
-    pub(super) fn may_overlap(&self) -> bool {
+    /// Returns `true` if the program is a script that has declared a key, and so belongs to a range.
+    pub(super) fn is_script_with_keys(&self) -> bool {
         self.program.is_script() && !self.keys.is_empty()
     }
 

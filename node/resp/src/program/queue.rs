@@ -3,6 +3,10 @@
 //! A program never overtakes an earlier one with which it shares a key or its connection. Unrelated programs run in
 //! different batches, so a slow script delays only the programs that have to do with it.
 //!
+//! On a busy node, a batch also takes the unrelated scripts that wait for its range, such as those of a rate limiter with
+//! a key for each user. Each would otherwise need its own thread, fetch and log entry. No script of such a *mixed*
+//! batch may take long, and one that does runs again without the unrelated ones.
+//!
 //! While a batch commits, its own thread may take the scripts that wait only for that batch (`batch/overlap.rs`).
 //!
 //! A program that needs a range which does not answer is *parked* until a probe of that range succeeds. It holds no thread
@@ -12,7 +16,9 @@
 //! the users who hold few of them get more from a reserve (`sharing::admits`), and pass the other users.
 
 use super::job::Job;
-use crate::limits::{BATCH_PROGRAMS_MAX, PROGRAM_THREADS_MAX, PROGRAMS_EXAMINED_MAX, PROGRAMS_WAITING_MAX};
+use crate::limits::{
+    BATCH_PROGRAMS_MAX, BUSY_BATCHES, PROGRAM_THREADS_MAX, PROGRAMS_EXAMINED_MAX, PROGRAMS_WAITING_MAX,
+};
 use crate::sharing::{UserLoad, admits};
 use bytes::Bytes;
 use multiraft::{GroupId, Outcome, Refusal};
@@ -43,9 +49,19 @@ pub(super) struct Entry {
     pub(super) may_be_delegated: bool,
     /// Whether the program was stopped because it was not the first of its batch.
     pub(super) must_be_first: bool,
+    /// Whether the program shares no key and no connection with the earlier ones of its batch.
+    pub(super) is_unrelated: bool,
 }
 
 impl Entry {
+    /// Returns the range of all declared keys, if the program may be part of a mixed batch.
+    fn mixable_group(&self, group_of: impl Fn(&[u8]) -> GroupId) -> Option<GroupId> {
+        let is_usual = self.job.is_script_with_keys() && !self.must_be_first && self.stalls == 0;
+        let mut groups = self.job.keys.iter().map(|key| group_of(key));
+        let group = groups.next().filter(|_| is_usual)?;
+        groups.all(|other| other == group).then_some(group)
+    }
+
     /// Returns the entry of a program that does not pass the queue, because another node has put it in order.
     pub(super) fn unqueued(job: Job, user: Arc<UserLoad>) -> Entry {
         Entry {
@@ -56,6 +72,7 @@ impl Entry {
             stalled_at: None,
             may_be_delegated: true,
             must_be_first: false,
+            is_unrelated: false,
             job,
             user,
         }
@@ -163,30 +180,43 @@ impl Queue {
         names.iter().find_map(|name| self.running.get(name))
     }
 
-    /// Removes the first program that may run, together with the later ones that would have to wait for it.
+    /// Removes the first program that may run, together with the later ones that would have to wait for it, and
+    /// those that may be mixed with it.
     pub(super) fn take(&mut self, group_of: impl Fn(&[u8]) -> GroupId) -> Option<(Vec<Entry>, Claim)> {
         if !self.has_waiting() {
             return None;
         }
-        let mut jobs = Vec::new();
+        let mut jobs: Vec<Entry> = Vec::new();
         let mut claim = Claim::new();
+        // The range of all programs so far, if others may be mixed with them.
+        let mut mixed_group = None;
         let mut passed = Vec::new();
         let mut passed_claim = Claim::new();
         while jobs.len() < BATCH_PROGRAMS_MAX && (jobs.is_empty() || passed.len() < PROGRAMS_EXAMINED_MAX) {
-            let Some(entry) = self.waiting.pop_front() else {
+            let Some(mut entry) = self.waiting.pop_front() else {
                 break;
             };
             let must_wait = self.owner_of(&entry.names).is_some() || overlaps(&passed_claim, &entry.names);
-            let fits = if jobs.is_empty() {
-                self.has_thread(&entry.user.name)
-            } else {
-                overlaps(&claim, &entry.names)
+            let is_busy = self.batches.total >= BUSY_BATCHES;
+            let group = (is_busy && !must_wait)
+                .then(|| entry.mixable_group(&group_of))
+                .flatten();
+            let may_mix = |first: &Entry| {
+                group.is_some() && group == mixed_group && Arc::ptr_eq(&first.user, &entry.user)
+            };
+            let is_related = overlaps(&claim, &entry.names);
+            let fits = match jobs.first() {
+                None => self.has_thread(&entry.user.name),
+                Some(first) if jobs.iter().any(|entry| entry.is_unrelated) => may_mix(first),
+                Some(first) => is_related || may_mix(first),
             };
             if self.must_park(&entry, &group_of) {
                 let first = self.first_parked.entry(entry.job.client).or_insert(entry.number);
                 *first = entry.number.min(*first);
                 self.parked.push(entry);
             } else if !must_wait && fits {
+                entry.is_unrelated = !jobs.is_empty() && !is_related;
+                mixed_group = group.filter(|_| jobs.is_empty() || group == mixed_group);
                 self.queued.remove(&entry.user);
                 claim.extend(&entry.names);
                 jobs.push(entry);

@@ -134,7 +134,7 @@ impl Batch<'_> {
         };
         is_undisturbed
             && self.overlaps < OVERLAPS_MAX
-            && self.jobs.iter().all(|entry| entry.job.may_overlap())
+            && self.jobs.iter().all(|entry| entry.job.is_script_with_keys())
             && service.allows(FIELDS_LEVEL)
             // The events of the commands are recorded after the commit, when the workspace would be gone.
             && !workspace.notices.is_on
@@ -186,8 +186,9 @@ impl Batch<'_> {
         let claim = self.claim.as_deref_mut()?;
         let service = self.service;
         let group = service.group_of(key);
-        let may_join =
-            |job: &Job| job.may_overlap() && job.keys.iter().all(|key| service.group_of(key) == group);
+        let may_join = |job: &Job| {
+            job.is_script_with_keys() && job.keys.iter().all(|key| service.group_of(key) == group)
+        };
         while !install.has_ended() {
             let jobs = self
                 .runner
