@@ -361,10 +361,15 @@ fn command(cluster: &Cluster, line: &str) -> Vec<u8> {
 fn gather_leaders(cluster: &Cluster) {
     command(cluster, "balance pause");
     for range in RANGES {
-        command(
-            cluster,
-            &format!("range transfer-leader {range} --to 1 --wait=30s"),
-        );
+        let range = range.to_string();
+        let transfer = ["range", "transfer-leader", &range, "--to", "1", "--wait=30s"];
+        // A range's first leader rejects a transfer until the target has acknowledged an entry.
+        wait_until("node 1 follows the leader of the range", || {
+            let output = ask(cluster.dir.path(), &cluster.nodes[0], &transfer);
+            let is_lagging = String::from_utf8_lossy(&output.stderr).contains("is lagging");
+            assert!(output.status.success() || is_lagging, "{transfer:?}: {output:?}");
+            output.status.success()
+        });
     }
 }
 
