@@ -30,8 +30,8 @@ pub const FORWARDED_BYTES_MAX: usize =
 /// The size of one chunk of a long response. It bounds the delay of the messages that are queued behind it on
 /// the link.
 pub const PIECE_BYTES_MAX: usize = 4 << 20;
-/// How long a stored long response is kept while its next chunk is not fetched, and a bundle while its next responses
-/// are not collected.
+/// The time for which this node keeps a long response or an open bundle, until the sender of the request
+/// fetches its next part.
 pub const PARCEL_KEPT: Duration = Duration::from_secs(10);
 /// The maximum total size of the long responses that wait to be fetched. Beyond it, a read fails and a write
 /// gets an unknown outcome.
