@@ -8,8 +8,9 @@
       A Markdown table per bench: for each case the medians of both systems, and the median of the ratios of each round
       (with the smallest and the largest): throughput ours / base, latency ours / base.
   report.py contest OURS < LINES
-      A Markdown table per bench: medians of writes per second and CPU per write of every system, and the median of the ratios
-      of each round: ours beside the best of the others (the first round's best where a round has no others).
+      A Markdown table per bench: medians of writes per second (with the smallest and the largest) and CPU per write of every system.
+      Systems whose names start with OURS form one side. The ratios compare, round by round, the system of each side that has the
+      highest median rate.
   report.py leader KEY < RANGES
       The node that leads the range of KEY, out of `flotilla range ls -o json`.
 """
@@ -94,7 +95,7 @@ def contest(arguments):
         cases = benches.setdefault(line["bench"], collections.OrderedDict())
         cases.setdefault(line["case"], collections.OrderedDict()).setdefault(line["system"], {})[line["round"]] = line
     for bench, cases in benches.items():
-        print(f"\n### {bench}: {arguments.ours} beside the best other\n")
+        print(f"\n### {bench}: the best variant of each side is bold\n")
         print("| case | system | rounds | writes/s | CPU us/write | writes/s, ours / best | CPU, best / ours | bytes per replica | idle, cores |")
         print("|---|---|--:|--:|--:|--:|--:|--:|--:|")
         for case, systems in cases.items():
@@ -102,18 +103,26 @@ def contest(arguments):
                 print(contender(case, system, rounds, systems, arguments.ours))
 
 
+def fastest(systems, names):
+    return max(names, key=lambda name: statistics.median(line["ops_per_second"] for line in systems[name].values()), default=None)
+
+
 def contender(case, system, rounds, systems, ours):
-    others = [of for name, of in systems.items() if name != ours]
+    champion = fastest(systems, [name for name in systems if name.startswith(ours)])
+    rival = fastest(systems, [name for name in systems if not name.startswith(ours)])
     speeds = cpus = "|"
-    if system == ours and others:
-        best = lambda field, r, pick: pick(of[r if r in of else 1][field] for of in others)
-        speeds = spread([line["ops_per_second"] / best("ops_per_second", r, max) for r, line in rounds.items()]) + " |"
-        cpus = spread([best("cpu_us_per_op", r, min) / line["cpu_us_per_op"] for r, line in rounds.items()]) + " |"
+    if system == champion and rival:
+        pairs = [(line, systems[rival][r]) for r, line in rounds.items() if r in systems[rival]]
+        speeds = spread([own["ops_per_second"] / other["ops_per_second"] for own, other in pairs]) + " |"
+        cpus = spread([other["cpu_us_per_op"] / own["cpu_us_per_op"] for own, other in pairs]) + " |"
+    name = f"**{system}**" if system in (champion, rival) else system
     median = lambda field: statistics.median(line[field] for line in rounds.values())
+    rates = [line["ops_per_second"] for line in rounds.values()]
+    rate = f"{median('ops_per_second'):,.0f} ({min(rates):,.0f} to {max(rates):,.0f})"
     first = rounds[min(rounds)]
     memory = f"{first['bytes_per_replica']:,.0f}" if first.get("idle_cores") else ""
     idle = f"{first['idle_cores']:.3f}" if first.get("idle_cores") else ""
-    return (f"| {case} | {system} | {len(rounds)} | {median('ops_per_second'):,.0f} | {median('cpu_us_per_op'):.2f} | {speeds} {cpus} "
+    return (f"| {case} | {name} | {len(rounds)} | {rate} | {median('cpu_us_per_op'):.2f} | {speeds} {cpus} "
             f"{memory} | {idle} |")
 
 

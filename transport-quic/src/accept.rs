@@ -87,7 +87,8 @@ impl AcceptFailure {
 /// Accepts connections until the endpoint closes, and spawns a task for each.
 pub(crate) async fn accept_all(shared: Arc<Shared>) {
     let (refused, refusals) = mpsc::channel(HANDSHAKES_MAX);
-    tokio::spawn(log_refusals(refusals));
+    let tasks = &shared.tasks;
+    tasks.spawn(log_refusals(refusals));
     while let Some(incoming) = shared.endpoint.accept().await {
         let Ok(room) = shared.handshakes.clone().try_acquire_owned() else {
             shared.refusals.count(By::Us, Refusal::Busy);
@@ -103,7 +104,7 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
         }
         let shared = shared.clone();
         let refused = refused.clone();
-        tokio::spawn(async move {
+        tasks.spawn(async move {
             let address = incoming.remote_address();
             let taken = take(&shared, incoming).await;
             drop(room);
@@ -352,7 +353,8 @@ async fn serve_streams(
     client: &Arc<Client>,
     session: Option<&Arc<dyn ClientSession>>,
 ) -> Result<(), String> {
-    let mut streams: JoinSet<Result<(), FrameError>> = JoinSet::new();
+    let mut streams: JoinSet<Option<Result<(), FrameError>>> = JoinSet::new();
+    let tasks = &shared.tasks;
     loop {
         tokio::select! {
             stream = connection.accept_bi() => {
@@ -361,20 +363,20 @@ async fn serve_streams(
                 let client = client.clone();
                 let budget = session.and_then(|session| session.budget());
                 let session = session.cloned();
-                streams.spawn(async move {
+                streams.spawn(tasks.track(async move {
                     let deliver = |payload, reply| match &session {
                         Some(session) => session.call(payload, reply),
                         None => shared.sinks.clients.call(&client, payload, reply),
                     };
                     calls::serve((Stream::new(send), receive), budget, deliver).await
-                });
+                }));
             }
             stream = connection.accept_uni() => match stream {
                 Ok(_) => return Err("clients must not open unidirectional streams".to_owned()),
                 Err(_) => return Ok(()),
             },
             Some(ended) = streams.join_next() => {
-                if let Ok(Err(error)) = ended && error.is_violation() {
+                if let Ok(Some(Err(error))) = ended && error.is_violation() {
                     return Err(error.to_string());
                 }
             }

@@ -39,6 +39,7 @@ use crate::limits::{
 use crate::link::GreetedConnection;
 use crate::peer::Peer;
 use crate::refusal::Code;
+use crate::tasks::Tasks;
 use crate::transport::Shared;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::bulk::{BULK_ANSWER_BYTES_MAX, BULK_HEADER_BYTES_MAX, BULK_PIECE_BYTES_MAX, refuse_bulk};
@@ -153,7 +154,7 @@ impl StreamFailure {
 }
 
 /// Starts sending a bulk stream in the background, and returns a handle that can cancel it.
-pub(crate) fn send(shared: &Arc<Shared>, handle: &tokio::runtime::Handle, bulk: Bulk) -> BulkHandle {
+pub(crate) fn send(shared: &Arc<Shared>, bulk: Bulk) -> BulkHandle {
     let Some(peer) = shared.peer(bulk.to).filter(|peer| peer.link().is_some()) else {
         return refuse_bulk(bulk, "no link is up");
     };
@@ -164,10 +165,11 @@ pub(crate) fn send(shared: &Arc<Shared>, handle: &tokio::runtime::Handle, bulk: 
         return refuse_bulk(bulk, "too many bulk streams are being sent");
     };
     let (cancel, cancelled) = watch::channel(false);
+    let tasks = &shared.tasks;
     let shared = shared.clone();
-    handle.spawn(async move {
+    tasks.spawn(async move {
         let _room = room;
-        let (pieces, outcome) = pull(bulk.source);
+        let (pieces, outcome) = pull(&shared.tasks, bulk.source);
         let ended = run(&shared, &peer, bulk.header, pieces, cancelled).await;
         // Sending only fails if the runtime has shut down. Otherwise the thread that reads the `BulkSource`
         // is waiting for the outcome.
@@ -187,10 +189,13 @@ enum SourceRead {
 
 /// Reads pieces from `source` on a blocking thread, up to `BULK_PIECES_AHEAD` in advance. Returns a channel
 /// that yields the pieces, and a channel through which the caller reports the outcome to the source.
-fn pull(mut source: Box<dyn BulkSource>) -> (mpsc::Receiver<SourceRead>, oneshot::Sender<BulkOutcome>) {
+fn pull(
+    tasks: &Tasks,
+    mut source: Box<dyn BulkSource>,
+) -> (mpsc::Receiver<SourceRead>, oneshot::Sender<BulkOutcome>) {
     let (pieces, pulled) = mpsc::channel(BULK_PIECES_AHEAD);
     let (outcome, ended) = oneshot::channel();
-    tokio::task::spawn_blocking(move || {
+    tasks.spawn_blocking(move || {
         loop {
             let next = match source.next() {
                 Ok(Some(piece)) if piece.is_empty() || piece.len() > BULK_PIECE_BYTES_MAX => {
@@ -477,7 +482,7 @@ async fn read_pieces(
     reader: &mut FrameReader,
     receiver: Box<dyn BulkReceiver>,
 ) -> Result<Result<Bytes, String>, StreamFailure> {
-    let (pieces, receiving) = hand_over(receiver);
+    let (pieces, receiving) = hand_over(&shared.tasks, receiver);
     let mut checksum = crc32fast::Hasher::new();
     let mut total = 0_u64;
     loop {
@@ -515,10 +520,11 @@ async fn read_pieces(
 
 /// Runs `receiver` on a blocking thread. Returns the channel that feeds it and a handle for its result.
 fn hand_over(
+    tasks: &Tasks,
     mut receiver: Box<dyn BulkReceiver>,
 ) -> (mpsc::Sender<ReceiverInput>, JoinHandle<Result<Bytes, String>>) {
     let (pieces, mut arrived) = mpsc::channel(BULK_PIECES_AHEAD);
-    let receiving = tokio::task::spawn_blocking(move || {
+    let receiving = tasks.spawn_blocking(move || {
         while let Some(next) = arrived.blocking_recv() {
             match next {
                 ReceiverInput::Piece(piece) => receiver.piece(piece)?,

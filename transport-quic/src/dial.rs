@@ -237,7 +237,7 @@ pub(crate) async fn dial(shared: &Arc<Shared>, peer: &Arc<Peer>, attempt: u32) -
         connection.close(declined.code().into(), declined.to_string().as_bytes());
         count(shared, declined.into())
     })?;
-    tokio::spawn(link::run(shared.clone(), peer.clone(), link));
+    shared.tasks.spawn(link::run(shared.clone(), peer.clone(), link));
     Ok(())
 }
 

@@ -43,6 +43,7 @@ mod refusal;
 mod shared_certificate;
 mod socket;
 mod status;
+mod tasks;
 mod tls;
 mod transport;
 mod twins;

@@ -215,10 +215,10 @@ fn count(shared: &Shared, ended: &CloseReason, closed: Option<&ConnectionError>)
 /// Runs all streams of the link until both sides have finished them or one fails. Returning drops the
 /// `JoinSet`, which aborts the remaining tasks.
 async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -> CloseReason {
-    let mut tasks: JoinSet<Result<StreamKind, CloseReason>> = JoinSet::new();
-    tasks.spawn(write_lane(link.clone(), Lane::Control));
-    tasks.spawn(write_lane(link.clone(), Lane::Entries));
-    tasks.spawn(call(link.clone()));
+    let mut tasks: JoinSet<Option<Result<StreamKind, CloseReason>>> = JoinSet::new();
+    tasks.spawn(shared.tasks.track(write_lane(link.clone(), Lane::Control)));
+    tasks.spawn(shared.tasks.track(write_lane(link.clone(), Lane::Entries)));
+    tasks.spawn(shared.tasks.track(call(link.clone())));
     let mut overdue = pin!(link.overdue());
     let mut open = STREAMS;
     while open > 0 {
@@ -227,19 +227,21 @@ async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -
             stream = connection.accept_uni() => stream.map(AcceptedStreams::One),
             stream = connection.accept_bi() => stream.map(|(send, receive)| AcceptedStreams::Both(send, receive)),
             Some(ended) = tasks.join_next() => match ended {
-                Ok(Ok(StreamKind::Redial)) => continue,
-                Ok(Ok(_)) => {
+                Ok(Some(Ok(StreamKind::Redial))) => continue,
+                Ok(Some(Ok(_))) => {
                     link.ending.send_replace(true);
                     open -= 1;
                     continue;
                 }
-                Ok(Err(ended)) => return ended,
-                Err(_) => return CloseReason::Finished,
+                Ok(Some(Err(ended))) => return ended,
+                Ok(None) | Err(_) => return CloseReason::Finished,
             },
             () = &mut overdue => return CloseReason::Finished,
         };
         match accepted {
-            Ok(stream) => drop(tasks.spawn(receive(shared.clone(), peer.clone(), stream))),
+            Ok(stream) => {
+                tasks.spawn(shared.tasks.track(receive(shared.clone(), peer.clone(), stream)));
+            }
             Err(error) => return error.into(),
         }
     }

@@ -223,6 +223,12 @@ impl Peer {
         }
     }
 
+    /// Returns the current link, and the replaced links that have not closed yet.
+    pub(crate) fn open_links(&self) -> Vec<Arc<Link>> {
+        let past = lock(&self.changes);
+        past.replaced.iter().cloned().chain(self.link()).collect()
+    }
+
     /// Queues `frame` on a lane of the current link, or drops and counts it. Returns `true` if this is the
     /// first overflow since the lane's queue was last empty.
     pub(crate) fn send(&self, lane: Lane, frame: Frame) -> bool {

@@ -1,5 +1,5 @@
 //! Adapts the transport to the `Network` trait of `multiraft::node::Builder`, and runs it on a dedicated
-//! thread.
+//! thread or on the program's runtime.
 
 use crate::calls::{CallError, NotSent, Reply};
 use crate::identity::{CertifiedName, Credentials};
@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// The QUIC network for `multiraft::node::Builder`.
@@ -27,6 +28,7 @@ pub struct Quic {
     listen: SocketAddr,
     peers: BTreeMap<NodeId, String>,
     options: Options,
+    runtime: Option<Handle>,
 }
 
 impl Quic {
@@ -38,6 +40,7 @@ impl Quic {
             listen,
             peers: BTreeMap::new(),
             options: Options::default(),
+            runtime: None,
         }
     }
 
@@ -56,6 +59,28 @@ impl Quic {
     /// Replaces the default transport options.
     pub fn options(self, options: Options) -> Quic {
         Quic { options, ..self }
+    }
+
+    /// Runs the transport as tasks on `runtime`, instead of on a thread of its own. If `Builder::runtime`
+    /// gets the same runtime, a message needs no switch between threads to reach its worker.
+    ///
+    /// **A blocked runtime then also stops the node's heartbeats and votes.** If a task or the state machine
+    /// blocks it for an election timeout, the node's groups elect other leaders. After five seconds, its
+    /// links close too. The transport itself blocks a thread of the runtime while it writes a small file for
+    /// a new link, so a disk that hangs can block the runtime.
+    ///
+    /// The node can be started and dropped on any thread, including those of `runtime`. It stops if the
+    /// runtime shuts down. A node that stops does not wait for its peers to confirm that their links have
+    /// closed.
+    ///
+    /// # Panics
+    ///
+    /// The runtime must have I/O and its timer enabled. Otherwise, the start of the node or its tasks panic.
+    pub fn runtime(self, runtime: Handle) -> Quic {
+        Quic {
+            runtime: Some(runtime),
+            ..self
+        }
     }
 }
 
@@ -124,26 +149,69 @@ impl Network for Quic {
             introduction: caller.introduction,
             options: self.options,
         };
-        let (started, start) = std::sync::mpsc::channel();
-        let (alive, closed) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("transport-quic".to_owned());
-        // A runtime must not be dropped inside another runtime, so create and drop it on its own thread.
-        let thread = thread.spawn(move || {
-            if let Err(why) = run(config, &arrivals, &started, closed) {
-                let _ = started.send(Err(why));
-            }
-        })?;
-        match start.recv()? {
-            Ok(transport) => {
-                let thread = Mutex::new(Some((alive, thread)));
-                Ok(Arc::new(Open { transport, thread }))
-            }
-            Err(why) => {
-                // Wait for the thread, because it also holds the node's disk, which the caller may reopen
-                // at once.
-                let _ = thread.join();
-                Err(why)
-            }
+        let open = match &self.runtime {
+            Some(runtime) => open_on_runtime(config, arrivals, runtime)?,
+            None => open_on_thread(config, arrivals)?,
+        };
+        Ok(Arc::new(open))
+    }
+}
+
+/// Starts the transport on the program's runtime. It does not wait for that runtime, because the caller may
+/// occupy its only thread.
+fn open_on_runtime(config: Config, arrivals: Arc<dyn Arrivals>, runtime: &Handle) -> Result<Open, Cause> {
+    let transport = Transport::start(config, runtime, sinks(&arrivals))?;
+    let (alive, closed) = oneshot::channel();
+    let guard = RuntimeGuard {
+        transport: Arc::clone(&transport),
+        arrivals,
+    };
+    transport.shared().tasks.spawn(async move {
+        supervise(&guard.transport, &*guard.arrivals, closed).await;
+        drop(guard);
+    });
+    Ok(Open {
+        transport: Arc::downgrade(&transport),
+        owner: Mutex::new(Some((alive, TransportOwner::Runtime(transport)))),
+    })
+}
+
+/// A part of the supervising task that stops the node if the program's runtime drops that task.
+struct RuntimeGuard {
+    transport: Arc<Transport>,
+    arrivals: Arc<dyn Arrivals>,
+}
+
+impl Drop for RuntimeGuard {
+    fn drop(&mut self) {
+        if !self.transport.shared().stopping() {
+            self.arrivals
+                .lost("the runtime of its network has shut down".to_owned());
+        }
+    }
+}
+
+/// Starts the transport on a new thread with its own runtime.
+fn open_on_thread(config: Config, arrivals: Arc<dyn Arrivals>) -> Result<Open, Cause> {
+    let (started, start) = std::sync::mpsc::channel();
+    let (alive, closed) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("transport-quic".to_owned());
+    // A runtime must not be dropped inside another runtime, so create and drop it on its own thread.
+    let thread = thread.spawn(move || {
+        if let Err(why) = run(config, &arrivals, &started, closed) {
+            let _ = started.send(Err(why));
+        }
+    })?;
+    match start.recv()? {
+        Ok(transport) => Ok(Open {
+            transport,
+            owner: Mutex::new(Some((alive, TransportOwner::Thread(thread)))),
+        }),
+        Err(why) => {
+            // Wait for the thread, because it also holds the node's disk, which the caller may reopen at
+            // once.
+            let _ = thread.join();
+            Err(why)
         }
     }
 }
@@ -159,29 +227,35 @@ fn run(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let door = Arc::new(ArrivalSink(Arc::clone(arrivals)));
-    let sinks = Sinks {
-        frames: door.clone(),
-        calls: door.clone(),
-        clients: door.clone(),
-        bulk: arrivals.clone(),
-        gate: door,
-    };
-    let transport = Transport::start(config, runtime.handle(), sinks)?;
+    let transport = Transport::start(config, runtime.handle(), sinks(arrivals))?;
     let _ = started.send(Ok(Arc::downgrade(&transport)));
-    runtime.block_on(async {
-        tokio::select! {
-            _ = closed => {}
-            why = rejected(&transport) => arrivals.rejected(why),
-            why = transport.lost() => arrivals.lost(why),
-        }
-        transport.shutdown().await;
-    });
+    runtime.block_on(supervise(&transport, &**arrivals, closed));
     drop(transport);
     // Dropping the runtime would wait without a limit for the threads of bulk streams, and one of them may
     // hang in a read of the node's disk.
     runtime.shutdown_timeout(BULK_THREADS_TIMEOUT);
     Ok(())
+}
+
+fn sinks(arrivals: &Arc<dyn Arrivals>) -> Sinks {
+    let door = Arc::new(ArrivalSink(Arc::clone(arrivals)));
+    Sinks {
+        frames: door.clone(),
+        calls: door.clone(),
+        clients: door.clone(),
+        bulk: arrivals.clone(),
+        gate: door,
+    }
+}
+
+/// Shuts the transport down when the network is closed, the node is rejected or the socket is lost.
+async fn supervise(transport: &Transport, arrivals: &dyn Arrivals, closed: oneshot::Receiver<()>) {
+    tokio::select! {
+        _ = closed => {}
+        why = rejected(transport) => arrivals.rejected(why),
+        why = transport.lost() => arrivals.lost(why),
+    }
+    transport.shutdown().await;
 }
 
 /// Waits until a peer rejects this node permanently, and returns the peer's reason.
@@ -198,10 +272,19 @@ async fn rejected(transport: &Transport) -> String {
 }
 
 struct Open {
-    /// The transport. The reference is weak, so that only the network thread owns it and handles that outlive
-    /// their node do not keep the port open.
+    /// The transport. The reference is weak, so that handles that outlive their node do not keep the port
+    /// open.
     transport: Weak<Transport>,
-    thread: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
+    /// A sender whose drop ends [`supervise`], and the transport's owner. It is `None` after `close`.
+    owner: Mutex<Option<(oneshot::Sender<()>, TransportOwner)>>,
+}
+
+/// The holder of the strong reference to a running transport.
+enum TransportOwner {
+    /// The thread on which the transport runs.
+    Thread(JoinHandle<()>),
+    /// The reference itself, for a transport on the program's runtime.
+    Runtime(Arc<Transport>),
 }
 
 impl RaftNetwork for Open {
@@ -253,11 +336,20 @@ impl OpenNetwork for Open {
         });
     }
 
+    fn shares_runtime(&self) -> bool {
+        let owner = self.owner.lock().expect("no code that holds it panics");
+        matches!(*owner, Some((_, TransportOwner::Runtime(_))))
+    }
+
     fn close(&self) {
-        let thread = self.thread.lock().expect("no code that holds it panics").take();
-        if let Some((alive, thread)) = thread {
-            drop(alive);
-            let _ = thread.join(); // if the thread panicked, it has already printed its message
+        let owner = self.owner.lock().expect("no code that holds it panics").take();
+        match owner {
+            Some((alive, TransportOwner::Thread(thread))) => {
+                drop(alive);
+                let _ = thread.join(); // if the thread panicked, it has already printed its message
+            }
+            Some((_alive, TransportOwner::Runtime(transport))) => Transport::halt(transport),
+            None => {}
         }
     }
 }

@@ -9,13 +9,14 @@ use crate::limits::{
 };
 use crate::shared_certificate::OwnOrShared;
 use crate::socket::Datagrams;
+use crate::tasks::Tasks;
 use crate::transport::{Config, Congestion, Options, StartError};
 use aws_lc_rs::hmac;
 use quinn::congestion::{BbrConfig, ControllerFactory, CubicConfig};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     AckFrequencyConfig, ClientConfig, Endpoint, EndpointConfig, IdleTimeout, MtuDiscoveryConfig,
-    ServerConfig, TokioRuntime, TransportConfig, VarInt,
+    ServerConfig, TransportConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -34,10 +35,11 @@ pub const ALPN_PEER: &[u8] = b"flotilla-peer/1";
 pub const ALPN_CLIENT: &[u8] = b"flotilla/1";
 
 /// Starts the endpoint on the current runtime. Uses the socket `given` if there is one, and otherwise binds
-/// `config.listen`.
+/// `config.listen`. quinn's tasks are spawned in `drivers`.
 pub(crate) fn endpoint(
     config: &Config,
     given: Option<UdpSocket>,
+    drivers: &Tasks,
 ) -> Result<(Endpoint, Arc<Datagrams>), StartError> {
     let server = accepting(&config.credentials, &config.options)?;
     let listen = |source| StartError::Listen {
@@ -47,7 +49,7 @@ pub(crate) fn endpoint(
     let socket = given.map_or_else(|| socket(config.listen), Ok).map_err(listen)?;
     let socket = Datagrams::new(socket).map_err(listen)?;
     let keys = endpoint_config(&config.secret);
-    let runtime = Arc::new(TokioRuntime);
+    let runtime = Arc::new(drivers.clone());
     let endpoint = Endpoint::new_with_abstract_socket(keys, Some(server), socket.clone(), runtime);
     Ok((endpoint.map_err(listen)?, socket))
 }

@@ -9,13 +9,14 @@ use crate::dial;
 use crate::hello::Identity;
 use crate::identity::{CertifiedName, ClusterId, Credentials};
 use crate::limits::{
-    BULK_BYTES_PER_SECOND, CLIENTS_MAX, GOODBYE_TIMEOUT, HANDSHAKES_MAX, INTRODUCTION_BYTES_MAX,
-    REDIAL_INTERVAL,
+    BULK_BYTES_PER_SECOND, BULK_THREADS_TIMEOUT, CLIENTS_MAX, GOODBYE_TIMEOUT, HANDSHAKES_MAX,
+    INTRODUCTION_BYTES_MAX, REDIAL_INTERVAL,
 };
 use crate::peer::Peer;
 use crate::refusal::{Code, RefusalCounters, Refusals};
 use crate::socket::Datagrams;
 use crate::status::{LinkState, LinkStats};
+use crate::tasks::Tasks;
 use crate::tls;
 use bytes::Bytes;
 use multiraft::{Bulk, BulkHandle, BulkSink, Lane, NodeId, Outgoing, RaftNetwork};
@@ -31,6 +32,9 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
+
+/// The reason that the remote sides receive when the transport stops.
+const STOPPING: &str = "the node is stopping";
 
 /// The configuration for starting a [`Transport`].
 #[derive(Clone, Debug)]
@@ -334,7 +338,10 @@ pub(crate) struct Shared {
     pub(crate) violations: AtomicU64,
     pub(crate) bulk: BulkRoom,
     pub(crate) stop: watch::Sender<bool>,
-    handle: Handle,
+    /// The transport's own tasks. Every task must be in this set, so that [`Transport::halt`] can drop it.
+    pub(crate) tasks: Tasks,
+    /// quinn's tasks, which drive the endpoint and its connections.
+    drivers: Tasks,
 }
 
 /// The configuration for outgoing connections, with the version of the certificates that it uses.
@@ -363,6 +370,11 @@ impl Shared {
     pub(crate) fn position(&self, id: NodeId) -> u32 {
         let peers = self.peers.read().expect("no code that holds it panics");
         u32::try_from(peers.range(..id).count()).unwrap_or(u32::MAX)
+    }
+
+    fn all_peers(&self) -> Vec<Arc<Peer>> {
+        let peers = self.peers.read().expect("no code that holds it panics");
+        peers.values().cloned().collect()
     }
 
     pub(crate) fn stopping(&self) -> bool {
@@ -435,7 +447,8 @@ impl Transport {
             "introduction too long: {said} bytes"
         );
         let _entered = handle.enter();
-        let (endpoint, socket) = tls::endpoint(&config, socket)?;
+        let drivers = Tasks::new(handle);
+        let (endpoint, socket) = tls::endpoint(&config, socket, &drivers)?;
         let accepts_shared = sinks.gate.accepts_shared_certificates();
         let shared = Arc::new(Shared {
             accepts_shared,
@@ -462,7 +475,8 @@ impl Transport {
             refusals: RefusalCounters::default(),
             violations: AtomicU64::new(0),
             stop: watch::Sender::new(false),
-            handle: handle.clone(),
+            tasks: Tasks::new(handle),
+            drivers,
         });
         let transport = Arc::new(Transport {
             shared: shared.clone(),
@@ -471,7 +485,7 @@ impl Transport {
             .peers
             .into_iter()
             .for_each(|(id, address)| transport.set_peer(id, address));
-        handle.spawn(accept::accept_all(shared));
+        shared.tasks.spawn(accept::accept_all(shared.clone()));
         Ok(transport)
     }
 
@@ -525,7 +539,7 @@ impl Transport {
         let peer = Arc::new(Peer::new(id, address));
         peers.insert(id, peer.clone());
         self.shared
-            .handle
+            .tasks
             .spawn(dial::keep_linked(self.shared.clone(), peer));
     }
 
@@ -644,10 +658,7 @@ impl Transport {
     /// notified, or after two seconds at most.
     pub async fn shutdown(&self) {
         self.stop();
-        let peers: Vec<_> = {
-            let peers = self.shared.peers.read().expect("no code that holds it panics");
-            peers.values().cloned().collect()
-        };
+        let peers = self.shared.all_peers();
         let quiet = async {
             for peer in peers {
                 peer.down().await;
@@ -659,11 +670,38 @@ impl Transport {
         }
     }
 
+    /// Stops the transport without the help of its runtime, which may be blocked by the caller or shut down.
+    /// When this returns, the port is free and the sinks have been dropped.
+    ///
+    /// Each connection gets one attempt to send its close frame. Other threads may hold the transport only
+    /// for the duration of a method call, and the transport's own tasks must not call this.
+    pub(crate) fn halt(mut transport: Arc<Transport>) {
+        transport.stop();
+        let shared = &transport.shared;
+        shared.drivers.poll_once();
+        shared.tasks.cancel();
+        shared.drivers.cancel();
+        // Closing a link fails its unanswered calls, which its cancelled task can no longer do.
+        for link in shared.all_peers().iter().flat_map(|peer| peer.open_links()) {
+            link.close(Code::Stopping, STOPPING);
+        }
+        shared.tasks.wait_for_blocking(BULK_THREADS_TIMEOUT);
+        // The socket closes with the last reference, so that must be this one.
+        while let Err(still_shared) = Arc::try_unwrap(transport) {
+            transport = still_shared;
+            std::thread::yield_now();
+        }
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
     fn stop(&self) {
         self.prepare_shutdown();
         self.shared
             .endpoint
-            .close(Code::Stopping.into(), b"the node is stopping");
+            .close(Code::Stopping.into(), STOPPING.as_bytes());
     }
 }
 
@@ -689,6 +727,6 @@ impl RaftNetwork for Transport {
     }
 
     fn send_bulk(&self, bulk: Bulk) -> BulkHandle {
-        bulk::send(&self.shared, &self.shared.handle, bulk)
+        bulk::send(&self.shared, bulk)
     }
 }

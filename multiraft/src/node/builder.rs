@@ -161,7 +161,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
 
         let called_by = Instant::now() + network.calling_time();
         let (network, calls) = disk.connect(id, network, &intake, &signals)?;
-        let sinks = (0..options.workers).map(|worker| intake.sink(worker, network.clone()));
+        let sinks = completion_sinks(&intake, &network, runtime.is_some());
         disk.roster
             .storage()
             .as_ref()
@@ -357,6 +357,22 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
         let network = network.open(caller, Arc::new(handler));
         Ok((network.map_err(StartError::Network)?, called))
     }
+}
+
+/// Returns the sink to which the storage reports the completions of each worker.
+fn completion_sinks(
+    intake: &Intake,
+    network: &Arc<dyn OpenNetwork>,
+    are_workers_tasks: bool,
+) -> impl Iterator<Item = Arc<dyn crate::storage::CompletionSink>> {
+    let defers = are_workers_tasks && network.shares_runtime();
+    (0..intake.workers()).map(move |worker| {
+        if defers {
+            intake.deferring_sink(worker)
+        } else {
+            intake.sink(worker, network.clone())
+        }
+    })
 }
 
 fn worker_options(options: &Options) -> WorkerOptions {

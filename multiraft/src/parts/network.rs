@@ -81,6 +81,11 @@ pub trait OpenNetwork: RaftNetwork {
     fn call(&self, to: NodeId, payload: Bytes, answer: Answer);
     /// Closes all links. After this returns, nothing more is delivered and the address is free.
     fn close(&self);
+    /// Returns `true` if the network runs as tasks on the program's runtime. Workers on that runtime then send
+    /// the frames that have waited for an fsync, so that the storage wakes it only once. The default is `false`.
+    fn shares_runtime(&self) -> bool {
+        false
+    }
 }
 
 /// The reason why a node is refused a link.

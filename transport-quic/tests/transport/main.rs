@@ -12,4 +12,5 @@ mod parts;
 mod refusals;
 mod renewals;
 mod requests;
+mod runtimes;
 mod shared_certificates;

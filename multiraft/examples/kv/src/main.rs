@@ -66,9 +66,14 @@ async fn run(arguments: Arguments) -> Result<(), Cause> {
     let id = NodeId(arguments.id);
     let storage = Directory::new(format!("data-{}", id.0));
     let network = Quic::new(Credentials::load("certs", id)?, arguments.listen).peers(arguments.peers.clone());
+    // The network and the worker share this runtime, which saves switches between threads. Remove both calls of
+    // `runtime` if the rows outgrow the memory, because slow reads from the disk would delay the heartbeats.
+    let network = network.runtime(tokio::runtime::Handle::current());
     let mut options = Options::default();
     options.timeout = Duration::from_millis(arguments.timeout_ms);
-    let builder = Builder::new(id, storage, network, |_| Kv::default()).options(options);
+    let builder = Builder::new(id, storage, network, |_| Kv::default())
+        .runtime(tokio::runtime::Handle::current())
+        .options(options);
     // A fatal error, such as a failed disk, makes `stopped` return below. A panic does too, unless the
     // program is built with `panic = "abort"`, as it is in this workspace's release profile.
     let node = Arc::new(builder.stop_on_fatal_error().start()?);
