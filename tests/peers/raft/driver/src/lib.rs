@@ -27,6 +27,11 @@ pub const MEMBERS: usize = 3;
 pub const ENTRIES_PER_CHECKPOINT: u64 = 5_000;
 /// The time within which the followers must catch up after the last write.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of writers that fill the logs.
+const FILL_WRITERS: u64 = 64;
+/// The size of the values that fill the logs. A checkpoint of openraft holds up to `ENTRIES_PER_CHECKPOINT`
+/// of them, and must fit into its log.
+const FILL_VALUE_BYTES: usize = 1024;
 
 /// The parameters of a measurement.
 #[derive(Clone, Debug, clap::Args)]
@@ -43,6 +48,10 @@ pub struct Plan {
     /// Seconds to measure, after a warm-up of a fifth of that time.
     #[arg(long, default_value = "1", value_parser = seconds)]
     seconds: Duration,
+    /// Write this many MiB of large commands to the first group before the warm-up, so that its logs are
+    /// filled.
+    #[arg(long, default_value_t = 0)]
+    fill: u64,
     /// Seconds to measure the idle cost before the writes start.
     #[arg(long, default_value = "0", value_parser = seconds)]
     idle: Duration,
@@ -136,6 +145,8 @@ async fn measure<C: Cluster>(plan: Plan, start: impl Future<Output = C>) -> (Val
     }
     let bytes_per_replica = resident_bytes().saturating_sub(before) / (plan.groups * MEMBERS) as u64;
     let idle_cores = idle_cores(plan.idle).await;
+    fill_logs(&cluster, plan.fill << 20, &mut acknowledged[0]).await;
+    verify(&*cluster, &acknowledged[..1]).await;
     let mut line = load(&cluster, &plan, &mut acknowledged).await;
     line["resident_bytes"] = json!(resident_bytes());
     verify(&*cluster, &acknowledged).await;
@@ -157,6 +168,31 @@ async fn idle_cores(time: Duration) -> Option<f64> {
     tokio::time::sleep(time).await;
     let (cpu, wall) = mark.elapsed();
     Some(cpu / wall)
+}
+
+/// Writes at least `bytes` bytes of values to the first group, and adds the commands to `acknowledged`.
+///
+/// multiraft's log fills itself with zeros during its first lap, which a long-running node no longer pays
+/// for. The measured commands are so small that a single writer would need many seconds for that lap.
+async fn fill_logs<C: Cluster>(cluster: &Arc<C>, bytes: u64, acknowledged: &mut Totals) {
+    let commands = bytes.div_ceil(FILL_WRITERS * FILL_VALUE_BYTES as u64);
+    let spawn = |_| tokio::spawn(write_large_commands(Arc::clone(cluster), commands));
+    let writers: Vec<_> = (0..FILL_WRITERS).map(spawn).collect();
+    for writer in writers {
+        let written = writer.await.expect("every write succeeds");
+        acknowledged.add(written.commands, written.checksum);
+    }
+}
+
+/// Writes `commands` large commands to the first group, one at a time, and returns their totals.
+async fn write_large_commands<C: Cluster>(cluster: Arc<C>, commands: u64) -> Totals {
+    let mut written = Totals::default();
+    for key in 0..commands {
+        let command = Put::with_size(key, FILL_VALUE_BYTES);
+        written.apply(&command);
+        cluster.write(0, command).await;
+    }
+    written
 }
 
 /// A counter on its own cache line.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The value of every command, which has 16 bytes.
+/// The value of every measured command, which has 16 bytes.
 const VALUE: &str = "0123456789abcdef";
 
 /// The command of every write.
@@ -19,6 +19,14 @@ impl Put {
         Put {
             key,
             value: VALUE.to_owned(),
+        }
+    }
+
+    /// Creates a command for `key` whose value has `bytes` bytes.
+    pub(crate) fn with_size(key: u64, bytes: usize) -> Put {
+        Put {
+            key,
+            value: "x".repeat(bytes),
         }
     }
 

@@ -20,12 +20,15 @@ struct Arguments {
     plan: Plan,
     #[command(flatten)]
     layout: Layout,
+    /// Run QUIC on the program's runtime, instead of on its own thread.
+    #[arg(long)]
+    shared: bool,
 }
 
 fn main() {
-    let Arguments { plan, layout } = Arguments::parse();
+    let Arguments { plan, layout, shared } = Arguments::parse();
     let options = options(&plan);
-    let start = |member, addresses| Server::start(member, addresses, options);
+    let start = |member, addresses| Server::start(member, addresses, options, shared);
     bench_driver::run_real(plan, layout, start)
 }
 
@@ -68,13 +71,17 @@ struct Server {
 }
 
 impl Server {
-    async fn start(member: usize, addresses: Vec<SocketAddr>, options: Options) -> Server {
+    async fn start(member: usize, addresses: Vec<SocketAddr>, options: Options, is_shared: bool) -> Server {
         let id = NodeId(member as u64 + 1);
         let credentials = Credentials::load(".", id).expect("the certificates are valid");
-        let network = Quic::new(credentials, addresses[member]).peers(node_ids().zip(addresses));
+        let runtime = tokio::runtime::Handle::current();
+        let mut network = Quic::new(credentials, addresses[member]).peers(node_ids().zip(addresses));
+        if is_shared {
+            network = network.runtime(runtime.clone());
+        }
         let storage = Directory::new(format!("data-{member}"));
         let builder = Builder::new(id, storage, network, |_| State::default());
-        let builder = builder.runtime(tokio::runtime::Handle::current());
+        let builder = builder.runtime(runtime);
         let node = builder.options(options).start().expect("the node starts");
         let raft = node.raft(GroupId(1));
         Server { node, raft }
