@@ -18,6 +18,7 @@
 //! arrives as a snapshot. multiraft's `Homes` cannot decide this, because it names a worker for every group,
 //! local or not, and learns of a new replica only after the turn.
 
+mod bounds;
 mod feeds;
 mod locks;
 mod pins;

@@ -2,15 +2,16 @@
 //! leader.
 //!
 //! Every request reads the table. When a descriptor changes, the whole table is replaced with an updated
-//! copy. A group's leader is updated in place, and is shared with those copies.
+//! copy. A group's leader is updated in place, and is shared with those copies. Keys are looked up in a dense
+//! index (`bounds.rs`), which a copy builds again only if keys have moved, and once for all its changes.
 
+use super::bounds::Bounds;
 use bytes::Bytes;
 use flotilla_client::ranges::{Learned, Piece, Ranges};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_service::RangeRoute;
 use multiraft::{GroupId, NodeId};
-use rustc_hash::FxHashMap;
-use std::collections::BTreeSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,6 +25,9 @@ const NOBODY: u64 = 0;
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
     ranges: Ranges<Arc<Route>>,
+    /// The start keys of `ranges` without the first, because the first range also gets the keys to its left.
+    /// It is outdated while a change is in progress, until [`Routes::finish_change`].
+    bounds: Arc<Bounds>,
     /// The routes by group, including the meta group, which has no keys.
     groups: FxHashMap<GroupId, Arc<Route>>,
     /// A counter that increases whenever any key moves to another range.
@@ -71,6 +75,7 @@ impl Routes {
         let mut routes = self.clone();
         if self.has_other_members(range) {
             routes.insert(range);
+            routes.finish_change(self.layout);
         }
         routes
     }
@@ -78,7 +83,7 @@ impl Routes {
     /// Returns the group that is believed to serve `key`, and its generation. For a key in a gap, returns a
     /// neighbour, which can redirect the request. Returns `None` if no range is known.
     pub fn of_key(&self, key: &[u8]) -> Option<(GroupId, u64)> {
-        let (_, piece) = self.ranges.nearest(key)?;
+        let piece = self.ranges.from(self.bounds.count_up_to(key)).first()?;
         Some((GroupId(piece.id), piece.generation))
     }
 
@@ -193,9 +198,7 @@ impl Routes {
                 changed = true;
             }
         }
-        if self.layout != layout {
-            self.forget_overlapped();
-        }
+        self.finish_change(layout);
         changed
     }
 
@@ -229,9 +232,19 @@ impl Routes {
         true
     }
 
+    /// Updates the groups and the index, if keys have moved since the layout was `layout_before`.
+    fn finish_change(&mut self, layout_before: u64) {
+        if self.layout == layout_before {
+            return;
+        }
+        self.forget_overlapped();
+        let starts: Vec<&[u8]> = self.ranges.iter().skip(1).map(|piece| &piece.start[..]).collect();
+        self.bounds = Arc::new(Bounds::new(&starts));
+    }
+
     /// Removes the groups whose keys all belong to other ranges.
     fn forget_overlapped(&mut self) {
-        let left: BTreeSet<u64> = self.ranges.iter().map(|piece| piece.id).collect();
+        let left: FxHashSet<u64> = self.ranges.iter().map(|piece| piece.id).collect();
         self.groups
             .retain(|group, route| left.contains(&group.0) || route.descriptor.span().is_empty());
     }
@@ -243,9 +256,9 @@ impl Routes {
         if let Some(route) = self.groups.get(&range.group) {
             return route.leader.clone();
         }
-        let before = self
-            .of_key(&range.start)
-            .and_then(|(group, _)| self.leader(group));
+        // Search the ranges themselves, because `bounds` lacks the earlier descriptors of this change.
+        let holder = self.ranges.nearest(&range.start);
+        let before = holder.and_then(|(_, piece)| self.leader(GroupId(piece.id)));
         let before = before.filter(|node| range.replica_on(*node).is_some());
         Arc::new(AtomicU64::new(before.map_or(NOBODY, |node| node.0)))
     }
@@ -268,6 +281,8 @@ pub const MOVED_RANGES_MAX: usize = 16;
 mod tests {
     use super::*;
     use multiraft::ReplicaId;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
     use std::collections::BTreeMap;
 
     fn range(group: u64, generation: u64, start: &'static str, end: Option<&'static str>) -> RangeDescriptor {
@@ -306,6 +321,43 @@ mod tests {
             [NodeId(1), NodeId(2)],
             "known though it has no keys"
         );
+    }
+
+    fn user(number: u64) -> Bytes {
+        Bytes::from(format!("user:{number:012}"))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn the_index_follows_every_change_of_the_ranges(
+            changes in vec(vec((2..12u64, 1..6u64, 1..20u64, 1..8u64), 1..4), 1..10),
+        ) {
+            let mut routes = Routes::default();
+            for change in changes {
+                let describe = |(group, generation, start, length): (u64, u64, u64, u64)| RangeDescriptor {
+                    start: user(start),
+                    end: Some(user(start + length)),
+                    ..range(group, generation, "", None)
+                };
+                let descriptors: Vec<RangeDescriptor> = change.into_iter().map(describe).collect();
+                routes = routes.learned(&descriptors).unwrap_or(routes);
+                for key in (0..28).map(user) {
+                    let plain = routes.ranges.nearest(&key);
+                    let plain = plain.map(|(_, piece)| (GroupId(piece.id), piece.generation));
+                    prop_assert_eq!(routes.of_key(&key), plain);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_that_moves_no_key_keeps_the_index() {
+        let before = routes();
+        let after = before.learned(&[range(3, 2, "c", Some("m"))]).unwrap();
+        assert!(Arc::ptr_eq(&before.bounds, &after.bounds));
+        assert_eq!(after.of_key(b"d"), Some((GroupId(3), 2)));
     }
 
     #[test]
