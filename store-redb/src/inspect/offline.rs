@@ -429,7 +429,7 @@ impl Offline {
 
     fn owners(&self) -> Owners {
         let mut owners = Owners::new();
-        for (group, log) in &lock(&self.engine.log.index).groups {
+        for (group, log) in lock(&self.engine.log.index).groups.iter() {
             for piece in log.places.pieces() {
                 owners
                     .entry(piece.slot)
@@ -470,7 +470,7 @@ impl Offline {
     }
 
     fn dump_groups(&self, take: &mut TakeOf<'_>) -> Result<(), StorageFailure> {
-        for (group, log) in &lock(&self.engine.log.index).groups {
+        for (group, log) in lock(&self.engine.log.index).groups.iter() {
             let slots: Vec<String> = log
                 .places
                 .pieces()

@@ -17,6 +17,7 @@ use crate::format::header::{Header, IdentityRow, Position, has_runs};
 use crate::format::span::Piece;
 use crate::limits::{BLOCK_BYTES, CUT_SHARE, LOOKAHEAD_BYTES, RESTORED_COLD_BYTES_MAX};
 use crate::log::file::LogFile;
+use crate::log::index::groups::GroupLogs;
 use crate::log::index::lifecycle::{Lifecycle, is_known, is_progress};
 use crate::log::index::{EntryLocation, GroupLog, LogIndex, Row};
 use crate::log::record::{
@@ -579,7 +580,7 @@ impl<'a> Scan<'a> {
 
     fn finish(self) -> Result<(LogIndex, Ring, Vec<RestoredGroup>), OpenError> {
         let mut index = LogIndex {
-            groups: BTreeMap::new(),
+            groups: GroupLogs::default(),
             durable: self.at,
             captured: self.tail,
             cut: None,

@@ -154,7 +154,7 @@ impl LogIndex {
     pub(crate) fn is_settled(&self, group: GroupId) -> bool {
         let mut children = self
             .groups
-            .values()
+            .unordered()
             .filter_map(|log| log.parent.map(|split| split.parent));
         let mut expected = self.lifecycle.expected.values();
         !children.any(|parent| parent == group) && !expected.any(|parent| *parent == group)

@@ -4,9 +4,11 @@
 //! *live* entry, which is one that has been neither truncated nor replaced. It does not hold the entries
 //! themselves. The committer and recovery update the index, and fetches and checkpoints read it.
 //!
+//! * `groups.rs` finds the log of a group.
 //! * `lifecycle.rs` applies replica creations, snapshot installs and tombstones to the index.
 //! * `plan.rs` decides which parts of the index a checkpoint writes.
 
+pub(crate) mod groups;
 pub(crate) mod lifecycle;
 pub(crate) mod plan;
 
@@ -17,11 +19,14 @@ use crate::format::codec::{
 use crate::format::header::Position;
 use crate::format::span::Places;
 use bytes::Bytes;
+use groups::GroupLogs;
 use lifecycle::Lifecycle;
 use multiraft::{
     Completion, EntryId, GroupId, GroupRow, HardState, Index, Membership, ReplicaId, Split, Term,
 };
-use std::collections::{BTreeMap, VecDeque};
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::hint::black_box;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -76,7 +81,7 @@ impl EntryLocation {
 /// checkpoint sees a consistent state.
 #[derive(Debug, Default)]
 pub(crate) struct LogIndex {
-    pub(crate) groups: BTreeMap<GroupId, GroupLog>,
+    pub(crate) groups: GroupLogs,
     /// The earliest offset for the next record, and that record's number. All earlier records are durable and
     /// indexed.
     pub(crate) durable: Position,
@@ -108,9 +113,23 @@ impl From<Split> for SplitAt {
 }
 
 /// The index of one group's log, together with the group's metadata.
+///
+/// An ordinary write uses only the fields up to `is_dirty`. `repr(C)` keeps them in adjacent cache lines.
 #[derive(Clone, Debug)]
+#[repr(C)]
 pub(crate) struct GroupLog {
     pub(crate) replica: ReplicaId,
+    pub(crate) commit: Index,
+    /// The last entry that was truncated from the log.
+    pub(crate) truncated: EntryId,
+    /// The locations of the live entries, starting at `truncated.index + 1`. Entries in the `cold` table come
+    /// first, and the others follow in record order.
+    entries: VecDeque<EntryLocation>,
+    /// The terms of the live entries, run-length encoded as the first index of each term and that term.
+    /// Most logs have one or two terms, which are stored inline because each append reads the last one.
+    terms: SmallVec<[(Index, Term); 2]>,
+    /// Whether the log has changed since a checkpoint last wrote the group's row.
+    pub(crate) is_dirty: bool,
     /// The log operation that started this log, which is a replica creation or a snapshot install. Recovery
     /// ignores the group's earlier operations.
     pub(crate) began: OpId,
@@ -122,7 +141,6 @@ pub(crate) struct GroupLog {
     /// Whether a durable checkpoint holds a row of this replica.
     pub(crate) has_row: bool,
     pub(crate) hard_state: HardState,
-    pub(crate) commit: Index,
     pub(crate) descriptor: Bytes,
     /// The last applied entry that a worker has frozen for a checkpoint. That checkpoint may not be durable
     /// yet.
@@ -130,21 +148,12 @@ pub(crate) struct GroupLog {
     /// The index of the last entry that a durable checkpoint reflects. The log may be truncated up to this
     /// index.
     pub(crate) checkpointed: Index,
-    /// The last entry that was truncated from the log.
-    pub(crate) truncated: EntryId,
     /// The membership as of `truncated`.
     pub(crate) membership: Membership,
     /// The memberships in the live entries, in index order.
     pub(crate) memberships: VecDeque<(Index, Membership)>,
-    /// The locations of the live entries, starting at `truncated.index + 1`. Entries in the `cold` table come
-    /// first, and the others follow in record order.
-    entries: VecDeque<EntryLocation>,
-    /// The terms of the live entries, run-length encoded as the first index of each term and that term.
-    terms: VecDeque<(Index, Term)>,
     /// The first and the last index of this group's entries in the `cold` table, as of the last checkpoint.
     pub(crate) cold: Option<(Index, Index)>,
-    /// Whether the log has changed since a checkpoint last wrote the group's row.
-    pub(crate) is_dirty: bool,
     /// A counter that is incremented whenever entries are truncated or replaced. A fetch uses it to detect a
     /// concurrent change.
     pub(crate) changes: u64,
@@ -227,7 +236,7 @@ impl GroupLog {
             membership,
             memberships: VecDeque::new(),
             entries: VecDeque::new(),
-            terms: VecDeque::new(),
+            terms: SmallVec::new(),
             cold: None,
             is_dirty: true,
             changes: 0,
@@ -316,8 +325,8 @@ impl GroupLog {
     /// Appends the location of one entry, which must directly follow the last entry.
     pub(crate) fn push(&mut self, id: EntryId, placed: EntryLocation) {
         assert_eq!(id.index, self.last().next(), "the log has no gaps");
-        if self.terms.back().is_none_or(|(_, term)| *term != id.term) {
-            self.terms.push_back((id.index, id.term));
+        if self.terms.last().is_none_or(|(_, term)| *term != id.term) {
+            self.terms.push((id.index, id.term));
         }
         self.entries.push_back(placed);
         self.is_dirty = true;
@@ -340,8 +349,8 @@ impl GroupLog {
         }
         let kept = usize::try_from(from.0 - self.truncated.index.0 - 1).expect("fewer than the live entries");
         self.entries.truncate(kept);
-        while self.terms.back().is_some_and(|(first, _)| *first >= from) {
-            self.terms.pop_back();
+        while self.terms.last().is_some_and(|(first, _)| *first >= from) {
+            self.terms.pop();
         }
         while self.memberships.back().is_some_and(|(index, _)| *index >= from) {
             self.memberships.pop_back();
@@ -374,7 +383,7 @@ impl GroupLog {
         self.terms.drain(..runs_before.saturating_sub(1));
         if self.entries.is_empty() {
             self.terms.clear();
-        } else if let Some(run) = self.terms.front_mut() {
+        } else if let Some(run) = self.terms.first_mut() {
             run.0 = first;
         }
     }
@@ -506,6 +515,7 @@ impl LogIndex {
     /// Applies the ops of a durable record to the index. Returns the completions of its snapshot installs,
     /// each with the worker that must receive it.
     pub(crate) fn take(&mut self, record: &mut Record, at: Position) -> Vec<(usize, Completion)> {
+        self.prefetch(&record.changes);
         let mut told = Vec::new();
         let mut changes = std::mem::take(&mut record.changes);
         for change in changes.drain(..) {
@@ -528,6 +538,18 @@ impl LogIndex {
         told
     }
 
+    /// Loads the logs that `changes` write to into the CPU's cache. The loads do not depend on each other, so
+    /// their cache misses overlap, while `take_write` would wait for one after the other.
+    fn prefetch(&self, changes: &[Change]) {
+        for change in changes {
+            if let Change::Write(write) = change
+                && let Some(log) = self.groups.get(&write.group)
+            {
+                black_box((log.commit, log.entries.back().copied(), log.is_dirty));
+            }
+        }
+    }
+
     fn take_write(&mut self, record: &Record, write: PlacedWrite, at: Position) {
         let log = self
             .groups
@@ -540,6 +562,9 @@ impl LogIndex {
         );
         log.mark(write.hard_state, write.commit);
         log.append(at, &record.entries[write.entries]);
-        log.memberships.extend(write.memberships);
+        // Even an empty `extend` would load the cache line of `memberships`.
+        if !write.memberships.is_empty() {
+            log.memberships.extend(write.memberships);
+        }
     }
 }

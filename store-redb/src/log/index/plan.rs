@@ -75,7 +75,7 @@ impl LogIndex {
     /// cold table. redb may leave half of a page empty.
     pub(crate) fn spill_bound(&self) -> u64 {
         const ROW_BYTES: u64 = 32;
-        let entries = self.groups.values().flat_map(|log| {
+        let entries = self.groups.unordered().flat_map(|log| {
             let indexes = log
                 .before(self.captured)
                 .into_iter()
@@ -112,7 +112,7 @@ impl LogIndex {
             reflected: self.durable.sequence,
             is_lazy: false,
         };
-        for (group, log) in &mut self.groups {
+        self.groups.for_each_mut(|group, log| {
             let keep = log.before(bound).map(|range| (*range.start(), *range.end()));
             if let Some((first, last)) = keep {
                 let moves = (first.0..=last.0)
@@ -129,7 +129,7 @@ impl LogIndex {
                 log.is_dirty = false;
                 plan.rows.push((*group, log.replica, log.encode_row()));
             }
-        }
+        });
         plan.spill.sort_unstable_by_key(|(.., placed)| placed.order());
         plan.gone.extend(
             buried
@@ -185,7 +185,7 @@ impl LogIndex {
                 log.parent = None;
             }
         }
-        for log in self.groups.values_mut() {
+        for log in self.groups.unordered_mut() {
             log.checkpointed = log.applied.index;
         }
         self.lifecycle.dead.extend_from_slice(&plan.died);
