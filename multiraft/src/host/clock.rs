@@ -52,27 +52,65 @@ struct BootInstant(Duration);
 
 #[cfg(target_os = "linux")]
 impl BootInstant {
-    /// Returns the current monotonic time. If the system's clock jumps back, for example when a machine's
-    /// state is restored, the returned time continues from its last value.
     fn now() -> BootInstant {
-        static AHEAD: AtomicU64 = AtomicU64::new(0);
-        static LAST: AtomicU64 = AtomicU64::new(0);
-        loop {
-            let ahead = AHEAD.load(Ordering::SeqCst);
-            let last = LAST.load(Ordering::SeqCst);
-            let now = since_boot() + ahead;
-            if now >= last {
-                LAST.fetch_max(now, Ordering::SeqCst);
-                return BootInstant(Duration::from_nanos(now));
-            }
-            // The system's clock has jumped back. The first thread that notices increases the shared offset
-            // `AHEAD` by the size of the jump.
-            let _ = AHEAD.compare_exchange(ahead, ahead + (last - now), Ordering::SeqCst, Ordering::SeqCst);
-        }
+        static GUARD: JumpGuard = JumpGuard::new();
+        BootInstant(Duration::from_nanos(GUARD.read(since_boot)))
     }
 
     fn elapsed(self) -> Duration {
         BootInstant::now().0.saturating_sub(self.0)
+    }
+}
+
+/// Keeps the time running for all threads if the system's clock jumps back, for example when a machine's state is
+/// restored. A worker computes the end of a lease and other threads check it, so a jump that only some of them
+/// corrected would extend the lease by the size of the jump.
+///
+/// Recording every reading would move a cache line between the cores for each of them. The guard therefore records
+/// one reading in each [`JumpGuard::STEP_NANOS`], and all other readings only load. A jump can go unnoticed only if
+/// it sets the time back by less than that step, which is far less than a lease's allowance for drift.
+#[cfg(target_os = "linux")]
+#[repr(align(128))] // Writes to other data must not evict the guard's cache line.
+struct JumpGuard {
+    /// The sum of all corrections, in nanoseconds.
+    ahead: AtomicU64,
+    /// A recent reading. Every reading so far was less than one step after it.
+    recorded: AtomicU64,
+}
+
+#[cfg(target_os = "linux")]
+impl JumpGuard {
+    const STEP_NANOS: u64 = 100_000;
+
+    const fn new() -> JumpGuard {
+        JumpGuard {
+            ahead: AtomicU64::new(0),
+            recorded: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the corrected time of the clock `system`, in nanoseconds.
+    fn read(&self, system: impl Fn() -> u64) -> u64 {
+        loop {
+            // Load before reading the clock. A thread that is paused in between would otherwise take another
+            // thread's later reading for a jump.
+            let ahead = self.ahead.load(Ordering::SeqCst);
+            let recorded = self.recorded.load(Ordering::SeqCst);
+            let now = system() + ahead;
+            let next_step = recorded + JumpGuard::STEP_NANOS;
+            if now >= next_step {
+                self.recorded.fetch_max(now, Ordering::SeqCst);
+            }
+            if now >= recorded {
+                return now;
+            }
+            // The system's clock has jumped back. The first thread that notices makes the time continue after all
+            // earlier readings.
+            let corrected = ahead + (next_step - now);
+            let _ = self
+                .ahead
+                .compare_exchange(ahead, corrected, Ordering::SeqCst, Ordering::SeqCst);
+        }
     }
 }
 
@@ -97,5 +135,56 @@ impl BootInstant {
 
     fn elapsed(self) -> Duration {
         self.0.elapsed()
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    const STEP: u64 = JumpGuard::STEP_NANOS;
+    const START: u64 = 1000 * STEP;
+
+    #[test]
+    fn readings_within_a_step_write_nothing() {
+        let guard = JumpGuard::new();
+        for now in [START, START + 1, START + STEP - 1] {
+            assert_eq!(guard.read(|| now), now);
+            assert_eq!(guard.recorded.load(Ordering::SeqCst), START);
+        }
+        assert_eq!(guard.read(|| START + STEP), START + STEP);
+        assert_eq!(guard.recorded.load(Ordering::SeqCst), START + STEP);
+    }
+
+    #[test]
+    fn after_a_jump_back_the_time_continues_after_all_readings() {
+        let guard = JumpGuard::new();
+        guard.read(|| START);
+        let unrecorded = guard.read(|| START + STEP - 1);
+        assert_eq!(guard.read(|| 5), unrecorded + 1);
+        assert_eq!(guard.read(|| 12), unrecorded + 8);
+    }
+
+    #[test]
+    fn a_jump_that_two_readers_notice_is_corrected_once() {
+        let guard = JumpGuard::new();
+        guard.read(|| START);
+        let overtaken = || {
+            guard.read(|| 5);
+            5
+        };
+        assert_eq!(guard.read(overtaken), START + STEP);
+    }
+
+    #[test]
+    fn a_reader_that_is_overtaken_sees_no_jump() {
+        let guard = JumpGuard::new();
+        let overtaken = || {
+            guard.read(|| 2 * START);
+            START
+        };
+        assert_eq!(guard.read(overtaken), START);
+        assert_eq!(guard.read(|| 2 * START), 2 * START);
     }
 }
