@@ -375,7 +375,7 @@ pub const TABLE: &[OptionSpec] = &[
         form: "N",
         default: "auto",
         doc: "The number of threads (1 to 64) that serve the links to other nodes and native clients. \
-             `auto` means one for every eight cores.",
+             `auto` means one for every four cores.",
         scope: Scope::Any,
         set: |o, v| threads(v).map(|n| o.threads.network = n),
     },

@@ -1,7 +1,8 @@
 //! Chooses the numbers of threads that are set to `auto`, from the cores that the process may use.
 //!
 //! The shares follow the CPU time that each kind of thread needs for a request (see
-//! docs/reference/performance.md). Together they leave some cores for the log, checkpoints and the kernel.
+//! docs/operating/sizing.md). Together they take about all cores. Redis clients load the gateway threads and
+//! native clients the network threads, so one kind usually leaves time for the log, checkpoints and the kernel.
 
 use super::disk;
 use flotilla_config::options::{AUTO, NodeOptions, THREADS_MAX};
@@ -48,7 +49,7 @@ pub(super) fn choose(options: &mut NodeOptions, resources: Resources) {
         }
     };
     settle(&mut options.threads.gateway, cores / 3);
-    settle(&mut options.threads.network, cores / 8);
+    settle(&mut options.threads.network, cores / 4);
     settle(&mut options.threads.merge, (cores / 8).min(MERGE_THREADS_MAX));
     let wanted = (cores * 3 / 8..).find(|count| spreads_leaders(*count));
     let most = wanted.unwrap_or(1).min(workers_max(options, resources));
@@ -128,15 +129,16 @@ mod tests {
         for cores in 1..=5 {
             assert_eq!(chosen("", cores, None), [1, 1, 1, 1]);
         }
-        assert_eq!(chosen("", 8, None), [4, 2, 1, 1]);
-        assert_eq!(chosen("", 32, None), [13, 10, 4, 4]);
+        assert_eq!(chosen("", 8, None), [4, 2, 2, 1]);
+        assert_eq!(chosen("", 16, None), [7, 5, 4, 2]);
+        assert_eq!(chosen("", 32, None), [13, 10, 8, 4]);
         assert_eq!(chosen("", 1024, None), [32, 64, 64, 4]);
     }
 
     #[test]
     fn explicit_numbers_are_kept() {
         let file = "workers = 5\n[threads]\ngateway = 1\nnetwork = \"auto\"\nmerge = 6\n";
-        assert_eq!(chosen(file, 32, Some(100)), [5, 1, 4, 6]);
+        assert_eq!(chosen(file, 32, Some(100)), [5, 1, 8, 6]);
     }
 
     #[test]
