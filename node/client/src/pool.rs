@@ -101,7 +101,8 @@ impl Pool {
 
     async fn refresh(self) {
         let table = Table::learn(&self.connections).await;
-        *self.routing.table.write().unwrap_or_else(PoisonError::into_inner) = table;
+        let known = self.routing.table.write();
+        known.unwrap_or_else(PoisonError::into_inner).update(table);
         self.routing.asking.store(false, Ordering::Relaxed);
     }
 }
@@ -135,7 +136,20 @@ impl Table {
                 table.routes = answer;
             }
         }
+        // The age counts from the last response. Otherwise, a cluster that is too busy to respond in time would be
+        // asked again without a pause.
+        table.learned = Instant::now();
         table
+    }
+
+    /// Replaces this table with `newer`, but keeps the known ranges if no node has sent any. Without them, most
+    /// requests would be forwarded, which adds load to a cluster that is already slow.
+    fn update(&mut self, newer: Table) {
+        self.learned = newer.learned;
+        self.at = newer.at;
+        if !newer.routes.ranges.is_empty() {
+            self.routes = newer.routes;
+        }
     }
 
     fn choose(&self, key: &[u8], connections: &[Client]) -> usize {
@@ -161,5 +175,35 @@ impl Table {
                 .find(up)
         };
         wanted.or_else(anyone).unwrap_or(range % connections.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::RouteRow;
+
+    /// Returns the table that `node` would send, with one range for each of the `leaders`.
+    fn table(node: u64, leaders: &[u64]) -> Table {
+        let row = |leader: &u64| RouteRow {
+            start: leader.to_be_bytes().to_vec(),
+            leader: Some(*leader),
+        };
+        let ranges = leaders.iter().map(row).collect();
+        Table {
+            learned: Instant::now(),
+            routes: Routes { node, ranges },
+            at: BTreeMap::from([(node, vec![0])]),
+        }
+    }
+
+    #[test]
+    fn a_refresh_without_ranges_keeps_the_known_ones() {
+        let mut known = table(1, &[1, 2]);
+        known.update(table(2, &[]));
+        assert_eq!(known.routes, table(1, &[1, 2]).routes);
+        assert_eq!(known.at, table(2, &[]).at);
+        known.update(table(2, &[2]));
+        assert_eq!(known.routes, table(2, &[2]).routes);
     }
 }
