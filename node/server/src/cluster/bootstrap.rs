@@ -8,9 +8,15 @@ use crate::cluster::cluster_file::{ClusterFile, Founding};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::NodeOptions;
 use flotilla_meta::descriptor::RangeDescriptor;
+use futures_util::future::try_join_all;
 use multiraft::host::{Metrics, Raft};
-use multiraft::{Birth, Index, NodeId, RestoredGroup};
+use multiraft::{Birth, GroupId, Index, NodeId, RestoredGroup};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The number of replicas that wait for the same checkpoint. If they waited one after the other while clients write,
+/// each would cause a checkpoint of its own.
+const CONFIRMED_AT_ONCE: usize = 256;
 
 /// The cluster identity and the replicas that a node starts with.
 #[derive(Debug)]
@@ -61,11 +67,13 @@ impl Bootstrap {
 
     fn of(founding: Founding, is_born: bool, node: NodeId, stored: Vec<RangeDescriptor>) -> Bootstrap {
         let mut births = founding.placement.births(node);
-        births.retain(|birth| !is_born && !stored.iter().any(|range| range.group == birth.group));
-        let born = founding.placement.groups().filter(|range| {
-            let mut births = births.iter();
-            births.any(|birth| birth.group == range.group)
-        });
+        let existing: BTreeSet<GroupId> = stored.iter().map(|range| range.group).collect();
+        births.retain(|birth| !is_born && !existing.contains(&birth.group));
+        let missing: BTreeSet<GroupId> = births.iter().map(|birth| birth.group).collect();
+        let born = founding
+            .placement
+            .groups()
+            .filter(|range| missing.contains(&range.group));
         Bootstrap {
             here: born.cloned().chain(stored).collect(),
             origin: admission::origin(&founding),
@@ -101,11 +109,17 @@ fn described(stored: &[RestoredGroup]) -> Result<Vec<RangeDescriptor>, Failure> 
 /// Until then, every start creates the initial replicas that are missing. Afterwards, a replica that is not
 /// in the store was removed and must not be created again.
 pub(crate) async fn confirm(born: Vec<Raft>, cluster_file: Arc<ClusterFile>) {
-    for raft in born {
+    // If a replica fails, the node is stopping. Its next start repeats the confirmation.
+    for raft in &born {
         let mut metrics = raft.metrics();
         let has_applied = |status: &Metrics| status.as_ref().is_some_and(|status| status.applied > Index(0));
-        if metrics.wait_for(has_applied).await.is_err() || raft.snapshot().await.is_err() {
-            return; // The node is stopping. Its next start repeats the confirmation.
+        if metrics.wait_for(has_applied).await.is_err() {
+            return;
+        }
+    }
+    for chunk in born.chunks(CONFIRMED_AT_ONCE) {
+        if try_join_all(chunk.iter().map(Raft::snapshot)).await.is_err() {
+            return;
         }
     }
     if let Err(error) = cluster_file.born() {
@@ -148,7 +162,6 @@ mod tests {
     use super::*;
     use crate::cluster::placement::Placement;
     use flotilla_config::options::{Layers, resolve};
-    use multiraft::GroupId;
     use std::collections::BTreeMap;
 
     fn founding(nodes: u64, keys: &[&'static str]) -> Founding {
