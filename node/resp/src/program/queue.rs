@@ -186,37 +186,62 @@ impl Queue {
         if !self.has_waiting() {
             return None;
         }
-        let mut jobs: Vec<Entry> = Vec::new();
+        let is_busy = self.batches.total >= BUSY_BATCHES;
         let mut claim = Claim::new();
         // The range of all programs so far, if others may be mixed with them.
         let mut mixed_group = None;
+        let jobs = self.select(
+            &mut claim,
+            BATCH_PROGRAMS_MAX,
+            |queue, entry| queue.must_park(entry, &group_of),
+            |queue, jobs, entry, is_related| {
+                let group = is_busy.then(|| entry.mixable_group(&group_of)).flatten();
+                let may_mix = |first: &Entry| {
+                    group.is_some() && group == mixed_group && Arc::ptr_eq(&first.user, &entry.user)
+                };
+                let fits = match jobs.first() {
+                    None => queue.has_thread(&entry.user.name),
+                    Some(first) if jobs.iter().any(|entry| entry.is_unrelated) => may_mix(first),
+                    Some(first) => is_related || may_mix(first),
+                };
+                if fits {
+                    entry.is_unrelated = !jobs.is_empty() && !is_related;
+                    mixed_group = group.filter(|_| jobs.is_empty() || group == mixed_group);
+                }
+                fits
+            },
+        );
+        self.batches.add(&jobs.first()?.user);
+        Some((jobs, claim))
+    }
+
+    /// Removes up to `count` programs for the batch with `claim`, and extends `claim` by their names. It also
+    /// parks the programs that it meets and that `must_park` accepts.
+    ///
+    /// `admit` decides on each program that waits neither for another batch nor for a program that was passed
+    /// over. It also gets the programs so far, and whether the program shares a name with the batch.
+    fn select(
+        &mut self,
+        claim: &mut Claim,
+        count: usize,
+        must_park: impl Fn(&Queue, &Entry) -> bool,
+        mut admit: impl FnMut(&Queue, &[Entry], &mut Entry, bool) -> bool,
+    ) -> Vec<Entry> {
+        let mut jobs: Vec<Entry> = Vec::new();
         let mut passed = Vec::new();
         let mut passed_claim = Claim::new();
-        while jobs.len() < BATCH_PROGRAMS_MAX && (jobs.is_empty() || passed.len() < PROGRAMS_EXAMINED_MAX) {
+        while jobs.len() < count && (claim.is_empty() || passed.len() < PROGRAMS_EXAMINED_MAX) {
             let Some(mut entry) = self.waiting.pop_front() else {
                 break;
             };
-            let must_wait = self.owner_of(&entry.names).is_some() || overlaps(&passed_claim, &entry.names);
-            let is_busy = self.batches.total >= BUSY_BATCHES;
-            let group = (is_busy && !must_wait)
-                .then(|| entry.mixable_group(&group_of))
-                .flatten();
-            let may_mix = |first: &Entry| {
-                group.is_some() && group == mixed_group && Arc::ptr_eq(&first.user, &entry.user)
-            };
-            let is_related = overlaps(&claim, &entry.names);
-            let fits = match jobs.first() {
-                None => self.has_thread(&entry.user.name),
-                Some(first) if jobs.iter().any(|entry| entry.is_unrelated) => may_mix(first),
-                Some(first) => is_related || may_mix(first),
-            };
-            if self.must_park(&entry, &group_of) {
+            let is_foreign = |name| !claim.contains(name) && self.running.contains_key(name);
+            let must_wait = entry.names.iter().any(is_foreign) || overlaps(&passed_claim, &entry.names);
+            let is_related = overlaps(claim, &entry.names);
+            if must_park(self, &entry) {
                 let first = self.first_parked.entry(entry.job.client).or_insert(entry.number);
                 *first = entry.number.min(*first);
                 self.parked.push(entry);
-            } else if !must_wait && fits {
-                entry.is_unrelated = !jobs.is_empty() && !is_related;
-                mixed_group = group.filter(|_| jobs.is_empty() || group == mixed_group);
+            } else if !must_wait && admit(self, &jobs, &mut entry, is_related) {
                 self.queued.remove(&entry.user);
                 claim.extend(&entry.names);
                 jobs.push(entry);
@@ -226,15 +251,12 @@ impl Queue {
             }
         }
         self.put_back(passed);
-        self.note_running(&claim);
-        self.batches.add(&jobs.first()?.user);
-        Some((jobs, claim))
-    }
-
-    fn note_running(&mut self, claim: &Claim) {
-        for name in claim {
-            self.running.entry(*name).or_insert_with(thread::current);
+        if !jobs.is_empty() {
+            for name in claim.iter() {
+                self.running.entry(*name).or_insert_with(thread::current);
+            }
         }
+        jobs
     }
 
     /// Removes up to `count` programs of `user` that wait for nothing but the batch with `claim`, and that `may_join`
@@ -246,35 +268,18 @@ impl Queue {
         count: usize,
         may_join: impl Fn(&Job) -> bool,
     ) -> Vec<Entry> {
-        let mut jobs = Vec::new();
         // Other programs may be waiting for this thread, or may have to be parked.
         if !self.has_thread(&user.name) || !self.silent.is_empty() {
-            return jobs;
+            return Vec::new();
         }
-        let mut passed = Vec::new();
-        let mut passed_claim = Claim::new();
-        while jobs.len() < count && passed.len() < PROGRAMS_EXAMINED_MAX {
-            let Some(entry) = self.waiting.pop_front() else {
-                break;
-            };
-            let is_foreign = |name| !claim.contains(name) && self.running.contains_key(name);
-            let must_wait = entry.names.iter().any(is_foreign) || overlaps(&passed_claim, &entry.names);
-            let fits =
-                !entry.must_be_first && Arc::ptr_eq(&entry.user, user) && overlaps(claim, &entry.names);
-            if !must_wait && fits && may_join(&entry.job) {
-                self.queued.remove(&entry.user);
-                claim.extend(&entry.names);
-                jobs.push(entry);
-            } else {
-                passed_claim.extend(&entry.names);
-                passed.push(entry);
-            }
-        }
-        self.put_back(passed);
-        if !jobs.is_empty() {
-            self.note_running(claim);
-        }
-        jobs
+        self.select(
+            claim,
+            count,
+            |_, _| false,
+            |_, _, entry, is_related| {
+                is_related && !entry.must_be_first && Arc::ptr_eq(&entry.user, user) && may_join(&entry.job)
+            },
+        )
     }
 
     /// Reduces `claim` to the names of `entries`. Returns `true` if a waiting program may now be free to run.
