@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use mlua::{Lua, MultiValue, Result, Value as LuaValue};
 
 use crate::context::{Context, Stop};
-use crate::convert::to_lua;
+use crate::convert::reply_to_lua;
 use crate::errors::error_table;
 use crate::host::{CommandArguments, Host, Value};
 use crate::number::{format_general, number_of};
@@ -51,7 +51,7 @@ pub(crate) fn serve(
                 .call(&arguments, is_resp3)
                 .map_err(interrupted)?;
             Ok((
-                to_lua(lua, context, &reply, is_resp3)?,
+                reply_to_lua(lua, context, &reply, is_resp3)?,
                 matches!(reply, Value::Error(_)),
             ))
         }

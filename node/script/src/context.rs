@@ -234,6 +234,22 @@ impl Context {
         lua.create_string(bytes).map(Value::String)
     }
 
+    /// Calls `create`, and checks the limit on the heap only afterwards. While a limit is set, `mlua` makes a
+    /// protected call for each string, table and field, which costs more than creating it.
+    ///
+    /// `create` must create only a few small values. That bounds the excess over the limit, and no table can
+    /// have enough colliding keys to raise an error outside a protected call (`limit_rehash` in
+    /// `build/embedded.c`).
+    pub(crate) fn with_deferred_limit<T>(&self, lua: &Lua, create: impl FnOnce() -> Result<T>) -> Result<T> {
+        let limit = lua.set_memory_limit(0)?;
+        let result = create();
+        lua.set_memory_limit(limit)?;
+        if lua.used_memory() > limit {
+            return Err(self.stop(Stop::OutOfMemory));
+        }
+        result
+    }
+
     /// Stops the run if a buffer outside the Lua heap may not have this size.
     pub(crate) fn check_size(&self, bytes: usize) -> Result<()> {
         if bytes > self.limits.borrow().memory_bytes {

@@ -10,8 +10,62 @@ use crate::number::{format_general, number_of, truncate};
 /// How deeply the tables of a script's result may be nested. A deeper table is replaced with an error.
 const DEPTH_MAX: usize = 200;
 
+/// The greatest number of values in a small conversion (see [`Context::with_deferred_limit`]).
+const SMALL_VALUES_MAX: usize = 256;
+/// The length of the longest string in a small conversion. An allocation gives the collector one step, which
+/// keeps up with this many bytes. Longer strings need the further steps that protected calls cause.
+const SMALL_STRING_BYTES_MAX: usize = 1024;
+
 /// Converts a command's reply. Unless `is_resp3` is set, the types of RESP3 get the forms that RESP2 gives them.
-pub(crate) fn to_lua(lua: &Lua, context: &Context, reply: &Value, is_resp3: bool) -> Result<LuaValue> {
+pub(crate) fn reply_to_lua(lua: &Lua, context: &Context, reply: &Value, is_resp3: bool) -> Result<LuaValue> {
+    let convert = || to_lua(lua, context, reply, is_resp3);
+    let allocates = !matches!(reply, Value::Null | Value::Integer(_));
+    if allocates && room_after(reply, SMALL_VALUES_MAX).is_some() {
+        context.with_deferred_limit(lua, convert)
+    } else {
+        convert()
+    }
+}
+
+/// Converts the keys or the arguments of a script.
+pub(crate) fn strings_to_lua(lua: &Lua, context: &Context, items: &[&[u8]]) -> Result<Table> {
+    let convert = || -> Result<Table> {
+        let table = lua.create_table_with_capacity(items.len(), 0)?;
+        for (index, item) in items.iter().enumerate() {
+            table.raw_seti(index + 1, context.string(lua, item)?)?;
+        }
+        Ok(table)
+    };
+    if items.len() <= SMALL_VALUES_MAX && items.iter().all(|item| item.len() <= SMALL_STRING_BYTES_MAX) {
+        context.with_deferred_limit(lua, convert)
+    } else {
+        convert()
+    }
+}
+
+/// Subtracts the number of values in `reply` from `room`. Returns `None` if there are more, or if a string is
+/// not small.
+fn room_after(reply: &Value, room: usize) -> Option<usize> {
+    let room = room.checked_sub(1)?;
+    match reply {
+        Value::Null | Value::NullArray | Value::Integer(_) | Value::Double(_) | Value::Boolean(_) => {
+            Some(room)
+        }
+        Value::Bulk(text)
+        | Value::Status(text)
+        | Value::Error(text)
+        | Value::BigNumber(text)
+        | Value::Verbatim { text, .. } => (text.len() <= SMALL_STRING_BYTES_MAX).then_some(room),
+        Value::Array(items) | Value::Set(items) => {
+            items.iter().try_fold(room, |room, item| room_after(item, room))
+        }
+        Value::Map(pairs) => pairs.iter().try_fold(room, |room, (key, value)| {
+            room_after(value, room_after(key, room)?)
+        }),
+    }
+}
+
+fn to_lua(lua: &Lua, context: &Context, reply: &Value, is_resp3: bool) -> Result<LuaValue> {
     context.step_value(0)?;
     let string = |bytes: &[u8]| context.string(lua, bytes);
     let tagged = |tag: &str, value: LuaValue| lua.create_table_from([(tag, value)]).map(LuaValue::Table);

@@ -210,8 +210,8 @@ impl Engine {
     ) -> mlua::Result<Value> {
         let lua = &self.lua;
         let context = &*self.context;
-        let keys = self.strings(keys)?;
-        let arguments = self.strings(arguments)?;
+        let keys = convert::strings_to_lua(lua, context, keys)?;
+        let arguments = convert::strings_to_lua(lua, context, arguments)?;
         let host = RefCell::new(host);
         let (is_ok, result, line): (bool, LuaValue, Option<usize>) = lua.scope(|scope| {
             let host = scope.create_function(|lua, request| bridge::serve(lua, context, &host, request))?;
@@ -236,14 +236,6 @@ impl Engine {
             text.extend(format!(" script: {}, on {SCRIPT_CHUNK}:{line}.", script.sha()).as_bytes());
         }
         Ok(Value::Error(errors::one_line(&text)))
-    }
-
-    fn strings(&self, items: &[&[u8]]) -> mlua::Result<Table> {
-        let table = self.lua.create_table_with_capacity(items.len(), 0)?;
-        for (index, item) in items.iter().enumerate() {
-            table.raw_seti(index + 1, self.context.string(&self.lua, item)?)?;
-        }
-        Ok(table)
     }
 
     /// Releases the memory of a large run, which an idle thread would otherwise keep.

@@ -100,6 +100,23 @@ fn converting_a_long_reply_needs_only_the_memory_of_its_table() {
     });
 }
 
+/// The loop allocates nothing but replies, so only their conversion can notice the limit.
+#[test]
+fn small_replies_count_against_the_limit_on_memory() {
+    const SOURCE: &str = "local t, filler = {}, ('x'):rep(1000)
+        for i = 1, 2000 do t[i] = false end
+        for i = 1, 2000 do t[i] = redis.pcall('join', filler, i) end";
+    with_fixture(|fixture| {
+        let result = fixture.run_for(SOURCE, Duration::from_secs(60), 512 << 10);
+        assert_eq!(result, Err(Stop::OutOfMemory));
+        assert!(
+            (300..1000).contains(&fixture.host.calls),
+            "{}",
+            fixture.host.calls
+        );
+    });
+}
+
 #[test]
 fn records_of_equal_length_cost_the_same_wherever_they_differ() {
     with_fixture(|fixture| {
