@@ -291,18 +291,26 @@ impl<'a> Command<'a> {
     }
 }
 
-/// A step of a transaction, after decoding.
-pub(crate) enum DecodedStep<'a> {
+/// A step of a transaction or of a program, which is not encoded.
+pub enum DecodedStep<'a> {
+    /// A command.
     Write(Command<'a>),
+    /// A query.
     Read(Query<'a>),
 }
 
 impl<'a> DecodedStep<'a> {
-    pub(crate) fn keys(&self) -> Keys<'_, 'a> {
+    /// Returns the step's keys, growth, answer size and feature level.
+    #[inline]
+    pub fn info(&self) -> CommandInfo<'_, 'a> {
         match self {
-            DecodedStep::Write(command) => command.info().keys,
-            DecodedStep::Read(query) => query.info().keys,
+            DecodedStep::Write(command) => command.info(),
+            DecodedStep::Read(query) => query.info(),
         }
+    }
+
+    pub(crate) fn keys(&self) -> Keys<'_, 'a> {
+        self.info().keys
     }
 }
 

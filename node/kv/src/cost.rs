@@ -143,9 +143,12 @@ pub fn is_cheaper_as_program(cost: u64, keys: usize) -> bool {
 /// SRANDMEMBER with a negative count. Returns 0 for other requests, whose answers grow only with the rows that they read.
 pub fn repetition_bytes(request: Step<'_>) -> usize {
     let Step::Read(query) = request else { return 0 };
-    let Ok(Query::Typed(typed)) = Query::decode(query.0) else {
-        return 0;
-    };
+    Query::decode(query.0).map_or(0, |query| repetition_bytes_of(&query))
+}
+
+/// Returns the result of [`repetition_bytes`] for a query that is not encoded.
+pub fn repetition_bytes_of(query: &Query<'_>) -> usize {
+    let Query::Typed(typed) = query else { return 0 };
     match typed.operation {
         TypedOperation::Hash(HashOperation::RandomFields { count, .. })
         | TypedOperation::Set(SetOperation::RandomMembers(count))

@@ -27,6 +27,7 @@ mod staging;
 mod tests;
 mod workspace;
 
+pub use crate::command::DecodedStep;
 pub use crate::keyspace::budget::BulkSizes;
 pub use cache::{FetchedHead, Inheritance, Source};
 pub use routing::{ReservationEffect, awaited, is_install, is_marked, pipelined_commands, reserving};

@@ -49,27 +49,45 @@ impl Tree {
         value.map_or(Tree::Nil, Tree::Bulk)
     }
 
+    /// Returns the length of the tree's encoding, without building it.
+    pub fn encoded_bytes(&self) -> usize {
+        let of_pair = |(name, value): &(Tree, Tree)| name.encoded_bytes() + value.encoded_bytes();
+        let contents = match self {
+            Tree::Done | Tree::Nil | Tree::NilArray | Tree::Integer(_) | Tree::Double(_) => 0,
+            Tree::Bulk(bytes) | Tree::Key(bytes) | Tree::Error(bytes) => bytes.len(),
+            Tree::Array(items) | Tree::Set(items) => items.iter().map(Tree::encoded_bytes).sum(),
+            Tree::Map(pairs) | Tree::Pairs(pairs) | Tree::Table(pairs) => pairs.iter().map(of_pair).sum(),
+        };
+        let (_, number) = self.header();
+        let varint_bytes = (number | 1).ilog2() as usize / 7 + 1;
+        1 + varint_bytes + contents
+    }
+
+    /// Returns the tag and the number with which the tree's encoding begins.
+    #[inline]
+    fn header(&self) -> (u8, u64) {
+        match self {
+            Tree::Done => (0, 0),
+            Tree::Nil => (1, 0),
+            Tree::NilArray => (2, 0),
+            Tree::Integer(number) => (3, number.cast_unsigned()),
+            Tree::Double(number) => (4, number.to_bits()),
+            Tree::Bulk(bytes) => (5, bytes.len() as u64),
+            Tree::Key(bytes) => (6, bytes.len() as u64),
+            Tree::Error(bytes) => (7, bytes.len() as u64),
+            Tree::Array(items) => (8, items.len() as u64),
+            Tree::Set(items) => (9, items.len() as u64),
+            Tree::Map(pairs) => (10, pairs.len() as u64),
+            Tree::Pairs(pairs) => (11, pairs.len() as u64),
+            Tree::Table(pairs) => (12, pairs.len() as u64),
+        }
+    }
+
     /// Appends the encoded tree to `out`.
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
-        let mut begin = |tag: u8, number: u64| {
-            out.put_u8(tag);
-            put_varint(out, number);
-        };
-        match self {
-            Tree::Done => begin(0, 0),
-            Tree::Nil => begin(1, 0),
-            Tree::NilArray => begin(2, 0),
-            Tree::Integer(number) => begin(3, number.cast_unsigned()),
-            Tree::Double(number) => begin(4, number.to_bits()),
-            Tree::Bulk(bytes) => begin(5, bytes.len() as u64),
-            Tree::Key(bytes) => begin(6, bytes.len() as u64),
-            Tree::Error(bytes) => begin(7, bytes.len() as u64),
-            Tree::Array(items) => begin(8, items.len() as u64),
-            Tree::Set(items) => begin(9, items.len() as u64),
-            Tree::Map(pairs) => begin(10, pairs.len() as u64),
-            Tree::Pairs(pairs) => begin(11, pairs.len() as u64),
-            Tree::Table(pairs) => begin(12, pairs.len() as u64),
-        }
+        let (tag, number) = self.header();
+        out.put_u8(tag);
+        put_varint(out, number);
         match self {
             Tree::Done | Tree::Nil | Tree::NilArray | Tree::Integer(_) | Tree::Double(_) => {}
             Tree::Bulk(bytes) | Tree::Key(bytes) | Tree::Error(bytes) => out.put_slice(bytes),

@@ -2,8 +2,10 @@
 
 pub(crate) mod bits;
 pub(crate) mod codec;
+mod double;
 pub(crate) mod reply;
 pub(crate) mod shape;
+pub(crate) mod sink;
 pub(crate) mod spec;
 pub(crate) mod tree;
 pub(crate) mod value;

@@ -80,6 +80,7 @@ impl Translator {
             out: &mut BytesMut::new(),
             is_queued: true,
             reads_left: None,
+            executor: None,
         };
         call.keys().try_for_each(|key| call.check_key(key))?;
         call.check_values()?;

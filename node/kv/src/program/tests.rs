@@ -1,8 +1,9 @@
 //! Compares programs that hide, stage or inherit rows with programs that fetch and change them one by one.
 
-use super::{BulkSizes, FetchedHead, Inheritance, Source, Workspace};
+use super::{BulkSizes, DecodedStep, FetchedHead, Inheritance, Source, Workspace};
 use crate::answer::{Failure, Page};
 use crate::collection::TIMED_FAMILY;
+use crate::counts::DECODED;
 use crate::head::Summary;
 use crate::limits::STAGED_KEPT_MS;
 use crate::query::fetch::Members;
@@ -15,7 +16,7 @@ use crate::types::list::{End, ListOperation};
 use crate::types::sorted_set::{AddOptions, ScoreBound, Selection, SortedSetOperation, Window};
 use crate::types::stream::{Id, NewId, StreamOperation, Threshold, Trim};
 use crate::{
-    Answer, Applier, Command, Condition, Direction, KeyCommand, Lifetime, Slice, Stage, Step, Typed,
+    Answer, Applier, Command, Condition, Direction, KeyCommand, Lifetime, Query, Slice, Stage, Step, Typed,
     TypedOperation, members,
 };
 use bytes::Bytes;
@@ -681,4 +682,46 @@ fn programs_on_inherited_rows_behave_as_if_they_had_fetched_them() {
         }
         assert!(overlaps > 100, "{overlaps}");
     }
+}
+
+#[test]
+fn a_call_has_the_answer_and_the_effect_of_its_encoded_request_and_decodes_nothing() {
+    let range = TestRange::default();
+    let long = Slice(&[b'x'; 200]);
+    let on_key = |operation: TypedOperation<'static>| Typed {
+        keys: vec![KEY],
+        seed: 0,
+        operation,
+    };
+    let write = |operation| DecodedStep::Write(Command::Typed(on_key(operation)));
+    let read = |operation| DecodedStep::Read(Query::Typed(on_key(operation)));
+    let requests = [
+        write(HashOperation::Set(vec![(KEY, long), (OTHER, Slice(b"1"))]).into()),
+        write(HashOperation::Increment(OTHER, -5).into()),
+        write(HashOperation::Increment(KEY, 1).into()),
+        write(ListOperation::Push(End::Right, vec![long]).into()),
+        read(HashOperation::GetAll.into()),
+        read(HashOperation::GetMany(vec![KEY, long]).into()),
+        DecodedStep::Read(Query::Get { key: KEY }),
+        DecodedStep::Write(KeyCommand::Delete { keys: vec![OTHER] }.into()),
+    ];
+    let mut encoded = Workspace::new(&range, &[]);
+    let mut direct = Workspace::new(&range, &[]);
+    encoded.notices.is_on = true;
+    direct.notices.is_on = true;
+    for request in &requests {
+        let expected = match request {
+            DecodedStep::Write(command) => encoded.run(Step::Write(Slice(&command.encode()))),
+            DecodedStep::Read(query) => encoded.run(Step::Read(Slice(&query.encode()))),
+        };
+        let decoded = DECODED.get();
+        let answer = direct.call(request);
+        assert_eq!(DECODED.get(), decoded);
+        assert_eq!(answer.encode(), expected);
+        if let Answer::Tree(tree) = answer {
+            assert_eq!(1 + tree.encoded_bytes(), expected.len());
+        }
+    }
+    assert_eq!(direct.notices.list, encoded.notices.list);
+    assert_eq!(direct.install(), encoded.install());
 }

@@ -11,9 +11,10 @@ use super::cache::{Cache, FetchedKey, Inheritance, Source, shift_fields};
 use super::inheritance;
 use super::rows::{FIRST_VERSION, Rows};
 use super::staging;
-use crate::answer::{self, Failure};
+use crate::answer::{self, Answer, Failure};
 use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
+use crate::events;
 use crate::info::Keys;
 use crate::install::{Install, Receipt};
 use crate::keyspace::applier::Applier;
@@ -107,6 +108,14 @@ impl<'s> Workspace<'s> {
         answer
     }
 
+    /// Runs a single command or query as [`Self::run`] does, but encodes neither the request nor the answer
+    /// of a data type. The request must not be a transaction, which only [`Self::run`] repeats with staged
+    /// copies.
+    pub fn call(&mut self, request: &DecodedStep<'_>) -> Answer {
+        self.with_applier(request, None, |applier| answer_of(applier, request))
+            .unwrap_or_else(Answer::Failed)
+    }
+
     /// Runs an encoded command that another server has executed at the time `ms`, and returns its encoded
     /// answer. The command has no limit on its work. The source's time must be 0, so that no key expires.
     pub fn replay(&mut self, command: &[u8], ms: u64) -> Bytes {
@@ -121,14 +130,25 @@ impl<'s> Workspace<'s> {
         let Ok(decoded) = decoded else {
             return answer::failed(Failure::Undecodable);
         };
-        match decoded.keys() {
+        self.with_applier(&decoded, replayed_at, |applier| applier.step(&decoded))
+            .unwrap_or_else(answer::failed)
+    }
+
+    /// Fetches the keys of `request`, and returns the result of `run`, which must apply that request.
+    fn with_applier<T>(
+        &mut self,
+        request: &DecodedStep<'_>,
+        replayed_at: Option<u64>,
+        run: impl FnOnce(&mut Applier<'_, Rows<'s>>) -> T,
+    ) -> Result<T, Failure> {
+        match request.keys() {
             Keys::Named(keys) => self.rows.cache.get_mut().load(keys.iter().map(|(key, _)| key.0)),
             keys if !Footprint::of(keys).has_spans() => {}
-            _ => return answer::failed(Failure::Undecodable),
+            _ => return Err(Failure::Undecodable),
         }
         self.rows.cache.get_mut().ranked.clear();
         self.rows.cache.get_mut().is_copying = false;
-        self.note(&decoded, true);
+        self.note(request, true);
         let copies = self.rows.shared.len();
         let bulk = if self.stages_all() {
             self.bulk.map(BulkSizes::staging_all)
@@ -140,7 +160,7 @@ impl<'s> Workspace<'s> {
         applier.replayed_at = replayed_at;
         applier.counters = Counters::of_copies(self.source.time(), self.version);
         applier.notices = std::mem::take(&mut self.notices);
-        let answer = applier.step(&decoded);
+        let answer = run(&mut applier);
         self.version = applier.counters.version;
         self.notices = applier.notices;
         self.rows.end_request();
@@ -149,7 +169,7 @@ impl<'s> Workspace<'s> {
             // again.
             self.version += REQUEST_VERSIONS_MAX;
         }
-        answer
+        Ok(answer)
     }
 
     /// Notes the copies, the deadlines of fields and the ranks that `step` and its own steps request.
@@ -472,6 +492,27 @@ impl<'s> Workspace<'s> {
             deadline,
         }
     }
+}
+
+/// Runs `request` as `Applier::step` does, and returns its decoded answer.
+fn answer_of(applier: &mut Applier<'_, Rows<'_>>, request: &DecodedStep<'_>) -> Answer {
+    let clock = applier.counters.clock;
+    let result = match request {
+        DecodedStep::Read(Query::Typed(typed)) => typed
+            .read(&*applier.state, &applier.budget, (&applier.counters, clock))
+            .expect("no deadline lies between the clock and itself"),
+        DecodedStep::Write(command @ Command::Typed(typed)) => {
+            let noticed = applier.notices.list.len();
+            let result = typed.write(applier);
+            if applier.notices.is_on {
+                events::add(&mut applier.notices, noticed, command, clock);
+            }
+            result
+        }
+        // Most other answers are a stored row or a constant, so their encoding costs nothing.
+        _ => return Answer::decode(applier.step(request)).expect("this node has encoded it"),
+    };
+    result.map_or_else(Answer::Failed, Answer::Tree)
 }
 
 /// Returns `true` if `new` replaces a collection with one that has many fewer elements

@@ -137,13 +137,31 @@ impl<'a> Typed<'a> {
         budget: &Budget,
         time: (&Counters, u64),
     ) -> Option<Bytes> {
-        let state = ReadOnly(state);
-        let context = Context::new(&state, budget, &self.keys, time, self.seed.into());
-        Some(encode(self.operation.inner().run(&context))?.unwrap_or_else(answer::failed))
+        let result = self.read(state, budget, time)?;
+        Some(result.map_or_else(answer::failed, |tree| answer::tree(&tree)))
     }
 
-    /// Runs the operation, and installs its changes if it succeeds.
+    /// Runs the operation as [`Self::evaluate`] does, and returns its result without encoding it.
+    #[inline]
+    pub(crate) fn read<S: State + ?Sized>(
+        &self,
+        state: &S,
+        budget: &Budget,
+        time: (&Counters, u64),
+    ) -> Option<Result<Tree, Failure>> {
+        let state = ReadOnly(state);
+        let context = Context::new(&state, budget, &self.keys, time, self.seed.into());
+        result_of(self.operation.inner().run(&context))
+    }
+
+    /// Runs the operation, and installs its changes if it succeeds. Returns its encoded answer.
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
+        self.write(applier).map(|tree| answer::tree(&tree))
+    }
+
+    /// Runs the operation as [`Self::apply`] does, and returns its result without encoding it.
+    #[inline]
+    pub(crate) fn write<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Tree, Failure> {
         let state = ReadOnly(&*applier.state);
         let counters = &applier.counters;
         let seed = counters.version << 16 | u64::from(self.seed);
@@ -160,14 +178,16 @@ impl<'a> Typed<'a> {
         if outcome.is_ok() {
             saved.install(applier);
         }
-        encode(outcome).expect("no deadline lies between the clock and itself")
+        result_of(outcome).expect("no deadline lies between the clock and itself")
     }
 }
 
-fn encode(outcome: Outcome) -> Option<Result<Bytes, Failure>> {
+/// Returns the result of an operation, or `None` if the group clock must advance first.
+#[inline]
+fn result_of(outcome: Outcome) -> Option<Result<Tree, Failure>> {
     match outcome {
-        Ok(tree) => Some(Ok(answer::tree(&tree))),
-        Err(Stop::Error(text)) => Some(Ok(answer::tree(&Tree::Error(text)))),
+        Ok(tree) => Some(Ok(tree)),
+        Err(Stop::Error(text)) => Some(Ok(Tree::Error(text))),
         Err(Stop::Failed(failure)) => Some(Err(failure)),
         Err(Stop::AdvanceClock) => None,
     }

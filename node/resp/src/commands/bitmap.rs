@@ -37,7 +37,7 @@ fn getbit(call: &mut Call<'_>) -> Outcome {
         start: at,
         end: at,
     };
-    call.read(&query, Shape::Bit((offset % 8) as u8))
+    call.read(query, Shape::Bit((offset % 8) as u8))
 }
 
 fn setbit(call: &mut Call<'_>) -> Outcome {

@@ -28,6 +28,7 @@ use flotilla_kv::cost;
 use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::growth::growth_of;
 use flotilla_kv::info::{self, AnswerSize, CommandInfo, NamedKeys};
+use flotilla_kv::program::DecodedStep;
 use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
 use flotilla_service::{Kind, Source, Target};
 use multiraft::GroupId;
@@ -79,8 +80,8 @@ macro_rules! commands {
 
 pub(crate) use commands;
 
-/// The result of a command handler. `Ok(None)` means that the handler has already written the reply, and
-/// `Ok(Some(_))` holds the requests that the reply needs.
+/// The result of a command handler. `Ok(None)` means that the handler has already written the reply, or has
+/// left it to an [`Executor`]. `Ok(Some(_))` holds the requests that the reply needs.
 pub(crate) type Outcome = Result<Option<Work>, Refused>;
 
 /// The requests that must be answered before a command's reply can be written.
@@ -97,6 +98,13 @@ pub(crate) enum Work {
     Publish(Message),
     /// A queued script, or a large RESTORE in a transaction or a script.
     Routine(Routine),
+}
+
+/// Runs the request of a command on the handler's own thread, as a script does. The request still borrows the
+/// command's arguments then, so it need not be encoded.
+pub(crate) trait Executor {
+    /// Runs `request`, and keeps the reply into which `shape` converts its answer.
+    fn execute(&self, request: &DecodedStep<'_>, shape: &Shape);
 }
 
 /// One invocation of a command, as its handler sees it.
@@ -117,6 +125,8 @@ pub(crate) struct Call<'a> {
     /// The reads that the connection may still run before it yields its thread. It is `None` if no read may run at
     /// once, because an earlier command has no reply yet or the output has no room.
     pub(crate) reads_left: Option<&'a mut usize>,
+    /// The executor that takes the command's request, unless the handler builds a `Part` itself.
+    pub(crate) executor: Option<&'a dyn Executor>,
 }
 
 impl<'a> Call<'a> {
@@ -174,12 +184,31 @@ impl<'a> Call<'a> {
 
     /// Sends `command` to the range of its key. `shape` says how to convert the answer into the Redis reply.
     pub(crate) fn write<'c>(&self, command: impl Into<Command<'c>>, shape: Shape) -> Outcome {
-        Ok(Some(Work::One(self.write_part(command)?, shape)))
+        match self.executor {
+            Some(executor) => self.execute_with(executor, &DecodedStep::Write(command.into()), &shape),
+            None => Ok(Some(Work::One(self.write_part(command)?, shape))),
+        }
     }
 
     /// Sends `query` to the range of its key. `shape` says how to convert the answer into the Redis reply.
-    pub(crate) fn read(&self, query: &Query<'_>, shape: Shape) -> Outcome {
-        Ok(Some(Work::One(self.read_part(query)?, shape)))
+    pub(crate) fn read(&self, query: Query<'_>, shape: Shape) -> Outcome {
+        match self.executor {
+            Some(executor) => self.execute_with(executor, &DecodedStep::Read(query), &shape),
+            None => Ok(Some(Work::One(self.read_part(&query)?, shape))),
+        }
+    }
+
+    /// Passes `request` to `executor`. Returns an error if some node does not support the request's feature
+    /// level.
+    pub(crate) fn execute_with(
+        &self,
+        executor: &dyn Executor,
+        request: &DecodedStep<'_>,
+        shape: &Shape,
+    ) -> Outcome {
+        self.check_level(request.info().level)?;
+        executor.execute(request, shape);
+        Ok(None)
     }
 
     /// Reads the string at `key`. Writes the reply at once if the service can answer on this thread, and otherwise
@@ -205,7 +234,7 @@ impl<'a> Call<'a> {
             );
             return Ok(None);
         }
-        self.read(&Query::Get { key }, shape)
+        self.read(Query::Get { key }, shape)
     }
 
     /// Returns the request for a write that names at least one key.
@@ -295,6 +324,9 @@ impl<'a> Call<'a> {
     /// Sends `command`, which names the keys of this call, so that it takes effect atomically wherever the
     /// keys are.
     pub(crate) fn write_atomically<'c>(&self, command: impl Into<Command<'c>>, shape: Shape) -> Outcome {
+        if self.executor.is_some() {
+            return self.write(command, shape);
+        }
         let part = self.atomic(self.write_part(command)?, self.keys());
         Ok(Some(Work::One(part, shape)))
     }
@@ -400,6 +432,7 @@ impl<'a> Call<'a> {
             out: self.out,
             is_queued: self.is_queued,
             reads_left: self.reads_left.as_deref_mut(),
+            executor: self.executor,
         };
         call.run_sampled(handler)
     }
@@ -703,6 +736,7 @@ impl QueuedCommand {
             out,
             is_queued: true,
             reads_left: None,
+            executor: None,
         }
     }
 }
@@ -766,6 +800,7 @@ mod tests {
             out: &mut BytesMut::new(),
             is_queued: false,
             reads_left: None,
+            executor: None,
         };
         // A release may have no Redis command above the base level, so the test raises the level of GET.
         let error_at = |level: u16| {

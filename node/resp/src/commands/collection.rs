@@ -6,6 +6,7 @@ use crate::fanout::part::Part;
 use crate::limits::{OPERATION_KEYS_MAX, SCAN_COUNT_DEFAULT, WAITED_KEYS_MAX};
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::Shape;
+use flotilla_kv::program::DecodedStep;
 use flotilla_kv::{Command, Effect, Query, Slice, Typed, TypedOperation};
 use flotilla_service::Request;
 use flotilla_service::once::random;
@@ -31,7 +32,15 @@ pub(crate) struct ScanOptions<'a> {
 impl<'a> Call<'a> {
     /// Runs `operation` on the keys of the command, wherever they are. Its answer is the reply.
     pub(crate) fn operate<'o>(&self, operation: impl Into<TypedOperation<'o>>) -> Outcome {
-        Ok(Some(Work::One(self.typed_part(operation)?, Shape::Plain)))
+        self.operate_as(operation.into(), Shape::Plain)
+    }
+
+    /// Runs `operation` as `operate` does. `shape` says how to convert the answer into the Redis reply.
+    pub(crate) fn operate_as(&self, operation: TypedOperation<'_>, shape: Shape) -> Outcome {
+        match self.executor {
+            Some(executor) => self.execute_with(executor, &self.typed_request(operation)?, &shape),
+            None => Ok(Some(Work::One(self.typed_part(operation)?, shape))),
+        }
     }
 
     /// Runs `operation` as `operate` does, and repeats it as `wait` says. Inside a transaction or a script, it runs
@@ -42,11 +51,11 @@ impl<'a> Call<'a> {
         shape: Shape,
         wait: Wait,
     ) -> Outcome {
-        let part = self.typed_part(operation)?;
         // Only tests and fuzz targets run a session without a runtime.
         if self.is_queued || Handle::try_current().is_err() {
-            return Ok(Some(Work::One(part, shape)));
+            return self.operate_as(operation.into(), shape);
         }
+        let part = self.typed_part(operation)?;
         if wait.keys > WAITED_KEYS_MAX {
             return Err(format!("ERR a command can wait for at most {WAITED_KEYS_MAX} keys").into());
         }
@@ -69,23 +78,31 @@ impl<'a> Call<'a> {
         Ok(Some(Work::Task(blocking.into_task())))
     }
 
-    /// Returns the request that runs `operation` on the keys of the command.
+    /// Returns the encoded request that runs `operation` on the keys of the command.
     pub(crate) fn typed_part<'o>(&self, operation: impl Into<TypedOperation<'o>>) -> Result<Part, Refused> {
+        let part = match self.typed_request(operation.into())? {
+            DecodedStep::Read(query) => self.read_part(&query)?,
+            DecodedStep::Write(command) => self.write_part(command)?,
+        };
+        Ok(self.atomic(part, self.keys()))
+    }
+
+    /// Returns the query or the command that runs `operation` on the keys of the command.
+    fn typed_request<'r>(&'r self, operation: TypedOperation<'r>) -> Result<DecodedStep<'r>, Refused> {
         let typed = Typed {
             keys: self.keys().map(Slice).collect(),
             seed: random() as u16,
-            operation: operation.into(),
+            operation,
         };
         if typed.keys.len() > OPERATION_KEYS_MAX {
             return Err(
                 format!("ERR too many keys: the limit for this command is {OPERATION_KEYS_MAX}").into(),
             );
         }
-        let part = match typed.effect() {
-            Effect::Reads => self.read_part(&Query::Typed(typed))?,
-            Effect::Shrinks | Effect::Grows | Effect::Extends(_) => self.write_part(Command::Typed(typed))?,
-        };
-        Ok(self.atomic(part, self.keys()))
+        Ok(match typed.effect() {
+            Effect::Reads => DecodedStep::Read(Query::Typed(typed)),
+            Effect::Shrinks | Effect::Grows | Effect::Extends(_) => DecodedStep::Write(Command::Typed(typed)),
+        })
     }
 
     /// Returns the arguments from index `first` on.

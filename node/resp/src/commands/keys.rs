@@ -142,7 +142,7 @@ fn exists(call: &mut Call<'_>) -> Outcome {
         return read_many(call, false);
     }
     let keys = call.keys().map(Slice).collect();
-    call.read(&Query::Exists { keys }, Shape::Plain)
+    call.read(Query::Exists { keys }, Shape::Plain)
 }
 
 fn type_of(call: &mut Call<'_>) -> Outcome {
@@ -151,7 +151,7 @@ fn type_of(call: &mut Call<'_>) -> Outcome {
 
 /// Reads the type, the form and the size of a key.
 fn describe(call: &Call<'_>, key: Slice<'_>, shape: Shape) -> Outcome {
-    call.read(&Query::Describe { key }, shape)
+    call.read(Query::Describe { key }, shape)
 }
 
 /// Executes OBJECT. Strings are stored as plain bytes whatever they contain, so their encoding is always `raw`.
@@ -168,7 +168,7 @@ fn object(call: &mut Call<'_>) -> Outcome {
         other => unreachable!("{other} is in the table"),
     };
     let key = Slice(call.argument(2));
-    call.read(&Query::Exists { keys: vec![key] }, shape)
+    call.read(Query::Exists { keys: vec![key] }, shape)
 }
 
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
@@ -277,7 +277,7 @@ fn pexpiretime(call: &mut Call<'_>) -> Outcome {
 
 fn ask_deadline(call: &Call<'_>, shape: Shape) -> Outcome {
     let key = Slice(call.argument(1));
-    call.read(&Query::Expiry { key }, shape)
+    call.read(Query::Expiry { key }, shape)
 }
 
 /// Returns the argument at index `at` as a pattern for stored keys, or an error if matching it against one key could hold

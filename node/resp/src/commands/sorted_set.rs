@@ -1,6 +1,6 @@
 //! The commands on sorted sets.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
+use super::call::{Call, Handler, Outcome, SYNTAX, commands};
 use super::collection::{ScanOptions, parse_score};
 use super::pop::POSITIVE;
 use crate::protocol::reply::Refused;
@@ -189,14 +189,12 @@ fn zscan(call: &mut Call<'_>) -> Outcome {
         pattern,
         count,
     } = call.scan_options()?;
-    Ok(Some(Work::One(
-        call.typed_part(Operation::Scan {
-            cursor,
-            pattern,
-            count,
-        })?,
-        Shape::ScoresAsStrings,
-    )))
+    let scan = Operation::Scan {
+        cursor,
+        pattern,
+        count,
+    };
+    call.operate_as(scan.into(), Shape::ScoresAsStrings)
 }
 
 fn zcount(call: &mut Call<'_>) -> Outcome {

@@ -108,7 +108,7 @@ fn getex(call: &mut Call<'_>) -> Outcome {
     let key = Slice(call.argument(1));
     match options.lifetime(call) {
         // As in Redis, a missing key gets a null reply even if the expiry option is invalid.
-        Err(error) => call.read(&Query::Exists { keys: vec![key] }, Shape::ErrorIfPresent(error.0)),
+        Err(error) => call.read(Query::Exists { keys: vec![key] }, Shape::ErrorIfPresent(error.0)),
         Ok(lifetime) if options.expiry.is_some() || options.persist => {
             call.write(StringCommand::Touch { key, lifetime }, Shape::Plain)
         }
@@ -213,14 +213,14 @@ fn append(call: &mut Call<'_>) -> Outcome {
 
 fn strlen(call: &mut Call<'_>) -> Outcome {
     let key = Slice(call.argument(1));
-    call.read(&Query::Length { key }, Shape::Plain)
+    call.read(Query::Length { key }, Shape::Plain)
 }
 
 fn getrange(call: &mut Call<'_>) -> Outcome {
     let key = Slice(call.argument(1));
     let start = call.integer(2)?;
     let end = call.integer(3)?;
-    call.read(&Query::Range { key, start, end }, Shape::Plain)
+    call.read(Query::Range { key, start, end }, Shape::Plain)
 }
 
 fn setrange(call: &mut Call<'_>) -> Outcome {

@@ -75,6 +75,7 @@ impl BlockedCommand {
             out: &mut BytesMut::new(),
             is_queued: false,
             reads_left: None,
+            executor: None,
         };
         if let Err(error) = permission::check(&call, self.id) {
             self.waiter.interrupt(Interruption::Error(error));

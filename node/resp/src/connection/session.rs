@@ -600,6 +600,7 @@ impl Session {
             out,
             is_queued: false,
             reads_left: (direct && start < OUTPUT_BYTES_SOFT).then_some(&mut self.reads_left),
+            executor: None,
         };
         let work = dispatch(&mut call, handler, found.map(|at| IDS[at]));
         if let (Some(call::Work::Task(_)), Some(at)) = (&work, found) {

@@ -9,9 +9,9 @@ use crate::limits::{
 };
 use bytes::Bytes;
 use flotilla_access::User;
-use flotilla_kv::cost::repetition_bytes;
+use flotilla_kv::cost::{repetition_bytes, repetition_bytes_of};
 use flotilla_kv::limits::{PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
-use flotilla_kv::program::Workspace;
+use flotilla_kv::program::{DecodedStep, Workspace};
 use flotilla_kv::{Answer, Step, Tree};
 use flotilla_service::Target;
 use flotilla_service::memory::Charge;
@@ -245,6 +245,11 @@ impl Environment<'_, '_> {
     /// calls it from time to time.
     pub(crate) fn poll(&self) -> Result<(), Limit> {
         self.remote.check_if_due(self.workspace);
+        self.check_fault()
+    }
+
+    /// Fails if the attempt has ended.
+    fn check_fault(&self) -> Result<(), Limit> {
         (!self.remote.has_failed())
             .then_some(())
             .ok_or(Limit::Interrupted)
@@ -294,17 +299,45 @@ impl Environment<'_, '_> {
 
     /// Runs an encoded command or query that names its keys, and returns its encoded answer.
     pub(crate) fn run(&mut self, request: Step<'_>) -> Result<Bytes, Limit> {
-        // Release the previous charge first, so that two requests in a row do not need twice the memory.
-        self.repetitions = Charge::default();
-        self.repetitions = self.charge(repetition_bytes(request))?;
+        self.charge_repetitions(repetition_bytes(request))?;
         let answer = self.workspace.run(request);
         self.poll()?;
+        self.check_sizes(answer.len())?;
+        Ok(answer)
+    }
+
+    /// Runs a single command or query as [`Self::run`] does, without encoding it or its answer. It does not
+    /// read the clock, so the caller must call [`Self::poll`] from time to time.
+    pub(crate) fn call(&mut self, request: &DecodedStep<'_>) -> Result<Answer, Limit> {
+        self.charge_repetitions(match request {
+            DecodedStep::Read(query) => repetition_bytes_of(query),
+            DecodedStep::Write(_) => 0,
+        })?;
+        let answer = self.workspace.call(request);
+        self.check_fault()?;
+        self.check_sizes(match &answer {
+            Answer::Tree(tree) => tree.encoded_bytes(),
+            // The answers about one string are always short enough.
+            _ => 0,
+        })?;
+        Ok(answer)
+    }
+
+    fn charge_repetitions(&mut self, bytes: usize) -> Result<(), Limit> {
+        // Release the previous charge first, so that two requests in a row do not need twice the memory.
+        self.repetitions = Charge::default();
+        self.repetitions = self.charge(bytes)?;
+        Ok(())
+    }
+
+    /// Fails if the changes are too large, or an answer of `answer_bytes` is.
+    fn check_sizes(&self, answer_bytes: usize) -> Result<(), Limit> {
         if self.workspace.has_too_many_changes() {
             Err(Limit::Changes)
-        } else if answer.len() > GATHERED_BYTES_MAX {
+        } else if answer_bytes > GATHERED_BYTES_MAX {
             Err(Limit::Reply)
         } else {
-            Ok(answer)
+            Ok(())
         }
     }
 }

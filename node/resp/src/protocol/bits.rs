@@ -1,6 +1,7 @@
 //! Counts and finds bits of a value that was read, for BITCOUNT and BITPOS.
 
-use super::reply::{Refused, Reply};
+use super::reply::Refused;
+use super::sink::ReplySink;
 use std::ops::Range;
 
 /// The section of a value that BITCOUNT or BITPOS examines.
@@ -77,7 +78,7 @@ fn bit(value: &[u8], at: usize) -> bool {
 }
 
 /// Writes the reply to BITCOUNT. As in Redis, invalid range arguments are ignored if the key does not exist.
-pub(crate) fn write_count(reply: &mut Reply<'_>, value: Option<&[u8]>, part: &Result<Bits, Refused>) {
+pub(crate) fn write_count(reply: &mut impl ReplySink, value: Option<&[u8]>, part: &Result<Bits, Refused>) {
     match (value, part) {
         (None, _) => reply.integer(0),
         (Some(_), Err(error)) => reply.error(&error.0),
@@ -91,7 +92,7 @@ pub(crate) fn write_count(reply: &mut Reply<'_>, value: Option<&[u8]>, part: &Re
 /// Writes the reply to BITPOS. Unless an end offset was given, the value is treated as if it were padded with
 /// zeros on the right.
 pub(crate) fn write_position(
-    reply: &mut Reply<'_>,
+    reply: &mut impl ReplySink,
     value: Option<&[u8]>,
     wanted: bool,
     part: &Result<Bits, Refused>,

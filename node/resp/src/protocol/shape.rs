@@ -1,9 +1,11 @@
 //! Converts the state machine's answers and failures into Redis replies.
 
 use super::bits::{Bits, write_count, write_position};
+use super::double::double_text;
 use super::reply::{Protocol, Refused, Reply};
+use super::sink::ReplySink;
 use super::spec::Spec;
-use super::tree::{double_text, write_tree};
+use super::tree::write_tree;
 use crate::limits::{EXEC_BYTES_MAX, PRERENDERED_BYTES_MIN};
 use bytes::{Bytes, BytesMut};
 use flotilla_kv::limits::COMBINE_BYTES_MAX;
@@ -96,7 +98,7 @@ pub(crate) fn write_outcome(reply: &mut Reply<'_>, spec: &Spec, shape: &Shape, o
 }
 
 /// Converts `answer` according to `shape`, and writes it as the reply to the command `spec`.
-pub(crate) fn write_answer(reply: &mut Reply<'_>, spec: &Spec, shape: &Shape, answer: &Answer) {
+pub(crate) fn write_answer(reply: &mut impl ReplySink, spec: &Spec, shape: &Shape, answer: &Answer) {
     match (shape, answer) {
         (_, Answer::Failed(failure)) => reply.error(&failure_text(*failure, spec).0),
         (_, Answer::Tree(tree)) => write_typed(reply, shape, tree),
@@ -147,7 +149,7 @@ pub(crate) fn write_answer(reply: &mut Reply<'_>, spec: &Spec, shape: &Shape, an
 }
 
 /// Writes the answer of a data type. With a shape for a key's properties, it is the answer to `Query::Describe`.
-fn write_typed(reply: &mut Reply<'_>, shape: &Shape, tree: &Tree) {
+fn write_typed(reply: &mut impl ReplySink, shape: &Shape, tree: &Tree) {
     let description = match tree {
         Tree::Array(fields) => &fields[..],
         _ => &[],

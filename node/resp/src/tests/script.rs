@@ -228,3 +228,36 @@ fn a_node_whose_programs_hold_all_memory_runs_only_small_scripts() {
     assert_eq!(eval(&mut rig, LARGE), ":100000");
     assert!(rig.script_budget().reserve(rig.room_for_programs()));
 }
+
+#[test]
+fn a_script_gets_the_same_replies_as_a_client() {
+    const COMMANDS: &str = "SET s 5, SETNX s 6, INCR s, GET s, GET none, TTL s, TYPE s, BITCOUNT s, MSET a 1 z 2, \
+        MGET a z, HSET h f x, HINCRBY h f 1, HMGET h f f, HGETALL h, HGETALL none, GET h, LPUSH h x, \
+        ZADD y 0.1 m inf n, ZRANGE y 0 -1 WITHSCORES, ZSCAN y 0, ZMPOP 1 y MIN, SADD t m, SMEMBERS t, SORT t ALPHA, \
+        XADD x 1-1 f v, XREAD STREAMS x 0, COPY h c, RENAME c d, RENAME c d, DEL d z, INCRBY s x, PING";
+    for version in [2, 3] {
+        let mut client = rig();
+        let mut scripted = rig();
+        // Database 1 has a prefix, which a reply with the name of a key must not show.
+        for rig in [&mut client, &mut scripted] {
+            rig.send(&format!("HELLO {version}\nSELECT 1\n"));
+        }
+        let script = format!("redis.setresp({version}) return redis.pcall(unpack(ARGV))");
+        for command in COMMANDS.split(", ") {
+            let expected = client.exec(command);
+            let found = words(&scripted.send(&format!("EVAL \"{script}\" 0 {command}\n")));
+            assert_eq!(format!("*1 {found}"), expected, "{command}");
+        }
+    }
+}
+
+#[test]
+fn a_script_can_catch_the_error_for_a_request_that_is_too_large() {
+    let script = "local v = ('x'):rep(2^20) local t = {} for i = 1, 17 do t[i] = v end \
+        return {redis.call('rpush', 'a', v), redis.pcall('rpush', 'a', unpack(t)), redis.call('llen', 'a')}";
+    let reply = eval(&mut rig(), script);
+    assert!(
+        reply.starts_with("*3 :1 -ERR ") && reply.ends_with(" :1"),
+        "{reply}"
+    );
+}

@@ -1,10 +1,15 @@
 //! Runs the commands that a script calls.
 //!
-//! Each command passes the same checks and the same handler as a client's command. Its request then runs in the script's
-//! workspace, and its encoded reply is converted for Lua. The encodings take about a tenth of the time of a call, and let
-//! one handler and one writer of replies serve both clients and scripts.
+//! Each command passes the same checks and the same handler as a client's command. The handler usually passes
+//! its request to an `Executor`, which runs it in the script's workspace and builds the reply as a value.
+//! Nothing is encoded then.
+//!
+//! The other commands return an encoded request or write an encoded reply, as they do for a client, and that
+//! reply is decoded for Lua. They are the commands without keys, those that combine answers, such as MGET,
+//! those that adjust the routing of their request, such as SORT, and those whose request may be large,
+//! because its limits apply to its encoding.
 
-use crate::commands::call::{Call, Handler, SessionState, Work};
+use crate::commands::call::{Call, Executor, Handler, SessionState, Work};
 use crate::commands::permission;
 use crate::dispatch::step_of;
 use crate::fanout::gather::Gather;
@@ -12,15 +17,17 @@ use crate::fanout::part::{NextAction, Part};
 use crate::node::Node;
 use crate::program::{Environment, Limit};
 use crate::protocol::codec::Arguments;
-use crate::protocol::reply::{Protocol, Refused};
-use crate::protocol::shape::write_outcome;
+use crate::protocol::reply::{Protocol, Refused, Reply};
+use crate::protocol::shape::{Shape, write_answer, write_outcome};
 use crate::protocol::spec::Spec;
-use crate::protocol::value::read_value;
+use crate::protocol::value::{ValueBuilder, read_value};
 use crate::routine::Publications;
 use bytes::BytesMut;
 use flotilla_access::CommandId;
+use flotilla_kv::program::DecodedStep;
 use flotilla_script::{CommandArguments, Host, Interrupted, Value};
 use multiraft::Outcome;
+use std::cell::{Cell, RefCell};
 use std::sync::Mutex;
 
 /// The function that finds a command by its name.
@@ -31,8 +38,12 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 /// The maximum number of bytes of a script's message that the log shows.
 const LOGGED_BYTES_MAX: usize = 1024;
 
-/// The initial size of the buffer for a command's reply, which is enough for most replies.
+/// The initial size of the buffer for an encoded reply, which is enough for most replies.
 const REPLY_BYTES: usize = 256;
+
+/// The size of a command, in bytes plus one for each argument, up to which its request cannot exceed
+/// `PAYLOAD_BYTES_MAX` unless the command expands.
+const SHORT_COMMAND_BYTES_MAX: usize = 256 << 10;
 
 /// Lets one script at a time expand a command, because its memory can be charged only afterwards. A handler
 /// only computes, so the lock is never held while a script waits for a range.
@@ -85,70 +96,119 @@ fn may_run_for_other_node(call: &Call<'_>, id: CommandId) -> bool {
         && (!spec.takes(call.arguments.len()) || permission::is_allowed(call, id))
 }
 
+/// The executor for one command of a script.
+struct ScriptExecutor<'x, 'e, 's> {
+    environment: RefCell<&'x mut Environment<'e, 's>>,
+    spec: &'static Spec,
+    protocol: Protocol,
+    /// The reply, or the reason to stop the script, once the handler has passed its request.
+    result: Cell<Option<Result<Value, Limit>>>,
+}
+
+impl Executor for ScriptExecutor<'_, '_, '_> {
+    fn execute(&self, request: &DecodedStep<'_>, shape: &Shape) {
+        let answer = self.environment.borrow_mut().call(request);
+        self.result.set(Some(answer.map(|answer| {
+            let mut builder = ValueBuilder::new(self.protocol);
+            write_answer(&mut builder, self.spec, shape, &answer);
+            builder.finish()
+        })));
+    }
+}
+
 impl ScriptHost<'_, '_, '_> {
-    /// Runs one command, and writes its reply to `out`.
-    fn execute(
+    /// Runs one command, and returns its reply.
+    fn run(
         &mut self,
         handler: &'static Handler,
         id: CommandId,
-        arguments: Arguments<'_>,
-        out: &mut BytesMut,
-    ) -> Result<(), Limit> {
-        let node = self.node;
+        command: &CommandArguments,
+    ) -> Result<Value, Limit> {
         let spec = &handler.spec;
         if self.session.tracking.is_some() {
             // The command notes a key that may have been fetched earlier, so a change in between would
             // invalidate nothing.
             self.environment.require_check();
         }
+        let is_delegated = self.environment.is_delegated();
+        let may_expand = spec.may_expand();
+        let is_short = !may_expand && command.bytes.len() + command.ranges.len() <= SHORT_COMMAND_BYTES_MAX;
+        let executor = ScriptExecutor {
+            environment: RefCell::new(&mut *self.environment),
+            spec,
+            protocol: self.session.protocol,
+            result: Cell::new(None),
+        };
+        let mut out = BytesMut::new();
         let mut call = Call {
-            node,
+            node: self.node,
             session: self.session,
             spec,
-            arguments,
-            out,
+            arguments: Arguments::new(&command.bytes, &command.ranges),
+            out: &mut out,
             is_queued: true,
             reads_left: None,
+            executor: if is_short { Some(&executor) } else { None },
         };
-        if self.environment.is_delegated() && !may_run_for_other_node(&call, id) {
-            self.environment.require_own_client()?;
+        if is_delegated && !may_run_for_other_node(&call, id) {
+            executor.environment.borrow().require_own_client()?;
         }
-        let expanding = spec.may_expand().then(|| EXPANSION.lock());
+        let expanding = may_expand.then(|| EXPANSION.lock());
         let work = check(&call, id, self.is_read_only).and_then(|()| call.run(handler));
+        if let Some(result) = executor.result.into_inner() {
+            return result;
+        }
         if let Some(_guard) = expanding
             && let Ok(Some(work)) = &work
         {
             self.environment.charge_expansion(request_bytes(work))?;
         }
+        match work {
+            Ok(None) => {}
+            Ok(Some(work)) => self.complete(spec, work, &mut out)?,
+            Err(refused) => {
+                out.clear();
+                self.reply(&mut out).error(&refused.0);
+            }
+        }
+        Ok(read_value(&mut &out[..]).unwrap_or_else(|| Value::Error(NOT_ALLOWED.into())))
+    }
+
+    /// Returns the encoder that appends to `out` in the script's protocol.
+    fn reply<'o>(&self, out: &'o mut BytesMut) -> Reply<'o> {
+        let protocol = self.session.protocol;
+        Reply { out, protocol }
+    }
+
+    /// Does the `work` that the handler of the command `spec` has returned, and writes the reply to `out`.
+    fn complete(&mut self, spec: &Spec, work: Work, out: &mut BytesMut) -> Result<(), Limit> {
+        let node = self.node;
+        out.reserve(REPLY_BYTES);
+        let mut reply = self.reply(out);
         let mut run = |part: &Part| {
             self.environment
                 .run(step_of(part.kind, &part.payload))
                 .map(Outcome::Answered)
         };
         match work {
-            Ok(None) => {}
-            Ok(Some(Work::One(part, shape))) => write_outcome(&mut call.reply(), spec, &shape, run(&part)?),
-            Ok(Some(Work::Many(parts, mut gather))) => {
+            Work::One(part, shape) => write_outcome(&mut reply, spec, &shape, run(&part)?),
+            Work::Many(parts, mut gather) => {
                 match &parts[..] {
                     [part] if spec.has_keys() => drop(gather.take(0, run(part)?, &*node.service)),
                     _ => read_ranges(node, parts, &mut gather, self.environment)?,
                 }
-                gather.write(&mut call.reply(), spec);
+                gather.write(&mut reply, spec);
             }
-            Ok(Some(Work::Publish(_))) if node.bus.is_full() => return Err(Limit::Overloaded),
-            Ok(Some(Work::Publish(message))) => {
-                call.reply().integer(node.bus.registry().receivers(&message));
+            Work::Publish(_) if node.bus.is_full() => return Err(Limit::Overloaded),
+            Work::Publish(message) => {
+                reply.integer(node.bus.registry().receivers(&message));
                 self.publications.add(message)?;
             }
-            Ok(Some(Work::Routine(mut routine))) => {
-                let reply = routine.body.run(self.environment, self.publications)?;
-                call.out.extend_from_slice(&reply);
+            Work::Routine(mut routine) => {
+                let encoded = routine.body.run(self.environment, self.publications)?;
+                reply.out.extend_from_slice(&encoded);
             }
-            Ok(Some(_)) => call.reply().error(NOT_ALLOWED),
-            Err(refused) => {
-                call.out.clear();
-                call.reply().error(&refused.0);
-            }
+            Work::Exec(..) | Work::Task(_) => reply.error(NOT_ALLOWED),
         }
         Ok(())
     }
@@ -183,19 +243,16 @@ fn read_ranges(
 
 impl Host for ScriptHost<'_, '_, '_> {
     fn call(&mut self, arguments: &CommandArguments, is_resp3: bool) -> Result<Value, Interrupted> {
-        let arguments = Arguments::new(&arguments.bytes, &arguments.ranges);
-        let Some((handler, id)) = (self.lookup)(arguments.get(0)) else {
+        let name = Arguments::new(&arguments.bytes, &arguments.ranges).get(0);
+        let Some((handler, id)) = (self.lookup)(name) else {
             return Ok(Value::Error(
                 b"ERR Unknown Redis command called from script".to_vec(),
             ));
         };
         self.session.protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
-        let mut out = BytesMut::with_capacity(REPLY_BYTES);
-        self.limit = self.execute(handler, id, arguments, &mut out).err();
-        match self.limit {
-            None => Ok(read_value(&mut &out[..]).unwrap_or_else(|| Value::Error(NOT_ALLOWED.into()))),
-            Some(_) => Err(Interrupted),
-        }
+        let result = self.run(handler, id, arguments);
+        self.limit = result.as_ref().err().copied();
+        result.map_err(|_| Interrupted)
     }
 
     fn poll(&mut self) -> Result<(), Interrupted> {
