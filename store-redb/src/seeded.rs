@@ -46,6 +46,8 @@ pub enum RunBug {
     JoinKeepsGaps,
     /// The load for a scan can end at the row that the scan has already reached.
     LoadEndsAtFirstRow,
+    /// A memtable is frozen without the newest values of its deferred rows.
+    FreezeDropsDeferredRows,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -19,7 +19,7 @@ use crate::info::Keys;
 use crate::keyspace::applier::Applier;
 use crate::keyspace::members::is_member;
 use crate::keyspace::span::Span;
-use crate::keyspace::state::{State, Visit, VisitHeads, read_deadline_row};
+use crate::keyspace::state::{Counters, State, Visit, VisitHeads, read_deadline_row};
 use crate::prefetch::Prefetch;
 use crate::txn::Place;
 use crate::txn::locks::Locks;
@@ -164,6 +164,10 @@ impl<S: CachedState> State for TrialRows<'_, S> {
         self.write(|rows| rows.put_borrowed(key, value));
     }
 
+    fn put_counters(&mut self, key: &'static [u8], value: &[u8]) {
+        self.write(|rows| rows.put_counters(key, value));
+    }
+
     fn delete(&mut self, key: &[u8]) {
         self.write(|rows| rows.delete(key));
     }
@@ -193,8 +197,17 @@ impl<S: CachedState> State for TrialRows<'_, S> {
 impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
     /// Begins a batch as [`Applier::begin_within`] does. Returns `None` if the group's internal rows are not cached.
     pub fn try_begin(rows: &'s mut TrialRows<'r, S>, span: Span<'s>) -> Option<Self> {
+        Applier::try_resume(rows, span, None)
+    }
+
+    /// Begins a batch as [`Applier::resume`] does. Returns `None` if it needs an internal row that is not cached.
+    pub fn try_resume(
+        rows: &'s mut TrialRows<'r, S>,
+        span: Span<'s>,
+        kept: Option<Counters>,
+    ) -> Option<Self> {
         rows.begin_trial();
-        let applier = Applier::begin_within(rows, span);
+        let applier = Applier::resume(rows, span, kept);
         applier.state.end_trial().map(|()| applier)
     }
 

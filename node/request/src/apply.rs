@@ -21,7 +21,7 @@ use crate::range_ops::drain::needs_drain;
 use crate::range_ops::merge::steps::Frozen;
 use crate::range_ops::merge::{self, is_merge};
 use crate::view::View;
-use batch::{Batch, Pass, Reads};
+use batch::{Batch, KeptCounters, Pass, Reads};
 use bytes::Bytes;
 use cached::CachedRows;
 use cleanup::CleanupFigures;
@@ -169,6 +169,9 @@ struct LocalGroup {
     applied_term: Term,
     /// The index of the last entry that may have changed the range's bounds.
     reshaped: Index,
+    kept_counters: Option<KeptCounters>,
+    /// Whether this replica has issued a timestamp as a leader. If not, it has no proposal whose stages are traced.
+    has_led: bool,
 }
 
 /// The time of each group on this node, and when its next key may expire. `ranges/expiry.rs` reads this to
@@ -292,7 +295,7 @@ impl Machine {
             .groups
             .get_mut(&group)
             .expect("groups are opened before they apply");
-        let since = local.applying_since();
+        let since = local.has_led.then(|| local.applying_since());
         let generation = local.range.generation;
         let before = (local.last_change, local.is_fenced, local.feeds.is_some());
         let mut left = entries;
@@ -348,7 +351,9 @@ impl Machine {
         }
         local.advance_clock(entries, self.now);
         self.publish_changes(group, before);
-        self.watch.trace.applied(group, since);
+        if let Some(since) = since {
+            self.watch.trace.applied(group, since);
+        }
         let applied = &self.watch.metrics.raft.applied_entries;
         applied.inc_by(entries.len() as u64);
     }
@@ -544,9 +549,10 @@ impl StateMachine for Machine {
     fn stamp(&mut self, group: GroupId, wall: Stamp) -> Stamp {
         let now = self.now;
         let clock = &self.watch.expiries.wall;
-        let Some(local) = self.groups.get(&group) else {
+        let Some(local) = self.groups.get_mut(&group) else {
             return wall;
         };
+        local.has_led = true;
         if clock.is_unconfirmed() {
             return local.repairs.stamp(lock(&local.pace).stamp_from_log(now));
         }
@@ -661,6 +667,8 @@ impl StateMachine for Machine {
             feeds: None,
             applied_term: applied.term,
             reshaped: applied.index,
+            kept_counters: None,
+            has_led: false,
         };
         if let Some(barred) = barred {
             self.watch.audits.bar(group, barred);
@@ -803,7 +811,8 @@ impl LocalGroup {
         let mut rows = Rows { state, group };
         let span: Span<'_> = self.range.span();
         let mut trial_rows = TrialRows::new(&mut rows);
-        let Some(mut applier) = Batch::begin(group, &mut trial_rows, span, pass.reads) else {
+        let kept = self.kept_counters.take().and_then(|kept| kept.before(entries));
+        let Some(mut applier) = Batch::begin(group, &mut trial_rows, span, pass.reads, kept) else {
             return Default::default();
         };
         applier.keep_notices(keeps_notices);
@@ -845,9 +854,10 @@ impl LocalGroup {
             }
         }
         let changed = applier.take_changes();
-        let range_stats = applier.finish();
+        let (range_stats, counters) = applier.finish();
         self.cleanup.add_rows(trial_rows.cleanable_rows());
         let applied = &entries[..answers.len() - answered];
+        self.kept_counters = counters.and_then(|kept| KeptCounters::after(entries, applied.len(), kept));
         self.load.wrote(applied, commands + range_stats.steps, bytes);
         self.publish(range_stats);
         if let Some(members) = members {

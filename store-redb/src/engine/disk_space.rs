@@ -273,7 +273,7 @@ impl Engine {
         let index = lock(&self.log.index);
         let mut applied = std::collections::BTreeMap::new();
         for worker in 0..self.options.workers {
-            let memory = self.memory(worker);
+            let memory = self.unsettled_memory(worker);
             let tables = memory
                 .frozen
                 .iter()

@@ -183,8 +183,16 @@ impl Engine {
         }
     }
 
-    /// Locks and returns the memtables of one worker.
+    /// Locks the memtables of one worker, and returns them after it has moved the deferred rows into them.
     pub(crate) fn memory(&self, worker: usize) -> MutexGuard<'_, WorkerMemtables> {
+        let mut memory = self.unsettled_memory(worker);
+        memory.settle();
+        memory
+    }
+
+    /// Locks the memtables of one worker, and leaves the deferred rows beside them. The caller may access rows only
+    /// through lookups, writes and scans (`state/memtable/deferred.rs`).
+    pub(crate) fn unsettled_memory(&self, worker: usize) -> MutexGuard<'_, WorkerMemtables> {
         lock(&self.memtables.workers[worker])
     }
 
@@ -193,7 +201,7 @@ impl Engine {
         self.try_memory(worker).is_some()
     }
 
-    /// Locks the memtables of `worker` without waiting. Returns `None` unless they are released.
+    /// Locks the memtables as `unsettled_memory` does, but without waiting. Returns `None` unless they are released.
     pub(crate) fn try_memory(&self, worker: usize) -> Option<MutexGuard<'_, WorkerMemtables>> {
         self.memtables.workers[worker].try_lock().ok()
     }

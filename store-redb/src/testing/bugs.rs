@@ -200,6 +200,7 @@ impl AnyBug {
                 | RunBug::ReleaseDropsWrites
                 | RunBug::ForkSkipsFrozen
                 | RunBug::JoinKeepsGaps
+                | RunBug::FreezeDropsDeferredRows
                 | RunBug::LoadEndsAtFirstRow
                 | RunBug::KeyOrderSkipsTombstones,
             ) => &["[state]"],
@@ -358,7 +359,7 @@ impl Sabotage {
         match self.bug {
             Some(Bug::LeavesEntriesBehind) => leave_entries_behind(store),
             Some(Bug::TruncatesUnreflected) => {
-                for log in lock(&engine.log.index).groups.values_mut() {
+                for log in lock(&engine.log.index).groups.unordered_mut() {
                     log.checkpointed = log.commit;
                     log.truncate(log.commit);
                 }
@@ -374,7 +375,7 @@ impl Sabotage {
             }
             Some(Bug::ForgetsBeginnings) => {
                 let logs = &mut lock(&engine.log.index).groups;
-                logs.values_mut().for_each(|log| log.began = OpId::default());
+                logs.unordered_mut().for_each(|log| log.began = OpId::default());
             }
             Some(Bug::ForgetsTombstones) => self.hide_tombstones(store),
             Some(Bug::ForgetsNewborns) => forget_moved(store, |index, group| {
@@ -445,7 +446,7 @@ fn forget_moved(store: &Store, is_forgotten: impl Fn(&LogIndex, GroupId) -> bool
 fn leave_entries_behind(store: &Store) {
     let mut index = lock(&store.engine.log.index);
     let captured = index.captured;
-    for log in index.groups.values_mut() {
+    for log in index.groups.unordered_mut() {
         let Some(range) = log.before(captured) else {
             continue;
         };

@@ -18,6 +18,7 @@ mod world;
 
 pub use crate::seeded::RunBug;
 pub use crate::seeded::with_run_bug;
+pub use crate::state::memtable::layer::memtable_operations;
 pub use bugs::{AnyBug, Bug};
 #[cfg(test)]
 pub(crate) use crash::prove_with_images;

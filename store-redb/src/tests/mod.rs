@@ -6,6 +6,7 @@ mod backward;
 mod cold;
 mod conformance;
 mod crash;
+mod deferred;
 mod directory;
 mod faults;
 mod files;

@@ -44,6 +44,7 @@ impl Scan<'_, '_> {
         memory: &mut WorkerMemtables,
         piece: &Piece,
     ) -> Result<ControlFlow<()>, Load> {
+        memory.prepare_scan(piece);
         let mut removed = RemovedKeys::new(self.direction);
         let mut flow = Ok(ControlFlow::Continue(()));
         for (part, gap) in memory.gaps.between(piece, self.direction) {

@@ -15,6 +15,7 @@ use crate::limits::{LOAD_THREADS, READS_AHEAD_MAX, SHARED_VALUE_COPY_BYTES_MAX};
 use crate::locks::lock;
 use crate::log::index::lifecycle::SplitOutcome;
 use crate::runs::{Access, Depth, Direction, KeyRange, ReadError};
+use crate::seeded::{self, RunBug};
 use crate::snapshot::pin::Pin;
 use crate::state::loads::Load;
 use crate::state::memtable::forks::ForkWrites;
@@ -27,6 +28,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 const WAITS: &str = "a read that may wait never misses";
+const FORK_LIMIT: &str = "a fork can only read and write rows";
 
 /// A key range `(start, end)` that includes `start` and excludes `end`. An `end` of `None` is unbounded.
 pub type KeySpan<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -88,9 +90,17 @@ impl WorkerState {
         }
     }
 
+    /// Locks the memtables as `memory` does, for a lookup, a write or a scan. These handle deferred rows themselves.
+    fn unsettled_memory(&self) -> MutexGuard<'_, WorkerMemtables> {
+        match &self.forked {
+            Some(forked) => lock(forked),
+            None => self.engine.unsettled_memory(self.worker),
+        }
+    }
+
     /// Locks the worker's memtables, for an operation that a fork cannot perform.
     fn worker_memory(&self) -> MutexGuard<'_, WorkerMemtables> {
-        assert!(self.forked.is_none(), "a fork can only read and write rows");
+        assert!(self.forked.is_none(), "{FORK_LIMIT}");
         self.engine.memory(self.worker)
     }
 
@@ -174,7 +184,7 @@ impl WorkerState {
     }
 
     fn read(&self, group: GroupId, key: &[u8], depth: Depth, access: Access) -> Result<Option<Head>, LoadId> {
-        let memory = self.memory();
+        let memory = self.unsettled_memory();
         let Some(slot) = memory.places.get(&group).and_then(|places| places.slot_of(key)) else {
             return Ok(None);
         };
@@ -216,8 +226,27 @@ impl WorkerState {
     ///
     /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn put(&mut self, group: GroupId, key: &[u8], value: Bytes) {
-        let written = self.memory().write(group, key, Some(self.unshared(value)));
+        let written = self
+            .unsettled_memory()
+            .write(group, key, Some(self.unshared(value)));
         self.count_growth(written.grown);
+    }
+
+    /// Sets a key like [`put`](Self::put), but is cheaper for a short row that each group overwrites very often.
+    ///
+    /// Reads and checkpoints see no difference. It saves work only if all calls on this worker use the same key, and
+    /// the value usually keeps its length.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
+    pub fn put_deferred(&mut self, group: GroupId, key: &[u8], value: &[u8]) {
+        if self.forked.is_some() {
+            // A fork delivers only its memtable.
+            return self.put(group, key, Bytes::copy_from_slice(value));
+        }
+        let grown = self.unsettled_memory().write_deferred(group, key, value);
+        self.count_growth(grown);
     }
 
     /// Sets a key like [`put`](Self::put), and returns its previous value. One search serves both.
@@ -240,7 +269,7 @@ impl WorkerState {
     }
 
     fn exchange(&mut self, group: GroupId, key: &[u8], value: Bytes, depth: Depth) -> Option<Head> {
-        let mut memory = self.memory();
+        let mut memory = self.unsettled_memory();
         let written = memory.write(group, key, Some(self.unshared(value)));
         self.count_growth(written.grown);
         let before = match written.before {
@@ -257,7 +286,7 @@ impl WorkerState {
     ///
     /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn delete(&mut self, group: GroupId, key: &[u8]) {
-        let written = self.memory().write(group, key, None);
+        let written = self.unsettled_memory().write(group, key, None);
         self.count_growth(written.grown);
     }
 
@@ -358,7 +387,7 @@ impl WorkerState {
         let Some(span) = Span::between(Bytes::copy_from_slice(start), end) else {
             return Ok(());
         };
-        let mut memory = self.memory();
+        let mut memory = self.unsettled_memory();
         let mut pieces = memory
             .places
             .get(&group)
@@ -442,7 +471,8 @@ impl WorkerState {
     /// Panics if the group does not exist on this worker, or if `applied` is lower than a position that was
     /// marked since the last freeze.
     pub fn mark_applied(&mut self, group: GroupId, applied: EntryId) {
-        self.worker_memory().mark_applied(group, applied);
+        assert!(self.forked.is_none(), "{FORK_LIMIT}");
+        self.unsettled_memory().mark_applied(group, applied);
     }
 
     /// Transfers the keys in `spans` from `parent` to `child`. Call it while applying the parent's split
@@ -597,6 +627,9 @@ impl WorkerState {
     ///
     /// Panics if the memtable of the previous cut has not been stored yet.
     pub fn freeze(&mut self, cut: CutId) {
+        if seeded::is_on(RunBug::FreezeDropsDeferredRows) {
+            self.unsettled_memory().deferred = Default::default();
+        }
         let mut memory = self.worker_memory();
         memory.freeze(cut);
         let frozen = memory.frozen.as_ref().map(|frozen| frozen.table.size);

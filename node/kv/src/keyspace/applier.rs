@@ -25,7 +25,7 @@ use std::rc::Rc;
 /// then.
 const POSTPONED: &[u8] = &[1];
 
-/// Applies one batch of entries of one group. The group's counters are read once and written once.
+/// Applies one batch of entries of one group. The group's counters are read and written at most once.
 pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) state: &'s mut S,
     pub(crate) counters: Counters,
@@ -68,7 +68,13 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     /// Begins a batch of a group that serves the keys in `span`. A command that names any other key is
     /// rejected, and only its timestamp takes effect.
     pub fn begin_within(state: &'s mut S, span: Span<'s>) -> Self {
-        let counters = Counters::load(state);
+        Applier::resume(state, span, None)
+    }
+
+    /// Begins a batch as [`Self::begin_within`] does, but does not read the counters if they are `kept`. They must
+    /// come from [`Self::finish_and_keep`], and their row must not have been written since.
+    pub fn resume(state: &'s mut S, span: Span<'s>, kept: Option<Counters>) -> Self {
+        let counters = kept.unwrap_or_else(|| Counters::load(state));
         let spans = Spans::load(state, &counters).map(Rc::new);
         Applier {
             state,
@@ -89,7 +95,12 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     /// Finishes the batch, and returns the range's statistics. The caller must call this, because it saves
     /// the counters.
-    pub fn finish(mut self) -> RangeStats {
+    pub fn finish(self) -> RangeStats {
+        self.finish_and_keep().0
+    }
+
+    /// Finishes the batch as [`Self::finish`] does, and also returns the saved counters.
+    pub fn finish_and_keep(mut self) -> (RangeStats, Counters) {
         if self.spans != self.loaded_spans {
             Spans::save(self.spans.as_deref(), self.state);
         }
@@ -97,12 +108,13 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         if self.counters != self.loaded {
             self.counters.save(self.state);
         }
-        RangeStats {
+        let stats = RangeStats {
             steps: self.steps,
             largest_change: self.largest_change,
             feeds: self.spans.as_deref().and_then(Spans::usage),
             ..self.counters.range_stats()
-        }
+        };
+        (stats, self.counters)
     }
 
     /// Deletes up to `most` expired keys, and returns `true` if the deadline index has shrunk. A large

@@ -11,6 +11,7 @@ use super::row_key::{RowKey, join};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::Stamp;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
@@ -48,6 +49,12 @@ pub trait State {
     /// Writes a row as `put` does. A state that copies its keys overrides this, which saves an allocation.
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
         self.put(Bytes::copy_from_slice(key), value);
+    }
+
+    /// Writes the row of the counters as `put` does. Nearly every batch overwrites that row, so a state may have a
+    /// cheaper way for it.
+    fn put_counters(&mut self, key: &'static [u8], value: &[u8]) {
+        self.put(Bytes::from_static(key), Bytes::copy_from_slice(value));
     }
 
     /// Returns `true` if the current command has missed the cache, so that its result will be discarded (`trial.rs`).
@@ -531,29 +538,28 @@ impl Counters {
     pub fn save<S: State + ?Sized>(&self, state: &mut S) {
         let uncounted = self.uncounted.as_deref();
         let keeps_answers = self.answers_until > 0;
-        let variable_bytes = uncounted.map_or(0, <[u8]>::len) + self.spans.map_or(0, |_| SUMMARY_BYTES);
-        let mut row = BytesMut::with_capacity(3 + 6 * 8 + variable_bytes);
+        let mut row = SmallVec::<[u8; 96]>::new();
         if let Some(first_due) = self.first_due {
-            row.put_u8(WITH_DUE);
-            row.put_u64(first_due);
+            row.push(WITH_DUE);
+            row.extend_from_slice(&first_due.to_be_bytes());
         }
         if let Some(has_garbage) = self.has_garbage {
-            row.put_slice(&[WITH_MEMBERS, has_garbage.into()]);
+            row.extend_from_slice(&[WITH_MEMBERS, has_garbage.into()]);
         }
         if let Some(summary) = self.spans {
-            row.put_slice(&[WITH_SPANS, summary.has_row.into(), summary.has_fence.into()]);
-            row.put_u64(summary.upkeep_due);
-            row.put_u64(summary.last_change);
+            row.extend_from_slice(&[WITH_SPANS, summary.has_row.into(), summary.has_fence.into()]);
+            row.extend_from_slice(&summary.upkeep_due.to_be_bytes());
+            row.extend_from_slice(&summary.last_change.to_be_bytes());
         }
-        row.put_u8(COUNTERS_FORMAT + u8::from(uncounted.is_some()) + 2 * u8::from(keeps_answers));
+        row.push(COUNTERS_FORMAT + u8::from(uncounted.is_some()) + 2 * u8::from(keeps_answers));
         for number in [self.clock, self.version, self.keys, self.next_expiry, self.bytes] {
-            row.put_u64(number);
+            row.extend_from_slice(&number.to_be_bytes());
         }
         if keeps_answers {
-            row.put_u64(self.answers_until);
+            row.extend_from_slice(&self.answers_until.to_be_bytes());
         }
-        row.put_slice(uncounted.unwrap_or_default());
-        state.put(Bytes::from_static(COUNTERS), row.freeze());
+        row.extend_from_slice(uncounted.unwrap_or_default());
+        state.put_counters(COUNTERS, &row);
     }
 }
 

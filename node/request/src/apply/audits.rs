@@ -279,10 +279,12 @@ impl LocalGroup {
         let mut rows = Rows { state, group };
         self.clock = self.clock.max(stamp);
         let mut rows = TrialRows::new(&mut rows);
-        let applier = Batch::begin(group, &mut rows, self.range.span(), Reads::Blocking);
+        let applier = Batch::begin(group, &mut rows, self.range.span(), Reads::Blocking, None);
         let mut applier = applier.expect("a blocking read never misses");
         applier.stamp(stamp);
-        let next = applier.finish();
+        let (next, _) = applier.finish();
+        // The rest of the entry may change the counters, too.
+        self.kept_counters = None;
         self.publish(next);
     }
 }

@@ -4,12 +4,13 @@
 
 use bytes::Bytes;
 use flotilla_kv::notices::Notices;
+use flotilla_kv::state::Counters;
 use flotilla_kv::trial::{CachedState, TrialRows};
 use flotilla_kv::txn::Place;
 use flotilla_kv::txn::locks::Locks;
 use flotilla_kv::{self as kv, RangeStats, Span};
 use flotilla_meta as meta;
-use multiraft::{GroupId, Stamp};
+use multiraft::{Entry, GroupId, Index, Stamp};
 
 /// The way in which a batch reads rows that are not in memory.
 #[derive(Clone, Copy)]
@@ -44,6 +45,28 @@ impl Pass {
     }
 }
 
+/// A copy of the counters that a range's last batch has saved, so that the next batch need not read their row.
+///
+/// Only entries change that row, so the copy is valid for exactly one index. If an entry takes another path, as a merge
+/// or a long entry does, the next batch begins at a later index and reads the row.
+pub(super) struct KeptCounters {
+    next: Index,
+    counters: Counters,
+}
+
+impl KeptCounters {
+    /// Keeps the `counters` of a batch that has applied the first `applied` of its `entries`.
+    pub(super) fn after(entries: &[Entry], applied: usize, counters: Counters) -> Option<KeptCounters> {
+        let next = Index(entries.first()?.id.index.0 + applied as u64);
+        Some(KeptCounters { next, counters })
+    }
+
+    /// Returns the counters if they are valid for a batch of these `entries`.
+    pub(super) fn before(self, entries: &[Entry]) -> Option<Counters> {
+        (entries.first()?.id.index == self.next).then_some(self.counters)
+    }
+}
+
 /// A batch of one group's entries that is being applied.
 pub(super) enum Batch<'s, 'r, S: CachedState> {
     Keys(kv::Applier<'s, TrialRows<'r, S>>, Reads),
@@ -52,16 +75,18 @@ pub(super) enum Batch<'s, 'r, S: CachedState> {
 
 impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
     /// Begins a batch in the state machine that `group` uses. Returns `None` if that misses the cache.
+    /// `kept` has the range's current counters, if the caller knows them.
     pub(super) fn begin(
         group: GroupId,
         rows: &'s mut TrialRows<'r, S>,
         span: Span<'s>,
         reads: Reads,
+        kept: Option<Counters>,
     ) -> Option<Self> {
         Some(match (group, reads) {
             (GroupId::META, _) => Batch::Meta(meta::Applier::begin(rows)),
-            (_, Reads::Blocking) => Batch::Keys(kv::Applier::begin_within(rows, span), reads),
-            (_, Reads::CacheOnly) => Batch::Keys(kv::Applier::try_begin(rows, span)?, reads),
+            (_, Reads::Blocking) => Batch::Keys(kv::Applier::resume(rows, span, kept), reads),
+            (_, Reads::CacheOnly) => Batch::Keys(kv::Applier::try_resume(rows, span, kept)?, reads),
         })
     }
 
@@ -116,13 +141,17 @@ impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
         }
     }
 
-    /// Finishes the batch, and returns the range's statistics. They are empty for the meta group.
-    pub(super) fn finish(self) -> RangeStats {
+    /// Finishes the batch, and returns the range's statistics and its counters. The meta group has empty statistics
+    /// and no counters to keep.
+    pub(super) fn finish(self) -> (RangeStats, Option<Counters>) {
         match self {
-            Batch::Keys(applier, _) => applier.finish(),
+            Batch::Keys(applier, _) => {
+                let (stats, counters) = applier.finish_and_keep();
+                (stats, Some(counters))
+            }
             Batch::Meta(applier) => {
                 applier.finish();
-                RangeStats {
+                let stats = RangeStats {
                     next_expiry: None,
                     first_deadline: None,
                     first_due: None,
@@ -133,7 +162,8 @@ impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
                     largest_change: 0,
                     is_fenced: false,
                     feeds: None,
-                }
+                };
+                (stats, None)
             }
         }
     }

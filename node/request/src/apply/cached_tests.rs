@@ -8,6 +8,7 @@ use flotilla_kv::{Command, Condition, KeyCommand, Lifetime, MultiGet, Query, Sca
 use multiraft::{
     Completion, CompletionSink, GroupRow, GroupWrite, Life, LogBatch, Membership, RaftStorage, WriteId,
 };
+use store_redb::testing::memtable_operations;
 use store_redb::{ClusterId, Options, Store};
 
 pub(super) const GROUP: GroupId = GroupId(7);
@@ -169,6 +170,28 @@ fn entries_are_applied_without_preparing_them_up_to_the_first_one_that_misses_th
         answers[1],
         kv::Answer::Value(vec![7; LARGE_BYTES].into()).encode()
     );
+}
+
+#[test]
+fn a_put_writes_the_memtable_once_and_does_not_look_up_the_counters() {
+    let mut group = UncachedGroup::new();
+    let log = entries(KEYS as u64 + 2, vec![put("key 000", 8); 21]);
+    let (first, rest) = log.split_at(1);
+    let (blocking, cached) = rest.split_at(10);
+    group.machine.apply(GROUP, first, &mut Vec::new());
+    let before = memtable_operations();
+    for batch in blocking.chunks(1) {
+        group.machine.apply(GROUP, batch, &mut Vec::new());
+    }
+    assert_eq!(memtable_operations() - before, 10);
+    // A put that must not wait for the disk looks up its own key before it writes.
+    for batch in cached.chunks(1) {
+        assert_eq!(group.machine.apply_prefix(GROUP, batch, &mut Vec::new()), Ok(()));
+    }
+    assert_eq!(memtable_operations() - before, 10 + 2 * 10);
+    let state = &mut group.machine.state;
+    let counters = kv::state::Counters::load(&Rows { state, group: GROUP });
+    assert_eq!(counters.version, log[20].id.index.0);
 }
 
 /// Returns the allocations with which a replica admits and applies one of the commands, in a batch whose rows are cached.

@@ -232,7 +232,8 @@ impl LongJob {
         };
         let mut rows = Rows { state, group };
         let mut rows = TrialRows::new(&mut rows);
-        let mut batch = Batch::begin(group, &mut rows, self.range.span(), Reads::Blocking).expect(WAITS);
+        let mut batch =
+            Batch::begin(group, &mut rows, self.range.span(), Reads::Blocking, None).expect(WAITS);
         batch.keep_notices(self.keeps_notices);
         let answer = batch.command(&mut self.locks, place, self.stamp, &self.payload);
         let (changed, notices) = batch.take_changes();
@@ -241,7 +242,7 @@ impl LongJob {
             locks: self.locks,
             changed,
             notices,
-            range_stats: batch.finish(),
+            range_stats: batch.finish().0,
             cleanable_rows: rows.cleanable_rows(),
         }
     }

@@ -27,6 +27,11 @@ impl kv::State for Rows<'_> {
         self.state.put(self.group, key, value);
     }
 
+    fn put_counters(&mut self, key: &'static [u8], value: &[u8]) {
+        seams::before_write();
+        self.state.put_deferred(self.group, key, value);
+    }
+
     fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
         seams::before_write();
         self.state.replace(self.group, key, value)

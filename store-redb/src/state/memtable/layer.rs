@@ -12,6 +12,22 @@ use bytes::Bytes;
 /// A key in a memtable with its value. A value of `None` is a tombstone.
 pub(crate) type Write<'a> = (&'a [u8], &'a Option<Bytes>);
 
+#[cfg(any(test, feature = "testing"))]
+thread_local! {
+    static OPERATIONS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
+/// Returns how many times this thread has looked up or written a key in a memtable.
+#[cfg(any(test, feature = "testing"))]
+pub fn memtable_operations() -> u64 {
+    OPERATIONS.get()
+}
+
+fn count_operation() {
+    #[cfg(any(test, feature = "testing"))]
+    OPERATIONS.set(OPERATIONS.get() + 1);
+}
+
 /// An ordered map from the keys of one slot to their values. A value of `None` is a tombstone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layer {
@@ -25,12 +41,14 @@ pub(crate) struct Layer {
 impl Layer {
     /// Returns the newest write to `key`, if there is one.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+        count_operation();
         let row = self.arena.row(self.index.find(&self.arena, key)?);
         row.is_written.then_some(&row.value)
     }
 
     /// Records a write to `key`, and returns the write that it replaces.
     pub(crate) fn insert(&mut self, key: &[u8], value: Option<Bytes>) -> Option<Option<Bytes>> {
+        count_operation();
         let id = self.index.find_or_push(&mut self.arena, key);
         let row = self.arena.row_mut(id);
         let old = std::mem::replace(&mut row.value, value);

@@ -6,12 +6,14 @@
 //! log.
 //!
 //! * `pairs.rs` holds the writes to one slot in layers. `layer.rs` uses `arena.rs`, `hash_index.rs` and `key_order.rs`.
+//! * `deferred.rs` keeps the newest value of a frequently overwritten row beside the memtable.
 //! * `forks.rs` shares a group's writes with another thread.
 //! * `gaps.rs` remembers ranges in which every key was deleted, so that scans can skip them.
 //! * `relocation.rs` moves a group's writes to another worker.
 //! * `totals.rs` holds the memtables of all workers and their total size.
 
 mod arena;
+mod deferred;
 pub(crate) mod forks;
 pub(crate) mod gaps;
 mod hash_index;
@@ -29,6 +31,7 @@ use crate::format::span::{Piece, Places};
 use crate::limits::{KEY_BYTES_INLINE, MEMTABLE_ENTRY_OVERHEAD};
 use crate::runs::Version;
 use bytes::Bytes;
+use deferred::DeferredRows;
 use gaps::Gaps;
 use multiraft::{CutId, EntryId, GroupId};
 use rustc_hash::FxHashMap;
@@ -112,6 +115,8 @@ pub(crate) struct WorkerMemtables {
     pub(crate) version: Option<Arc<Version>>,
     /// The ranges of deleted keys that scans can skip.
     pub(crate) gaps: Gaps,
+    /// The values that are newer than those in `active`.
+    pub(crate) deferred: DeferredRows,
 }
 
 impl std::fmt::Debug for WorkerMemtables {
@@ -160,10 +165,15 @@ impl WorkerMemtables {
         self.places.insert(group, places);
     }
 
+    fn slot_for_write(&self, group: GroupId, key: &[u8]) -> Slot {
+        let slot = self.places(group).slot_of(key);
+        slot.expect("a group writes only keys that no split took away")
+    }
+
     /// Sets `key` to `value` in the active memtable, or deletes the key if `value` is `None`.
     pub(crate) fn write(&mut self, group: GroupId, key: &[u8], value: Option<Bytes>) -> WriteOutcome {
-        let slot = self.places(group).slot_of(key);
-        let slot = slot.expect("a group writes only keys that no split took away");
+        let slot = self.slot_for_write(group, key);
+        self.settle_row(slot, key);
         match value {
             Some(_) => {
                 let frozen = self.frozen.as_ref().map(|frozen| &frozen.table);
@@ -209,8 +219,11 @@ impl WorkerMemtables {
         progress.is_unmarked = false;
     }
 
-    /// Looks up `key` in the active memtable, and then in the frozen one.
+    /// Looks up `key` in the deferred rows, the active memtable and the frozen one, in that order.
     pub(crate) fn find(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
+        if let Some(value) = self.deferred.find(slot, key) {
+            return MemtableLookup::Written(Some(value));
+        }
         match self.active.find(slot, key) {
             MemtableLookup::Unknown => self.find_frozen(slot, key),
             written => written,
