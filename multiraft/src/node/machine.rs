@@ -1,6 +1,7 @@
 //! Defines [`Machine`], the state machine that an application replicates, and [`Context`], which gives it
 //! access to its rows and clock.
 
+use super::Error;
 use super::codec::{decode, encode};
 use crate::parts::{Cause, FatalError, FatalHandler, FatalKind, Rows};
 use crate::types::{GroupId, Stamp};
@@ -147,6 +148,7 @@ pub struct Context<'a> {
     pub(super) has_database: bool,
     /// Whether the machine has read the clock through this context.
     pub(super) is_timed: Cell<bool>,
+    pub(super) is_query: bool,
 }
 
 impl Context<'_> {
@@ -191,12 +193,19 @@ impl Context<'_> {
         self.rows.delete(self.group, &stored(key.as_ref()));
     }
 
-    /// Reports that the machine cannot read or write its own [`Database`](super::Database). This is a fatal
-    /// error of the kind [`FatalKind::Disk`], and the command is applied again at the next start.
+    /// Reports that the machine cannot read or write its own [`Database`](super::Database).
     ///
-    /// Do not call this for an error that every replica gets, such as a violated constraint. Return that
-    /// error as the answer.
+    /// In `apply`, this is a fatal error of the kind [`FatalKind::Disk`], and the command is applied again at
+    /// the next start. Do not call it for an error that every replica gets, such as a violated constraint.
+    /// Return that error as the answer.
+    ///
+    /// In `query`, this fails only the read, with [`Error::Invalid`]. That requires unwinding, so the error is
+    /// fatal there too in a program that is built with `panic = "abort"`.
     pub fn fail(&self, why: impl std::fmt::Display) -> ! {
+        if self.is_query && cfg!(panic = "unwind") {
+            let error = Error::Invalid(format!("the query failed: {why}"));
+            std::panic::resume_unwind(Box::new(error));
+        }
         let message = format!(
             "the machine of {} failed at entry {}: {why}",
             self.group, self.index
