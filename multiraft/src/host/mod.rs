@@ -28,7 +28,7 @@
 //! | `Raft::metrics` | `Raft::watch` |
 //! | an `Observer` | `Node::metrics` |
 //! | `Raft::snapshot`, then `truncate` | `compact` |
-//! | `Host::stop` | dropping the `Node` |
+//! | `Host::stop` | `Node::shutdown`, or dropping the `Node` |
 //!
 //! Unlike the builder, a host does not reject a disk that was emptied or rolled back.
 
@@ -40,6 +40,8 @@ mod intake;
 mod pending;
 mod raft;
 mod running;
+#[cfg_attr(not(all(feature = "node", feature = "testing")), allow(dead_code))]
+pub(crate) mod simulated;
 #[cfg(feature = "node")]
 mod standby;
 #[cfg(test)]
@@ -68,7 +70,6 @@ use raft::Watches;
 use running::WorkerLoop;
 use std::fmt;
 use std::future::Future;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::{Arc, Mutex, mpsc};
 use tokio::runtime::Handle;
 
@@ -188,7 +189,7 @@ impl Host {
         assert_eq!(parts.len(), intake.workers(), "one set of parts per worker");
         let watches = Arc::new(Watches::new(Arc::clone(intake.homes())));
         // A node with quiescence turned off needs the failure detector too, to respond to node heartbeats.
-        let incarnation = RandomState::new().build_hasher().finish();
+        let incarnation = simulated::random();
         let neighbours = Neighbours::new(incarnation, parts.len(), &options.replica);
         let neighbours = Arc::new(if intake.has_node_leases {
             neighbours.with_node_leases(intake.clock().now(), &options.replica)
@@ -257,10 +258,23 @@ impl Host {
     /// Await [`Host::shutdown`] there instead.
     pub fn stop(self) {
         self.intake.stop();
-        let ended = self.ended.into_inner().expect("nobody locks it");
+        let ended = self
+            .ended
+            .into_inner()
+            .expect("nothing panics while it holds the channel");
         // Nothing is sent on this channel. `recv` returns when the last worker has exited and dropped its
         // sender.
         let _ = ended.recv();
+    }
+
+    /// Blocks for up to `time`, and returns `true` if all workers have ended.
+    #[cfg(feature = "node")]
+    pub(crate) fn ends_within(&self, time: std::time::Duration) -> bool {
+        let ended = self
+            .ended
+            .lock()
+            .expect("nothing panics while it holds the channel");
+        ended.recv_timeout(time) == Err(mpsc::RecvTimeoutError::Disconnected)
     }
 
     /// Stops all groups, and waits until their workers have answered all pending requests. Pending writes

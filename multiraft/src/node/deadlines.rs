@@ -5,6 +5,7 @@
 //! the table can also wake all requests at once, even those whose worker has panicked or hangs.
 
 use super::locks::lock;
+use crate::host::simulated;
 use slab::Slab;
 use std::pin::{Pin, pin};
 use std::sync::Mutex;
@@ -42,9 +43,13 @@ impl Drop for Slot<'_> {
     }
 }
 
-/// Returns the current time. Tokio's clock would stand still in a program's test that has paused it.
+/// Returns the current time. Only a deterministic test uses Tokio's clock. In any other test that has paused
+/// it, that clock would differ between the program's threads and the node's.
 #[expect(clippy::disallowed_methods, reason = "timeouts are in real time")]
 pub(super) fn now() -> Instant {
+    if simulated::is_on() {
+        return tokio::time::Instant::now().into_std();
+    }
     Instant::now()
 }
 

@@ -20,6 +20,7 @@
 use super::Error;
 use super::calls::{Attempt, Miss, Request};
 use super::codec::{decode, encode_plain};
+use super::deadlines::now;
 use super::locks::lock;
 use super::roster::Roster;
 use super::routing::Pauses;
@@ -31,7 +32,6 @@ use crate::types::{EntryId, GroupId, Membership, NodeId, ReplicaId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The lifetime of a promise that only the listed founders may bootstrap a group. Promises expire so that a
 /// wrong list can be corrected. The node that collects them relies on them for only half of this time.
@@ -122,14 +122,14 @@ impl Shared {
     }
 
     async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
-        let began = Instant::now();
+        let began = now();
         let nothing = Bytes::new();
         if !self.collect_promises(group, founders).await? {
             return self.create_founder(group, founders).await;
         }
         let bind = Request::Bind(group, founders.clone());
         let check_time = || {
-            if began.elapsed() > PROMISE_TIME / 2 {
+            if now() - began > PROMISE_TIME / 2 {
                 Err(Miss::Later("the founders responded too slowly".to_owned()))
             } else {
                 Ok(())
@@ -206,7 +206,7 @@ impl Shared {
         // A closed storage reports no tombstones.
         self.runs()
             .map_err(|_| Miss::Unreachable(format!("{} has stopped", self.id)))?;
-        let now = Instant::now();
+        let now = now();
         if founders.contains(&self.id) && self.living.lock().is_empty() && self.is_starting() {
             return Err(Miss::Later(format!(
                 "{} has just started and is waiting for known peers to connect",

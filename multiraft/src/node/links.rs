@@ -7,9 +7,9 @@ use super::roster::{Known, Roster};
 use super::shared::Shared;
 use super::signals::Signals;
 use crate::bulk::{BulkReceiver, BulkSink};
-use crate::host::Intake;
+use crate::host::{Intake, simulated};
 use crate::parts::{Arrivals, Rejection};
-use crate::receiving::{Incoming, Snapshots};
+use crate::receiving::{Incoming, Question, Snapshots};
 use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -45,12 +45,28 @@ struct ListedSnapshot {
 
 impl BulkReceiver for ListedSnapshot {
     fn piece(&mut self, piece: Bytes) -> Result<(), String> {
-        self.incoming.piece(piece)
+        if !simulated::is_on() {
+            return self.incoming.piece(piece);
+        }
+        let Some(question) = self.incoming.take(piece)? else {
+            return Ok(());
+        };
+        simulated_response(&question)?;
+        self.incoming.welcome()
     }
 
     fn finish(self: Box<Self>) -> Result<Bytes, String> {
+        if simulated::is_on() {
+            return simulated_response(&self.incoming.arrive()?);
+        }
         self.incoming.finish()
     }
+}
+
+/// Returns the worker's response in a deterministic test, where the worker shares the caller's thread.
+fn simulated_response(question: &Question) -> Result<Bytes, String> {
+    let response = simulated::run_workers_until(|| question.poll());
+    response.unwrap_or_else(|| Err("the group's worker did not respond".to_owned()))
 }
 
 struct ReceivingGuard(Arc<Signals>, GroupId);
@@ -129,6 +145,7 @@ impl Shared {
             )
         };
         tokio::select! {
+            biased;
             _ = self.signals.ended() => {}
             _ = tasks => {}
         }

@@ -161,7 +161,7 @@ impl Shared {
             let lacking = voters - &current.chain([&self.id]).copied().collect();
             if 2 * lacking.len() < voters.len() {
                 return Ok(());
-            } else if began.elapsed() > self.options.raft.election_timeout_max {
+            } else if now() - began > self.options.raft.election_timeout_max {
                 let why = format!("the new voters would have no majority without {}", list(&lacking));
                 return Err(Miss::Later(why));
             }

@@ -7,6 +7,7 @@ use super::background::Background;
 use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
 use super::codec::encode_plain;
 use super::database::Databases;
+use super::deadlines::now;
 use super::options::Options;
 use super::roster::Roster;
 use super::signals::Signals;
@@ -17,9 +18,8 @@ use bytes::Bytes;
 use raft_core::Status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// The promises that this node has given about which nodes may bootstrap a group. Each maps a group to its
 /// list of founders and an expiry time.
@@ -93,7 +93,7 @@ impl Shared {
     /// Returns `true` shortly after the start, while an unreachable node may be running but not connected
     /// yet.
     pub(super) fn is_starting(&self) -> bool {
-        Instant::now() < self.called_by
+        now() < self.called_by
     }
 
     /// Sends `request` to `node` once, without retries. If `node` is this node, serves the request locally.

@@ -1,7 +1,7 @@
 //! Starts the workers of a node, on threads of their own or as tasks on the program's runtime.
 
 use super::signals::Signals;
-use crate::host::{JobRunner, context};
+use crate::host::{JobRunner, context, simulated};
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
 use crate::worker::JobMachine;
@@ -28,6 +28,9 @@ pub(super) fn spawn<S, N, M>(
     N: RaftNetwork + 'static,
     M: JobMachine + Send + 'static,
 {
+    if simulated::is_on() {
+        return simulated::spawn_worker(worker.run());
+    }
     if let Some(runtime) = runtime {
         let guard = TaskGuard(Arc::clone(signals));
         runtime.spawn(async move {

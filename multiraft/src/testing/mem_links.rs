@@ -4,7 +4,7 @@
 //! running node if both sides admit each other. Cutting a path drops frames and calls, but does not close the
 //! link.
 
-use super::mem_network::{Links, MemLink, MemNetwork, RunningNetwork};
+use super::mem_network::{Links, MemLink, MemNetwork, RunningNetwork, with_latency};
 use crate::bulk::{Bulk, BulkHandle, refuse_bulk};
 use crate::network::{Outgoing, RaftNetwork};
 use crate::parts::{Answer, Arrivals, CallFault, Caller, Cause, Network, OpenNetwork};
@@ -125,7 +125,7 @@ impl OpenNetwork for Open {
                 waiting.complete(Ok(reply));
             }
         };
-        arrivals.call(from, payload, Box::new(reply));
+        with_latency((from, to), move || arrivals.call(from, payload, Box::new(reply)));
     }
 
     fn close(&self) {

@@ -1,12 +1,15 @@
 //! An in-memory network for tests.
 //!
 //! Frames are passed directly to the callback of the receiving node, and each bulk stream runs on its own
-//! thread. Tests can cut links and interrupt bulk streams.
+//! thread. In a deterministic test, both are delivered by tasks after a random latency. Tests can cut links
+//! and interrupt bulk streams.
 
 use crate::bulk::{
     BULK_HEADER_BYTES_MAX, BULK_PIECE_BYTES_MAX, Bulk, BulkHandle, BulkOutcome, BulkReceiver, BulkSink,
     BulkSource, refuse_bulk,
 };
+#[cfg(feature = "node")]
+use crate::host::simulated;
 use crate::network::{Outgoing, RaftNetwork};
 use crate::parts::{Arrivals, Caller};
 use crate::types::NodeId;
@@ -152,7 +155,9 @@ impl RaftNetwork for MemLink {
                 .cloned()
         };
         if let Some(receive) = receiver {
-            receive(self.node, outgoing.frame.to_bytes());
+            let from = self.node;
+            let frame = outgoing.frame.to_bytes();
+            with_latency((from, outgoing.to), move || receive(from, frame));
         }
     }
 
@@ -180,9 +185,25 @@ impl RaftNetwork for MemLink {
                 .expect("nothing panics while it holds it")
                 .take(),
         };
+        let handle = BulkHandle::new(move || cancelled.store(true, Ordering::SeqCst));
+        #[cfg(feature = "node")]
+        if simulated::is_on() {
+            simulated::delay(carrying.way, move || carrying.run(&*sink, bulk));
+            return handle;
+        }
         std::thread::spawn(move || carrying.run(&*sink, bulk));
-        BulkHandle::new(move || cancelled.store(true, Ordering::SeqCst))
+        handle
     }
+}
+
+/// Calls `deliver` for a message on `path`. That happens at once, except in a deterministic test.
+#[cfg_attr(not(feature = "node"), allow(unused_variables))]
+pub(super) fn with_latency(path: (NodeId, NodeId), deliver: impl FnOnce() + 'static) {
+    #[cfg(feature = "node")]
+    if simulated::is_on() {
+        return simulated::delay(path, deliver);
+    }
+    deliver();
 }
 
 /// A bulk stream in progress.

@@ -20,6 +20,8 @@ mod mem_store;
 mod mem_transport;
 mod network_suite;
 #[cfg(feature = "node")]
+mod paused;
+#[cfg(feature = "node")]
 pub(crate) mod probe;
 #[cfg(feature = "node")]
 pub(crate) mod simulation;
@@ -47,6 +49,8 @@ pub use mem_store::{Crash, MemStore};
 #[cfg(feature = "node")]
 pub use mem_transport::{MemTransport, TransportFaults};
 pub use network_suite::{NetworkHarness, network_suite};
+#[cfg(feature = "node")]
+pub use paused::deterministic;
 #[cfg(feature = "node")]
 pub use simulation::{Counts, Simulation};
 pub use snapshot_suite::{SnapshotHarness, snapshot_suite};
