@@ -172,6 +172,10 @@ impl<S: Store> Storage for CustomStorage<S> {
     fn on_fatal(&mut self, handler: FatalHandler) {
         self.on_fatal = handler;
     }
+
+    fn may_use_runtime(&self) -> bool {
+        true
+    }
 }
 
 /// The open storage. Dropping it stops the writer and drops the store. If a hung call blocks its thread, the

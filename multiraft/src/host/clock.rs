@@ -1,6 +1,7 @@
 //! Provides the monotonic clock and the wall clock for workers. This is the only place where workers get the
 //! time from the operating system.
 
+use super::simulated;
 use crate::types::{Instant, Stamp};
 use crate::worker::Clock;
 #[cfg(target_os = "linux")]
@@ -33,14 +34,16 @@ impl Default for HostClock {
 
 impl Clock for HostClock {
     fn now(&self) -> Instant {
-        Instant(u64::try_from(self.origin.elapsed().as_nanos()).expect("centuries of uptime"))
+        let elapsed = simulated::elapsed().unwrap_or_else(|| self.origin.elapsed());
+        Instant(u64::try_from(elapsed.as_nanos()).expect("centuries of uptime"))
     }
 
     /// Returns the wall time in milliseconds since 1970. An earlier time is reported as 0, which is harmless
     /// because leaders never assign a timestamp below the group clock.
     #[expect(clippy::disallowed_methods, reason = "the host owns the clock")]
     fn stamp(&self) -> Stamp {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since = simulated::wall_time()
+            .unwrap_or_else(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
         Stamp(u64::try_from(since.as_millis()).expect("a year below 584 million"))
     }
 }

@@ -137,7 +137,13 @@ where
             })),
         });
         let standby = Arc::clone(&shared);
-        let thread = thread.spawn(move || standby.stand_by(interval));
+        // In a deterministic test, a job takes no time, and no other thread may take a turn.
+        let is_needed = !super::simulated::is_on();
+        let thread = thread.spawn(move || {
+            if is_needed {
+                standby.stand_by(interval);
+            }
+        });
         let thread = thread.expect("the system gives us a thread");
         shared.wakeup.standby.get_or_init(|| thread.thread().clone());
         JobRunner {

@@ -6,28 +6,29 @@ use super::adapter::{Adapter, AdapterShared, MachineFactory};
 use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
 use super::database::{Database, DatabaseLog, DatabaseStaging, Databases};
+use super::deadlines::now;
 use super::links::{ArrivalHandler, Call};
 use super::metrics::Tallies;
 use super::options::Options;
+use super::program::{ProgramRuntime, without_stalling};
 use super::roster::{Introduction, Roster, without_rejection};
 use super::shared::{CheckState, Shared};
 use super::signals::Signals;
 use super::spawning::spawn;
+use super::stopping::RunningParts;
 use super::{Machine, Node, StartError};
-use crate::host::{Host, Intake, WorkerParts, context, worker_of};
+use crate::host::{Host, Intake, WorkerParts, context, simulated, worker_of};
 use crate::inbox::InboxLimits;
 use crate::parts::{Caller, FatalHandler, Network, OpenNetwork, Owner, Rows, Storage};
 use crate::snapshot::SnapshotStaging;
 use crate::storage::{RaftStorage, RestoredGroup};
 use crate::types::{GroupId, NodeId};
 use crate::worker::WorkerOptions;
-use std::hash::{BuildHasher, RandomState};
-use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::sync::{mpsc, oneshot};
 
 /// A builder that configures and starts a [`Node`].
 pub struct Builder<S, N, M> {
@@ -128,7 +129,12 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
 
     /// Opens the storage and the network, and resumes the groups that the storage contains.
     ///
-    /// This blocks while it reads the disk. It does not need a Tokio runtime.
+    /// This blocks while it reads the disk. It does not need a Tokio runtime. Use
+    /// [`start_async`](Self::start_async) if the machine, the database or the store needs a task of the
+    /// caller's current-thread runtime.
+    ///
+    /// Once the caller's runtime has shut down, a fatal error of the machine, its database or a custom store
+    /// only stops the node. An async driver fails then, which must not change the program's exit code.
     ///
     /// # Errors
     ///
@@ -139,27 +145,60 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     ///
     /// Panics if [`Machine::load`] panics, unless [`stop_on_fatal_error`](Self::stop_on_fatal_error) is set.
     pub fn start(self) -> Result<Node<M>, StartError> {
+        without_stalling(|| self.launch(ProgramRuntime::current()))
+    }
+
+    /// Starts the node like [`start`](Self::start), but does not block the caller's thread. It works on any
+    /// executor.
+    ///
+    /// If the future is dropped, for example by a timeout, the start continues and the node then stops.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`start`](Self::start).
+    ///
+    /// # Panics
+    ///
+    /// Panics in the same case as [`start`](Self::start).
+    pub async fn start_async(self) -> Result<Node<M>, StartError>
+    where
+        S: Send + 'static,
+        N: Send + 'static,
+    {
+        let program = ProgramRuntime::current();
+        if simulated::is_on() {
+            return self.launch(program);
+        }
+        let (sender, started) = oneshot::channel();
+        let launch = AssertUnwindSafe(move || self.launch(program));
+        let report = context::inheriting(move || drop(sender.send(catch_unwind(launch))));
+        let thread = std::thread::Builder::new().name("multiraft-start".to_owned());
+        thread.spawn(report).map_err(StartError::Thread)?;
+        let outcome = started.await.expect("the thread sends even a panic");
+        outcome.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    fn launch(self, program: ProgramRuntime) -> Result<Node<M>, StartError> {
         let runtime = self.checked_runtime()?;
+        let background = Background::start(runtime.clone()).map_err(StartError::Thread)?;
+        let intake = Intake::new(self.options.workers, InboxLimits::default());
+        let signals = Arc::new(Signals::new(intake.clone()));
+        let fatal = self.fatal_handler(program.clone(), Arc::clone(&signals));
         let id = self.id;
         let mut storage = self.storage;
         let network = self.network;
         let options = self.options;
-        let background = Background::start(runtime.clone()).map_err(StartError::Thread)?;
-        let intake = Intake::new(options.workers, InboxLimits::default());
-        let signals = Arc::new(Signals::new(intake.clone()));
-        let fatal = self.stops_on_fatal_error.then(|| {
-            let signals = Arc::clone(&signals);
-            FatalHandler::new(move |error| signals.fail(error))
-        });
-        fatal.iter().for_each(|fatal| storage.on_fatal(fatal.clone()));
+        if self.stops_on_fatal_error || storage.may_use_runtime() {
+            storage.on_fatal(fatal.clone());
+        }
         let mut disk = Disk::open(id, options.workers, storage, &network, self.overrides_rejection)?;
-        let common = common(fatal.clone().unwrap_or_default(), self.database)?;
+        let common = common(fatal.clone(), self.database)?;
         let mut parts = match disk.load(&self.make, &common, &signals) {
-            Err(StartError::Fatal(error)) if fatal.is_none() => panic!("{error}"),
+            Err(StartError::Fatal(error)) if !self.stops_on_fatal_error => panic!("{error}"),
             loaded => loaded?,
         };
 
-        let called_by = Instant::now() + network.calling_time();
+        let called_by = now() + network.calling_time();
         let (network, calls) = disk.connect(id, network, &intake, &signals)?;
         let sinks = completion_sinks(&intake, &network, runtime.is_some());
         disk.roster
@@ -175,7 +214,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         let way_out = Arc::new(network.clone());
         let of_workers = worker_options(&options);
         let spawn = |number, worker| spawn(number, worker, runtime.as_ref(), &signals);
-        let observers = (tallies.clone() as _, fatal);
+        let observers = (tallies.clone() as _, Some(fatal));
         let host = Host::start_with_jobs(intake.clone(), way_out, parts, &of_workers, observers, spawn);
         let shared = Arc::new(Shared {
             id,
@@ -200,11 +239,21 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             .background
             .runtime
             .spawn(Arc::clone(&shared).serve_links(calls));
-        Ok(Node {
-            shared,
-            host: Some(host),
-            tallies,
-            machine: PhantomData,
+        let running = RunningParts::new(host, &shared, program);
+        Ok(Node::new(shared, running, tallies))
+    }
+
+    /// Returns the handler that decides whether a fatal error stops the node or ends the process.
+    fn fatal_handler(&self, program: ProgramRuntime, signals: Arc<Signals>) -> FatalHandler {
+        let always_stops = self.stops_on_fatal_error;
+        // Without unwinding, a failed worker blocks its thread, and a runtime would wait for that thread.
+        let may_stop = cfg!(panic = "unwind") || self.runtime.is_none();
+        FatalHandler::new(move |error| {
+            if always_stops || (may_stop && program.has_shut_down()) {
+                signals.fail(error);
+            } else {
+                FatalHandler::default().report(error);
+            }
         })
     }
 
@@ -379,7 +428,7 @@ fn worker_options(options: &Options) -> WorkerOptions {
     WorkerOptions {
         replica: options.raft.clone(),
         patience: options.raft.election_timeout_max.saturating_mul(2),
-        seed: RandomState::new().hash_one(()),
+        seed: simulated::random(),
         ..WorkerOptions::default()
     }
 }

@@ -72,7 +72,7 @@ pub enum StartError {
         /// The error that `load` returned.
         why: Cause,
     },
-    /// The node's background thread could not be started.
+    /// A thread of the node could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     /// A fatal error occurred while the groups were loaded, for example because `load` panicked. This

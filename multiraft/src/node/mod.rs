@@ -45,7 +45,7 @@
 //! | sessions | `session.rs`, `batches.rs`, `adapter/sessions.rs` |
 //! | state in the program's database | `database/` |
 //! | exports and forced removals | `export/`, `export_format.rs`, `adapter/exports.rs`, `force.rs` |
-//! | timeouts, stopping and fatal errors | `deadlines.rs`, `signals.rs` |
+//! | timeouts, stopping and fatal errors | `deadlines.rs`, `signals.rs`, `stopping.rs`, `program.rs` |
 
 mod adapter;
 mod background;
@@ -72,6 +72,7 @@ mod machine;
 mod members;
 mod metrics;
 mod options;
+mod program;
 mod raft;
 mod roster;
 mod routing;
@@ -79,6 +80,7 @@ mod session;
 mod shared;
 mod signals;
 mod spawning;
+mod stopping;
 #[cfg(test)]
 mod tests;
 
@@ -99,23 +101,28 @@ pub use raft::Raft;
 pub use session::{BatchFuture, Session};
 
 use crate::counters::Counters;
-use crate::host::Host;
 use crate::types::{GroupId, NodeId};
 use metrics::Tallies;
 use shared::Shared;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use stopping::RunningParts;
+use tokio::sync::watch;
 
 /// A running node with all its groups.
 ///
-/// Dropping the node stops it, and blocks until its storage is closed and its network address is free. After
-/// a fatal error, it waits only a few seconds for a thread that hangs.
+/// Dropping the node stops it, and blocks until its storage is closed and its network address is free. It
+/// waits at most 10 s for a machine that is busy, and the storage then stays locked until the machine returns.
+/// Async code should await [`shutdown`](Self::shutdown) first.
 #[must_use = "a node stops when it is dropped"]
 pub struct Node<M> {
     shared: Arc<Shared>,
-    /// The node's workers. This is `None` only while the node is being dropped.
-    host: Option<Host>,
+    /// The parts of the node, until a shutdown or the drop begins to stop them.
+    running: Mutex<Option<RunningParts>>,
+    /// A channel that closes when the parts have stopped.
+    closed: watch::Receiver<()>,
     tallies: Arc<Tallies>,
     machine: PhantomData<fn() -> M>,
 }
@@ -172,6 +179,32 @@ impl<M: Machine> Node<M> {
         self.shared.signals.ended().await
     }
 
+    /// Stops the node, and waits for up to `timeout` until its storage is closed and its network address is
+    /// free. Writes in flight may fail with [`Error::Unknown`], and later calls fail with [`Error::Stopped`].
+    ///
+    /// This does not block, works on any executor, and may be called again. Once the future has been polled,
+    /// the stop continues without it, and dropping the node no longer blocks.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unavailable`] at the timeout, for example if the machine hangs. The storage is then
+    /// still locked. The program may exit nevertheless, which loses no acknowledged write.
+    pub async fn shutdown(&self, timeout: Duration) -> Result<(), Error> {
+        if let Some(running) = self.begin_stop("it was shut down") {
+            running.stop_in_background();
+        }
+        let mut closed = self.closed.clone();
+        let expired = self.shared.background.after(timeout);
+        tokio::select! {
+            biased;
+            _ = closed.changed() => Ok(()),
+            () = expired => Err(Error::Unavailable(format!(
+                "{} has not stopped within {timeout:?}: does its state machine or its disk hang?",
+                self.shared.id
+            ))),
+        }
+    }
+
     /// Returns the fatal error that has stopped this node, if there was one. Without
     /// [`Builder::stop_on_fatal_error`], such an error ends the process instead.
     pub fn fatal_error(&self) -> Option<FatalError> {
@@ -179,22 +212,29 @@ impl<M: Machine> Node<M> {
     }
 }
 
+impl<M> Node<M> {
+    fn new(shared: Arc<Shared>, running: RunningParts, tallies: Arc<Tallies>) -> Node<M> {
+        Node {
+            shared,
+            closed: running.closed(),
+            running: Mutex::new(Some(running)),
+            tallies,
+            machine: PhantomData,
+        }
+    }
+
+    /// Fails all calls with the reason `why`. Returns the parts to the first caller, which must stop them.
+    fn begin_stop(&self, why: &str) -> Option<RunningParts> {
+        self.shared.signals.end(why.to_owned());
+        locks::lock(&self.running).take()
+    }
+}
+
 impl<M> Drop for Node<M> {
     fn drop(&mut self) {
-        let signals = &self.shared.signals;
-        let roster = Arc::clone(&self.shared.roster);
-        signals.end("it was dropped".to_owned());
-        // A step fails only after a fatal error, which has been logged. The remaining steps must still run.
-        let host = self.host.take();
-        let _ = signals.supervise(|| host.map(Host::stop));
-        self.shared.network.close();
-        let is_intact = signals.fatal_error().is_none();
-        let _ = signals.supervise(move || {
-            if is_intact {
-                roster.persist_positions();
-            }
-            roster.close();
-        });
+        if let Some(running) = self.begin_stop("it was dropped") {
+            program::without_stalling(|| running.stop());
+        }
     }
 }
 

@@ -245,7 +245,7 @@ impl RoutedRequest<'_> {
                 }
             };
             Box::pin(pauses.wait(self.shared)).await?;
-            waited = began.elapsed();
+            waited = now() - began;
             // Do not retry a write shortly before the timeout. If the timeout interrupted that attempt, a
             // definite refusal would become `Unknown`.
             if is_write && waited + LAST_ATTEMPT_TIME.min(timeout / 4) > timeout {

@@ -38,6 +38,13 @@ pub trait Storage {
     fn on_fatal(&mut self, handler: FatalHandler) {
         let _ = handler;
     }
+
+    /// Returns `true` if the storage may fail because the program's runtime has shut down. It then always gets
+    /// a handler, so that such a failure does not end the process.
+    #[doc(hidden)]
+    fn may_use_runtime(&self) -> bool {
+        false
+    }
 }
 
 /// The identity and worker count of the node that opens a storage.

@@ -150,11 +150,16 @@ impl<M: Machine> Group<M> {
         if self.state.is_importing() {
             return (self.state.not_imported(), false);
         }
-        let context = self.state.context(&mut around);
+        let mut context = self.state.context(&mut around);
+        context.is_query = true;
         let evaluate = || answered(&self.machine.query(decode(query)?, &context));
         match catch_unwind(AssertUnwindSafe(evaluate)) {
             Ok(response) => (response.unwrap_or_else(failed), context.is_timed.get()),
             Err(panic) if panic.is::<FatalError>() => resume_unwind(panic),
+            Err(panic) if panic.is::<Error>() => {
+                let error = panic.downcast::<Error>().expect("it has this type");
+                (failed(*error), false)
+            }
             // A query cannot change the state. If it stopped the node, its retries would stop the next
             // leaders.
             Err(panic) => (

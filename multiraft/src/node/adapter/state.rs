@@ -88,6 +88,7 @@ impl GroupState {
             clock: self.clock,
             has_database: around.database.is_some(),
             is_timed: Cell::new(false),
+            is_query: false,
         }
     }
 

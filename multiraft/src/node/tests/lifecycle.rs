@@ -1,0 +1,167 @@
+//! Tests starting and stopping a node whose machine depends on a task of the program's runtime.
+
+use super::*;
+use crate::node::Cause;
+use std::sync::Arc;
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::{Notify, Semaphore};
+
+/// An async driver, each of whose calls is a task that waits for a permit.
+#[derive(Clone)]
+struct Driver {
+    runtime: Handle,
+    permits: Arc<Semaphore>,
+    called: Arc<Notify>,
+}
+
+impl Driver {
+    fn new(permits: usize) -> Driver {
+        Driver {
+            runtime: Handle::current(),
+            permits: Arc::new(Semaphore::new(permits)),
+            called: Arc::default(),
+        }
+    }
+
+    fn call(&self) -> Result<(), Cause> {
+        let driver = self.clone();
+        let task = self.runtime.spawn(async move {
+            driver.called.notify_one();
+            drop(driver.permits.acquire().await);
+        });
+        Ok(self.runtime.block_on(task)?)
+    }
+
+    fn builder(&self, disk: &MemDisk) -> Builder<MemDisk, MemNetwork, Client> {
+        let driver = self.clone();
+        let make = move |_| Client {
+            driver: Some(driver.clone()),
+        };
+        Builder::new(NodeId(1), disk.clone(), MemNetwork::new(), make)
+    }
+
+    /// Starts a node, and returns it while its machine waits for this driver, which must have no permit.
+    async fn busy_node(&self, disk: &MemDisk) -> Node<Client> {
+        let node = self.builder(disk).start().unwrap();
+        let raft = founded(&node).await;
+        tokio::select! {
+            written = raft.write(()) => panic!("the driver has no permit: {written:?}"),
+            () = self.called.notified() => {}
+        }
+        node
+    }
+
+    /// Returns a disk with a checkpoint, so that a start on it calls the driver.
+    async fn saved_disk(&self) -> MemDisk {
+        let disk = MemDisk::default();
+        let node = self.builder(&disk).start().unwrap();
+        let raft = founded(&node).await;
+        raft.write(()).await.unwrap();
+        raft.compact().await.unwrap();
+        node.shutdown(WAIT_TIMEOUT).await.unwrap();
+        disk
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Client {
+    #[serde(skip)]
+    driver: Option<Driver>,
+}
+
+impl Machine for Client {
+    type Command = ();
+    type Answer = ();
+    type Query = ();
+    type Found = ();
+
+    fn apply(&mut self, (): (), context: &mut Context<'_>) {
+        let called = self.driver.as_ref().unwrap().call();
+        called.unwrap_or_else(|why| context.fail(why));
+    }
+
+    fn query(&self, (): (), context: &Context<'_>) {
+        context.fail("invalid byte sequence")
+    }
+
+    fn load(&mut self, _: &[u8]) -> Result<(), Cause> {
+        self.driver.as_ref().unwrap().call()
+    }
+}
+
+async fn founded(node: &Node<Client>) -> Raft<Client> {
+    let raft = node.raft(GROUP).with_timeout(WAIT_TIMEOUT);
+    raft.found(ids([1])).await.unwrap();
+    raft
+}
+
+fn one_worker() -> Runtime {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(1).enable_time().build().unwrap()
+}
+
+#[tokio::test]
+async fn a_query_that_fails_only_fails_its_read() {
+    let builder = Driver::new(1).builder(&MemDisk::default());
+    let node = builder.stop_on_fatal_error().start().unwrap();
+    let raft = founded(&node).await;
+    assert_error(raft.read(()).await, "the query failed: invalid byte sequence");
+    assert_eq!(raft.write(()).await, Ok(()));
+    assert_eq!(node.fatal_error(), None);
+}
+
+#[tokio::test]
+async fn a_shutdown_has_a_deadline_and_keeps_the_storage_locked_while_a_job_hangs() {
+    let driver = Driver::new(0);
+    let disk = MemDisk::default();
+    let node = driver.busy_node(&disk).await;
+    assert_error(node.shutdown(BRIEFLY / 20).await, "has not stopped");
+    assert_error(node.raft(GROUP).write(()).await, "it was shut down");
+    assert_error(driver.builder(&disk).start(), "the disk is in use");
+
+    driver.permits.add_permits(1);
+    node.shutdown(WAIT_TIMEOUT).await.unwrap();
+    let next = driver.builder(&disk).start_async().await.unwrap();
+    next.shutdown(WAIT_TIMEOUT).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_async_start_leaves_the_only_thread_to_the_driver() {
+    let driver = Driver::new(1);
+    let disk = driver.saved_disk().await;
+    let node = driver.builder(&disk).start_async().await.unwrap();
+    assert_eq!(node.groups(), [GROUP]);
+}
+
+#[test]
+fn a_task_drops_and_starts_a_node_on_the_only_worker() {
+    let runtime = one_worker();
+    let task = runtime.spawn(async {
+        let driver = Driver::new(0);
+        let disk = MemDisk::default();
+        let node = driver.busy_node(&disk).await;
+        driver.permits.add_permits(1);
+        drop(node);
+        drop(driver.builder(&disk).start().unwrap());
+
+        let disk = driver.saved_disk().await;
+        drop(driver.builder(&disk).start().unwrap());
+    });
+    runtime.block_on(task).unwrap();
+}
+
+#[test]
+fn a_driver_that_ends_with_its_runtime_does_not_end_the_process() {
+    let runtime = one_worker();
+    let node = runtime.block_on(async { Driver::new(0).busy_node(&MemDisk::default()).await });
+    drop(runtime);
+    let why = one_worker().block_on(node.stopped());
+    assert!(why.to_string().contains("failed at entry"), "{why}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_is_founded_after_paused_time_has_advanced() {
+    tokio::time::advance(Duration::from_secs(3600)).await;
+    let cluster = Cluster::of(1);
+    cluster.raft(1).found(ids([1])).await.unwrap();
+}
