@@ -23,6 +23,7 @@ pages! {
     recovery: "docs/library/recovery.md",
     requests: "docs/library/requests.md",
     state_machines: "docs/library/state-machines.md",
+    testing: "docs/library/testing.md",
     kv: "multiraft/examples/kv/README.md",
     sqlite: "multiraft/examples/sqlite/README.md",
     multiraft: "multiraft/README.md",
