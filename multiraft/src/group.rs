@@ -8,7 +8,7 @@ pub(crate) use campaigns::ChildCampaigns;
 pub(crate) use loads::GroupLoads;
 
 use crate::limits::{REMOVAL_CHECK_INTERVAL, STATELESS_PATIENCE};
-use crate::machine::StateMachine;
+use crate::machine::{ReportedLease, StateMachine};
 use crate::members::Members;
 use crate::snapshot::{Reply, SnapshotHead};
 use crate::storage::{BatchId, GroupRow};
@@ -19,7 +19,7 @@ use crate::types::{
 use crate::waiters::{Answers, DueRead, ReadHorizon, Waiters, refusal};
 use crate::wire::ORDINAL_MAX;
 use bytes::Bytes;
-use raft_core::{LeadershipChange, Lease, MemberChange, ReadId, Refused, Replica, WriteId};
+use raft_core::{LeadershipChange, MemberChange, ReadId, Refused, Replica, WriteId};
 use std::time::Duration;
 
 /// The local replica of one Raft group, with everything that the worker tracks about it.
@@ -63,7 +63,7 @@ pub(crate) struct Group {
     /// The number of fetches of log entries that are in flight.
     pub(crate) fetches: u32,
     /// The lease that was last reported to the state machine.
-    pub(crate) lease: Option<Lease>,
+    pub(crate) lease: ReportedLease,
     /// Whether the worker lists the group for the next review of quiescent leaders that have written.
     pub(crate) is_writer: bool,
 }
@@ -120,7 +120,7 @@ impl Group {
             loads: GroupLoads::default(),
             last_write: None,
             fetches: 0,
-            lease: None,
+            lease: ReportedLease::default(),
             is_writer: false,
         }
     }

@@ -114,6 +114,22 @@ impl SplitChild {
 #[deprecated(note = "use `SplitChild`")]
 pub type Offspring = SplitChild;
 
+/// The lease that a worker has last reported for a group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReportedLease {
+    /// The lease, which is kept after its withdrawal so that it can be reported again without a copy.
+    pub(crate) last: Option<Lease>,
+    /// Whether the lease has not been withdrawn.
+    pub(crate) is_valid: bool,
+}
+
+impl ReportedLease {
+    /// Returns the lease unless it was withdrawn.
+    pub(crate) fn get(&self) -> Option<&Lease> {
+        self.last.as_ref().filter(|_| self.is_valid)
+    }
+}
+
 /// One group's state on its way from [`StateMachine::release`] to [`StateMachine::adopt`].
 pub type ReleasedState = Box<dyn Any + Send + Sync>;
 
@@ -288,6 +304,14 @@ pub trait StateMachine {
     /// compare [`Lease::end`] with the worker's clock.
     fn set_lease(&mut self, group: GroupId, lease: Option<Lease>) {
         let _ = (group, lease);
+    }
+    /// Receives a lease by reference. The worker reports each new, changed or resumed lease through this method, and
+    /// the default passes a clone to [`set_lease`](Self::set_lease).
+    ///
+    /// A leader's lease is withdrawn and resumed for each batch of entries. A machine that keeps a withdrawn lease
+    /// can use [`Lease::extension_of`] to avoid the clone.
+    fn renew_lease(&mut self, group: GroupId, lease: &Lease) {
+        self.set_lease(group, Some(lease.clone()));
     }
     /// Returns the ID up to which all disk loads have completed. Called at the end of every turn in which a
     /// read or an entry waits for a load. When the value next advances, the machine must wake the worker with

@@ -158,11 +158,21 @@ impl Lease {
         let extended = self.voters.as_ref().map(|voters| voters.end());
         self.until.max(extended.unwrap_or_default())
     }
+
+    /// Returns a time such that this lease always ends at the later of that time and the end of `earlier`. Returns
+    /// `None` if this lease is shorter than `earlier`, or rests on other node pledges.
+    pub fn extension_of(&self, earlier: &Lease) -> Option<Instant> {
+        (self.until >= earlier.until && self.rests_on(earlier.voters.as_ref())).then_some(self.until)
+    }
+
+    /// Returns `true` if exactly these `voters` extend the lease.
+    pub(crate) fn rests_on(&self, voters: Option<&Arc<VoterPledges>>) -> bool {
+        self.voters.as_ref().map(Arc::as_ptr) == voters.map(Arc::as_ptr)
+    }
 }
 
 impl PartialEq for Lease {
     fn eq(&self, other: &Lease) -> bool {
-        let voters = |lease: &Lease| lease.voters.as_ref().map(Arc::as_ptr);
-        self.until == other.until && voters(self) == voters(other)
+        self.until == other.until && self.rests_on(other.voters.as_ref())
     }
 }

@@ -395,6 +395,15 @@ impl Replica {
     /// Any input can change the result. The host must check it again before it acts on the next
     /// [`Ready`](crate::Ready).
     pub fn applied_lease(&self) -> Option<Lease> {
+        let mut lease = None;
+        self.refresh_lease(&mut lease)?;
+        lease
+    }
+
+    /// Sets `lease` to the [applied lease](Self::applied_lease), and returns whether that has changed it. Returns
+    /// `None` and leaves `lease` as it is if there is no applied lease. A host that always passes the same variable
+    /// avoids the reference counting of a clone.
+    pub fn refresh_lease(&self, lease: &mut Option<Lease>) -> Option<bool> {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
@@ -403,8 +412,20 @@ impl Replica {
         } else {
             self.marks.commit.max(leader.first)
         };
-        let lease = (self.marks.applied >= needed).then(|| self.lease());
-        lease.filter(|lease| lease.until > Instant(0) || lease.voters.is_some())
+        if self.marks.applied < needed {
+            return None;
+        }
+        let until = self.lease_end();
+        let voters = leader.voters.as_ref();
+        if until == Instant(0) && voters.is_none() {
+            return None;
+        }
+        if let Some(known) = lease.as_mut().filter(|known| known.rests_on(voters)) {
+            return Some(std::mem::replace(&mut known.until, until) != until);
+        }
+        let voters = voters.cloned();
+        *lease = Some(Lease { until, voters });
+        Some(true)
     }
 
     fn grant(&mut self, reads: Vec<PendingRead>) {

@@ -14,8 +14,8 @@ const LOCK_ATTEMPTS_MAX: usize = 256;
 
 /// A handle through which any thread can read those rows of one worker that are in memory.
 ///
-/// The reader sees each write at once, even in the middle of an entry. The caller must therefore know that the
-/// group is not changing, which `StateMachine::set_lease` reports.
+/// The reader sees each write at once, even in the middle of an entry. The caller must therefore check that the
+/// group has not changed during the read, which `StateMachine::set_lease` reports.
 #[derive(Clone)]
 pub struct RowReader {
     engine: Arc<Engine>,

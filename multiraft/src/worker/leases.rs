@@ -9,6 +9,8 @@
 //!    after its own write therefore finds the lease again.
 //!
 //! A group also loses its lease when it leaves the worker, because it is removed, quarantined or relocated.
+//!
+//! The group keeps a withdrawn lease and updates it in place, so steady writes change no reference count.
 
 use crate::group::Group;
 use crate::machine::StateMachine;
@@ -16,16 +18,22 @@ use crate::types::GroupId;
 
 /// Reports the lease of `group` if it has changed. A worker that has stopped has no leases.
 pub(super) fn review(machine: &mut impl StateMachine, id: GroupId, group: &mut Group, is_stopped: bool) {
-    let lease = group.replica().applied_lease().filter(|_| !is_stopped);
-    if group.lease != lease {
-        group.lease.clone_from(&lease);
-        machine.set_lease(id, lease);
+    let mut last = group.lease.last.take();
+    let has_changed = group.replica().refresh_lease(&mut last).filter(|_| !is_stopped);
+    match has_changed.zip(last.as_ref()) {
+        Some((has_changed, lease)) if has_changed || !group.lease.is_valid => {
+            group.lease.is_valid = true;
+            machine.renew_lease(id, lease);
+        }
+        Some(_) => {}
+        None => withdraw(machine, id, group),
     }
+    group.lease.last = last;
 }
 
-/// Withdraws the lease of a group that leaves the worker.
+/// Withdraws the lease of `group`, if it has one.
 pub(super) fn withdraw(machine: &mut impl StateMachine, id: GroupId, group: &mut Group) {
-    if group.lease.take().is_some() {
+    if std::mem::take(&mut group.lease.is_valid) {
         machine.set_lease(id, None);
     }
 }

@@ -64,7 +64,7 @@ impl NodeLeases {
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Returns the lease of `group` that the state machine was last given, if any.
     pub fn lease(&self, group: GroupId) -> Option<&Lease> {
-        self.groups.get(&group)?.lease.as_ref()
+        self.groups.get(&group)?.lease.get()
     }
 
     /// Returns the time until which the local replica of `group` supports no other candidate than its leader.

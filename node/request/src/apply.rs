@@ -38,6 +38,7 @@ use flotilla_meta::{self as meta, descriptor::RangeDescriptor};
 use flotilla_telemetry::metrics::Metrics;
 use flotilla_telemetry::stages::WriteTrace;
 use installs::Installs;
+use leases::LeaseHandle;
 use loads::RangeCounters;
 use long_entries::{LongEntries, LongEntry};
 use multiraft::host::HostClock;
@@ -172,6 +173,8 @@ struct LocalGroup {
     kept_counters: Option<KeptCounters>,
     /// Whether this replica has issued a timestamp as a leader. If not, it has no proposal whose stages are traced.
     has_led: bool,
+    /// The lease that this worker has last published, which may be withdrawn.
+    lease: Option<LeaseHandle>,
 }
 
 /// The time of each group on this node, and when its next key may expire. `ranges/expiry.rs` reads this to
@@ -472,7 +475,9 @@ impl StateMachine for Machine {
 
     fn release(&mut self, group: GroupId) -> ReleasedState {
         let local = self.groups.remove(&group);
-        let local = local.expect("groups are opened before they are released");
+        let mut local = local.expect("groups are opened before they are released");
+        // The lease reads the memtables of this worker.
+        local.lease = None;
         Box::new((local, self.state.release(group)))
     }
 
@@ -527,7 +532,11 @@ impl StateMachine for Machine {
     }
 
     fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
-        self.publish_lease(group, lease);
+        self.publish_lease(group, lease.as_ref());
+    }
+
+    fn renew_lease(&mut self, group: GroupId, lease: &multiraft::Lease) {
+        self.publish_lease(group, Some(lease));
     }
 
     fn loaded(&mut self) -> LoadId {
@@ -669,6 +678,7 @@ impl StateMachine for Machine {
             reshaped: applied.index,
             kept_counters: None,
             has_led: false,
+            lease: None,
         };
         if let Some(barred) = barred {
             self.watch.audits.bar(group, barred);

@@ -13,6 +13,8 @@ pub enum Check {
     Locks,
     /// No cut holds the node's answers.
     Hold,
+    /// The lease's sequence number is even, and has not changed during the read.
+    Sequence,
 }
 
 thread_local! {

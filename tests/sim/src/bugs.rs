@@ -259,6 +259,8 @@ pub enum Bug {
     LeasedReadIgnoresCut,
     /// A lease stays published while entries are applied, so that readers can see half an `MSET`.
     LeasedReadSeesHalfAnEntry,
+    /// A leased read does not check the sequence number of its lease, so it misses a withdrawal.
+    LeasedReadIgnoresSequence,
     /// A restarted node extends its earlier pledge, although its followers have forgotten their bonds.
     NodePledgesRightAfterStart,
     /// A leader keeps counting on node pledges during a transfer.
@@ -275,7 +277,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 128] = [
+    pub const ALL: [Bug; 129] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -394,6 +396,7 @@ impl Bug {
         Bug::LeasedReadIgnoresLocks,
         Bug::LeasedReadIgnoresCut,
         Bug::LeasedReadSeesHalfAnEntry,
+        Bug::LeasedReadIgnoresSequence,
         Bug::NodePledgesRightAfterStart,
         Bug::NodePledgesKeptInTransfer,
         Bug::ExpiredNodePledgeRevives,
@@ -578,6 +581,7 @@ impl Bug {
                 | Bug::LeasedReadIgnoresLocks
                 | Bug::LeasedReadIgnoresCut
                 | Bug::LeasedReadSeesHalfAnEntry
+                | Bug::LeasedReadIgnoresSequence
         )
     }
 

@@ -2,7 +2,7 @@
 //!
 //! In a *probed* turn, the worker is interrupted before each call of its state machine, each frame that it sends and
 //! each row that an entry writes. At every such step, the product's routers on all nodes try to read some keys
-//! under their leases. A real read excludes the withdrawal of its lease with a lock, so it is one step here.
+//! under their leases. A real read has no answer if its lease is withdrawn meanwhile, so it is one step here.
 //!
 //! The ordinary checkers judge the answers as those of clients that need no time. The lists of the transaction clients
 //! are read while nothing else moves, so together they count as one transaction. Half an entry is then an anomaly.
@@ -47,6 +47,7 @@ pub(super) fn begin(bug: Option<Bug>) {
         Some(Bug::LeasedReadIgnoresFreeze) => Some(Check::Freeze),
         Some(Bug::LeasedReadIgnoresLocks) => Some(Check::Locks),
         Some(Bug::LeasedReadIgnoresCut) => Some(Check::Hold),
+        Some(Bug::LeasedReadIgnoresSequence) => Some(Check::Sequence),
         _ => None,
     };
     seams::set(skipped, interrupt);
@@ -207,7 +208,7 @@ impl Options {
                 self.hazards.hangs = every(100, 100);
             }
             Bug::LeasedReadIgnoresCut => self.provoke_feeds(seed, Bug::CutHoldsNoAnswers),
-            Bug::LeasedReadSeesHalfAnEntry => {
+            Bug::LeasedReadSeesHalfAnEntry | Bug::LeasedReadIgnoresSequence => {
                 self.load.keys *= self.groups;
                 self.groups = 1;
             }

@@ -5,8 +5,10 @@
 //!
 //! # Why a leased read is linearizable
 //!
-//! A reader holds a shared lock on the [`PublishedLease`] for its whole read, and the worker needs the exclusive lock to
-//! withdraw it. So the following holds throughout the read:
+//! A lease stays in [`Leases`] while its range applies writes. The worker withdraws it by making its *sequence number*
+//! odd, and resumes it with the next even number. A reader loads the number before and after everything else that it
+//! reads, and discards its answer unless both loads return the same even number. So the lease was not withdrawn during a
+//! read that has an answer, and the following holds throughout that read:
 //!
 //! 1. **No other replica leads.** The reader checks the lease's end against the workers' clock after it has read
 //!    the row, so a pause cannot hide an expiry. The worker withdraws the lease before it sends `TimeoutNow` or
@@ -31,10 +33,30 @@
 //! `requests/leased_reads.rs` observes the hold of a cut. The gateways check rights and choose the database before
 //! they read, and keep the order of each connection.
 //!
+//! # Memory ordering
+//!
+//! Only the worker writes the sequence number, the group clock and the lease's end. It changes the latter two, and the
+//! rows, only while the number is odd. All accesses to these three are `SeqCst`, so they have one total order.
+//!
+//! * **The reader sees the state of its number.** The worker's changes precede its store of the even number, which the
+//!   reader's first load acquires.
+//! * **The reader notices a later change.** Rows and the range clock are behind mutexes. If the reader sees a later
+//!   value of either, then the withdrawal happened before the worker's unlock, and that happened before the reader's
+//!   lock and its second load. If it sees a later group clock or end, the total order puts the withdrawal before that
+//!   load too. The number only grows, so the second load differs from the first, even if the lease was resumed since.
+//! * **The reader notices a change on another node.** The withdrawal is a `SeqCst` read-modify-write that is complete
+//!   before the worker passes a message to the network. A read that begins after any effect of that message therefore
+//!   loads a higher number.
+//!
+//! A discarded read may have seen half an entry, but each row is whole, and nothing is counted before the second load.
+//! The bounds and the node pledges of a [`PublishedLease`] never change. If those of the range do, the worker publishes
+//! a new lease, and the number of the old one stays odd.
+//!
 //! # Waiting
 //!
-//! A reader gives up if it finds a lock taken or a row not cached. A worker waits at most for the lookups that
-//! have begun, which may read blocks from the page cache, but never wait for the disk.
+//! A reader gives up if it finds the lease withdrawn, a lock taken or a row not cached. A withdrawal never waits. To
+//! replace or remove a lease, a worker waits at most for the lookups that have begun, which may read blocks from the
+//! page cache, but never wait for the disk.
 
 use super::loads::RangeCounters;
 use super::{Expiries, LocalGroup, Machine, lock};
@@ -42,10 +64,10 @@ use crate::range_clock::RangeClock;
 use crate::seams::{self, Check};
 use bytes::Bytes;
 use flotilla_kv::{Span, point_read};
-use multiraft::{GroupId, Instant, Lease, Stamp};
+use multiraft::{GroupId, Instant, Lease};
 use rustc_hash::FxHashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 use store_redb::RowReader;
 
@@ -54,33 +76,48 @@ const ROW_BYTES_MAX: usize = 64 << 10;
 
 /// A read renews a lease in the last quarter of its duration. Node pledges, or the heartbeats of a group
 /// that is not resting, usually extend it earlier.
-const RENEWAL_PARTS: u32 = 4;
+const RENEWAL_PARTS: u64 = 4;
 
 /// The number of locks over which the leases are spread.
 const SHARDS: usize = 32;
 
-type Shard = RwLock<FxHashMap<GroupId, PublishedLease>>;
+type LeaseMap = FxHashMap<GroupId, Arc<PublishedLease>>;
 
 /// The published leases of all workers of a node.
 #[derive(Default)]
 pub struct Leases {
-    shards: [Shard; SHARDS],
+    shards: [RwLock<LeaseMap>; SHARDS],
 }
 
 /// The permission to read a range's rows until a certain time, with everything that a reader needs.
 struct PublishedLease {
+    /// The sequence number, which is odd while the lease is withdrawn.
+    sequence: AtomicU64,
+    /// The lease as it was first published.
     lease: Lease,
-    /// The remaining time at which a read renews the lease.
-    renewal_margin: Duration,
+    /// The time until which the worker has extended `lease` since, in nanoseconds, or 0.
+    extended_until: AtomicU64,
+    /// The remaining time at which a read renews the lease, in nanoseconds.
+    renewal_margin: AtomicU64,
     is_renewing: AtomicBool,
+    /// The generation of the range that has the bounds `start` and `end`.
+    generation: u64,
     start: Bytes,
     end: Option<Bytes>,
     rows: RowReader,
     /// The group clock. It is ahead of `pace` if the last entry had an earlier timestamp than one before it.
-    clock: Stamp,
+    clock: AtomicU64,
     pace: Arc<Mutex<RangeClock>>,
     expiries: Arc<Expiries>,
     load: Arc<RangeCounters>,
+}
+
+/// The worker's reference to a published lease. Dropping it removes the lease, so that none outlives its replica's
+/// stay on the worker.
+pub(super) struct LeaseHandle {
+    group: GroupId,
+    published: Arc<PublishedLease>,
+    leases: Arc<Leases>,
 }
 
 /// A function that returns the time that the worker would give a read, if it is known.
@@ -91,7 +128,7 @@ pub(crate) struct LeasedRead<T> {
     pub(crate) answer: T,
     pub(crate) took: Duration,
     /// Whether the caller must renew the lease, by repeating the read as a confirmed one. This is set once for each
-    /// lease. Only the repetition then counts as load of the range.
+    /// extension. Only the repetition then counts as load of the range.
     pub(crate) must_renew: bool,
 }
 
@@ -112,15 +149,11 @@ impl Leases {
             .read(group, key, clock, answer)
     }
 
-    fn set(&self, group: GroupId, lease: Option<PublishedLease>) {
-        let mut shard = self.shard(group).write().unwrap_or_else(PoisonError::into_inner);
-        match lease {
-            Some(lease) => shard.insert(group, lease),
-            None => shard.remove(&group),
-        };
+    fn lock_shard(&self, group: GroupId) -> RwLockWriteGuard<'_, LeaseMap> {
+        self.shard(group).write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn shard(&self, group: GroupId) -> &Shard {
+    fn shard(&self, group: GroupId) -> &RwLock<LeaseMap> {
         &self.shards[group.0 as usize % SHARDS]
     }
 }
@@ -133,6 +166,11 @@ impl PublishedLease {
         clock: &dyn Fn() -> Instant,
         answer: impl FnOnce(Option<Bytes>, RangeTime<'_>) -> Option<T>,
     ) -> Option<LeasedRead<T>> {
+        let is_checked = !seams::skips(Check::Sequence);
+        let sequence = self.sequence.load(Ordering::SeqCst);
+        if is_checked && !sequence.is_multiple_of(2) {
+            return None;
+        }
         let start = &self.start[..];
         let end = self.end.as_deref();
         if !(Span { start, end }).contains(key) || self.expiries.wall.is_unconfirmed() {
@@ -141,12 +179,17 @@ impl PublishedLease {
         let began = clock();
         let row = self.rows.get(group, &point_read::row_key(key), ROW_BYTES_MAX);
         let now = clock();
-        let end = self.lease.end();
+        let extended_until = Instant(self.extended_until.load(Ordering::SeqCst));
+        let end = self.lease.end().max(extended_until);
         if now >= end {
             return None;
         }
         let answer = answer(row.ok()?, &|| self.range_time(now))?;
-        let must_renew = end - now <= self.renewal_margin && !self.is_renewing.swap(true, Ordering::Relaxed);
+        if is_checked && self.sequence.load(Ordering::SeqCst) != sequence {
+            return None;
+        }
+        let is_ending = end.0 - now.0 <= self.renewal_margin.load(Ordering::Relaxed);
+        let must_renew = is_ending && !self.is_renewing.swap(true, Ordering::Relaxed);
         if !must_renew {
             self.load.read_key(key);
         }
@@ -162,42 +205,87 @@ impl PublishedLease {
         let wall = &self.expiries.wall;
         // Use a copy of the range clock, because only the worker issues timestamps.
         let mut pace = *lock(&self.pace);
-        Some(
-            pace.stamp(now, (wall.last_ahead()?, wall), false)
-                .max(self.clock)
-                .0,
-        )
+        let time = pace.stamp(now, (wall.last_ahead()?, wall), false);
+        Some(time.0.max(self.clock.load(Ordering::SeqCst)))
+    }
+
+    /// Invalidates all reads that have not made their second load of the sequence number yet.
+    fn withdraw(&self) {
+        self.sequence.fetch_or(1, Ordering::SeqCst);
+    }
+
+    /// Makes this withdrawn lease valid again, as `lease` and for the current state of `local`. Returns `false` if
+    /// `lease` must be published anew.
+    fn resume(&self, lease: &Lease, local: &LocalGroup, now: Instant) -> bool {
+        let until = lease.extension_of(&self.lease);
+        let Some(until) = until.filter(|_| local.range.generation == self.generation) else {
+            return false;
+        };
+        if self.extended_until.load(Ordering::SeqCst) != until.0 {
+            self.extended_until.store(until.0, Ordering::SeqCst);
+            self.renewal_margin
+                .store(renewal_margin(lease, now), Ordering::Relaxed);
+            self.is_renewing.store(false, Ordering::Relaxed);
+        }
+        self.clock.store(local.clock.0, Ordering::SeqCst);
+        self.sequence.fetch_add(1, Ordering::SeqCst);
+        true
+    }
+}
+
+/// Returns the remaining time at which a read renews a `lease` that was obtained at `now`, in nanoseconds.
+fn renewal_margin(lease: &Lease, now: Instant) -> u64 {
+    lease.end().0.saturating_sub(now.0) / RENEWAL_PARTS
+}
+
+impl Drop for LeaseHandle {
+    fn drop(&mut self) {
+        let mut shard = self.leases.lock_shard(self.group);
+        let is_own = |published: &Arc<PublishedLease>| Arc::ptr_eq(published, &self.published);
+        if shard.get(&self.group).is_some_and(is_own) {
+            shard.remove(&self.group);
+        }
     }
 }
 
 impl Machine {
-    /// Publishes the lease of `group` if the range is plain. Otherwise withdraws it.
-    pub(super) fn publish_lease(&self, group: GroupId, lease: Option<Lease>) {
-        let lease = lease.and_then(|lease| {
-            let local = self.groups.get(&group).filter(|local| local.is_plain())?;
-            Some(PublishedLease {
-                renewal_margin: (lease.end().max(self.now) - self.now) / RENEWAL_PARTS,
-                lease,
-                is_renewing: AtomicBool::new(false),
-                start: local.range.start.clone(),
-                end: local.range.end.clone(),
-                rows: self.reader.clone(),
-                clock: local.clock,
-                pace: local.pace.clone(),
-                expiries: self.watch.expiries.clone(),
-                load: local.load.clone(),
-            })
+    /// Withdraws the lease of `group`, and then resumes or publishes `lease` if there is one and the range is plain.
+    pub(super) fn publish_lease(&mut self, group: GroupId, lease: Option<&Lease>) {
+        let Some(local) = self.groups.get_mut(&group) else {
+            return;
+        };
+        let published = local.lease.as_ref().map(|handle| &handle.published);
+        if let Some(published) = published {
+            published.withdraw();
+        }
+        let Some(lease) = lease.filter(|_| local.is_plain()) else {
+            return;
+        };
+        if published.is_some_and(|published| published.resume(lease, local, self.now)) {
+            return;
+        }
+        let published = Arc::new(PublishedLease {
+            sequence: AtomicU64::new(0),
+            lease: lease.clone(),
+            extended_until: AtomicU64::new(0),
+            renewal_margin: AtomicU64::new(renewal_margin(lease, self.now)),
+            is_renewing: AtomicBool::new(false),
+            generation: local.range.generation,
+            start: local.range.start.clone(),
+            end: local.range.end.clone(),
+            rows: self.reader.clone(),
+            clock: AtomicU64::new(local.clock.0),
+            pace: local.pace.clone(),
+            expiries: self.watch.expiries.clone(),
+            load: local.load.clone(),
         });
-        self.watch.leases.set(group, lease);
-    }
-}
-
-impl Drop for Machine {
-    /// Withdraws all leases, in case the worker has ended without a last turn.
-    fn drop(&mut self) {
-        self.groups
-            .keys()
-            .for_each(|group| self.publish_lease(*group, None));
+        let leases = self.watch.leases.clone();
+        leases.lock_shard(group).insert(group, published.clone());
+        local.lease = Some(LeaseHandle {
+            group,
+            published,
+            leases,
+        });
     }
 }
 

@@ -9,6 +9,7 @@ use flotilla_resp::{Port, RespOptions};
 use flotilla_service::{Kind, Request, Service, Source, Target, oneshot_ticket};
 use flotilla_telemetry::metrics::Api;
 use multiraft::{Event, Outcome, ReadPolicy};
+use std::cell::{Cell, RefCell};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -196,6 +197,80 @@ fn a_lease_is_renewed_once_before_it_expires() {
     let events = Vec::from_iter(leader.inbox.try_iter());
     assert!(matches!(events[..], [Event::Read { policy, .. }] if policy == ReadPolicy::Confirmed));
     assert!(!leader.serves("fresh", LEASE_MS));
+}
+
+#[test]
+fn steady_writes_neither_rebuild_a_lease_nor_count_references() {
+    let mut leader = Leader::new();
+    // Each published lease is a new allocation, and holds a reference to the range's clock.
+    let references = |machine: &Machine| Arc::strong_count(&machine.groups[&GROUP].pace);
+    let before = references(&leader.group.machine);
+    for round in 1..=3 {
+        let lease = multiraft::Lease::until(Instant((LEASE_MS + round) * MS));
+        let machine = &mut leader.group.machine;
+        let withdrawal = allocation_counter::measure(|| machine.set_lease(GROUP, None));
+        assert_eq!(references(machine), before);
+        assert!(!leader.serves("fresh", 0));
+
+        let machine = &mut leader.group.machine;
+        let log = entries(leader.next_index + round, [put("fresh", 1)]);
+        machine.apply(GROUP, &log, &mut Vec::new());
+        let renewal = allocation_counter::measure(|| machine.renew_lease(GROUP, &lease));
+        assert_eq!(references(machine), before);
+        assert_eq!(withdrawal.count_total + renewal.count_total, 0);
+        assert!(leader.serves("fresh", LEASE_MS + round - 1) && !leader.serves("fresh", LEASE_MS + round));
+    }
+}
+
+#[test]
+fn a_shorter_lease_replaces_a_longer_one() {
+    let mut leader = Leader::new();
+    let shorter = multiraft::Lease::until(Instant(10 * MS));
+    leader.group.machine.renew_lease(GROUP, &shorter);
+    assert!(leader.serves("fresh", 9) && !leader.serves("fresh", 10));
+}
+
+#[test]
+fn a_lease_is_removed_when_its_replica_leaves_the_worker() {
+    let mut leader = Leader::new();
+    let released = leader.group.machine.release(GROUP);
+    leader.group.machine.adopt(GROUP, released);
+    assert!(!leader.serves("fresh", 0));
+    leader.apply(put("fresh", 1));
+    assert!(leader.serves("fresh", 0));
+    let pace = leader.group.machine.groups[&GROUP].pace.clone();
+    let before = Arc::strong_count(&pace);
+    leader.group.machine.forget(GROUP);
+    assert_eq!(
+        Arc::strong_count(&pace),
+        before - 2,
+        "the replica and its lease are gone"
+    );
+}
+
+/// Returns `true` if a leased read has an answer although the worker runs `meanwhile` just before the row is read.
+fn is_answered_despite(meanwhile: fn(&mut Leader)) -> bool {
+    let leader = RefCell::new(Leader::new());
+    let leases = leader.borrow().group.machine.watch.leases.clone();
+    let pending = Cell::new(Some(meanwhile));
+    let clock = || {
+        if let Some(meanwhile) = pending.take() {
+            meanwhile(&mut leader.borrow_mut());
+        }
+        Instant(0)
+    };
+    let read = leases.read(GROUP, b"fresh", &clock, |row, _| row);
+    read.is_some()
+}
+
+#[test]
+fn a_read_that_overlaps_a_withdrawal_has_no_answer_even_if_the_lease_is_resumed() {
+    assert!(is_answered_despite(|_| {}));
+    assert!(!is_answered_despite(|leader| leader
+        .group
+        .machine
+        .set_lease(GROUP, None)));
+    assert!(!is_answered_despite(|leader| leader.apply(put("fresh", 1))));
 }
 
 #[test]

@@ -76,7 +76,13 @@ impl FaultyRange<'_> {
         }
         let is_locked = answer == failed(Failure::Locked);
         if self.bug == Bug::WritesIgnoreLocks && is_locked && Command::decode(payload).is_ok() {
-            return self.write_unlocked(*stamp, payload);
+            let answer = self.write_unlocked(*stamp, payload);
+            // The repeated index makes the state machine read the counters again, which the write has changed.
+            self.apply_all(&[Entry {
+                id: entry.id,
+                payload: Payload::Noop(*stamp),
+            }]);
+            return answer;
         }
         let rewritten = rewrite_answer(self.bug, payload, &answer);
         if rewritten.is_some()
