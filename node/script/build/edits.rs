@@ -22,6 +22,9 @@ pub(crate) const EDITS: &[Edit] = &[
     // Allocate one closure for each C function without upvalues, instead of one each time that it is pushed.
     edit("lapi.c", "lua_CFunction fn, int n) {", "@ if (n == 0) { push_shared_function(L, fn); return; }"),
 
+    // Keep the collector from raising an error, because `mlua` runs it outside protected calls.
+    edit("lgc.c", "if (g->tmudata) {", "if (g->tmudata && may_finalize(L)) {"),
+
     // Call the hook after a number of steps instead of a number of instructions.
     edit("lvm.c", "--L->hookcount == 0", "++steps >= (size_t)L->basehookcount"),
     edit("lvm.c", " && L->hookcount == 0", ""),

@@ -29,6 +29,8 @@
 #define COMPILE_STEPS_MAX (1 << 26)
 /* The collector ignores `__mode` if it has more bytes than this, or if its metatable has more slots. */
 #define WEAK_SIZE_MAX 64
+/* The most nested calls that a finalizer needs. Only `mlua` creates userdata, so scripts have no finalizers. */
+#define FINALIZER_CALLS_MAX 8
 
 /* The steps since the last call of the hook. Lookups in tables have no access to the Lua state, so each thread
  * has one counter. */
@@ -96,6 +98,14 @@ static void limit_rehash(lua_State *L, size_t taken, Node *old_nodes, int old_si
     luaM_freearray(L, old_nodes, old_size, Node);
     luaD_throw(L, LUA_ERRMEM);
   }
+}
+
+/* Returns whether a call of `__gc` can overflow neither the C stack nor the call frames. Depending on its earlier
+ * sizes, the array of frames can overflow at half of `LUAI_MAXCALLS`. A postponed userdata stays in `tmudata`, which
+ * each collection marks, until a later collection or `lua_close` finalizes it. */
+static int may_finalize(lua_State *L) {
+  return L->nCcalls < LUAI_MAXCCALLS - FINALIZER_CALLS_MAX &&
+         L->ci - L->base_ci < LUAI_MAXCALLS / 2 - FINALIZER_CALLS_MAX;
 }
 
 static TValue *slot_for_new_key(lua_State *L, Table *table, const TValue *key);

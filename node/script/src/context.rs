@@ -239,7 +239,8 @@ impl Context {
     ///
     /// `create` must create only a few small values. That bounds the excess over the limit, and no table can
     /// have enough colliding keys to raise an error outside a protected call (`limit_rehash` in
-    /// `build/embedded.c`).
+    /// `build/embedded.c`). Such an error would jump over this function, and leave the run without a limit. The
+    /// collector raises none, because it calls no finalizer while a stack is nearly full (`may_finalize`).
     pub(crate) fn with_deferred_limit<T>(&self, lua: &Lua, create: impl FnOnce() -> Result<T>) -> Result<T> {
         let limit = lua.set_memory_limit(0)?;
         let result = create();

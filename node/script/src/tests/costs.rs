@@ -256,3 +256,36 @@ fn an_idle_engine_keeps_a_small_heap() {
         }
     });
 }
+
+/// Runs `work` inside `depth` protected calls, and then `rest`. An earlier run has left a userdata to finalize.
+fn run_nested(fixture: &mut Fixture, depth: usize, work: &str, rest: &str) -> Result<String, Stop> {
+    fixture.run("return 1").unwrap();
+    fixture.run(&format!(
+        "local unfinished = 0 \
+         local function at(n) if n > 0 then pcall(at, n - 1) else unfinished = 1 {work} unfinished = 0 end end \
+         at({depth}) {rest}"
+    ))
+}
+
+#[test]
+fn the_collector_raises_no_error_at_the_end_of_the_c_stack() {
+    with_fixture(|fixture| {
+        for depth in 195..200 {
+            let garbage = "for i = 1, 2e4 do local t = {} end";
+            let reply = run_nested(fixture, depth, garbage, "return unfinished");
+            assert_eq!(reply.unwrap(), ":0", "{depth}");
+        }
+    });
+}
+
+#[test]
+fn the_memory_limit_survives_calls_at_the_end_of_the_c_stack() {
+    with_fixture(|fixture| {
+        let calls = "local s = ('x'):rep(1000) for i = 1, 500 do redis.call('join', s, i) end";
+        let fill = "local t, s = {}, ('x'):rep(1e6) for i = 1, 20 do t[i] = s .. i end";
+        for depth in 196..199 {
+            let reply = run_nested(fixture, depth, calls, fill);
+            assert_eq!(reply, Err(Stop::OutOfMemory), "{depth}");
+        }
+    });
+}
