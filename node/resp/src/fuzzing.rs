@@ -212,6 +212,7 @@ pub fn gateway_call_seeds() -> Vec<Vec<u8>> {
     };
     let scripts = ScriptBatch {
         timeout_ms: 500,
+        is_mixed: false,
         users: vec![ScriptUser {
             name: "u",
             rules: Some("~a* +@all".to_owned()),

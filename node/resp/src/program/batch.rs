@@ -13,7 +13,7 @@ use super::job::{Environment, Limit};
 use super::memory::Memory;
 use super::pacer::Pacer;
 use super::pending::{PROGRAM_SOURCE, Pending, write_once};
-use super::queue::{Claim, Entry};
+use super::queue::{Claim, Entry, halve_mixing, is_mixed};
 use super::remote::{Fault, RemoteRows, Timing};
 use super::reservations::Reservations;
 use super::scouting::FIRST_ROUND_TRIPS;
@@ -190,14 +190,14 @@ impl Batch<'_> {
             self.retries += u64::from(matches!(fault, Fault::Changed | Fault::Reserved));
             match fault {
                 Fault::Changed => {
-                    // The keys that keep changing may be ones that the script does not need.
-                    self.round_trips_max = self
-                        .round_trips_max
-                        .filter(|_| self.retries < SCOUTED_RETRIES_MAX || !self.has_scouted());
-                    if self.round_trips_max.is_none() {
-                        self.found_keys.clear();
-                    }
+                    self.limit_scouting();
                     reservations.get_or_insert_with(reserve);
+                }
+                // The batch must end, because its deferred programs would stay under its claim while it waits.
+                Fault::Reserved if is_mixed(&self.jobs) => {
+                    halve_mixing(&mut self.jobs);
+                    self.defer_from(0);
+                    return Ok(());
                 }
                 Fault::Reserved => reservations = Some(reserve()),
                 Fault::Scouted => {
@@ -251,6 +251,17 @@ impl Batch<'_> {
                 Fault::OverBudget => return Err(Limit::Budget.outcome()),
                 Fault::MemoryShort => return Err(Limit::Overloaded.outcome()),
             }
+        }
+    }
+
+    /// Gives up the scouted keys after many conflicts. The keys that keep changing may be ones that the script does
+    /// not need.
+    fn limit_scouting(&mut self) {
+        self.round_trips_max = self
+            .round_trips_max
+            .filter(|_| self.retries < SCOUTED_RETRIES_MAX || !self.has_scouted());
+        if self.round_trips_max.is_none() {
+            self.found_keys.clear();
         }
     }
 
@@ -322,6 +333,7 @@ impl Batch<'_> {
         let mut remote = RemoteRows::new(self.service, reservations, self.memory, self.pacer, timing);
         remote.may_index.set(self.may_index);
         remote.is_optimistic.set(self.retries == 0);
+        remote.may_wait.set(!is_mixed(&self.jobs));
         remote
             .only_group
             .set(self.delegation.as_ref().map(|delegation| delegation.group));
@@ -448,7 +460,7 @@ impl Batch<'_> {
         let started = Instant::now();
         remote.begin_running();
         let mut reply_bytes = 0;
-        let has_first = predecessor.is_none() && !self.jobs[1..].iter().any(|entry| entry.is_unrelated);
+        let has_first = predecessor.is_none() && !is_mixed(&self.jobs);
         for at in 0.. {
             // Computing delays no commit for as long as the predecessor's lasts.
             let delay = predecessor

@@ -30,6 +30,7 @@ impl Runner {
         user.note_active();
         let timeout = Duration::from_millis(scripts.timeout_ms.into());
         let deadline = Instant::now() + timeout;
+        let is_mixed = scripts.is_mixed;
         let runner = self.clone();
         let owner = user.clone();
         let work = move |result: Result<(), _>| {
@@ -40,7 +41,11 @@ impl Runner {
             let Some(jobs) = jobs.filter(|jobs| jobs[0].keys.contains(&delegation.key)) else {
                 return reject(delegation);
             };
-            let entries = jobs.into_iter().map(|job| Entry::unqueued(job, owner.clone()));
+            let entries = jobs.into_iter().map(|job| {
+                let mut entry = Entry::unqueued(job, owner.clone());
+                entry.is_unrelated = is_mixed;
+                entry
+            });
             // The other node counts the scripts, and queues the deferred ones again.
             let ended = batch::run(&runner, &owner, entries.collect(), Origin::Delegation(delegation));
             runner

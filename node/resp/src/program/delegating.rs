@@ -7,6 +7,8 @@
 //! * **No replies**, if the leader *declines* the first script. The batch then runs on this node.
 //! * **`Nil`**, if nothing has taken effect for a passing reason, such as a conflict. The batch runs on this node too.
 //!
+//! A mixed batch (`queue.rs`) that gets no replies is divided instead, and its parts may be delegated again.
+//!
 //! The leader takes only the usual case. It declines a script that leaves the range, is slow, exceeds a limit, lacks
 //! a right, or calls a command that depends on its node, such as PUBLISH. So timeouts, SCRIPT KILL, ACL LOG and all
 //! errors about limits are the work of the client's own node.
@@ -15,7 +17,7 @@
 
 use super::batch::INSTALL_TIMEOUT_MIN;
 use super::pending::write_once;
-use super::queue::{Claim, Entry};
+use super::queue::{Claim, Entry, halve_mixing, is_mixed};
 use super::wire::{ScriptBatch, ScriptUser};
 use super::{Job, Runner};
 use crate::limits::{DELEGATED_BYTES_MAX, FETCH_PATIENCE};
@@ -108,10 +110,10 @@ impl DelegatedBatch {
             Outcome::Unknown => None,
         };
         match answer {
-            Some(Answer::Nil | Answer::Failed(_)) => self.keep_here(jobs),
+            Some(Answer::Nil | Answer::Failed(_)) => self.divide_or_keep_here(jobs),
             Some(Answer::Values(replies)) if replies.is_empty() => {
                 self.runner.declines.add(self.first);
-                self.keep_here(jobs)
+                self.divide_or_keep_here(jobs)
             }
             Some(Answer::Values(replies)) if replies.len() <= self.count => {
                 let deferred = jobs.split_off(replies.len());
@@ -132,6 +134,17 @@ impl DelegatedBatch {
                 deferred
             }
         }
+    }
+
+    /// Returns `jobs`, for which the leader has no result. In a mixed batch, the cause is the first script or a
+    /// conflict of any one, so the unrelated scripts keep their chance to be delegated.
+    fn divide_or_keep_here(&self, mut jobs: Vec<Entry>) -> Vec<Entry> {
+        if !is_mixed(&jobs) {
+            return self.keep_here(jobs);
+        }
+        jobs[0].must_be_first = true;
+        halve_mixing(&mut jobs);
+        jobs
     }
 
     /// Returns `jobs`, of which those that the leader has got must now run on this node.
@@ -194,6 +207,7 @@ impl Runner {
         let leader_time = FETCH_PATIENCE.min(time_left / 2);
         let mut batch = ScriptBatch {
             timeout_ms: leader_time.as_millis() as u32,
+            is_mixed: is_mixed(jobs),
             ..ScriptBatch::default()
         };
         let mut users = Vec::new();

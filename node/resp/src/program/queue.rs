@@ -5,7 +5,9 @@
 //!
 //! On a busy node, a batch also takes the unrelated scripts that wait for its range, such as those of a rate limiter with
 //! a key for each user. Each would otherwise need its own thread, fetch and log entry. No script of such a *mixed*
-//! batch may take long, and one that does runs again without the unrelated ones.
+//! batch may take long, and one that does runs again without the unrelated ones. A mixed batch does not wait
+//! for a reserved key either. Its scripts return to the queue and form batches of half the size, until only those that
+//! need the key wait for it.
 //!
 //! While a batch commits, its own thread may take the scripts that wait only for that batch (`batch/overlap.rs`).
 //!
@@ -49,8 +51,25 @@ pub(super) struct Entry {
     pub(super) may_be_delegated: bool,
     /// Whether the program was stopped because it was not the first of its batch.
     pub(super) must_be_first: bool,
-    /// Whether the program shares no key and no connection with the earlier ones of its batch.
+    /// Whether the program shares no key and no connection with the earlier ones of its batch. The leader
+    /// of a delegated batch assumes that of all its programs if the batch is mixed.
     pub(super) is_unrelated: bool,
+    /// The size of the largest mixed batch that the program may be part of.
+    mixed_size_max: usize,
+}
+
+/// Returns `true` if the batch of `jobs` has unrelated programs.
+pub(super) fn is_mixed(jobs: &[Entry]) -> bool {
+    jobs.iter().any(|entry| entry.is_unrelated)
+}
+
+/// Limits the programs of a mixed batch to mixed batches of half its size. A batch of one program is not mixed, so
+/// repeated halving ends.
+pub(super) fn halve_mixing(jobs: &mut [Entry]) {
+    let half = jobs.len() / 2;
+    for entry in jobs {
+        entry.mixed_size_max = half;
+    }
 }
 
 impl Entry {
@@ -73,6 +92,7 @@ impl Entry {
             may_be_delegated: true,
             must_be_first: false,
             is_unrelated: false,
+            mixed_size_max: BATCH_PROGRAMS_MAX,
             job,
             user,
         }
@@ -190,23 +210,29 @@ impl Queue {
         let mut claim = Claim::new();
         // The range of all programs so far, if others may be mixed with them.
         let mut mixed_group = None;
+        let mut mixed_size_max = BATCH_PROGRAMS_MAX;
         let jobs = self.select(
             &mut claim,
             BATCH_PROGRAMS_MAX,
             |queue, entry| queue.must_park(entry, &group_of),
             |queue, jobs, entry, is_related| {
                 let group = is_busy.then(|| entry.mixable_group(&group_of)).flatten();
+                let size_max = mixed_size_max.min(entry.mixed_size_max);
                 let may_mix = |first: &Entry| {
-                    group.is_some() && group == mixed_group && Arc::ptr_eq(&first.user, &entry.user)
+                    group.is_some()
+                        && group == mixed_group
+                        && jobs.len() < size_max
+                        && Arc::ptr_eq(&first.user, &entry.user)
                 };
                 let fits = match jobs.first() {
                     None => queue.has_thread(&entry.user.name),
-                    Some(first) if jobs.iter().any(|entry| entry.is_unrelated) => may_mix(first),
+                    Some(first) if is_mixed(jobs) => may_mix(first),
                     Some(first) => is_related || may_mix(first),
                 };
                 if fits {
                     entry.is_unrelated = !jobs.is_empty() && !is_related;
                     mixed_group = group.filter(|_| jobs.is_empty() || group == mixed_group);
+                    mixed_size_max = size_max;
                 }
                 fits
             },
@@ -322,8 +348,9 @@ impl Queue {
     }
 
     /// Returns the `deferred` programs of a batch to the queue, before all others.
-    pub(super) fn requeue(&mut self, deferred: Vec<Entry>) {
-        for entry in &deferred {
+    pub(super) fn requeue(&mut self, mut deferred: Vec<Entry>) {
+        for entry in &mut deferred {
+            entry.is_unrelated = false;
             self.queued.add(&entry.user);
         }
         self.put_back(deferred);

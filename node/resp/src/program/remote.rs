@@ -1,7 +1,8 @@
 //! Fetches the rows of one attempt of a batch from the ranges, and reserves its keys.
 //!
 //! **No deadlock.** A batch waits for reservations only while it takes its first keys, which it does in key order. If
-//! another batch holds a key that it finds later, it releases everything and starts again with that key included.
+//! another batch holds a key that it finds later, it releases everything and starts again with that key included. A
+//! mixed batch never waits for reservations (`queue.rs`).
 //!
 //! **Local keys.** If this node leads the range of an undeclared key, the first attempt reads that key on its own thread,
 //! and does not reserve it. After a conflict, the batch reserves all its keys.
@@ -125,6 +126,8 @@ pub(super) struct RemoteRows<'s> {
     pub(super) may_index: Cell<bool>,
     /// Whether the attempt may read undeclared keys without reserving them.
     pub(super) is_optimistic: Cell<bool>,
+    /// Whether the attempt may wait for the reservations of its first keys.
+    pub(super) may_wait: Cell<bool>,
     /// The only range that the programs may access, if another node has delegated them.
     pub(super) only_group: Cell<Option<GroupId>>,
     /// All keys that were requested.
@@ -175,6 +178,7 @@ impl<'s> RemoteRows<'s> {
             needs_check: Cell::new(false),
             may_index: Cell::new(false),
             is_optimistic: Cell::new(false),
+            may_wait: Cell::new(true),
             only_group: Cell::new(None),
             keys: RefCell::default(),
             has_unsettled_write: Cell::new(false),
@@ -550,7 +554,7 @@ impl<'s> RemoteRows<'s> {
 
 impl Source for RemoteRows<'_> {
     fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
-        let waits = self.reservations.is_some_and(Reservations::is_empty);
+        let waits = self.may_wait.get() && self.reservations.is_some_and(Reservations::is_empty);
         self.keys.borrow_mut().extend(keys.iter().cloned());
         let named = self.keys.borrow().len();
         if let Some(group) = self.only_group.get()

@@ -12,6 +12,8 @@ pub(crate) struct ScriptBatch<'a> {
     #[serde(borrow)]
     pub(crate) users: Vec<ScriptUser<'a>>,
     pub(crate) calls: Vec<ScriptCall<'a>>,
+    /// Whether the batch has unrelated scripts, so that none may take long or wait for a reservation.
+    pub(crate) is_mixed: bool,
 }
 
 /// A user as the gateway knows it. The leader's table of users may be older or newer.

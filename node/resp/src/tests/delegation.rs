@@ -1,7 +1,9 @@
 //! Tests scripts whose range another node leads. Both gateways share the keys of one `MemoryService`.
 
+use super::mixed_batches::HeldFetch;
 use super::{Rig, words};
 use crate::commands::{script, table};
+use crate::limits::{FETCH_PATIENCE, PROGRAM_THREADS_MAX};
 use crate::testing::MemoryService;
 use crate::{Node, RespOptions};
 use bytes::Bytes;
@@ -9,7 +11,7 @@ use flotilla_kv::program::delegation::DelegatedWrite;
 use flotilla_kv::{Command, Slice};
 use flotilla_service::delegation::{Delegation, Ending, Receiver};
 use flotilla_service::{RangeRoute, Request, Service, oneshot_ticket};
-use multiraft::{GroupId, Outcome, Ticket};
+use multiraft::{GroupId, Outcome, Refusal, Ticket};
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -179,6 +181,38 @@ fn a_script_in_one_range_needs_one_request_whatever_keys_it_declares() {
     follower.expect_delegated(&format!("EVAL \"{fill}\" 1 a x"), "*2 $1 a $1 x");
     follower.expect_delegated("EVAL_RO \"return redis.call('lindex', 'b40', 0)\" 1 a", "$1 x");
     follower.rig.expect(&[("LLEN b7", ":1")]);
+}
+
+#[test]
+fn a_mixed_batch_stays_mixed_on_its_leader_and_is_delegated_again_in_parts() {
+    let follower = Follower::new();
+    let rig = &follower.rig;
+    let send = |id: usize, keys: &str| {
+        let mut connection = rig.neighbour(id as u64);
+        connection.send(&format!("EVAL \"return 0\" {keys}\n"));
+        connection
+    };
+    rig.service.hold();
+    // Scripts in two ranges are not delegated, so these take all threads of the follower.
+    let mut connections = Vec::new();
+    for id in 0..PROGRAM_THREADS_MAX {
+        connections.push(send(100 + id, &format!("2 k{id} z{id}")));
+        HeldFetch::of(rig, &format!("k{id}"));
+    }
+    connections.extend([send(10, "1 a"), send(11, "1 b")]);
+    rig.service.refuse(0, Outcome::Refused(Refusal::Overloaded));
+
+    // Only the leader's fetches have such a short timeout.
+    let mixed = HeldFetch::of(rig, "a");
+    assert!(mixed.timeout <= FETCH_PATIENCE);
+    assert_eq!((mixed.keys, mixed.waits), (2, false));
+    mixed.answer_reserved(rig);
+    for key in ["a", "b"] {
+        let part = HeldFetch::of(rig, key);
+        assert!(part.timeout <= FETCH_PATIENCE);
+        assert_eq!((part.keys, part.waits), (1, true));
+    }
+    drop(connections);
 }
 
 #[test]

@@ -4,8 +4,9 @@ use super::program_faults::wait_until;
 use super::{Rig, words};
 use crate::RespOptions;
 use crate::limits::PROGRAM_THREADS_MAX;
-use flotilla_kv::Query;
+use flotilla_kv::{Query, answer};
 use flotilla_service::Kind;
+use multiraft::Outcome;
 use std::time::Duration;
 
 const INCREMENT: &str = "return redis.call('incr', KEYS[1])";
@@ -47,6 +48,71 @@ fn fetches(rig: &Rig) -> Vec<usize> {
         _ => None,
     });
     counts.collect()
+}
+
+/// A fetch that is held back.
+pub(super) struct HeldFetch {
+    /// Its index among the requests that are held back.
+    pub(super) at: usize,
+    pub(super) keys: usize,
+    /// Whether it would wait for a reservation.
+    pub(super) waits: bool,
+    pub(super) timeout: Duration,
+}
+
+impl HeldFetch {
+    /// Waits until a fetch of `key` is held back, and returns it.
+    pub(super) fn of(rig: &Rig, key: &str) -> HeldFetch {
+        let fetch_at = |at: usize| {
+            let (request, _) = rig.service.peek(at);
+            let Ok(Query::Heads { keys, reservation }) = Query::decode(&request.payload) else {
+                return None;
+            };
+            let has_key = keys.iter().any(|other| other.0 == key.as_bytes());
+            (request.kind == Kind::Read && has_key).then_some(HeldFetch {
+                at,
+                keys: keys.len(),
+                waits: reservation.is_some_and(|reservation| reservation.waits),
+                timeout: request.timeout,
+            })
+        };
+        let mut found = None;
+        wait_until(|| {
+            found = (0..rig.service.held().len()).find_map(fetch_at);
+            found.is_some()
+        });
+        found.unwrap()
+    }
+
+    /// Answers that another batch has reserved one of the keys.
+    pub(super) fn answer_reserved(self, rig: &Rig) {
+        rig.service.refuse(self.at, Outcome::Answered(answer::nil()));
+    }
+}
+
+#[test]
+fn a_reserved_key_does_not_delay_the_unrelated_scripts_of_its_batch() {
+    let mut connections = queued(&["a", "b", "c", "d"].map(|key| (INCREMENT, key)));
+    for keys in [4, 2] {
+        let fetch = HeldFetch::of(&connections[0], "a");
+        assert_eq!((fetch.keys, fetch.waits), (keys, false));
+        fetch.answer_reserved(&connections[0]);
+    }
+    let fetch = HeldFetch::of(&connections[0], "a");
+    assert_eq!((fetch.keys, fetch.waits), (1, true));
+    for connection in &mut connections[1..4] {
+        let mut reply = String::new();
+        wait_until(|| {
+            let waiting = HeldFetch::of(connection, "a").at;
+            if let Some(at) = (0..connection.service.held().len()).find(|at| *at != waiting) {
+                connection.service.release(at);
+            }
+            reply = connection.replies_so_far();
+            !reply.is_empty()
+        });
+        assert_eq!(words(&reply), ":1");
+    }
+    assert_eq!(connections[0].serve(None), ":1");
 }
 
 #[test]
