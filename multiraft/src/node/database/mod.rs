@@ -18,6 +18,7 @@ use super::locks::lock;
 use crate::parts::{Cause, FatalError, FatalHandler, FatalKind};
 use crate::types::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -33,7 +34,7 @@ const COPY_PREFIX: &str = "multiraft-snapshot-";
 /// ones. The library then applies each command exactly once.
 ///
 /// The methods may block. They are called on several threads, and `export` runs beside `apply` and `query`.
-/// An error from `sync` or `delete` is fatal to the node.
+/// An error from `sync` or `delete` is fatal to the node, and so is a panic in `import`.
 pub trait Database: Send + Sync + 'static {
     /// Returns the index that the last transaction of `group` has stored, or 0 if there is none.
     ///
@@ -53,7 +54,8 @@ pub trait Database: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Returns an error if the copy cannot be made. The snapshot is then retried.
+    /// Returns an error if the copy cannot be made. The snapshot is then retried. After three failures, the
+    /// leader transfers the group to another voter.
     fn export(&self, group: GroupId, to: &Path) -> Result<(), Cause>;
 
     /// Atomically replaces the state of `group` with the copy that `export` has made on another node.
@@ -204,13 +206,25 @@ impl Databases {
     fn import(&self, group: GroupId, copy: &TemporaryFile, index: u64) -> Result<(), Cause> {
         let position = self.position(group);
         let mut position = lock(&position);
-        if *position < Some(index) {
-            self.database.import(group, &copy.0)?;
-            let applied = self.database.applied(group);
-            *position = Some(index.max(applied.unwrap_or_else(|why| self.fail("read", group, &why))));
-        }
-        self.sync(group);
-        Ok(())
+        let import = || -> Result<(), Cause> {
+            if *position < Some(index) {
+                self.database.import(group, &copy.0)?;
+                let applied = self.database.applied(group);
+                *position = Some(index.max(applied.unwrap_or_else(|why| self.fail("read", group, &why))));
+            }
+            self.sync(group);
+            Ok(())
+        };
+        // A panic would end the network's thread without a response to the sender. It cannot be retried like
+        // an error, because the database may hold either state. For the same reason, the worker must skip
+        // all commands until it has stopped.
+        let imported = catch_unwind(AssertUnwindSafe(import));
+        imported.unwrap_or_else(|panic| {
+            *position = Some(u64::MAX);
+            let error = FatalError::from_panic(&*panic);
+            self.fatal.report(error.clone());
+            Err(error.into())
+        })
     }
 
     fn temporary_file(&self) -> TemporaryFile {
