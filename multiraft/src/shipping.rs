@@ -106,6 +106,8 @@ pub(crate) struct ShipmentProgress {
     pub(crate) is_interrupted: bool,
     /// Whether all bytes were passed to the network.
     pub(crate) is_out: bool,
+    /// Whether this node has failed to read a piece.
+    pub(crate) is_unreadable: bool,
 }
 
 impl SnapshotSender {
@@ -207,6 +209,7 @@ impl SnapshotSender {
             bytes: progress.bytes,
             is_interrupted: shipment.start == Start::Inquiry,
             is_out: progress.is_out,
+            is_unreadable: progress.is_unreadable,
         })
     }
 

@@ -9,6 +9,7 @@ pub(crate) use raft_core::{
 };
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The ID of a Raft group. Group 1 is the meta group, and 0 is not a valid group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,6 +80,12 @@ pub trait AnswerSink: Send + Sync {
     fn may_propose(&self, number: u64, term: Term) -> bool {
         let _ = (number, term);
         true
+    }
+
+    /// Returns the longest expected wait for the state machine that a proposal of the builder accepts.
+    #[doc(hidden)]
+    fn wait_max(&self) -> Option<Duration> {
+        None
     }
 
     /// Returns the value through which the builder's adapter exchanges typed data with a local request.

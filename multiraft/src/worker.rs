@@ -51,7 +51,7 @@ mod transfers;
 
 pub use clock::Clock;
 #[cfg(feature = "node")]
-pub(crate) use jobs::{Job, JobMachine};
+pub(crate) use jobs::{CommandTime, HandoverReason, JOB_TIME_SOFT, Job, JobMachine, SHED};
 #[cfg(test)]
 pub(crate) use jobs::{SEEDED_BUG, StandbyBug};
 pub use options::WorkerOptions;

@@ -8,6 +8,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{self, Poll, Waker, ready};
+use std::time::Duration;
 use tokio::task::coop;
 
 /// The value that the tickets of a batch carry to the state machine.
@@ -22,6 +23,7 @@ pub(super) struct Pending {
 struct Shared {
     state: Mutex<State>,
     attachment: Attachment,
+    wait_max: Option<Duration>,
 }
 
 struct State {
@@ -31,8 +33,9 @@ struct State {
 }
 
 impl Pending {
-    /// Creates a future that waits for the outcomes of `count` requests.
-    pub(super) fn new(count: usize, attachment: Attachment) -> Pending {
+    /// Creates a future that waits for the outcomes of `count` requests. Their tickets carry `attachment` and
+    /// the value of [`AnswerSink::wait_max`].
+    pub(super) fn new(count: usize, attachment: Attachment, wait_max: Option<Duration>) -> Pending {
         let state = State {
             outcomes: std::iter::repeat_with(|| None).take(count).collect(),
             missing: count,
@@ -42,6 +45,7 @@ impl Pending {
             shared: Arc::new(Shared {
                 state: Mutex::new(state),
                 attachment,
+                wait_max,
             }),
         }
     }
@@ -66,6 +70,10 @@ impl Shared {
 impl AnswerSink for Shared {
     fn attachment(&self) -> Option<&dyn Any> {
         Some(&*self.attachment)
+    }
+
+    fn wait_max(&self) -> Option<Duration> {
+        self.wait_max
     }
 
     fn answer(&self, number: u64, outcome: Outcome) {
@@ -108,8 +116,8 @@ pub(crate) struct SingleOutcome<T = ()> {
     slot: Arc<Slot<T>>,
 }
 
-/// The outcome of a request, and the value of [`AnswerSink::attachment`].
-struct Slot<T>(Mutex<OutcomeSlot>, T);
+/// The outcome of a request, and the values of [`AnswerSink::attachment`] and [`AnswerSink::wait_max`].
+struct Slot<T>(Mutex<OutcomeSlot>, T, Option<Duration>);
 
 enum OutcomeSlot {
     Unheard(Option<Waker>),
@@ -120,14 +128,14 @@ enum OutcomeSlot {
 impl SingleOutcome {
     /// Creates a future that waits for one outcome.
     pub(super) fn new() -> SingleOutcome {
-        SingleOutcome::with(())
+        SingleOutcome::with((), None)
     }
 }
 
 impl<T: Any + Send + Sync> SingleOutcome<T> {
-    /// Creates a future whose ticket carries `attachment` to the state machine.
-    pub(crate) fn with(attachment: T) -> SingleOutcome<T> {
-        let slot = Arc::new(Slot(Mutex::new(OutcomeSlot::Unheard(None)), attachment));
+    /// Creates a future whose ticket carries `attachment` to the state machine, and `wait_max` to the worker.
+    pub(crate) fn with(attachment: T, wait_max: Option<Duration>) -> SingleOutcome<T> {
+        let slot = Arc::new(Slot(Mutex::new(OutcomeSlot::Unheard(None)), attachment, wait_max));
         SingleOutcome { slot }
     }
 
@@ -154,6 +162,10 @@ impl<T> Slot<T> {
 impl<T: Any + Send + Sync> AnswerSink for Slot<T> {
     fn attachment(&self) -> Option<&dyn Any> {
         Some(&self.1)
+    }
+
+    fn wait_max(&self) -> Option<Duration> {
+        self.2
     }
 
     fn answer(&self, _number: u64, outcome: Outcome) {

@@ -104,15 +104,16 @@ impl Raft {
     /// cheaper than separate writes. The batch is not atomic. If a command is refused, earlier ones still
     /// take effect.
     pub async fn write_many(&self, commands: Vec<Bytes>) -> Vec<Result<Bytes, Failure>> {
-        self.write_many_with(commands, Box::new(())).await
+        self.write_many_with(commands, Box::new(()), None).await
     }
 
     pub(crate) async fn write_many_with(
         &self,
         commands: Vec<Bytes>,
         attachment: Attachment,
+        wait_max: Option<Duration>,
     ) -> Vec<Result<Bytes, Failure>> {
-        let pending = Pending::new(commands.len(), attachment);
+        let pending = Pending::new(commands.len(), attachment, wait_max);
         let group = self.group;
         let proposals = commands
             .into_iter()

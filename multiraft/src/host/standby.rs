@@ -14,7 +14,7 @@ use crate::network::RaftNetwork;
 use crate::parts::FatalHandler;
 use crate::storage::RaftStorage;
 use crate::types::Instant;
-use crate::worker::{Clock, JobMachine, Turn, Worker, WorkerOptions};
+use crate::worker::{Clock, JobMachine, Turn, WorkerOptions};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -22,12 +22,6 @@ use std::time::Duration;
 
 /// The duration from which a job counts as slow.
 const SLOW_JOB: Duration = Duration::from_millis(2);
-/// The number of heartbeat intervals without an ordinary turn after which a worker refuses transfers.
-const BLOCKED_INTERVALS: u32 = 30;
-/// The number of heartbeat intervals without an ordinary turn after which other nodes should lead.
-const HUNG_INTERVALS: u32 = 300;
-/// The number of heartbeat intervals between two attempts to transfer the groups of a hung worker.
-const TRANSFER_INTERVALS: u32 = 10;
 /// The most turns that a task takes before it yields, which costs a system call.
 const TURNS_PER_STEP: usize = 4;
 
@@ -47,44 +41,10 @@ struct SharedWorker<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
 struct WatchedWorker<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
     inner: WorkerLoop<S, N, M>,
     is_in_job: bool,
-    stall: Option<Stall>,
     /// The deadline of the last turn.
     due: Option<Instant>,
     /// Whether an ordinary turn has run since the standby thread last looked.
     has_turned: bool,
-}
-
-/// A period in which only standby turns run, so that no request completes.
-struct Stall {
-    since: Instant,
-    /// The number of attempts to transfer the worker's groups.
-    transfers: u32,
-}
-
-impl Stall {
-    /// Lets nodes that make progress lead. Nodes that are blocked by the same command keep their roles,
-    /// because they refuse transfers long before they start any.
-    fn avoid_leading<S: RaftStorage, N: RaftNetwork, M: JobMachine>(
-        &mut self,
-        worker: &mut Worker<S, N, M>,
-        now: Instant,
-        interval: Duration,
-    ) {
-        let time = now - self.since;
-        if time >= interval * BLOCKED_INTERVALS {
-            worker.refuse_transfers();
-        }
-        if time >= interval * HUNG_INTERVALS + interval * TRANSFER_INTERVALS * self.transfers {
-            worker.transfer_all(self.transfers as usize);
-            self.transfers += 1;
-            if self.transfers.is_power_of_two() {
-                tracing::warn!(
-                    ?time,
-                    "the state machine or its runtime is blocked; transferring its groups"
-                );
-            }
-        }
-    }
 }
 
 impl Host {
@@ -131,7 +91,6 @@ where
             slot: Mutex::new(Some(WatchedWorker {
                 inner,
                 is_in_job: false,
-                stall: None,
                 due: Some(Instant(0)),
                 has_turned: false,
             })),
@@ -185,7 +144,6 @@ where
         let turn = watched.inner.guarded(WorkerLoop::turn)?;
         watched.due = turn.deadline;
         watched.has_turned = true;
-        watched.stall = None;
         let Some((mut job, mut state)) = watched.inner.worker.take_job() else {
             return Some(watched.inner.next_action(turn.now, turn.deadline));
         };
@@ -252,7 +210,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
                 }
             }
             let action = if self.wakeup.is_standby_on() {
-                self.standby_step(now, interval)
+                self.standby_step()
             } else {
                 LoopAction::Wait(None)
             };
@@ -266,17 +224,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
         }
     }
 
-    fn standby_step(&self, now: Instant, interval: Duration) -> LoopAction {
+    fn standby_step(&self) -> LoopAction {
         let mut slot = self.lock();
         let Some(watched) = slot.as_mut() else {
             return LoopAction::End;
         };
-        let stall = watched.stall.get_or_insert(Stall {
-            since: now,
-            transfers: 0,
-        });
         let turn = watched.inner.guarded(|inner| {
-            stall.avoid_leading(&mut inner.worker, now, interval);
             let turn = inner.worker.standby_turn(&mut inner.inbox, &inner.clock);
             inner.after_turn(turn)
         });

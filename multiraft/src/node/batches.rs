@@ -8,19 +8,27 @@ use super::calls::{Attempt, BODY_BYTES_MAX, Miss};
 use super::framing::{self, LENGTH_BYTES};
 use super::shared::Shared;
 use crate::host::Failure;
-use crate::types::GroupId;
+use crate::types::{GroupId, Refusal};
+use crate::worker::SHED;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The last item of a reply that lacks the responses of entries which may have taken effect.
 pub(super) const IN_DOUBT: Bytes = Bytes::from_static(&[2]);
 
 impl Shared {
-    pub(super) async fn write_batch(&self, group: GroupId, body: &Bytes) -> Attempt {
+    pub(super) async fn write_batch(&self, group: GroupId, body: &Bytes, wait_max: Duration) -> Attempt {
         let payloads = framing::split(body).filter(|payloads| !payloads.is_empty());
         let payloads = payloads.ok_or_else(|| Error::Encoding("the batch is malformed".to_owned()))?;
         self.use_feature_level(group).await?;
-        reply(self.propose(group, payloads).await?)
+        let mut outcomes = self.propose(group, payloads, wait_max).await?;
+        for outcome in &mut outcomes {
+            if outcome.as_ref().is_ok_and(|response| *response == SHED) {
+                *outcome = Err(Failure::Refused(Refusal::Overloaded));
+            }
+        }
+        reply(outcomes)
     }
 
     /// Fails unless all nodes can apply the entries of sessions and imports. The first success makes the

@@ -225,6 +225,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             roster: disk.roster,
             living: common.living,
             peers: common.peers,
+            handovers: common.handovers,
             databases: common.databases.as_ref().map(Arc::downgrade),
             export_requests,
             changing: Default::default(),

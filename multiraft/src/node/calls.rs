@@ -57,6 +57,8 @@ pub(super) enum Request {
     LastRecord,
     /// Makes a founder's promise durable and permanent. Release 0.1.2 does not know this request.
     Bind(GroupId, BTreeSet<NodeId>),
+    /// Asks for the status of the receiver's replica, if it has one. Release 0.1.3 does not know this request.
+    Status(GroupId),
 }
 
 /// A node's part of a group, as it reports it for a forced removal. Release 0.1.2 sends only the first two

@@ -141,6 +141,7 @@ impl Shared {
                 serving,
                 spreading,
                 self.send_heartbeats(),
+                self.hand_over_groups(),
                 self.signals.deadlines.run()
             )
         };

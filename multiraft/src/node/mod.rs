@@ -45,6 +45,7 @@
 //! | sessions | `session.rs`, `batches.rs`, `adapter/sessions.rs` |
 //! | state in the program's database | `database/` |
 //! | exports and forced removals | `export/`, `export_format.rs`, `adapter/exports.rs`, `force.rs` |
+//! | overload and slow leaders | `waits.rs`, `handover.rs` |
 //! | timeouts, stopping and fatal errors | `deadlines.rs`, `signals.rs`, `stopping.rs`, `program.rs` |
 
 mod adapter;
@@ -64,6 +65,7 @@ mod founding;
 mod framing;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod handover;
 mod heartbeats;
 mod inspect;
 mod links;
@@ -83,6 +85,7 @@ mod spawning;
 mod stopping;
 #[cfg(test)]
 mod tests;
+mod waits;
 
 pub use crate::parts::{Cause, FatalError, FatalKind};
 pub use adapter::Adapter;

@@ -5,12 +5,13 @@
 
 use super::adapter::Adapter;
 use super::adapter::batch::Exchange;
-use super::calls::{Attempt, Miss, Request};
+use super::calls::{Attempt, Miss, Request, pack};
 use super::codec::decode;
 use super::deadlines::{deadline, now};
 use super::framing;
 use super::locks::lock;
 use super::shared::Shared;
+use super::waits::{OVERLOADED, OVERLOADED_RETRY_TIME, pack_with_wait, unless_shed, wait_max};
 use super::{Error, Machine};
 use crate::host::{Failure, SingleOutcome, result};
 use crate::limits::ANY_AGE;
@@ -82,10 +83,11 @@ impl Route {
         shared.runs()?;
         shared.check_size(payload.len())?;
         // A command that cannot be decoded would stop every replica, so it is decoded before it is proposed.
-        let mut written = SingleOutcome::with(Mutex::new(Exchange::<M> {
+        let exchange = Mutex::new(Exchange::<M> {
             command: Some(decode(&payload[1..])?),
             answer: None,
-        }));
+        });
+        let mut written = SingleOutcome::with(exchange, Some(wait_max(self.timeout, Duration::ZERO)));
         shared
             .intake
             .propose(self.group, payload.clone(), written.ticket());
@@ -94,14 +96,15 @@ impl Route {
             .deadlines
             .until(deadline(began, self.timeout), &mut written)
             .await;
-        let response = match result(outcome.ok_or(Error::Unknown)?) {
+        let attempt = result(outcome.ok_or(Error::Unknown)?).map_err(Miss::from);
+        let response = match attempt.and_then(unless_shed) {
             Ok(response) => match lock(written.attachment()).answer.take() {
                 Some(answer) => return Ok(answer),
                 None => response,
             },
-            Err(failure) => {
+            Err(miss) => {
                 let request = Request::Write(self.group);
-                Box::pin(self.travel(request, payload, began, Some(failure.into())))
+                Box::pin(self.travel(request, payload, began, Some(miss)))
                     .await
                     .0?
             }
@@ -154,6 +157,8 @@ impl Route {
             request,
             body,
             guide: &self.guide,
+            began,
+            timeout: self.timeout,
         };
         let mut standing = RequestProgress {
             obstacle: NO_RESPONSE.into(),
@@ -161,7 +166,7 @@ impl Route {
             was_unknown: false,
         };
         let outcome = {
-            let attempts = pin!(journey.attempts(began, self.timeout, miss, &mut standing));
+            let attempts = pin!(journey.attempts(miss, &mut standing));
             self.shared
                 .signals
                 .deadlines
@@ -196,6 +201,8 @@ struct RoutedRequest<'a> {
     request: Request,
     body: Bytes,
     guide: &'a AtomicU64,
+    began: Instant,
+    timeout: Duration,
 }
 
 /// The progress of a request, which determines the error to return if it times out.
@@ -208,20 +215,47 @@ struct RequestProgress {
 }
 
 impl RoutedRequest<'_> {
-    async fn attempts(
-        &self,
-        began: Instant,
-        timeout: Duration,
-        mut miss: Option<Miss>,
-        standing: &mut RequestProgress,
-    ) -> Result<Bytes, Error> {
+    fn is_write(&self) -> bool {
+        matches!(self.request, Request::Write(_) | Request::Batch(_))
+    }
+
+    /// Returns the longest wait for the leader's machine that this request still accepts.
+    fn wait_max(&self) -> Duration {
+        // A read has no such limit, so it need not read the clock.
+        let waited = if self.is_write() {
+            now() - self.began
+        } else {
+            Duration::ZERO
+        };
+        wait_max(self.timeout, waited)
+    }
+
+    /// Sends the request to `node` once.
+    async fn ask(&self, node: NodeId) -> Attempt {
+        if node == self.shared.id {
+            return self
+                .shared
+                .answer(&self.request, &self.body, self.wait_max())
+                .await;
+        }
+        let call = if self.is_write() {
+            pack_with_wait(&self.request, self.wait_max(), &self.body)
+        } else {
+            pack(&self.request, &self.body)
+        };
+        self.shared.call(node, call).await
+    }
+
+    async fn attempts(&self, mut miss: Option<Miss>, standing: &mut RequestProgress) -> Result<Bytes, Error> {
         if miss.is_none() {
             self.shared.runs()?;
         }
         let is_repeatable = !matches!(self.request, Request::Write(_));
-        let is_write = matches!(self.request, Request::Write(_) | Request::Batch(_));
+        let is_write = self.is_write();
         let mut pauses = Pauses::new();
+        let began = self.began;
         let mut waited = Duration::ZERO;
+        let mut shed_since = None;
         loop {
             standing.is_open = is_write;
             let attempt = self.attempt(miss.take(), waited).await;
@@ -244,11 +278,16 @@ impl RoutedRequest<'_> {
                     format!("no node that was asked has {}: was it founded?", self.group).into()
                 }
             };
+            if is_repeatable || standing.obstacle != OVERLOADED {
+                shed_since = None;
+            } else if waited.saturating_sub(*shed_since.get_or_insert(waited)) >= OVERLOADED_RETRY_TIME {
+                return Err(Error::Unavailable(OVERLOADED.to_owned()));
+            }
             Box::pin(pauses.wait(self.shared)).await?;
             waited = now() - began;
             // Do not retry a write shortly before the timeout. If the timeout interrupted that attempt, a
             // definite refusal would become `Unknown`.
-            if is_write && waited + LAST_ATTEMPT_TIME.min(timeout / 4) > timeout {
+            if is_write && waited + LAST_ATTEMPT_TIME.min(self.timeout / 4) > self.timeout {
                 return Err(Error::Unavailable(standing.obstacle.to_string()));
             }
         }
@@ -259,7 +298,11 @@ impl RoutedRequest<'_> {
     async fn attempt(&self, miss: Option<Miss>, waited: Duration) -> Attempt {
         let local = match miss {
             Some(miss) => Err(miss),
-            None => self.shared.answer(&self.request, &self.body).await,
+            None => {
+                self.shared
+                    .answer(&self.request, &self.body, self.wait_max())
+                    .await
+            }
         };
         match local {
             Ok(answer) => Ok(answer),
@@ -326,7 +369,7 @@ impl RoutedRequest<'_> {
         };
         tokio::select! {
             biased;
-            attempt = self.shared.ask(leader, &self.request, &self.body) => attempt,
+            attempt = self.ask(leader) => attempt,
             () = deposed => Err(Error::Unknown.into()),
         }
     }
@@ -339,10 +382,10 @@ impl RoutedRequest<'_> {
         nodes.rotate_left(first);
         let mut miss = Miss::NoReplica;
         for mut node in nodes {
-            let mut attempt = self.shared.ask(node, &self.request, &self.body).await;
+            let mut attempt = self.ask(node).await;
             if let Err(Miss::Leader(leader)) = attempt {
                 node = leader;
-                attempt = self.shared.ask(node, &self.request, &self.body).await;
+                attempt = self.ask(node).await;
             }
             match attempt {
                 Err(Miss::NoReplica) => {}

@@ -2,6 +2,7 @@
 
 use super::Error;
 use super::adapter::exports::ExportRequests;
+use super::adapter::handovers::HandoverRequests;
 use super::adapter::{HostedGroups, PeerList};
 use super::background::Background;
 use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
@@ -11,6 +12,7 @@ use super::deadlines::now;
 use super::options::Options;
 use super::roster::Roster;
 use super::signals::Signals;
+use super::waits::{unless_shed, wait_of};
 use crate::host::{Attachment, Failure, Intake, Rafts};
 use crate::parts::{CallFault, Cause, OpenNetwork};
 use crate::types::{GroupId, NodeId, Refusal};
@@ -38,6 +40,7 @@ pub(super) struct Shared {
     pub(super) roster: Arc<Roster>,
     pub(super) living: HostedGroups,
     pub(super) peers: PeerList,
+    pub(super) handovers: Arc<HandoverRequests>,
     /// The program's database. The reference is weak, because handles may outlive the node.
     pub(super) databases: Option<Weak<Databases>>,
     /// The queue of requested exports for each worker.
@@ -99,11 +102,16 @@ impl Shared {
     /// Sends `request` to `node` once, without retries. If `node` is this node, serves the request locally.
     pub(super) async fn ask(&self, node: NodeId, request: &Request, body: &Bytes) -> Attempt {
         if node == self.id {
-            return self.answer(request, body).await;
+            return self.answer(request, body, self.options.timeout).await;
         }
+        self.call(node, pack(request, body)).await
+    }
+
+    /// Sends an encoded `call` to another node once, and returns its response.
+    pub(super) async fn call(&self, node: NodeId, call: Bytes) -> Attempt {
         let (sender, reply) = oneshot::channel();
         let answer = Box::new(|reply| drop(sender.send(reply)));
-        self.network.call(node, pack(request, body), answer);
+        self.network.call(node, call, answer);
         match reply.await {
             Ok(Ok(reply)) => unpack_attempt(&reply),
             Ok(Err(CallFault::NotSent(why))) => {
@@ -117,7 +125,8 @@ impl Shared {
     pub(super) async fn serve(&self, call: Bytes) -> Bytes {
         let attempt = async {
             let (request, body) = unpack(&call)?;
-            match (self.answer(&request, &body).await?, request) {
+            let wait_max = wait_of(&call, self.options.timeout);
+            match (self.answer(&request, &body, wait_max).await?, request) {
                 (body, _) if body.len() <= BODY_BYTES_MAX => Ok(body),
                 (_, Request::Write(_)) => Err(Error::Unknown.into()),
                 (body, _) => Err(too_large(body.len(), BODY_BYTES_MAX).into()),
@@ -128,22 +137,27 @@ impl Shared {
         pack_attempt(&attempt.unwrap_or_else(|| Err(Error::Unknown.into())))
     }
 
-    /// Serves a request with the local replica.
-    pub(super) async fn answer(&self, request: &Request, body: &Bytes) -> Attempt {
+    /// Serves a request with the local replica. A write is refused if it would wait for the machine for longer
+    /// than `wait_max`.
+    pub(super) async fn answer(&self, request: &Request, body: &Bytes, wait_max: Duration) -> Attempt {
         match request {
-            Request::Write(group) => Ok(self.propose(*group, vec![body.clone()]).await?.remove(0)?),
+            Request::Write(group) => {
+                let mut outcomes = self.propose(*group, vec![body.clone()], wait_max).await?;
+                unless_shed(outcomes.remove(0)?)
+            }
             Request::Read(group, policy) => Ok(self.rafts.of(*group).read_as(body.clone(), *policy).await?),
             // The other requests are boxed, because they would make the future of every read large.
-            _ => Box::pin(self.answer_other(request, body)).await,
+            _ => Box::pin(self.answer_other(request, body, wait_max)).await,
         }
     }
 
-    async fn answer_other(&self, request: &Request, body: &Bytes) -> Attempt {
+    async fn answer_other(&self, request: &Request, body: &Bytes, wait_max: Duration) -> Attempt {
         let done = match request {
             Request::Write(_) | Request::Read(..) => unreachable!("`answer` serves it"),
-            Request::Batch(group) => return self.write_batch(*group, body).await,
+            Request::Batch(group) => return self.write_batch(*group, body, wait_max).await,
             Request::Members(group) => return self.members(*group).await,
             Request::Report(group) => return self.report(*group).await,
+            Request::Status(group) => return Ok(encode_plain(&self.status(*group).await).into()),
             Request::LastRecord => return Ok(encode_plain(&self.roster.last_record()).into()),
             Request::Change(group, goals) => self.change(*group, goals).await,
             Request::SetVoters(group, voters, others) => self.set_voters(*group, voters, *others).await,
@@ -169,11 +183,13 @@ impl Shared {
     }
 
     /// Proposes the `payloads` up to the first one that is too large or cannot be decoded, because committing
-    /// it would stop every replica. Returns their outcomes, or fails if the very first is invalid.
+    /// it would stop every replica. Returns their outcomes, or fails if the very first is invalid. A response may
+    /// be [`SHED`](crate::worker::SHED).
     pub(super) async fn propose(
         &self,
         group: GroupId,
         mut payloads: Vec<Bytes>,
+        wait_max: Duration,
     ) -> Result<Vec<Result<Bytes, Failure>>, Error> {
         self.check_size(payloads[0].len())?;
         let fitting = payloads[1..]
@@ -181,7 +197,8 @@ impl Shared {
             .take_while(|payload| self.check_size(payload.len()).is_ok());
         payloads.truncate(1 + fitting.count());
         let commands = (self.check)(&mut payloads)?;
-        Ok(self.rafts.of(group).write_many_with(payloads, commands).await)
+        let raft = self.rafts.of(group);
+        Ok(raft.write_many_with(payloads, commands, Some(wait_max)).await)
     }
 
     /// Returns `true` if this disk has or had state for `group`. There is no gap between the two checks,

@@ -33,6 +33,8 @@ pub(super) struct SourceProgress {
     pub(super) bytes: u64,
     /// Whether the latest stream with data has sent all bytes. Cancelling it would only hide its outcome.
     pub(super) is_out: bool,
+    /// Whether the reader has failed to return a piece.
+    pub(super) is_unreadable: bool,
     /// Whether the snapshot has made progress since the worker last cleared this flag.
     pub(super) has_advanced: bool,
     /// The snapshot between two streams.
@@ -164,6 +166,7 @@ impl BulkSource for Source {
         let piece = piece.inspect_err(|_| {
             *replay = Replay::default();
             *start = Start::Beginning;
+            self.progress.lock().is_unreadable = true;
         })?;
         let mut progress = self.progress.lock();
         progress.has_advanced |= replay.read.bytes > progress.bytes;

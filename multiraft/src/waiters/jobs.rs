@@ -32,6 +32,11 @@ impl DueRead {
 }
 
 impl Waiters {
+    /// Returns the number of proposals that have arrived in this turn, and are not in the log yet.
+    pub(crate) fn new_proposals(&self) -> usize {
+        self.arriving.tickets.len()
+    }
+
     /// Returns the entries and the tickets of the proposals up to `last`, in the order of the log.
     pub(crate) fn tickets(&self, last: Index) -> impl Iterator<Item = (EntryId, Ticket)> {
         let due = self.proposed.iter().take_while(move |it| it.id.index <= last);

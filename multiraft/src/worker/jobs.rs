@@ -17,6 +17,21 @@
 //! * It creates and destroys no replica, and accepts no snapshot. The groups of a job therefore still exist
 //!   when it ends, and its entries still follow their applied state.
 //! * It takes no checkpoint, because the state may be ahead of the applied indexes.
+//!
+//! Loading a snapshot and deleting a state are jobs too. From the moment that one of them is due, every turn
+//! follows the rules above, and the next job does nothing else.
+//!
+//! `pacing.rs` handles a machine that is too slow for its load.
+
+mod admission;
+mod backlog;
+mod pacing;
+
+pub(crate) use admission::CommandTime;
+#[cfg(feature = "node")]
+pub(crate) use admission::JOB_TIME_SOFT;
+pub(super) use admission::Verdict;
+pub(crate) use pacing::HandoverReason;
 
 use super::{Clock, Turn, Worker, touch};
 use crate::event::{Control, Event};
@@ -27,10 +42,15 @@ use crate::storage::RaftStorage;
 use crate::types::{Entries, EntryId, GroupId, Instant, Ticket};
 use crate::waiters::DueRead;
 use bytes::Bytes;
-use raft_core::Message;
+use pacing::Pacing;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Mutex;
+use std::time::Duration;
+
+/// The response to a proposal with a limit on its wait that an overloaded worker has refused. It is not a
+/// `Refusal`, because that public type can get no further variant. No encoded answer equals it.
+pub(crate) const SHED: Bytes = Bytes::from_static(&[3]);
 
 /// The number of postponed events from which notices are dropped. Their senders repeat them.
 const POSTPONED_SOFT: usize = 1024;
@@ -57,13 +77,21 @@ pub(crate) trait JobMachine: StateMachine {
     fn has_work(&self) -> bool {
         false
     }
-    /// Removes the state. Until it is put back, the worker calls no method that needs it, except that
-    /// `install` and `forget` may complete what an earlier turn began.
+    /// Removes the state. Until it is put back, the worker calls no method that needs it. It may call
+    /// `install` and `forget` at any time, and the machine must leave their work to the next job.
     fn take_state(&mut self) -> Self::State;
     /// Does as much of `job` as fits into a short time, and records the results in it.
     fn run(state: &mut Self::State, job: &mut Job, clock: &impl Clock);
     /// Puts the state back.
     fn put_state(&mut self, state: Self::State);
+    /// Reports that `elapsed` time has passed, so that the machine can detect a job that hangs.
+    fn watch_for_hang(&mut self, _elapsed: Duration) {}
+    /// Returns `true` while a copy of a state is made or received outside the jobs, which it may block.
+    fn is_copying(&self) -> bool {
+        false
+    }
+    /// Starts to look for a voter that would lead `group` better. Must not block.
+    fn hand_over(&mut self, _group: GroupId, _reason: HandoverReason) {}
 }
 
 /// The work that one turn has for the state machine.
@@ -71,6 +99,10 @@ pub(crate) trait JobMachine: StateMachine {
 pub(crate) struct Job {
     /// Whether the machine must prepare a checkpoint, and do nothing else. The next turn then freezes it.
     pub(crate) saves: bool,
+    /// Whether the machine must complete the calls of `install` and `forget`. The job has no other work then.
+    pub(crate) replaces: bool,
+    /// The start of the turn that has prepared the job.
+    began: Instant,
     pub(crate) reads: Vec<DueRead>,
     pub(crate) writes: Vec<JobEntries>,
     /// The proposals that wait on this node for the indexes in `writes`.
@@ -90,6 +122,10 @@ pub(crate) struct JobEntries {
     pub(crate) tickets: Range<usize>,
     /// The number of entries that the job has applied.
     pub(crate) applied: usize,
+    /// The time that the job has spent on those entries.
+    pub(crate) took: Duration,
+    /// The part of that time that grows with the number of commands.
+    pub(crate) commands: CommandTime,
 }
 
 /// The state of a worker that uses jobs.
@@ -97,16 +133,23 @@ pub(crate) struct JobEntries {
 pub(super) struct Jobs {
     next: Job,
     is_standby: bool,
-    refuses_transfers: bool,
+    /// Whether the running job loads or deletes a state.
+    is_replacing: bool,
     /// Whether the last job has prepared a checkpoint.
     has_saved: bool,
     /// The groups that standby turns have visited, and that may have entries to apply or reads to serve.
     skipped: BTreeSet<GroupId>,
     /// The events that wait for an ordinary turn. The mutex only keeps `Worker` `Sync`.
     postponed: Mutex<Vec<Event>>,
+    pacing: Pacing,
 }
 
 impl Jobs {
+    /// Returns `true` if a job has the state, or must first replace a part of it.
+    fn lacks_state(&self) -> bool {
+        self.is_standby || self.next.replaces
+    }
+
     fn postponed(&mut self) -> &mut Vec<Event> {
         self.postponed.get_mut().expect("it is never locked")
     }
@@ -130,10 +173,6 @@ impl Jobs {
             | Event::Control(
                 Control::Create(_) | Control::Campaign(_) | Control::Remove { .. } | Control::Bar(_),
             ) => self.postponed().push(event),
-            Event::Messages { from, mut messages } if self.refuses_transfers => {
-                messages.retain(|it| !matches!(it.envelope.message, Message::TimeoutNow));
-                return Some(Event::Messages { from, messages });
-            }
             event => return Some(event),
         }
         None
@@ -141,17 +180,23 @@ impl Jobs {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// Returns the state of the jobs if the current turn is a standby turn.
+    /// Returns the state of the jobs if the current turn follows the rules of a standby turn.
     pub(super) fn standby(&mut self) -> Option<&mut Jobs> {
-        self.jobs.as_mut().filter(|jobs| jobs.is_standby)
+        self.jobs.as_mut().filter(|jobs| jobs.lacks_state())
+    }
+
+    /// Leaves the state alone until a job has completed a call of the machine's `install` or `forget`.
+    pub(super) fn await_replacement(&mut self) {
+        if let Some(jobs) = &mut self.jobs {
+            jobs.next.replaces = true;
+        }
     }
 
     /// Resumes the work that standby turns have left, unless this is another one.
     pub(super) fn resume_postponed(&mut self) {
-        let Some(jobs) = self.jobs.as_mut().filter(|jobs| !jobs.is_standby) else {
+        let Some(jobs) = self.jobs.as_mut().filter(|jobs| !jobs.lacks_state()) else {
             return;
         };
-        jobs.refuses_transfers = false;
         if jobs.skipped.is_empty() && jobs.postponed().is_empty() {
             return;
         }
@@ -170,7 +215,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Collects the committed entries and the due reads of the `touched` groups at the end of a turn.
     pub(super) fn prepare_job(&mut self, touched: &[GroupId]) {
         let Some(jobs) = &mut self.jobs else { return };
-        if jobs.is_standby || self.stopped {
+        for id in touched {
+            if let Some(group) = self.groups.get(id) {
+                jobs.pacing.on_visited(*id, group, self.moment.now);
+            }
+        }
+        if jobs.lacks_state() || self.stopped {
             self.applying.discard_committed();
             return jobs.skipped.extend(touched);
         }
@@ -186,6 +236,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                     queue,
                     tickets,
                     applied: 0,
+                    took: Duration::ZERO,
+                    commands: CommandTime::default(),
                 });
             }
         }
@@ -212,10 +264,17 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
 
     /// Returns the last turn's job, if it has one. Only standby turns may run until the job is finished.
     pub(crate) fn take_job(&mut self) -> Option<(Job, M::State)> {
+        self.jobs().pacing.blocked_since = None;
+        self.review_backlogs();
         let has_work = self.machine.has_work();
-        let job = &mut self.jobs().next;
-        let job = (has_work || job.saves || !job.writes.is_empty() || !job.reads.is_empty())
-            .then(|| std::mem::take(job))?;
+        let now = self.moment.now;
+        let jobs = self.jobs();
+        let next = &mut jobs.next;
+        let is_due =
+            has_work || next.saves || next.replaces || !next.writes.is_empty() || !next.reads.is_empty();
+        let mut job = is_due.then(|| std::mem::take(next))?;
+        job.began = now;
+        jobs.is_replacing = job.replaces;
         Some((job, self.machine.take_state()))
     }
 
@@ -223,10 +282,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
     pub(crate) fn standby_turn(&mut self, inbox: &mut Inbox, clock: &impl Clock) -> Turn {
         let jobs = self.jobs.as_mut().expect("the worker uses jobs");
         jobs.is_standby = true;
+        jobs.pacing.blocked_since.get_or_insert_with(|| clock.now());
         // The statuses of the job's groups are published after their next visit.
         jobs.skipped.extend(&self.touched);
         let turn = self.turn(inbox, clock);
         self.jobs().is_standby = false;
+        self.review_backlogs();
         turn
     }
 
@@ -234,6 +295,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
     pub(crate) fn finish_job(&mut self, mut job: Job, state: M::State, now: Instant) -> bool {
         self.machine.put_state(state);
         self.moment.now = self.moment.now.max(now);
+        self.record_costs(&job);
         job.tickets.clear();
         let mut answers = job.answers.drain(..);
         for JobEntries {
@@ -267,11 +329,15 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
             self.stop(); // This refuses the reads that the job has left.
         }
         self.answer();
-        let has_work = !self.busy.groups.is_empty();
+        let has_work = !self.busy.groups.is_empty() || job.replaces;
         let jobs = self.jobs();
+        jobs.is_replacing = false;
+        jobs.pacing.blocked_since = None;
+        job.replaces = jobs.next.replaces; // A standby turn may have requested a replacement.
         jobs.has_saved = std::mem::take(&mut job.saves);
         jobs.next = job; // Put the empty vectors back to reuse their allocations.
-        has_work || jobs.has_saved || !jobs.skipped.is_empty() || !jobs.postponed().is_empty()
+        let has_postponed = !jobs.skipped.is_empty() || !jobs.postponed().is_empty();
+        has_work || has_postponed || jobs.has_saved || jobs.next.replaces
     }
 
     fn visit_if_needed(&mut self, id: GroupId) {
@@ -282,27 +348,6 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
             .is_some_and(|due| group.armed.is_none_or(|armed| due < armed));
         if is_due_earlier || group.is_removed || group.has_reads_left() || group.replica().has_ready() {
             touch(&mut self.busy, id, group);
-        }
-    }
-
-    /// Makes standby turns refuse transfers of leadership to this worker, until its next ordinary turn.
-    pub(crate) fn refuse_transfers(&mut self) {
-        self.jobs().refuses_transfers = true;
-    }
-
-    /// Starts to transfer each group that this worker leads. Successive values of `attempt` select other
-    /// voters.
-    pub(crate) fn transfer_all(&mut self, attempt: usize) {
-        for id in Vec::from_iter(self.groups()) {
-            let status = self.groups[&id].replica().status();
-            let voters = status
-                .peers
-                .iter()
-                .filter(|peer| status.membership.voters.contains(&peer.id));
-            let voters = Vec::from_iter(voters);
-            if let Some(at) = attempt.checked_rem(voters.len()) {
-                self.transfer(id, voters[at].id);
-            }
         }
     }
 }

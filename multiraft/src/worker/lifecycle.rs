@@ -601,12 +601,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Lets the state machine delete the groups whose tombstones were in `batch`, which has become durable.
     pub(super) fn on_tombstones_durable(&mut self, batch: BatchId) {
-        let leaving = &mut self.lifecycle.leaving;
+        let leaving = &self.lifecycle.leaving;
         let of_batch = leaving.iter().filter(|(_, leaving)| leaving.batch == batch);
         let destroyed: Vec<GroupId> = of_batch.map(|(group, _)| *group).collect();
         for group in destroyed {
-            leaving.remove(&group);
+            self.lifecycle.leaving.remove(&group);
             self.machine.forget(group);
+            self.await_replacement();
         }
     }
 

@@ -24,6 +24,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let is_listed = is_commit && has_commits;
             has_commits |= is_commit;
             self.counters.messages_in += u64::from(!is_listed);
+            if matches!(envelope.message, Message::TimeoutNow) && self.refuses_leadership(group) {
+                continue;
+            }
             self.on_message(from, group, envelope);
         }
     }

@@ -1,5 +1,6 @@
 //! Admits reads and proposals within the limits of the worker, and delivers their answers.
 
+use super::jobs::{SHED, Verdict};
 use super::{Worker, touch};
 use crate::group::Group;
 use crate::limits::PAYLOAD_BYTES_MAX;
@@ -37,6 +38,16 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if payload.len() > PAYLOAD_BYTES_MAX.min(self.options.payload_bytes_max) {
             self.allowance.refusals.too_large += 1;
             return ticket.answer(Outcome::Refused(Refusal::TooLarge));
+        }
+        let refusal = match self.judge_wait(group, &ticket) {
+            Verdict::Admit => None,
+            Verdict::Retry => Some(Outcome::Refused(Refusal::Overloaded)),
+            Verdict::Shed => Some(Outcome::Answered(SHED)),
+        };
+        if let Some(refusal) = refusal {
+            self.counters.overloaded += 1;
+            self.allowance.refusals.waiting += 1;
+            return ticket.answer(refusal);
         }
         let growth = self.machine.growth(&payload);
         let rewritten = self.machine.rewrites(group, &payload);

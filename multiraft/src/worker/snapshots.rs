@@ -195,6 +195,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             descriptor,
         } = head;
         self.machine.install(id, &descriptor, snapshot);
+        self.await_replacement();
         let group = self.groups.get_mut(&id).expect("it is live");
         group.on_installed(snapshot, membership, self.moment.now, &mut self.requests.answers);
         if group.is_removed {

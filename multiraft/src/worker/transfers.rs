@@ -9,6 +9,7 @@
 //!   slower than the writes would otherwise fill the leader's disk.
 //! * This node is short of disk space, or the host has truncated the log explicitly.
 
+use super::jobs::HandoverReason;
 use super::{Worker, touch};
 use crate::limits::SNAPSHOT_STALL_TIMEOUT;
 use crate::machine::StateMachine;
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 /// The interval at which a worker checks its transfers, while it has any.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of consecutive snapshots for one replica that a leader fails to read before it seeks a successor.
+const READ_FAILURES_MAX: u32 = 3;
 
 /// The progress of a snapshot that a leader sends to one replica, and of the catch-up after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +81,8 @@ struct Transfer {
     missing_min: u64,
     /// The time at which the last stream ended, or at which `missing_min` last fell.
     since: Instant,
+    /// The number of consecutive snapshots for this receiver that the leader has failed to read.
+    read_failures: u32,
 }
 
 impl Transfer {
@@ -161,6 +166,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let group = order.address.group;
         let key = (group, order.address.to);
         let earlier = self.transfers.outgoing.remove(&key);
+        let read_failures = earlier.as_ref().map_or(0, |earlier| earlier.read_failures);
         let status = TransferStatus {
             group,
             node: order.node,
@@ -175,6 +181,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             goal: None,
             missing_min: u64::MAX,
             since: self.moment.now,
+            read_failures,
         };
         self.transfers.outgoing.insert(key, transfer);
         self.keep_log(group);
@@ -199,6 +206,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             transfer.status.failure = Some(sent.reason.clone());
         }
         if is_final {
+            transfer.read_failures = if progress.is_unreadable {
+                transfer.read_failures.saturating_add(1)
+            } else {
+                0
+            };
+            let needs_successor = transfer.read_failures >= READ_FAILURES_MAX;
             // If a stream broke after its last piece, only the response may have been lost.
             let may_have_arrived = progress.is_interrupted && progress.is_out;
             if may_have_arrived || matches!(sent.outcome, SnapshotOutcome::Taken(_)) {
@@ -209,6 +222,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.transfers.outgoing.remove(&key);
             }
             self.keep_log(sent.group);
+            if needs_successor {
+                self.request_handover(sent.group, HandoverReason::UnreadableSnapshot);
+            }
         }
         is_final
     }

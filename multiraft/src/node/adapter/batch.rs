@@ -8,6 +8,7 @@
 //! | [`Raft::write`](crate::node::Raft::write) | taken from its [`Exchange`] | put into the exchange |
 //! | a session or another node | taken from its [`DecodedCommands`] | encoded |
 
+use super::hangs::CallCounter;
 use super::sessions::{Admission, NO_SESSION};
 use super::state::{GroupContext, GroupState, answered, failed};
 use crate::node::Error;
@@ -16,6 +17,7 @@ use crate::node::entry::{Action, Sequence, session_id};
 use crate::node::locks::lock;
 use crate::node::machine::{ApplyCommand, BatchSource, Context, Machine};
 use crate::types::{Entry, EntryId, Payload, Ticket};
+use crate::worker::{Clock, CommandTime};
 use bytes::Bytes;
 use std::sync::Mutex;
 
@@ -43,6 +45,8 @@ pub(super) struct Cursor<'a> {
     tickets: Option<&'a [(EntryId, Ticket)]>,
     responses: &'a mut Vec<Bytes>,
     is_late: &'a mut dyn FnMut() -> bool,
+    /// The clock with which the commands are timed, and the place for the result.
+    timer: Option<(&'a dyn Clock, &'a mut CommandTime)>,
     pub(super) applied: usize,
 }
 
@@ -58,8 +62,15 @@ impl<'a> Cursor<'a> {
             tickets,
             responses,
             is_late,
+            timer: None,
             applied: 0,
         }
+    }
+
+    /// Makes the cursor add the commands that pass through `Batch::apply_each` to `time`.
+    pub(super) fn timed(mut self, clock: &'a dyn Clock, time: &'a mut CommandTime) -> Cursor<'a> {
+        self.timer = Some((clock, time));
+        self
     }
 
     /// Returns the next entry with its action, unless there is none or the time is up.
@@ -99,6 +110,7 @@ pub(super) struct Applier<'a, 'c> {
     pub(super) state: &'a mut GroupState,
     pub(super) around: GroupContext<'a>,
     pub(super) cursor: Cursor<'c>,
+    pub(super) calls: &'a CallCounter,
     /// A reusable buffer for the encoded answer to one command.
     pub(super) encoded: Vec<u8>,
 }
@@ -111,6 +123,7 @@ impl Applier<'_, '_> {
         action: Option<Result<Action<'_>, Error>>,
         apply: &mut ApplyCommand<'_, M>,
     ) {
+        self.calls.begin();
         self.state.advance(entry);
         let response = action.map_or(Ok(Bytes::new()), |action| self.respond::<M>(action?, apply));
         self.cursor
@@ -195,10 +208,16 @@ impl Applier<'_, '_> {
 
 impl<M: Machine> BatchSource<M> for Applier<'_, '_> {
     fn apply_each(&mut self, apply: &mut ApplyCommand<'_, M>) {
+        let before = self.cursor.applied;
+        let began = self.cursor.timer.as_ref().map(|(clock, _)| clock.now());
         while let Some((entry, action)) = self.cursor.peek()
             && !matches!(action, Some(Ok(Action::Import(..))))
         {
             self.apply_next::<M>(entry, action, apply);
+        }
+        if let Some(((clock, time), began)) = self.cursor.timer.as_mut().zip(began) {
+            time.count += (self.cursor.applied - before) as u64;
+            time.took += clock.now() - began;
         }
     }
 

@@ -10,6 +10,7 @@
 //! | `x` and a session's ID | a session (`sessions.rs`) |
 
 use super::batch::{Applier, Cursor};
+use super::hangs::CallCounter;
 use super::sessions::Sessions;
 use super::state::{GroupContext, GroupState, Import, answered, failed};
 use crate::node::Error;
@@ -173,9 +174,15 @@ impl<M: Machine> Group<M> {
     }
 
     /// Applies entries until the cursor ends.
-    pub(super) fn apply(&mut self, mut cursor: Cursor<'_>, around: &mut GroupContext<'_>) {
+    pub(super) fn apply(
+        &mut self,
+        mut cursor: Cursor<'_>,
+        around: &mut GroupContext<'_>,
+        calls: &CallCounter,
+    ) {
         while let Some((entry, action)) = cursor.peek() {
             if let Some(Ok(Action::Import(export, number, block))) = action {
+                calls.end(); // The last block loads the machine, which may take long.
                 self.state.advance(entry);
                 let response = self.import_block(export, number, block, around.rows);
                 cursor.respond(response.unwrap_or_else(|why| self.state.cannot_apply(around.fatal, &why)));
@@ -185,6 +192,7 @@ impl<M: Machine> Group<M> {
                 && !self.state.is_importing()
                 && !around.reflects(entry.id.index);
             let before = cursor.applied;
+            calls.begin();
             let mut applier = Applier {
                 state: &mut self.state,
                 around: GroupContext {
@@ -192,6 +200,7 @@ impl<M: Machine> Group<M> {
                     ..*around
                 },
                 cursor,
+                calls,
                 encoded: Vec::new(),
             };
             if needs_machine {

@@ -1,36 +1,39 @@
 //! Runs an [`Adapter`] in the [jobs](Job) of a worker, and represents it to the worker while a job runs.
 
 use super::batch::Cursor;
-use super::{Adapter, AdapterShared};
+use super::hangs::{CallCounter, HANG_TIME, HangDetector};
+use super::{Adapter, AdapterShared, StateChange};
 use crate::limits::READS_TIME_SOFT;
 use crate::machine::{Queried, StateMachine};
 use crate::node::entry;
 use crate::node::machine::Machine;
+use crate::parts::{FatalError, FatalKind};
 use crate::storage::CutId;
 use crate::types::{Entry, EntryId, GroupId, NodeId, ReplicaId, Stamp};
-use crate::worker::{Clock, Job, JobMachine};
+use crate::worker::{Clock, HandoverReason, JOB_TIME_SOFT, Job, JobMachine};
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
-
-/// The time after which a job applies no further entries of a queue. It is long enough to spread the commit
-/// of a database's transaction over many commands.
-const APPLY_TIME_SOFT: Duration = Duration::from_millis(25);
 
 /// The place of an adapter in a worker that uses jobs.
 pub(crate) struct AdapterSlot<M> {
     /// The adapter, or `None` while a job uses it.
     adapter: Option<Box<Adapter<M>>>,
     common: AdapterShared,
-    /// The groups whose state must be replaced with a snapshot, or deleted, when the job has ended.
-    replaced: Vec<(GroupId, Option<(Bytes, EntryId)>)>,
+    /// The changes that wait for the next job, because they call the program and may take long.
+    state_changes: Vec<StateChange>,
+    calls: Arc<CallCounter>,
+    hangs: HangDetector,
 }
 
 impl<M: Machine> AdapterSlot<M> {
     pub(crate) fn new(adapter: Adapter<M>) -> AdapterSlot<M> {
         AdapterSlot {
             common: adapter.common.clone(),
+            calls: Arc::clone(&adapter.calls),
             adapter: Some(Box::new(adapter)),
-            replaced: Vec::new(),
+            state_changes: Vec::new(),
+            hangs: HangDetector::default(),
         }
     }
 
@@ -38,14 +41,6 @@ impl<M: Machine> AdapterSlot<M> {
         self.adapter
             .as_mut()
             .expect("a standby turn does not need the state")
-    }
-
-    fn replace(&mut self, group: GroupId, snapshot: Option<(Bytes, EntryId)>) {
-        match (&mut self.adapter, snapshot) {
-            (Some(adapter), Some((descriptor, snapshot))) => adapter.install(group, &descriptor, snapshot),
-            (Some(adapter), None) => adapter.forget(group),
-            (None, snapshot) => self.replaced.push((group, snapshot)),
-        }
     }
 }
 
@@ -62,17 +57,20 @@ impl<M: Machine> JobMachine for AdapterSlot<M> {
     type State = Box<Adapter<M>>;
 
     fn has_work(&self) -> bool {
-        self.adapter
-            .as_ref()
-            .is_some_and(|it| it.export_requests.is_any() || it.rows.can_advance())
+        let adapter = self.adapter.as_ref();
+        !self.state_changes.is_empty()
+            || adapter.is_some_and(|it| it.export_requests.is_any() || it.rows.can_advance())
     }
 
     fn take_state(&mut self) -> Box<Adapter<M>> {
-        self.adapter.take().expect("one job runs at a time")
+        let mut adapter = self.adapter.take().expect("one job runs at a time");
+        adapter.state_changes.append(&mut self.state_changes);
+        adapter
     }
 
     /// Evaluates at least one read of each group, and then applies at least one entry of each queue.
     fn run(adapter: &mut Box<Adapter<M>>, job: &mut Job, clock: &impl Clock) {
+        adapter.change_states();
         adapter.serve_exports();
         if job.saves {
             return adapter.save_changed();
@@ -89,7 +87,7 @@ impl<M: Machine> JobMachine for AdapterSlot<M> {
             }
         }
         for queue in job.writes.chunk_by_mut(|a, b| a.queue == b.queue) {
-            let mut is_late = time_limit(clock, APPLY_TIME_SOFT);
+            let mut is_late = time_limit(clock, JOB_TIME_SOFT);
             for (at, write) in queue.iter_mut().enumerate() {
                 if at > 0 && is_late() {
                     break;
@@ -97,7 +95,9 @@ impl<M: Machine> JobMachine for AdapterSlot<M> {
                 let tickets = &job.tickets[write.tickets.clone()];
                 let before = job.answers.len();
                 let cursor = Cursor::new(&write.entries, Some(tickets), &mut job.answers, &mut is_late);
-                adapter.apply_from(write.group, cursor);
+                let began = clock.now();
+                adapter.apply_from(write.group, cursor.timed(clock, &mut write.commands));
+                write.took = clock.now() - began;
                 write.applied = job.answers.len() - before;
             }
         }
@@ -105,9 +105,31 @@ impl<M: Machine> JobMachine for AdapterSlot<M> {
 
     fn put_state(&mut self, adapter: Box<Adapter<M>>) {
         self.adapter = Some(adapter);
-        for (group, snapshot) in std::mem::take(&mut self.replaced) {
-            self.replace(group, snapshot);
+    }
+
+    fn watch_for_hang(&mut self, elapsed: Duration) {
+        if !self.hangs.detects(&self.calls, elapsed) {
+            return;
         }
+        let (kind, part) = match self.common.databases {
+            Some(_) => (FatalKind::Disk, "the database"),
+            None => (FatalKind::Machine, "the state machine"),
+        };
+        let message = format!(
+            "a call of {part} did not return within {HANG_TIME:?}; check {part}, and then restart the node"
+        );
+        self.common.fatal.report(FatalError::new(kind, message));
+    }
+
+    fn is_copying(&self) -> bool {
+        self.common
+            .databases
+            .as_ref()
+            .is_some_and(|databases| databases.is_copying())
+    }
+
+    fn hand_over(&mut self, group: GroupId, reason: HandoverReason) {
+        self.common.handovers.push(group, reason);
     }
 }
 
@@ -146,16 +168,23 @@ impl<M: Machine> StateMachine for AdapterSlot<M> {
     }
 
     fn forget(&mut self, group: GroupId) {
-        self.replace(group, None);
+        self.state_changes.push(StateChange::Forget(group));
     }
 
     fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
-        self.adapter().open(group, descriptor, applied);
+        if self.adapter().groups.contains_key(&group) {
+            // The builder has loaded the group before it started the worker.
+            return self.adapter().open(group, descriptor, applied);
+        }
+        self.state_changes
+            .push(StateChange::Open(group, descriptor.clone(), applied));
+        self.common.living.lock().insert(group, descriptor.clone());
     }
 
     fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
-        self.replace(group, Some((descriptor.clone(), snapshot)));
-        // The replica counts as initialized from now on, even if a job delays the switch.
+        self.state_changes
+            .push(StateChange::Install(group, descriptor.clone(), snapshot));
+        // The replica counts as initialized from now on, although only the next job loads its state.
         self.common.living.lock().insert(group, descriptor.clone());
     }
 }

@@ -7,6 +7,8 @@
 pub(super) mod batch;
 pub(super) mod exports;
 pub(super) mod group;
+pub(super) mod handovers;
+mod hangs;
 pub(super) mod jobs;
 pub(super) mod sessions;
 mod state;
@@ -27,6 +29,8 @@ use batch::{Cursor, DecodedCommands};
 use bytes::Bytes;
 use exports::{ExportRequests, ExportedRows, Page};
 use group::Group;
+use handovers::HandoverRequests;
+use hangs::CallCounter;
 use serde::de::DeserializeOwned;
 use state::GroupContext;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,12 +67,20 @@ pub(super) struct AdapterShared {
     pub(super) peers: PeerList,
     pub(super) fatal: FatalHandler,
     pub(super) databases: Option<Arc<Databases>>,
+    pub(super) handovers: Arc<HandoverRequests>,
 }
 
 impl AdapterShared {
     fn descriptor(&self, group: GroupId) -> Bytes {
         self.living.lock().get(&group).cloned().unwrap_or_default()
     }
+}
+
+/// A call of [`StateMachine`] that creates, replaces or deletes a group's state, and waits for a job.
+enum StateChange {
+    Open(GroupId, Bytes, EntryId),
+    Install(GroupId, Bytes, EntryId),
+    Forget(GroupId),
 }
 
 /// A [`StateMachine`] that runs one [`Machine`] for each of a worker's groups.
@@ -84,6 +96,9 @@ pub struct Adapter<M> {
     saved: BTreeMap<GroupId, EntryId>,
     common: AdapterShared,
     pub(super) export_requests: Arc<ExportRequests>,
+    /// The changes with which the current job begins.
+    state_changes: Vec<StateChange>,
+    calls: Arc<CallCounter>,
 }
 
 impl<M: Machine> Adapter<M> {
@@ -102,6 +117,8 @@ impl<M: Machine> Adapter<M> {
             saved: BTreeMap::new(),
             common,
             export_requests: Arc::default(),
+            state_changes: Vec::new(),
+            calls: Arc::default(),
         }
     }
 
@@ -195,7 +212,8 @@ impl<M: Machine> Adapter<M> {
             fatal: &self.common.fatal,
             database: position.as_deref().copied().flatten(),
         };
-        group.apply(cursor, &mut around);
+        group.apply(cursor, &mut around, &self.calls);
+        self.calls.end();
         if let Some(position) = &mut position {
             **position = position.max(Some(group.state.applied.index.0));
         }
@@ -212,7 +230,9 @@ impl<M: Machine> Adapter<M> {
     /// Brings the rows of a group up to date with its state in memory, and returns its last applied entry.
     fn save(&mut self, id: GroupId) -> EntryId {
         let group = self.groups.get_mut(&id).expect("what changed is open");
+        self.calls.begin();
         let database = self.common.databases.as_ref().map(|databases| databases.sync(id));
+        self.calls.end();
         group.save_records(&mut self.rows, database);
         if database.is_none()
             && let Err(why) = group.save_machine(&mut self.rows, || (self.make)(id))
@@ -222,6 +242,18 @@ impl<M: Machine> Adapter<M> {
             )));
         }
         group.state.applied
+    }
+
+    fn change_states(&mut self) {
+        for change in std::mem::take(&mut self.state_changes) {
+            match change {
+                StateChange::Open(group, descriptor, applied) => self.open(group, &descriptor, applied),
+                StateChange::Install(group, descriptor, snapshot) => {
+                    self.install(group, &descriptor, snapshot)
+                }
+                StateChange::Forget(group) => self.forget(group),
+            }
+        }
     }
 
     fn serve_exports(&mut self) {

@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
 use std::{fs, io};
 
 /// The start of the name of a temporary copy of a database.
@@ -87,6 +88,7 @@ pub(super) struct Databases {
     positions: Mutex<BTreeMap<GroupId, Position>>,
     /// The copies that are being made or received.
     transfers: Mutex<BTreeSet<(GroupId, Direction)>>,
+    transfer_ended: Condvar,
     fatal: FatalHandler,
 }
 
@@ -120,6 +122,7 @@ impl Transfer {
 impl Drop for Transfer {
     fn drop(&mut self) {
         lock(&self.databases.transfers).remove(&(self.group, self.direction));
+        self.databases.transfer_ended.notify_all();
     }
 }
 
@@ -138,8 +141,24 @@ impl Databases {
             copies: AtomicU64::new(0),
             positions: Mutex::default(),
             transfers: Mutex::default(),
+            transfer_ended: Condvar::new(),
             fatal,
         })
+    }
+
+    /// Returns `true` while a copy of any group's database is made or received.
+    pub(super) fn is_copying(&self) -> bool {
+        !lock(&self.transfers).is_empty()
+    }
+
+    /// Waits until no export of `group` is running, but no longer than `time`.
+    fn await_other_export(&self, group: GroupId, time: Duration) {
+        let key = (group, Direction::Out);
+        let transfers = lock(&self.transfers);
+        drop(
+            self.transfer_ended
+                .wait_timeout_while(transfers, time, |running| running.contains(&key)),
+        );
     }
 
     pub(super) fn position(&self, group: GroupId) -> Position {

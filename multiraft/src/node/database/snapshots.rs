@@ -133,22 +133,28 @@ struct Reader {
 }
 
 impl Reader {
-    fn start_export(&self) -> Result<Export, Cause> {
-        let transfer = Transfer::begin(Arc::clone(&self.databases), self.group, Direction::Out)?;
+    /// Starts the export. Returns `None` if another one is still running after `WAITING_INTERVAL`.
+    fn start_export(&self) -> Result<Option<Export>, Cause> {
+        self.databases.await_other_export(self.group, WAITING_INTERVAL);
+        let Ok(transfer) = Transfer::begin(Arc::clone(&self.databases), self.group, Direction::Out) else {
+            return Ok(None);
+        };
         let (done, export) = mpsc::channel();
         let thread = std::thread::Builder::new().name("multiraft-export".to_owned());
         // If the stream has ended by then, the copy is dropped with the message.
         thread.spawn(move || drop(done.send(transfer.databases.export(transfer.group))))?;
-        Ok(export)
+        Ok(Some(export))
     }
 
-    /// Returns the preamble if the copy is ready within `WAITING_INTERVAL`, and a `WAITING` piece otherwise.
+    /// Returns the preamble if the copy is ready after a short wait, and a `WAITING` piece otherwise.
     fn await_copy(&mut self) -> Result<Bytes, Cause> {
-        let export = match self.export.take() {
-            Some(export) => export,
-            None => self.start_export()?,
+        if self.export.is_none() {
+            self.export = self.start_export()?;
+        }
+        let Some(export) = &self.export else {
+            return Ok(WAITING.into());
         };
-        let (path, index) = match self.export.insert(export).recv_timeout(WAITING_INTERVAL) {
+        let (path, index) = match export.recv_timeout(WAITING_INTERVAL) {
             Ok(exported) => exported?,
             Err(RecvTimeoutError::Timeout) => return Ok(WAITING.into()),
             Err(RecvTimeoutError::Disconnected) => return Err("the export panicked".into()),

@@ -1,8 +1,9 @@
 //! Tests a machine whose state is in the program's own database.
 
 use super::*;
+use crate::node::database::snapshots::Preamble;
 use crate::node::database::{DatabaseLog, DatabaseStaging, Databases};
-use crate::node::{Cause, Database, decode, encode};
+use crate::node::{Cause, Database, FatalKind, decode, encode};
 use crate::{RaftStorage, SnapshotStaging};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -41,6 +42,31 @@ impl Database for Numbers {
 
     fn delete(&self, _: GroupId) -> Result<(), Cause> {
         self.with(|current, synced| (*current, *synced) = Default::default())
+    }
+}
+
+/// A database that fails to export, and panics when it imports.
+struct WithoutCopies(Numbers);
+
+impl Database for WithoutCopies {
+    fn applied(&self, group: GroupId) -> Result<u64, Cause> {
+        self.0.applied(group)
+    }
+
+    fn sync(&self, group: GroupId) -> Result<(), Cause> {
+        self.0.sync(group)
+    }
+
+    fn export(&self, _: GroupId, _: &Path) -> Result<(), Cause> {
+        Err("no space for the copy".into())
+    }
+
+    fn import(&self, _: GroupId, _: &Path) -> Result<(), Cause> {
+        panic!("the import is broken");
+    }
+
+    fn delete(&self, group: GroupId) -> Result<(), Cause> {
+        self.0.delete(group)
     }
 }
 
@@ -86,13 +112,23 @@ impl Site {
         }
     }
 
-    fn start(&self, network: &MemNetwork) -> Result<Node<Appender>, StartError> {
+    fn builder(&self, network: &MemNetwork) -> Builder<MemDisk, MemNetwork, Appender> {
         let numbers = self.numbers.clone();
         let make = move |_| Appender {
             numbers: numbers.clone(),
         };
-        let builder = Builder::new(NodeId(self.id), self.disk.clone(), network.clone(), make);
+        Builder::new(NodeId(self.id), self.disk.clone(), network.clone(), make)
+    }
+
+    fn start(&self, network: &MemNetwork) -> Result<Node<Appender>, StartError> {
+        let builder = self.builder(network);
         builder.database(self.numbers.clone(), self.copies.path()).start()
+    }
+
+    fn start_without_copies(&self, network: &MemNetwork) -> Node<Appender> {
+        let database = WithoutCopies(self.numbers.clone());
+        let builder = self.builder(network).database(database, self.copies.path());
+        builder.stop_on_fatal_error().start().unwrap()
     }
 }
 
@@ -192,6 +228,31 @@ async fn a_new_member_gets_a_copy_that_is_ahead_of_its_snapshot() {
 }
 
 #[tokio::test]
+async fn a_leader_that_cannot_export_hands_its_group_over() {
+    let sites = [1, 2, 3].map(Site::new);
+    let network = MemNetwork::new();
+    let one = sites[0].start_without_copies(&network);
+    let [two, three] = [&sites[1], &sites[2]].map(|site| site.start(&network).unwrap());
+    raft(&one).found(ids([1, 2])).await.unwrap();
+    raft(&two).session().write(7).await.unwrap();
+    raft(&one).transfer_leadership(NodeId(1)).await.unwrap();
+    raft(&three).join().await.unwrap();
+    assert_eq!(raft(&three).read_as((), ReadPolicy::Here).await.unwrap(), [7]);
+}
+
+#[tokio::test]
+async fn a_panic_in_an_import_is_fatal() {
+    let sites = [1, 2].map(Site::new);
+    let network = MemNetwork::new();
+    let one = sites[0].start(&network).unwrap();
+    let two = sites[1].start_without_copies(&network);
+    raft(&one).found(ids([1])).await.unwrap();
+    raft(&one).write(7).await.unwrap();
+    assert_error(raft(&two).join().await, "the import is broken");
+    assert_eq!(two.fatal_error().unwrap().kind, FatalKind::Panic);
+}
+
+#[tokio::test]
 async fn a_group_is_not_forced_to_reuse_indexes_that_a_database_has_applied() {
     let sites = [1, 2].map(Site::new);
     let network = MemNetwork::new();
@@ -220,8 +281,10 @@ fn a_slow_export_keeps_its_stream_alive_and_is_not_started_twice() {
     let receiving = open(&sink);
     databases.opened(GROUP, 0);
     let log = stored.storage(0);
-    let databases = Some(databases);
-    let mut log = DatabaseLog { log, databases };
+    let mut log = DatabaseLog {
+        log,
+        databases: Some(Arc::clone(&databases)),
+    };
     let staging = DatabaseStaging {
         staging: Arc::new(stored),
         databases: Arc::downgrade(&receiving),
@@ -233,11 +296,17 @@ fn a_slow_export_keeps_its_stream_alive_and_is_not_started_twice() {
 
     let blocked = site.numbers.0.lock().unwrap();
     let waiting = reader.next().unwrap().unwrap();
-    assert_error(log.snapshot(GROUP).next(), "in progress");
+    let mut second = log.snapshot(GROUP);
+    assert_eq!(second.next().unwrap().unwrap(), waiting);
     drop(blocked);
     writer.piece(waiting.clone()).unwrap();
     let preamble = std::iter::repeat_with(|| reader.next().unwrap().unwrap()).find(|piece| *piece != waiting);
     writer.piece(preamble.unwrap()).unwrap();
+
+    // The second export has not started yet, so it sees this index.
+    databases.opened(GROUP, 5);
+    let preamble = std::iter::repeat_with(|| second.next().unwrap().unwrap()).find(|piece| *piece != waiting);
+    assert_eq!(Preamble::decode(&preamble.unwrap()).unwrap().index, 5);
 }
 
 #[test]

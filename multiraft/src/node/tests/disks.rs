@@ -254,7 +254,7 @@ async fn founded_without_node_1() -> Cluster {
     for (id, request) in [(1, &bind), (2, &bear), (3, &bear)] {
         cluster.nodes[&id]
             .shared
-            .answer(request, &Bytes::new())
+            .answer(request, &Bytes::new(), Duration::MAX)
             .await
             .unwrap();
     }

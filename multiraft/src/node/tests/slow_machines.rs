@@ -1,7 +1,8 @@
 //! Tests that the program's work cannot disturb consensus, and tests the ways in which that work is run.
 
 use super::*;
-use crate::node::{Batch, Cause, encode};
+use crate::node::{Batch, Cause, decode, encode};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use tokio::runtime::Handle;
 
@@ -11,6 +12,8 @@ struct Gate {
     is_closed: Mutex<bool>,
     opened: Condvar,
     reached: tokio::sync::Notify,
+    /// Whether every command takes as long as `Step::Slow`.
+    is_slow: AtomicBool,
 }
 
 impl Gate {
@@ -60,6 +63,9 @@ impl Machine for Counter {
 
     fn apply(&mut self, step: Step, context: &mut Context<'_>) -> u64 {
         self.count += 1;
+        if self.gate.is_slow.load(Ordering::Relaxed) {
+            self.query(Step::Slow, context);
+        }
         self.query(step, context)
     }
 
@@ -89,6 +95,12 @@ impl Machine for Counter {
         self.gate.pass();
         Ok(encode(self)?)
     }
+
+    fn load(&mut self, saved: &[u8]) -> Result<(), Cause> {
+        self.gate.pass();
+        self.count = decode::<Counter>(saved)?.count;
+        Ok(())
+    }
 }
 
 /// Three nodes, of which the first leads.
@@ -112,7 +124,7 @@ impl Trio {
             timeout: WAIT_TIMEOUT,
             ..Options::default()
         };
-        // A job counts as hung after 6 s, and a busy machine causes no election by itself.
+        // A slow leader seeks a successor after 6 s, and a busy machine causes no election by itself.
         options.raft.heartbeat_interval = Duration::from_millis(20);
         options.raft.election_timeout_min = BRIEFLY;
         options.raft.election_timeout_max = BRIEFLY * 3 / 2;
@@ -155,6 +167,17 @@ impl Trio {
             self.gates.iter().for_each(|gate| gate.set_closed(false));
         };
         tokio::join!(request, observe).0
+    }
+
+    /// Keeps five writes in flight through the second node until `meanwhile` is complete.
+    async fn loaded<T>(&self, meanwhile: impl Future<Output = T>) -> T {
+        let mut writers = tokio::task::JoinSet::new();
+        for raft in std::iter::repeat_n(self.rafts[1].clone(), 5) {
+            writers.spawn(async move {
+                while !matches!(raft.write(Step::Count).await, Err(Error::Stopped(_))) {}
+            });
+        }
+        meanwhile.await
     }
 
     async fn check_no_election(&self) {
@@ -236,6 +259,76 @@ async fn a_leader_whose_machine_hangs_hands_its_group_over() {
         trio.blocking(trio.rafts[0].read(Step::Count), elsewhere).await,
         Ok(1)
     );
+}
+
+#[tokio::test]
+async fn a_leader_that_hangs_in_a_query_hands_over_a_group_without_writes() {
+    let trio = Trio::start(None).await;
+    let read = trio.rafts[0].read(Step::Count);
+    let elsewhere = async { assert_eq!(trio.rafts[1].read(Step::Count).await, Ok(1)) };
+    assert_eq!(trio.blocking(read, elsewhere).await, Ok(1));
+}
+
+#[tokio::test]
+async fn a_leader_whose_machine_crawls_hands_its_group_to_the_fast_voter() {
+    let trio = Trio::start(None).await;
+    for gate in &trio.gates[..2] {
+        gate.is_slow.store(true, Ordering::Relaxed);
+    }
+    let term = trio.rafts[0].status().await.unwrap().hard_state.term;
+    let leads_next =
+        |status: &Status| status.leader == Some(status.id) && status.hard_state.term == term.next();
+    assert!(trio.loaded(trio.reaches(2, WAIT_TIMEOUT, leads_next)).await);
+}
+
+#[tokio::test]
+async fn a_leader_stays_if_all_machines_are_equally_slow() {
+    let trio = Trio::start(None).await;
+    for gate in &trio.gates {
+        gate.is_slow.store(true, Ordering::Relaxed);
+    }
+    let term = trio.rafts[0].status().await.unwrap().hard_state.term;
+    let elects = trio.reaches(1, BRIEFLY * 8, |status| status.hard_state.term != term);
+    assert!(!trio.loaded(elects).await);
+}
+
+#[tokio::test]
+async fn most_of_a_burst_for_a_busy_machine_is_refused_without_effect() {
+    let trio = Trio::start(None).await;
+    let mut unknown = 0_u64;
+    let burst = async {
+        let mut writes = tokio::task::JoinSet::new();
+        for raft in trio.rafts.iter().cycle().take(150) {
+            let raft = raft.with_timeout(BRIEFLY);
+            writes.spawn(async move { raft.write(Step::Count).await });
+        }
+        for outcome in writes.join_all().await {
+            assert!(
+                matches!(outcome, Err(Error::Unknown | Error::Unavailable(_))),
+                "{outcome:?}"
+            );
+            unknown += u64::from(outcome == Err(Error::Unknown));
+        }
+    };
+    assert_eq!(
+        trio.blocking(trio.rafts[0].write(Step::Count), burst).await,
+        Ok(2)
+    );
+    let applied = trio.rafts[0].read(Step::Count).await.unwrap() - 2;
+    assert!(applied <= unknown.min(50), "{applied} applied, {unknown} unknown");
+}
+
+#[tokio::test]
+async fn a_leader_stays_while_its_worker_loads_the_snapshot_of_another_group() {
+    let trio = Trio::start(None).await;
+    let other = trio.nodes[1].raft(GroupId(2));
+    other.found(ids([2, 3])).await.unwrap();
+    assert_eq!(other.session().write(Step::Count).await, Ok(1));
+    trio.blocking(other.add_learner(NodeId(1)), trio.check_no_election())
+        .await
+        .unwrap();
+    let learner = trio.nodes[0].raft(GroupId(2));
+    assert_eq!(learner.read_as(Step::Count, ReadPolicy::Here).await, Ok(1));
 }
 
 #[tokio::test]

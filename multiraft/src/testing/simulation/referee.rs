@@ -97,9 +97,10 @@ impl<'a, M: Machine> Referee<'a, M> {
 pub(super) struct CheckedMachine<'a, M> {
     machine: AdapterSlot<M>,
     checker: Checker<'a, M>,
-    /// The index of an installed snapshot whose state has not been compared yet.
+    /// The index of an installed snapshot that the next job will load.
     installed: Option<Index>,
-    is_in_job: bool,
+    /// The index of the snapshot that the running job loads.
+    loading: Option<Index>,
 }
 
 /// The comparison of one replica with the reference machine.
@@ -159,12 +160,12 @@ impl<'a, M: Machine> CheckedMachine<'a, M> {
                 referee,
             },
             installed: None,
-            is_in_job: false,
+            loading: None,
         }
     }
 
     fn compare_installed(&mut self) {
-        if let Some(index) = self.installed.take_if(|_| !self.is_in_job) {
+        if let Some(index) = self.loading.take() {
             self.checker.referee.borrow_mut().counts.snapshots_installed += 1;
             self.checker.loaded = Some("a snapshot");
             self.checker.compare(self.machine.adapter(), index);
@@ -179,12 +180,12 @@ impl<'a, M: Machine> JobMachine for CheckedMachine<'a, M> {
     type State = CheckedState<'a, M>;
 
     fn take_state(&mut self) -> Self::State {
-        self.is_in_job = true;
+        self.loading = self.installed.take();
         (self.machine.take_state(), Checker { ..self.checker })
     }
 
     fn run((machine, checker): &mut Self::State, job: &mut Job, clock: &impl Clock) {
-        if job.saves {
+        if job.saves || job.replaces {
             return AdapterSlot::run(machine, job, clock);
         }
         for write in &mut job.writes {
@@ -202,7 +203,6 @@ impl<'a, M: Machine> JobMachine for CheckedMachine<'a, M> {
     }
 
     fn put_state(&mut self, (machine, _): Self::State) {
-        self.is_in_job = false;
         self.machine.put_state(machine);
         self.compare_installed();
     }
@@ -230,7 +230,8 @@ impl<M: Machine> StateMachine for CheckedMachine<'_, M> {
     }
 
     fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
-        self.machine.open(group, descriptor, applied);
+        // The slot would leave this to a job, but the state is compared at once.
+        self.machine.adapter().open(group, descriptor, applied);
         if applied != EntryId::ZERO {
             self.checker.referee.borrow_mut().counts.restarts_from_checkpoint += 1;
             self.checker.loaded = Some("a checkpoint");
@@ -241,7 +242,6 @@ impl<M: Machine> StateMachine for CheckedMachine<'_, M> {
     fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
         self.machine.install(group, descriptor, snapshot);
         self.installed = Some(snapshot.index);
-        self.compare_installed();
     }
 }
 
