@@ -35,6 +35,14 @@ const BYTES_PER_ACCESS: usize = 4 << 10;
 pub trait CachedState: State {
     /// Runs `read` on the rows that are in memory. Returns `None` if it has needed any other row.
     fn read_cached<T>(&self, read: impl FnOnce(&dyn State) -> T) -> Option<T>;
+
+    /// Writes a row as [`State::replace_head`] does. Writes nothing and returns `None` if the row that it would replace is
+    /// not in memory.
+    fn try_replace_head(&mut self, key: &[u8], value: Bytes) -> Option<Option<(Bytes, usize)>> {
+        let old = self.read_cached(|rows| rows.head(key))?;
+        self.put_borrowed(key, value);
+        Some(old)
+    }
 }
 
 /// The rows of a group, on which commands can run as trials. Outside a trial, they behave as the rows that they wrap.
@@ -179,14 +187,20 @@ impl<S: CachedState> State for TrialRows<'_, S> {
     }
 
     fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
-        if self.phase.get() == Phase::Direct {
-            self.count_access();
-            self.count_value(&value);
-            return self.rows.replace_head(key, value);
+        self.count_access();
+        self.count_value(&value);
+        match self.phase.get() {
+            Phase::Direct => self.rows.replace_head(key, value),
+            Phase::Undecided => {
+                let Some(old) = self.rows.try_replace_head(key, value) else {
+                    self.phase.set(Phase::Missed);
+                    return None;
+                };
+                self.phase.set(Phase::Direct);
+                old
+            }
+            Phase::Missed => None,
         }
-        let old = self.head(key);
-        self.put_borrowed(key, value);
-        old
     }
 
     fn has_missed(&self) -> bool {

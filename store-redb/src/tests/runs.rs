@@ -10,7 +10,8 @@ use super::seeds::fresh_seeds;
 use super::world::{Random, options};
 use crate::limits::THROTTLED_RUNS;
 use crate::testing::{
-    Ended, RunBug, Task, assert_no_leaked_pages, downgrade, stored_rows, tidy_step, with_run_bug,
+    Ended, RunBug, Task, assert_no_leaked_pages, downgrade, memtable_operations, stored_rows, tidy_step,
+    with_run_bug,
 };
 use crate::{Head, Options, WorkerState};
 use bytes::Bytes;
@@ -79,6 +80,13 @@ impl Subject {
         match self.random.below(4) {
             0 => assert_eq!(state.replace(GROUPS[at], &key, value), old),
             1 => assert_head(state.replace_head(GROUPS[at], &key, value), old.as_ref()),
+            2 => match state.try_replace_head(GROUPS[at], &key, value.clone()) {
+                Ok(head) => assert_head(head, old.as_ref()),
+                Err(_) => {
+                    while self.node.store.load_once() {}
+                    assert_head(state.replace_head(GROUPS[at], &key, value), old.as_ref());
+                }
+            },
             _ => state.put(GROUPS[at], &key, value),
         }
     }
@@ -262,6 +270,42 @@ fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
     }
     assert!(tasks.is_superset(&wanted), "INVALID: only {tasks:?}");
     assert!(loads > 100, "INVALID: {loads} loads");
+}
+
+#[test]
+fn a_write_that_misses_the_cache_is_invisible_and_its_retry_searches_the_memtable_once() {
+    for is_flushed in [false, true] {
+        let mut subject = Subject::new(1);
+        subject.overwrite(0..20);
+        let key = 7_u64.to_be_bytes();
+        let value = Bytes::from_static(b"new");
+        let size = subject.node.store.engine().memtable_size();
+        let missed = subject
+            .node
+            .state
+            .try_replace_head(GROUPS[0], &key, value.clone());
+        assert!(missed.is_err(), "INVALID: the row was cached");
+        assert_eq!(subject.node.store.engine().memtable_size(), size);
+        while subject.node.store.load_once() {}
+        subject.get_all();
+        (0..6).for_each(|form| subject.check_scan(0, (&[], None), usize::MAX, form));
+        if is_flushed {
+            subject.node.freeze();
+            assert!(subject.node.store.checkpoint_once());
+            subject.get_all();
+        }
+        let before = memtable_operations();
+        let head = subject
+            .node
+            .state
+            .try_replace_head(GROUPS[0], &key, value.clone());
+        assert_eq!(memtable_operations() - before, 1);
+        assert_head(
+            head.unwrap(),
+            subject.maps[0].insert(key.to_vec(), value).as_ref(),
+        );
+        subject.finish();
+    }
 }
 
 #[test]

@@ -255,8 +255,8 @@ impl WorkerState {
     ///
     /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn replace(&mut self, group: GroupId, key: &[u8], value: Bytes) -> Option<Bytes> {
-        self.exchange(group, key, value, Depth::Whole)
-            .map(|old| old.bytes)
+        let old = self.exchange(group, key, value, Depth::Whole, Access::Blocking);
+        old.expect(WAITS).map(|old| old.bytes)
     }
 
     /// Sets a key like [`put`](Self::put), and returns the beginning and the length of its previous value.
@@ -265,19 +265,51 @@ impl WorkerState {
     ///
     /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn replace_head(&mut self, group: GroupId, key: &[u8], value: Bytes) -> Option<Head> {
-        self.exchange(group, key, value, Depth::Head)
+        let old = self.exchange(group, key, value, Depth::Head, Access::Blocking);
+        old.expect(WAITS)
     }
 
-    fn exchange(&mut self, group: GroupId, key: &[u8], value: Bytes, depth: Depth) -> Option<Head> {
+    /// Sets a key like [`replace_head`](Self::replace_head), without waiting for the disk.
+    ///
+    /// # Errors
+    ///
+    /// Writes nothing and returns the ID of a queued load if the previous row is not cached. See
+    /// [`try_get`](Self::try_get).
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
+    pub fn try_replace_head(
+        &mut self,
+        group: GroupId,
+        key: &[u8],
+        value: Bytes,
+    ) -> Result<Option<Head>, LoadId> {
+        self.exchange(group, key, value, Depth::Head, Access::CacheOnly)
+    }
+
+    /// Sets a key and returns its previous value, with one search of the layer that receives the write.
+    fn exchange(
+        &mut self,
+        group: GroupId,
+        key: &[u8],
+        value: Bytes,
+        depth: Depth,
+        access: Access,
+    ) -> Result<Option<Head>, LoadId> {
         let mut memory = self.unsettled_memory();
-        let written = memory.write(group, key, Some(self.unshared(value)));
+        let row = memory.reserve(group, key);
+        let mut older = None;
+        if !row.is_written {
+            // The lookup releases the lock, because leased reads fail while it is held.
+            let found = memory.find_below_top(row.slot, key);
+            older = self.resolve(memory, (row.slot, key), found, (depth, access))?;
+            memory = self.unsettled_memory();
+        }
+        let written = memory.fill(&row, key, Some(self.unshared(value)));
+        drop(memory);
         self.count_growth(written.grown);
-        let before = match written.before {
-            MemtableLookup::Unknown => memory.find_frozen(written.slot, key),
-            known => known,
-        };
-        self.resolve(memory, (written.slot, key), before, (depth, Access::Blocking))
-            .expect(WAITS)
+        Ok(written.replaced.map(Head::from).or(older))
     }
 
     /// Deletes a key. The key need not exist.

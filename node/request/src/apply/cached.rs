@@ -6,6 +6,7 @@
 use super::rows::{Rows, borders};
 use super::{LocalGroup, Machine, Pass, is_command, is_of_the_range};
 use crate::range_ops::audit::Step;
+use crate::seams;
 use bytes::Bytes;
 use flotilla_kv::State;
 use flotilla_kv::clock_repair::Repair;
@@ -160,6 +161,12 @@ impl CachedState for Rows<'_> {
         let rows = CachedRows::new(self.state, self.group);
         let found = read(&rows);
         rows.finish().is_ok().then_some(found)
+    }
+
+    fn try_replace_head(&mut self, key: &[u8], value: Bytes) -> Option<Option<(Bytes, usize)>> {
+        seams::before_write();
+        let old = self.state.try_replace_head(self.group, key, value).ok()?;
+        Some(old.map(|head| (head.bytes, head.length)))
     }
 }
 

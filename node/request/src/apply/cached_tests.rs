@@ -115,6 +115,16 @@ impl UncachedGroup {
         }
     }
 
+    /// Returns all rows of the group, including its counters.
+    fn rows(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut rows = Vec::new();
+        self.machine.state.scan(GROUP, &[], None, &mut |key, value| {
+            rows.push((key.to_vec(), value.to_vec()));
+            std::ops::ControlFlow::Continue(())
+        });
+        rows
+    }
+
     /// Repeats `attempt` after its loads until it succeeds. Returns its result and the number of rounds that missed.
     fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Machine) -> Result<T, LoadId>) -> (T, u8) {
         for round in 0..multiraft::limits::LOAD_ROUNDS_MAX {
@@ -184,14 +194,34 @@ fn a_put_writes_the_memtable_once_and_does_not_look_up_the_counters() {
         group.machine.apply(GROUP, batch, &mut Vec::new());
     }
     assert_eq!(memtable_operations() - before, 10);
-    // A put that must not wait for the disk looks up its own key before it writes.
     for batch in cached.chunks(1) {
         assert_eq!(group.machine.apply_prefix(GROUP, batch, &mut Vec::new()), Ok(()));
     }
-    assert_eq!(memtable_operations() - before, 10 + 2 * 10);
+    assert_eq!(memtable_operations() - before, 10 + 10);
     let state = &mut group.machine.state;
     let counters = kv::state::Counters::load(&Rows { state, group: GROUP });
     assert_eq!(counters.version, log[20].id.index.0);
+}
+
+#[test]
+fn a_put_that_misses_the_cache_has_no_effect_until_its_retry() {
+    let mut cold = UncachedGroup::new();
+    let mut direct = UncachedGroup::new();
+    let log = entries(
+        KEYS as u64 + 2,
+        [put("key 100", 1), put("large", 1), put("new", 1)],
+    );
+    let mut expected = Vec::new();
+    direct.machine.apply(GROUP, &log, &mut expected);
+    let mut answers = Vec::new();
+    cold.machine.try_apply(GROUP, &log, &mut answers);
+    assert!(answers.is_empty());
+    let row = kv::point_read::row_key(b"key 100");
+    assert!(cold.machine.state.head(GROUP, &row).unwrap().length > 500);
+    cold.retry(|machine| machine.prepare(GROUP, &log));
+    cold.machine.try_apply(GROUP, &log, &mut answers);
+    assert_eq!(answers, expected);
+    assert_eq!(cold.rows(), direct.rows());
 }
 
 /// Returns the allocations with which a replica admits and applies one of the commands, in a batch whose rows are cached.

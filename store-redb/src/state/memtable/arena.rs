@@ -34,7 +34,8 @@ impl RowId {
 pub(super) struct Row {
     /// The value, or `None` for a tombstone.
     pub(super) value: Option<Bytes>,
-    /// Whether the row holds a write. This is false after the key's group has left the worker.
+    /// Whether the row holds a write. This is false while the row is only reserved, and after the key's group has
+    /// left the worker.
     pub(super) is_written: bool,
     key_start: u16,
     key_length: u32,

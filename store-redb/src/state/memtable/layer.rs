@@ -3,7 +3,7 @@
 //! A lookup or an overwrite uses only the hash index. The first write to a key also inserts its row into the key
 //! order, which all iteration follows.
 
-use super::arena::Arena;
+use super::arena::{Arena, RowId};
 use super::hash_index::HashIndex;
 use super::key_order::KeyOrder;
 use crate::seeded::{self, RunBug};
@@ -48,8 +48,22 @@ impl Layer {
 
     /// Records a write to `key`, and returns the write that it replaces.
     pub(crate) fn insert(&mut self, key: &[u8], value: Option<Bytes>) -> Option<Option<Bytes>> {
+        let id = self.reserve(key);
+        self.fill(id, value)
+    }
+
+    /// Returns the row of `key`, and adds one if there is none. A new row is invisible until it is filled.
+    pub(super) fn reserve(&mut self, key: &[u8]) -> RowId {
         count_operation();
-        let id = self.index.find_or_push(&mut self.arena, key);
+        self.index.find_or_push(&mut self.arena, key)
+    }
+
+    pub(super) fn is_written(&self, id: RowId) -> bool {
+        self.arena.row(id).is_written
+    }
+
+    /// Records a write to a reserved row, and returns the write that it replaces.
+    pub(super) fn fill(&mut self, id: RowId, value: Option<Bytes>) -> Option<Option<Bytes>> {
         let row = self.arena.row_mut(id);
         let old = std::mem::replace(&mut row.value, value);
         if std::mem::replace(&mut row.is_written, true) {

@@ -30,6 +30,7 @@ use crate::format::slot::Slot;
 use crate::format::span::{Piece, Places};
 use crate::limits::{KEY_BYTES_INLINE, MEMTABLE_ENTRY_OVERHEAD};
 use crate::runs::Version;
+use arena::RowId;
 use bytes::Bytes;
 use deferred::DeferredRows;
 use gaps::Gaps;
@@ -135,13 +136,23 @@ pub(crate) enum MemtableLookup {
     Unknown,
 }
 
+/// The position at which a key is about to be written, in the top layer of the active memtable.
+///
+/// It stays valid while the lock is released, because only the worker itself replaces that layer.
+pub(crate) struct ReservedRow {
+    group: GroupId,
+    pub(crate) slot: Slot,
+    id: RowId,
+    /// Whether the row already holds a write, which is then the newest one to its key.
+    pub(crate) is_written: bool,
+}
+
 /// The result of a write to the active memtable.
 pub(crate) struct WriteOutcome {
-    pub(crate) slot: Slot,
     /// The amount by which the memtable grew.
     pub(crate) grown: Size,
-    /// The key's state in the active memtable before the write.
-    pub(crate) before: MemtableLookup,
+    /// The value that the write has replaced in its row. It is `None` for a tombstone and for a new row.
+    pub(crate) replaced: Option<Bytes>,
 }
 
 impl WorkerMemtables {
@@ -172,8 +183,28 @@ impl WorkerMemtables {
 
     /// Sets `key` to `value` in the active memtable, or deletes the key if `value` is `None`.
     pub(crate) fn write(&mut self, group: GroupId, key: &[u8], value: Option<Bytes>) -> WriteOutcome {
+        let row = self.reserve(group, key);
+        self.fill(&row, key, value)
+    }
+
+    /// Finds or adds the row of `key`, which is the only search that a write needs. Until the row is filled, no
+    /// lookup, scan, checkpoint or size changes. If it is not filled, the next write to `key` reuses it.
+    pub(crate) fn reserve(&mut self, group: GroupId, key: &[u8]) -> ReservedRow {
         let slot = self.slot_for_write(group, key);
         self.settle_row(slot, key);
+        let top = self.active.slots.entry(slot).or_default().top_mut();
+        let id = top.reserve(key);
+        ReservedRow {
+            group,
+            slot,
+            id,
+            is_written: top.is_written(id),
+        }
+    }
+
+    /// Writes `value`, or a tombstone if it is `None`, to the `row` that was reserved for `key`.
+    pub(crate) fn fill(&mut self, row: &ReservedRow, key: &[u8], value: Option<Bytes>) -> WriteOutcome {
+        let slot = row.slot;
         match value {
             Some(_) => {
                 let frozen = self.frozen.as_ref().map(|frozen| &frozen.table);
@@ -181,26 +212,25 @@ impl WorkerMemtables {
             }
             None => self.gaps.widen(slot, key),
         }
-        self.active.note_write(group);
+        self.active.note_write(row.group);
         let mut grown = Size {
             entries: 1,
             bytes: cost(key, value.as_ref()),
             key_bytes: key.len() as u64,
             tombstones: u64::from(value.is_none()),
         };
-        let pairs = self.active.slots.entry(slot).or_default();
-        let before = if let Some(old) = pairs.insert(key, value) {
+        let pairs = self.active.slots.get_mut(&slot);
+        let pairs = pairs.expect("the slot of a reserved row is in the memtable");
+        let old = pairs.top_mut().fill(row.id, value);
+        // A value in a sealed layer stays allocated, so a write that hides one counts in full.
+        if let Some(old) = &old {
             grown.entries = 0;
             grown.key_bytes = 0;
             grown.bytes = grown.bytes.saturating_sub(cost(key, old.as_ref()));
-            MemtableLookup::Written(old)
-        } else {
-            // A value in a sealed layer stays allocated, so the write counts in full.
-            let sealed = pairs.get_sealed(key).cloned();
-            sealed.map_or(MemtableLookup::Unknown, MemtableLookup::Written)
-        };
+        }
         self.active.size += grown;
-        WriteOutcome { slot, grown, before }
+        let replaced = old.flatten();
+        WriteOutcome { grown, replaced }
     }
 
     /// Records that the memtables reflect all entries of `group` up to and including `applied`.
@@ -230,8 +260,17 @@ impl WorkerMemtables {
         }
     }
 
+    /// Looks up `key` in the sealed layers of the active memtable, and then in the frozen memtable.
+    pub(crate) fn find_below_top(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
+        let pairs = self.active.slots.get(&slot);
+        match pairs.and_then(|pairs| pairs.get_sealed(key)) {
+            Some(value) => MemtableLookup::Written(value.clone()),
+            None => self.find_frozen(slot, key),
+        }
+    }
+
     /// Looks up `key` in the frozen memtable only.
-    pub(crate) fn find_frozen(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
+    fn find_frozen(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
         let frozen = self.frozen.as_ref();
         frozen.map_or(MemtableLookup::Unknown, |frozen| frozen.table.find(slot, key))
     }

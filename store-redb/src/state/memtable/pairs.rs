@@ -37,6 +37,11 @@ impl Pairs {
         self.top.insert(key, value)
     }
 
+    /// Returns the layer that receives the writes.
+    pub(super) fn top_mut(&mut self) -> &mut Layer {
+        &mut self.top
+    }
+
     /// Returns the layers, newest first.
     pub(crate) fn layers(&self) -> impl Iterator<Item = &Layer> {
         std::iter::once(&self.top).chain(self.sealed.iter().rev().map(Arc::as_ref))
