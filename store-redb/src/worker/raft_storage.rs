@@ -82,7 +82,7 @@ impl RaftStorage for WorkerStorage {
 
     /// Applies rule L11 of `DESIGN.md`. Only this worker can make the result `false` again.
     fn may_relocate(&self, group: GroupId) -> bool {
-        let is_stored = self.engine.memory(self.worker).may_release(group);
+        let is_stored = self.engine.unsettled_memory(self.worker).may_release(group);
         // A running checkpoint switches the workers to its rows one after the other, so the new worker may
         // lack rows that this one has already dropped from memory. This check must therefore come second.
         let cuts = lock(&self.engine.checkpoints.cuts);

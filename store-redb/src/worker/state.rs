@@ -90,7 +90,8 @@ impl WorkerState {
         }
     }
 
-    /// Locks the memtables as `memory` does, for a lookup, a write or a scan. These handle deferred rows themselves.
+    /// Locks the memtables as `memory` does, for a caller that reads no rows or handles deferred rows itself, as
+    /// lookups, writes and scans do.
     fn unsettled_memory(&self) -> MutexGuard<'_, WorkerMemtables> {
         match &self.forked {
             Some(forked) => lock(forked),
@@ -466,7 +467,7 @@ impl WorkerState {
         let Some(span) = Span::between(Bytes::copy_from_slice(start), None) else {
             return;
         };
-        let places = self.memory().places.get(&group).cloned();
+        let places = self.unsettled_memory().places.get(&group).cloned();
         let pieces = places.map(|places| places.within(&span)).unwrap_or_default();
         let has_room = lock(&self.engine.loads).waiting() < READS_AHEAD_MAX;
         if let Some(piece) = pieces.first().filter(|_| has_room) {

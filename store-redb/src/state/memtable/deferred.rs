@@ -10,7 +10,7 @@
 //! * `Engine::memory` first calls [`WorkerMemtables::settle`], so the memtable is complete. Freezes, pins, forks,
 //!   splits, relocations and the final checkpoint all use this lock, and so should new code.
 //! * `Engine::unsettled_memory` and `Engine::try_memory` serve lookups, writes and scans, which handle a deferred row
-//!   themselves.
+//!   themselves, and callers that access no rows.
 
 use super::{Key, Memtable, Size, WorkerMemtables};
 use crate::format::slot::Slot;
