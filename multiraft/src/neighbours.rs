@@ -283,7 +283,7 @@ impl Neighbours {
     pub(crate) fn pledge_for(&self, from: NodeId, message: &Message) -> Option<NodePledge> {
         match message {
             _ if message.is_commit_report() => None,
-            Message::Heartbeat { rest: true, .. } | Message::HeartbeatReply { rests: true, .. } => {
+            Message::Heartbeat { rest: true, .. } | Message::HeartbeatReply { .. } => {
                 self.lock().pledges.as_ref()?.for_message(from, message)
             }
             _ => None,

@@ -88,6 +88,10 @@ pub enum ExtraBug {
     PromotionIgnoresSnapshot,
     /// A read with bounded staleness accepts a confirmation that is exactly as old as its bound.
     StalenessIncludesBound,
+    /// A quiescent leader wakes up for a write that is only late.
+    LateWriteWakesLeader,
+    /// A quiescent follower never hands out the entries that its host has deferred.
+    RestingFollowerKeepsBacklog,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

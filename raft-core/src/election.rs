@@ -118,6 +118,9 @@ impl Replica {
     /// Starts a pre-vote after an election timeout. The campaign is postponed if a lease promise is still in
     /// force, if the current election waits for a slow disk, or if this replica is not fit to lead.
     pub(crate) fn begin_campaign(&mut self) {
+        if self.remind_leader() {
+            return;
+        }
         self.end_quiescence();
         if self.extend_slow_election() {
             return;
@@ -152,7 +155,7 @@ impl Replica {
         true
     }
 
-    fn set_election_deadline(&mut self, until: Instant) {
+    pub(crate) fn set_election_deadline(&mut self, until: Instant) {
         match &mut self.role {
             Role::Follower(follower) => follower.deadline = until,
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.deadline = until,

@@ -120,8 +120,9 @@ impl Replica {
             Index(0)
         };
         let pledge = self.pledge();
+        let is_patient = node_pledge.as_ref().and_then(NodePledge::activity).is_some();
         let rests = if rest && round > Round(0) {
-            self.quiesce_follower(commit)
+            self.quiesce_follower(commit, is_patient)
         } else {
             false
         };

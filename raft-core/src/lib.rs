@@ -106,6 +106,7 @@ mod message;
 mod node_lease;
 mod node_pledge;
 mod options;
+mod patience;
 mod progress;
 mod quorum;
 mod read;

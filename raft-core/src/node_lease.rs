@@ -2,7 +2,8 @@
 //!
 //! A follower that quiesces binds itself to the pledge of its node, and the leader's lease lasts as long as the
 //! pledges of a majority. Appends and their acknowledgements then wake no replica. Without heartbeats, the leader
-//! depends on [`Replica::review_writes`] to notice a lost append and to announce its commit index.
+//! depends on [`Replica::review_writes`] to notice a lost append and to announce its commit index. `patience.rs`
+//! distinguishes such a loss from a delay.
 //!
 //! Nothing here has an effect unless the host calls [`Replica::step_with`]. The rules G1 to G4 are those of
 //! `docs/internals/raft.md`, which has the safety argument.
@@ -10,6 +11,7 @@
 use crate::bugs::{self, ExtraBug};
 use crate::message::{AppendOutcome, Envelope, Message};
 use crate::node_pledge::{NodePledge, VoterPledges};
+use crate::patience::NodeActivity;
 use crate::progress::Peer;
 use crate::quorum;
 use crate::replica::Replica;
@@ -72,6 +74,11 @@ impl Replica {
         }
     }
 
+    /// Returns the activity of the leader's node, or `None` unless this follower has a patient bond.
+    pub(crate) fn leader_activity(&self) -> Option<&NodeActivity> {
+        self.bond.as_ref()?.pledge.activity()
+    }
+
     fn is_bound(&self) -> bool {
         self.bond
             .as_ref()
@@ -100,7 +107,9 @@ impl Replica {
     pub(crate) fn rests_through(&self, envelope: &Envelope) -> bool {
         match (&self.role, &envelope.message) {
             _ if envelope.term != self.hard.term => false,
-            (Role::Follower(_), Message::Append { .. }) => self.is_bound(),
+            (Role::Follower(_), Message::Append { .. }) => {
+                self.is_bound() || self.leader_activity().is_some()
+            }
             (Role::Follower(_), message) => message.is_commit_report() && self.bond.is_some(),
             (Role::Leader(leader), Message::AppendReply(AppendOutcome::Matched { .. })) => {
                 leader.unreported.is_some() && leader.resting_peers().any(|peer| peer.id == envelope.from)
@@ -114,13 +123,11 @@ impl Replica {
 impl Replica {
     /// Prepares a leader to append a command. It wakes up unless all its followers stay quiescent.
     pub(crate) fn begin_write(&mut self) {
+        let keeps_resting = self.holds_all_pledges() || self.postpones_renewal();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let is_pledged = |voters: &VoterPledges| {
-            voters.is_complete && voters.pledges.iter().all(|pledge| self.now < pledge.until())
-        };
-        if !leader.rests || !leader.voters.as_deref().is_some_and(is_pledged) {
+        if !keeps_resting {
             leader.end_quiescence();
         } else if leader.unreported.is_none() {
             leader.unreported = Some(self.log.last().index);
@@ -131,6 +138,14 @@ impl Replica {
                 .filter(|peer| peer.rested.0 == leader.round);
             resting.for_each(|peer| peer.heard = self.now);
         }
+    }
+
+    /// Returns `true` if this replica is a quiescent leader with a valid pledge for each reachable peer.
+    fn holds_all_pledges(&self) -> bool {
+        let is_pledged = |voters: &VoterPledges| {
+            voters.is_complete && voters.pledges.iter().all(|pledge| self.now < pledge.until())
+        };
+        matches!(&self.role, Role::Leader(leader) if leader.rests && leader.voters.as_deref().is_some_and(is_pledged))
     }
 
     /// Returns `true` if the leader skips the round that is due. The peers have nothing to respond to while
@@ -156,7 +171,7 @@ impl Replica {
         skips
     }
 
-    /// Returns `true` if an idle leader should wait for the responses to its latest round.
+    /// Returns `true` if an idle or patient leader should wait for the responses to its latest round.
     ///
     /// It quiesces only if all peers agree in its latest round. If responses take longer than a heartbeat
     /// interval, that would never happen, and the heartbeats of many groups could keep their nodes that slow
@@ -165,9 +180,10 @@ impl Replica {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
+        let rests_writing = self.may_rest_while_writing();
         let has_agreed = |peer: &Peer| {
             peer.node_pledge.is_some()
-                && peer.rested == (peer.round, self.log.last().index)
+                && self.has_agreed_in(peer.round, peer, rests_writing)
                 && self.now - peer.heard < self.options.election_timeout_min
         };
         let is_recent = |sent: Instant| self.now - sent < 2 * self.options.election_timeout_max;
@@ -176,7 +192,7 @@ impl Replica {
             && reachable.any(|peer| peer.round < leader.round)
             && leader.rounds.left_at(leader.round).is_some_and(is_recent)
             && leader.reads.is_empty()
-            && self.is_idle()
+            && (rests_writing || self.is_idle())
     }
 
     /// Wakes a leader that may soon step down. If followers are bound to it, the round that frees them is due at once.
@@ -201,9 +217,14 @@ impl Replica {
     /// If those that it had at the previous call are not durable everywhere, it wakes up. If they are and it has no
     /// newer ones, it passes a [commit report](Message::is_commit_report) for each follower to `report`. The host
     /// may send those without calling [`Replica::ready`].
+    ///
+    /// A leader whose pledges are [patient](crate::PledgeHolder::receive_patient) wakes up only if an append is probably
+    /// lost, or if its disk is hung.
     pub fn review_writes(&mut self, now: Instant, mut report: impl FnMut(NodeId, Envelope)) {
         self.advance_clock(now);
         self.evict();
+        let is_patient = self.leads_patiently() && !bugs::is_extra_on(ExtraBug::LateWriteWakesLeader);
+        let is_disk_hanging = self.is_disk_hanging();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -212,7 +233,11 @@ impl Replica {
         let is_durable =
             self.writes.durable() >= awaited || bugs::is_extra_on(ExtraBug::RestingLeaderIgnoresDisk);
         if !is_durable || leader.resting_peers().any(|peer| peer.matched < awaited) {
-            return leader.end_quiescence();
+            let keeps_up = |peer: &Peer| peer.keeps_up(self.now, &self.options);
+            if !is_patient || !is_durable && is_disk_hanging || !leader.resting_peers().all(keeps_up) {
+                leader.end_quiescence();
+            }
+            return;
         }
         leader.unreported = (awaited < last).then_some(last);
         for peer in leader.resting_peers().filter(|_| awaited == last) {

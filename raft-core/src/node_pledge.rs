@@ -5,7 +5,9 @@
 //! `docs/internals/raft.md`, which has the safety argument.
 
 use crate::bugs::{self, ExtraBug};
+use crate::limits::STEADY_PLEDGE_TIMEOUTS;
 use crate::options::Options;
+use crate::patience::NodeActivity;
 use crate::types::Instant;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,15 +23,23 @@ struct SharedDeadline {
     since: Instant,
     until: AtomicU64,
     is_withdrawn: AtomicBool,
+    /// The activity of the other node, if the replicas that use this pledge are patient.
+    activity: Option<Arc<NodeActivity>>,
 }
 
 impl NodePledge {
-    fn new(since: Instant, until: Instant) -> NodePledge {
+    fn new(since: Instant, until: Instant, activity: Option<Arc<NodeActivity>>) -> NodePledge {
         NodePledge(Arc::new(SharedDeadline {
             since,
             until: AtomicU64::new(until.0),
             is_withdrawn: AtomicBool::new(false),
+            activity,
         }))
+    }
+
+    /// Returns the activity of the other node, or `None` if this pledge is not patient.
+    pub(crate) fn activity(&self) -> Option<&NodeActivity> {
+        self.0.activity.as_deref()
     }
 
     /// Returns the time from which the promise has been in force without a gap.
@@ -64,7 +74,18 @@ impl PledgeGiver {
     /// Creates the state for a process that `started` at this time. It first waits for any promise of an earlier
     /// process to expire (N5).
     pub fn new(started: Instant, options: &Options) -> PledgeGiver {
-        let earlier = NodePledge::new(started, started + options.silence());
+        PledgeGiver::start(started, options, None)
+    }
+
+    /// Creates the state as [`PledgeGiver::new`] does, for *patient* followers. They stay quiescent while their leaders
+    /// are slow, and after their pledge has expired. Leaders rely on that only if their host calls
+    /// [`PledgeHolder::receive_patient`].
+    pub fn patient(started: Instant, options: &Options) -> PledgeGiver {
+        PledgeGiver::start(started, options, Some(Arc::default()))
+    }
+
+    fn start(started: Instant, options: &Options, activity: Option<Arc<NodeActivity>>) -> PledgeGiver {
+        let earlier = NodePledge::new(started, started + options.silence(), activity);
         if !bugs::is_extra_on(ExtraBug::NodePledgesRightAfterStart) {
             earlier.withdraw();
         }
@@ -75,8 +96,11 @@ impl PledgeGiver {
     /// if the host must not respond (N2).
     pub fn give(&mut self, now: Instant, options: &Options) -> Option<Duration> {
         let length = options.leases.then_some(options.election_timeout_min)?;
+        if let Some(activity) = self.0.activity() {
+            activity.asked.advance(now);
+        }
         if self.0.until() <= now {
-            self.0 = NodePledge::new(now, now);
+            self.0 = NodePledge::new(now, now, self.0.0.activity.clone());
         } else if self.0.is_withdrawn() {
             return None;
         }
@@ -97,27 +121,60 @@ impl PledgeGiver {
 
 /// The promise that one other node has made to the leaders on this node.
 #[derive(Debug, Default)]
-pub struct PledgeHolder(Option<NodePledge>);
+pub struct PledgeHolder {
+    current: Option<NodePledge>,
+    /// Whether an earlier copy has expired.
+    has_lapsed: bool,
+    activity: Arc<NodeActivity>,
+}
 
 impl PledgeHolder {
     /// Handles a response that arrived before `now`, to a request that this process sent after `asked` (N3, N4).
     pub fn receive(&mut self, now: Instant, asked: Instant, length: Duration, options: &Options) {
+        self.extend(now, asked, length, options, false);
+    }
+
+    /// Handles a response as [`PledgeHolder::receive`] does, from a node whose giver is
+    /// [patient](PledgeGiver::patient). Leaders then stay quiescent while that node is slow, and come to rest while
+    /// they write.
+    pub fn receive_patient(&mut self, now: Instant, asked: Instant, length: Duration, options: &Options) {
+        self.extend(now, asked, length, options, true);
+        let steady_after = options.election_timeout_max * STEADY_PLEDGE_TIMEOUTS;
+        if let Some(pledge) = &self.current
+            && (!self.has_lapsed || now - pledge.since() >= steady_after)
+        {
+            self.activity.steady_until.advance(pledge.until());
+        }
+    }
+
+    fn extend(
+        &mut self,
+        now: Instant,
+        asked: Instant,
+        length: Duration,
+        options: &Options,
+        is_patient: bool,
+    ) {
         let until = if bugs::is_extra_on(ExtraBug::NodePledgeIgnoresDrift) {
             asked + length
         } else {
             asked + options.lease_of(length)
         };
         let revives = bugs::is_extra_on(ExtraBug::ExpiredNodePledgeRevives);
-        match &self.0 {
+        match &self.current {
             Some(pledge) if now < pledge.until() || revives => pledge.extend(until),
-            _ => self.0 = Some(NodePledge::new(now, until)),
+            _ => {
+                self.has_lapsed = self.current.is_some();
+                let activity = is_patient.then(|| Arc::clone(&self.activity));
+                self.current = Some(NodePledge::new(now, until, activity));
+            }
         }
     }
 
     /// Returns the promise to pass to [`Replica::step_with`](crate::Replica::step_with) with the response to a
     /// heartbeat.
     pub fn current(&self) -> Option<NodePledge> {
-        self.0.clone()
+        self.current.clone()
     }
 }
 

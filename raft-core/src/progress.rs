@@ -47,7 +47,7 @@ pub(crate) struct Peer {
     /// The heartbeat round in which the peer reported that it is quiescent, and its matched index at that
     /// time.
     pub(crate) rested: (Round, Index),
-    /// The pledge of the peer's node at the time of that report.
+    /// The pledge of the peer's node at the time of that report, or a patient one from a later response.
     pub(crate) node_pledge: Option<NodePledge>,
     /// Whether the host has reported the peer's node as unreachable.
     pub(crate) is_lost: bool,
@@ -94,14 +94,22 @@ pub(crate) enum Shipment {
 /// The unacknowledged appends to one peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Inflight {
-    /// The last index and the size in bytes of each append, oldest first.
-    sent: VecDeque<(Index, u64)>,
+    /// The appends, oldest first.
+    sent: VecDeque<SentAppend>,
     bytes: u64,
     /// The time since which appends have been in flight without any acknowledgement.
     waiting_since: Instant,
     /// Whether the host reported that it dropped some of these appends. The peer would reject any that follow
     /// the gap.
     is_suspect: bool,
+}
+
+/// An append that was sent and is not acknowledged.
+#[derive(Clone, Copy, Debug)]
+struct SentAppend {
+    last: Index,
+    bytes: u64,
+    at: Instant,
 }
 
 impl Inflight {
@@ -118,6 +126,15 @@ impl Inflight {
         self.sent.is_empty()
     }
 
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.is_suspect
+    }
+
+    /// Returns the time at which the oldest of these appends was sent.
+    pub(crate) fn oldest_sent(&self) -> Option<Instant> {
+        self.sent.front().map(|append| append.at)
+    }
+
     /// Returns `true` if no more appends may be sent until the peer acknowledges some.
     pub(crate) fn is_full(&self, options: &Options) -> bool {
         self.is_suspect
@@ -129,24 +146,28 @@ impl Inflight {
         if self.sent.is_empty() {
             self.waiting_since = now;
         }
-        self.sent.push_back((last, bytes));
+        self.sent.push_back(SentAppend { last, bytes, at: now });
         self.bytes += bytes;
     }
 
-    fn acknowledge(&mut self, now: Instant, matched: Index) {
-        while let Some((_, bytes)) = self.sent.front().copied().filter(|(last, _)| *last <= matched) {
+    /// Forgets the appends that end at or before `matched`, and returns the time at which the newest of them was sent.
+    fn acknowledge(&mut self, now: Instant, matched: Index) -> Option<Instant> {
+        let mut newest = None;
+        while let Some(append) = self.sent.front().copied().filter(|append| append.last <= matched) {
             self.sent.pop_front();
-            self.bytes -= bytes;
+            self.bytes -= append.bytes;
+            newest = Some(append.at);
         }
         self.waiting_since = now;
         self.is_suspect &= !self.sent.is_empty();
+        newest
     }
 
     /// Forgets the appends that end after `index`.
     fn take_back(&mut self, index: Index) {
-        while let Some((_, bytes)) = self.sent.back().copied().filter(|(last, _)| *last > index) {
+        while let Some(append) = self.sent.back().copied().filter(|append| append.last > index) {
             self.sent.pop_back();
-            self.bytes -= bytes;
+            self.bytes -= append.bytes;
         }
         self.is_suspect &= !self.sent.is_empty();
     }
@@ -238,7 +259,7 @@ impl Peer {
     fn last_in_flight(&self) -> Option<Index> {
         match &self.progress {
             Progress::Probe { .. } => self.probed.map(|(last, _)| last),
-            Progress::Replicate(inflight) => inflight.sent.back().map(|(last, _)| *last),
+            Progress::Replicate(inflight) => inflight.sent.back().map(|append| append.last),
             Progress::Snapshot(_) => None,
         }
     }
@@ -295,7 +316,11 @@ impl Peer {
         match &mut self.progress {
             Progress::Replicate(inflight) => {
                 if news {
-                    inflight.acknowledge(now, index);
+                    if let Some(sent) = inflight.acknowledge(now, index)
+                        && let Some(activity) = self.activity()
+                    {
+                        activity.on_acknowledged(now, sent);
+                    }
                     self.retries = 0;
                     self.check_due = None;
                 }

@@ -279,6 +279,7 @@ impl Replica {
     ///
     /// With a heartbeat that asks to quiesce, `pledge` must be the current one that this node gives to the sender's
     /// node. With the response of a quiescent follower, it is the one that this node holds from the sender's node.
+    /// A host with patient pledges passes that one with every response to a heartbeat.
     /// The host must look it up after the message has arrived. Other messages ignore it.
     ///
     /// # Errors
@@ -579,7 +580,10 @@ impl Replica {
     /// Resumes handing out committed entries after [`Replica::defer_committed`], starting after the last
     /// applied one.
     pub fn resume_committed(&mut self) {
-        self.marks.is_deferred = false;
+        self.marks.is_deferred = bugs::is_extra_on(ExtraBug::RestingFollowerKeepsBacklog)
+            && self.marks.is_deferred
+            && self.is_resting()
+            && !self.is_leader();
     }
 
     /// Hands out at most `count` entries the next time that any are handed out. The others follow in later
@@ -769,7 +773,7 @@ impl Replica {
         match &self.role {
             _ if self.is_resting() && (self.is_leader() || self.is_committed()) => None,
             Role::Follower(follower) => {
-                (self.may_campaign() || self.asking.is_waited_for()).then_some(follower.deadline)
+                (self.may_campaign() || self.asking.is_waited_for()).then(|| self.election_deadline(follower))
             }
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => Some(campaign.deadline),
             Role::Leader(leader) if leader.peers.is_empty() => None,
@@ -930,6 +934,8 @@ impl Replica {
                 self.on_heartbeat_reply(from, round, matched, pledge)?;
                 if rests {
                     self.note_rest(from, round, matched, node_pledge);
+                } else {
+                    self.note_patience(from, node_pledge);
                 }
                 Ok(())
             }

@@ -236,6 +236,7 @@ impl Replica {
     /// Starts a new round, and sends a heartbeat to every peer.
     pub(crate) fn broadcast_heartbeat(&mut self) {
         let is_idle = self.is_idle();
+        let rests_writing = self.may_rest_while_writing();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -250,7 +251,8 @@ impl Replica {
                 commit: self.marks.commit.min(peer.matched),
                 replicated: self.marks.replicated,
                 round: leader.round,
-                rest: is_idle && peer.matched == last,
+                rest: is_idle && peer.matched == last
+                    || rests_writing && peer.keeps_up(self.now, &self.options),
             };
             self.outbox.messages.push(Envelope {
                 from: self.id,

@@ -17,6 +17,7 @@
 //!   nothing from a leader keeps requesting votes, which wakes the leader. So if a lost message leaves only
 //!   some members quiescent, the whole group wakes up.
 //! * With node pledges, lease reads and writes wake no replica, and the lease lasts (see `node_lease.rs`).
+//!   Patient replicas also stay quiescent while their nodes are slow (see `patience.rs`).
 
 use crate::bugs::{self, Bug};
 use crate::node_pledge::NodePledge;
@@ -40,6 +41,7 @@ impl Replica {
 
     /// Wakes a quiescent replica. Its timers resume where they were paused.
     pub(crate) fn end_quiescence(&mut self) {
+        self.keep_postponement();
         match &mut self.role {
             Role::Follower(follower) => follower.rests = false,
             Role::PreCandidate(_) | Role::Candidate(_) => {}
@@ -47,8 +49,17 @@ impl Replica {
         }
     }
 
+    /// Stores the postponed deadline of a patient follower that is about to wake up.
+    fn keep_postponement(&mut self) {
+        if let Role::Follower(follower) = &self.role {
+            let deadline = self.election_deadline(follower);
+            self.set_election_deadline(deadline);
+        }
+    }
+
     /// Shifts the timers of a quiescent replica by the elapsed time `slept`, which keeps them paused. They run
-    /// while entries that were written at rest await their commit or its report.
+    /// while entries that were written at rest await their commit or its report. A patient peer still counts as in
+    /// contact then, so that its leader does not step down as soon as it wakes up.
     pub(crate) fn pass_over(&mut self, slept: Duration) {
         let is_committed = self.is_committed();
         match &mut self.role {
@@ -58,12 +69,17 @@ impl Replica {
                 follower.deadline = follower.deadline + slept;
             }
             Role::PreCandidate(_) | Role::Candidate(_) => {}
-            Role::Leader(leader) if leader.unreported.is_some() => {}
             Role::Leader(leader) => {
-                leader.heartbeat_at = leader.heartbeat_at + slept;
+                let is_idle = leader.unreported.is_none();
+                if is_idle {
+                    leader.heartbeat_at = leader.heartbeat_at + slept;
+                }
                 let round = leader.round;
-                let resting = leader.peers.iter_mut().filter(|peer| peer.rested.0 == round);
-                resting.for_each(|peer| peer.heard = peer.heard + slept);
+                for peer in leader.peers.iter_mut().filter(|peer| peer.rested.0 == round) {
+                    if is_idle || peer.activity().is_some() {
+                        peer.heard = peer.heard + slept;
+                    }
+                }
             }
         }
     }
@@ -93,14 +109,19 @@ impl Replica {
 
     /// Quiesces this follower at the request of its leader, whose commit index is `commit`. Returns `false`
     /// and stays active if quiescence is off, entries or state are missing, or a read is pending.
-    pub(crate) fn quiesce_follower(&mut self, commit: Index) -> bool {
+    ///
+    /// A patient follower also quiesces while it awaits a commit. Its timer then runs, so an old request cannot keep it
+    /// waiting for a leader that is gone.
+    pub(crate) fn quiesce_follower(&mut self, commit: Index, is_patient: bool) -> bool {
+        let last = self.log.last().index;
+        let awaits_commit = is_patient && commit <= last && !self.is_committed();
         let may_rest = self.options.rests
-            && self.is_all_settled(commit)
+            && (self.is_all_settled(commit) || awaits_commit)
             && !self.is_stateless
             && self.installing.is_none()
             && !self.asking.is_waited_for();
         match &mut self.role {
-            Role::Follower(follower) if may_rest && follower.matched == commit => follower.rests = true,
+            Role::Follower(follower) if may_rest && follower.matched == last => follower.rests = true,
             _ => return false,
         }
         true
@@ -124,24 +145,38 @@ impl Replica {
         self.rest_if_others_do();
     }
 
-    /// Quiesces an idle leader if all reachable peers are quiescent and form a quorum with it.
+    /// Quiesces an idle or patient leader if all reachable peers are quiescent and form a quorum with it.
     pub(crate) fn rest_if_others_do(&mut self) {
-        let rests = self.is_idle() && self.do_others_rest();
+        let rests_writing = self.may_rest_while_writing();
+        let rests = (rests_writing || self.is_idle()) && self.do_others_rest(rests_writing);
         if let Role::Leader(leader) = &mut self.role {
             let has_lease = rests && self.options.leases && !leader.is_lease_given_up;
             leader.rests = rests;
+            if rests && rests_writing {
+                // Even if the leader is idle by now, its followers may have agreed before they knew the last commit.
+                leader.unreported = Some(self.log.last().index);
+            }
             leader.voters = has_lease
                 .then(|| leader.collect_pledges(self.id, self.memberships.effective()))
                 .flatten();
         }
     }
 
-    fn do_others_rest(&self) -> bool {
+    /// Returns `true` if the last report of `peer` allows this leader to quiesce. `rests_writing` is the result of
+    /// `may_rest_while_writing`.
+    pub(crate) fn has_agreed_in(&self, round: Round, peer: &Peer, rests_writing: bool) -> bool {
+        let (agreed_round, matched) = peer.rested;
+        let is_complete = matched == self.log.last().index;
+        agreed_round == round
+            && round > Round(0)
+            && (is_complete || rests_writing && peer.keeps_up(self.now, &self.options))
+    }
+
+    fn do_others_rest(&self, rests_writing: bool) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
-        let now = (leader.round, self.log.last().index);
-        let rests = |peer: &Peer| peer.rested == now;
+        let rests = |peer: &Peer| self.has_agreed_in(leader.round, peer, rests_writing);
         let is_out = |peer: &Peer| peer.is_lost && self.now - peer.heard >= self.options.election_timeout_max;
         let is_there = |id| leader.of_member(id, (self.id, true), rests);
         leader.reads.is_empty()
@@ -151,7 +186,7 @@ impl Replica {
 
     /// Handles the host's report that the node of `peer` became unreachable or reachable.
     pub(crate) fn on_node_reachability(&mut self, peer: ReplicaId, is_there: bool) {
-        if bugs::is_on(Bug::SleepsThroughLoss) {
+        if bugs::is_on(Bug::SleepsThroughLoss) || !is_there && self.rest_without(peer) {
             return;
         }
         if let Role::Leader(leader) = &mut self.role {
@@ -169,6 +204,7 @@ impl Replica {
         let spread = self.options.election_timeout_max - self.options.election_timeout_min;
         let wait = self.rng.duration(Duration::ZERO, spread) + self.options.campaign_delay;
         let is_paused = self.is_committed();
+        self.keep_postponement();
         if let Role::Follower(follower) = &mut self.role {
             follower.rests = false;
             follower.contact = None;
@@ -184,8 +220,10 @@ impl Replica {
 /// Records a change in the reachability of a peer's node, and wakes the leader. A peer that returns may lack
 /// entries, and one that disappears may leave no quorum.
 fn on_peer_reachability(leader: &mut Leader, peer: ReplicaId, is_there: bool) {
+    // The host may report a return late, so the leader may already rest with a peer that still counts as lost.
+    let is_missed = !is_there && leader.rests && leader.resting_peers().any(|resting| resting.id == peer);
     if let Some(peer) = leader.peer(peer)
-        && peer.is_lost == is_there
+        && (peer.is_lost == is_there || is_missed)
     {
         peer.is_lost = !is_there;
         leader.end_quiescence();

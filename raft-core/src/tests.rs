@@ -7,6 +7,7 @@ mod lapses;
 mod ledger;
 mod log;
 mod node_lease_model;
+mod patience;
 mod quorum;
 mod scripts;
 mod seeds;

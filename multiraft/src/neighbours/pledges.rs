@@ -3,7 +3,7 @@
 //! A request is a heartbeat of the reserved group [`GroupId::NODE_LEASES`], and its response is that of an ordinary
 //! heartbeat. A node without node leases treats the request like any message of a group that it does not have, so the
 //! nodes need not agree on a version. Both replica IDs hold the incarnation of the node that asks, and the round holds
-//! the time on its clock.
+//! the time on its clock. The matched index of a response holds the revision of the protocol that its sender follows.
 
 #[cfg(doc)]
 use crate::types::GroupId;
@@ -13,6 +13,9 @@ use std::collections::BTreeMap;
 
 /// The bits of an incarnation that fit into a replica ID on the wire.
 const INCARNATION_MASK: u64 = (1 << 59) - 1;
+
+/// The first revision whose followers are patient. Release 0.1.3 sends 0, and ignores the revision that it receives.
+const PATIENT_REVISION: Index = Index(1);
 
 /// The pledges that this process has given and received.
 #[derive(Debug)]
@@ -61,7 +64,7 @@ impl Pledges {
     ) -> Option<Envelope> {
         match envelope.message {
             Message::Heartbeat { round, .. } => {
-                let first = || (PledgeGiver::new(self.started, &self.options), losses);
+                let first = || (PledgeGiver::patient(self.started, &self.options), losses);
                 let (giver, known) = self.given.entry(from).or_insert_with(first);
                 // A leader on that node may be gone, so its followers must become free to replace it.
                 if *known != losses {
@@ -70,17 +73,24 @@ impl Pledges {
                 }
                 let message = Message::HeartbeatReply {
                     round,
-                    matched: Index(0),
+                    matched: PATIENT_REVISION,
                     pledge: giver.give(now, &self.options)?,
                     rests: false,
                 };
                 Some(Envelope { message, ..*envelope })
             }
-            Message::HeartbeatReply { round, pledge, .. }
-                if envelope.to == self.incarnation && round.0 <= now.0 =>
-            {
+            Message::HeartbeatReply {
+                round,
+                matched: revision,
+                pledge,
+                ..
+            } if envelope.to == self.incarnation && round.0 <= now.0 => {
                 let holder = self.held.entry(from).or_default();
-                holder.receive(now, Instant(round.0), pledge, &self.options);
+                if revision >= PATIENT_REVISION {
+                    holder.receive_patient(now, Instant(round.0), pledge, &self.options);
+                } else {
+                    holder.receive(now, Instant(round.0), pledge, &self.options);
+                }
                 None
             }
             _ => None,

@@ -1,0 +1,197 @@
+//! Keeps a quiescent group at rest while its nodes are slow, but not while a message of the group is lost.
+//!
+//! A timer alone cannot distinguish a late message from a lost one. If lateness woke the groups of a busy node, their
+//! heartbeats would make that node slower still. So *patient* replicas judge by the [`NodeActivity`] of the other
+//! node, to which all their groups contribute:
+//!
+//! * A leader waits for an acknowledgement until the peer's node has acknowledged a clearly later append, or has
+//!   acknowledged nothing for the longest election timeout.
+//! * A follower waits longer for the commit of its entries while the leader's node keeps asking for pledges.
+//! * Both stay at rest for a write although their pledges have expired, because only reads need a lease.
+//! * A group comes to rest between any two heartbeat rounds, even if it has entries in flight.
+//! * A leader stays at rest when a peer's node fails, if the other peers form a quorum with it.
+//!
+//! A replica is patient only with a [`NodePledge`](crate::NodePledge) that its host has made patient, and a leader
+//! only if all its followers are. Safety depends on nothing in this module.
+
+use crate::limits::COMMIT_WAIT_TIMEOUTS;
+use crate::node_pledge::NodePledge;
+use crate::options::Options;
+use crate::progress::{Peer, Progress};
+use crate::quorum;
+use crate::replica::Replica;
+use crate::role::{Follower, Role};
+use crate::types::{Instant, ReplicaId, Round};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The recent signs of life of one other node. They outlast the copies of its pledge.
+#[derive(Debug, Default)]
+pub(crate) struct NodeActivity {
+    /// The time at which the node last asked for a pledge.
+    pub(crate) asked: LatestTime,
+    /// The time until which this node holds a pledge of that node that has not lapsed recently.
+    pub(crate) steady_until: LatestTime,
+    /// The time at which the node last acknowledged an append.
+    acknowledged: LatestTime,
+    /// The time at which the newest of the appends that the node has acknowledged was sent.
+    acknowledged_sent: LatestTime,
+}
+
+/// A time that several threads may advance.
+#[derive(Debug, Default)]
+pub(crate) struct LatestTime(AtomicU64);
+
+impl LatestTime {
+    fn get(&self) -> Instant {
+        Instant(self.0.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn advance(&self, time: Instant) {
+        // All inputs of a turn have the same time, so most calls leave the shared cache line unchanged.
+        if self.get() < time {
+            self.0.fetch_max(time.0, Ordering::Relaxed);
+        }
+    }
+}
+
+impl NodeActivity {
+    /// Records that the node has acknowledged an append that was `sent` at that time.
+    pub(crate) fn on_acknowledged(&self, now: Instant, sent: Instant) {
+        self.acknowledged.advance(now);
+        self.acknowledged_sent.advance(sent);
+    }
+
+    /// Returns `true` if an unacknowledged append that was `sent` at that time is probably lost.
+    ///
+    /// Appends to one node are acknowledged roughly in order. The margin allows for nodes with several workers.
+    fn is_overdue(&self, now: Instant, sent: Instant, options: &Options) -> bool {
+        let is_overtaken = self.acknowledged_sent.get() >= sent + options.election_timeout_min;
+        is_overtaken || now - sent.max(self.acknowledged.get()) >= options.election_timeout_max
+    }
+}
+
+impl Peer {
+    /// Returns the activity of the peer's node, or `None` if the peer is not patient.
+    pub(crate) fn activity(&self) -> Option<&NodeActivity> {
+        self.node_pledge.as_ref().and_then(NodePledge::activity)
+    }
+
+    /// Returns `true` if the peer is patient, and receives its entries without the help of heartbeats.
+    pub(crate) fn keeps_up(&self, now: Instant, options: &Options) -> bool {
+        let Some(activity) = self.activity() else {
+            return false;
+        };
+        let Progress::Replicate(inflight) = &self.progress else {
+            return false;
+        };
+        let is_overdue = |sent| activity.is_overdue(now, sent, options);
+        !inflight.is_suspect() && !inflight.oldest_sent().is_some_and(is_overdue)
+    }
+}
+
+/// The leader's side.
+impl Replica {
+    /// Records that a peer that is awake is patient, if its node's `pledge` shows that. A leader that has never been
+    /// idle learns this in no other way.
+    pub(crate) fn note_patience(&mut self, from: ReplicaId, pledge: Option<NodePledge>) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(peer) = leader.peer(from)
+            && pledge.as_ref().and_then(NodePledge::activity).is_some()
+        {
+            peer.node_pledge = pledge;
+        }
+    }
+
+    /// Returns `true` if this replica is a quiescent leader whose quiescent peers are all patient voters.
+    pub(crate) fn leads_patiently(&self) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        leader.rests
+            && leader.resting_peers().all(|peer| peer.activity().is_some())
+            && self.memberships.effective().learners.is_empty()
+    }
+
+    /// Returns `true` if this leader should stay at rest for a write although it lacks valid pledges. A round would
+    /// renew its lease, which is worth the messages only if the new pledges are likely to last.
+    pub(crate) fn postpones_renewal(&self) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        let mut activities = leader.resting_peers().filter_map(Peer::activity);
+        self.leads_patiently() && activities.any(|activity| activity.steady_until.get() <= self.now)
+    }
+
+    /// Returns `true` if this replica is a leader that may quiesce with entries in flight.
+    pub(crate) fn may_rest_while_writing(&self) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        let mut reachable = leader.peers.iter().filter(|peer| !peer.is_lost).peekable();
+        let membership = self.memberships.effective();
+        reachable.peek().is_some()
+            && reachable.all(|peer| peer.keeps_up(self.now, &self.options))
+            && self.options.rests
+            && self.marks.commit >= leader.first.max(self.memberships.effective_since())
+            && !self.is_disk_hanging()
+            && leader.transfer.is_none()
+            && !membership.is_joint()
+            && membership.learners.is_empty()
+    }
+
+    /// Keeps a patient leader at rest without the peer `lost`, whose node has failed. Returns `false`, and changes
+    /// nothing, if the leader is not patient or needs that peer for its quorum.
+    pub(crate) fn rest_without(&mut self, lost: ReplicaId) -> bool {
+        let is_patient = self.leads_patiently();
+        let Role::Leader(leader) = &mut self.role else {
+            return false;
+        };
+        let remains = |peer: &Peer| peer.id != lost && peer.rested.0 == leader.round;
+        let is_there = |id| leader.of_member(id, (self.id, true), remains);
+        if !is_patient || quorum::agreed(self.memberships.members(), is_there) != Some(true) {
+            return false;
+        }
+        if let Some(peer) = leader.peer(lost) {
+            peer.is_lost = true;
+            peer.rested = Default::default();
+        }
+        if leader.voters.is_some() {
+            leader.voters = leader.collect_pledges(self.id, self.memberships.effective());
+        }
+        true
+    }
+}
+
+/// The follower's side.
+impl Replica {
+    /// Returns the time at which the election timer of `follower` expires.
+    ///
+    /// While a patient follower awaits a commit, each request for a pledge postpones its timer, up to a limit. So the
+    /// failure of the leader's node is noticed as early as with an ordinary timer.
+    pub(crate) fn election_deadline(&self, follower: &Follower) -> Instant {
+        let awaits_commit = follower.rests && !self.is_committed();
+        let Some(activity) = self.leader_activity().filter(|_| awaits_commit) else {
+            return follower.deadline;
+        };
+        // The last request reaches all followers together, so a random delay must prevent a split vote.
+        let shortest = self.options.election_timeout_min;
+        let delay = follower.timeout.saturating_sub(shortest) / 3;
+        let limit = follower.deadline + self.options.election_timeout_max * COMMIT_WAIT_TIMEOUTS;
+        (activity.asked.get() + shortest + delay).clamp(follower.deadline, limit)
+    }
+
+    /// Wakes the leader of a patient follower whose timer has expired although the leader's node is alive. The report
+    /// of a commit was probably lost. Returns `true` if the follower now waits for a heartbeat instead of campaigning.
+    pub(crate) fn remind_leader(&mut self) -> bool {
+        let is_alive =
+            |activity: &NodeActivity| self.now - activity.asked.get() < self.options.election_timeout_min;
+        let is_due = self.is_resting() && self.leader_activity().is_some_and(is_alive);
+        let Some(leader) = self.leader().filter(|_| is_due) else {
+            return false;
+        };
+        self.end_quiescence();
+        self.send_term(leader, Round(0));
+        self.set_election_deadline(self.now + self.options.election_timeout_max);
+        true
+    }
+}
