@@ -1,9 +1,11 @@
 //! The state that a worker keeps for each group: the local replica, its view of the members (`members`) and
 //! its pending requests (`waiters`).
 
+mod backlog;
 mod campaigns;
 mod loads;
 
+pub(crate) use backlog::Backlog;
 pub(crate) use campaigns::ChildCampaigns;
 pub(crate) use loads::GroupLoads;
 
@@ -25,7 +27,7 @@ use std::time::Duration;
 /// The local replica of one Raft group, with everything that the worker tracks about it.
 #[derive(Debug)]
 pub(crate) struct Group {
-    /// The Raft replica. The worker gets mutable access only through `enter` and `pass_at_rest`, so that it
+    /// The Raft replica. The worker gets mutable access only through `enter` and `pass`, so that it
     /// cannot forget to collect the replica's output.
     replica: Replica,
     pub(crate) id: ReplicaId,
@@ -66,6 +68,8 @@ pub(crate) struct Group {
     pub(crate) lease: ReportedLease,
     /// Whether the worker lists the group for the next review of quiescent leaders that have written.
     pub(crate) is_writer: bool,
+    /// The committed entries that a quiescent follower has deferred.
+    pub(crate) backlog: Backlog,
 }
 
 /// A log write that was submitted to the store, without its contents.
@@ -122,6 +126,7 @@ impl Group {
             fetches: 0,
             lease: ReportedLease::default(),
             is_writer: false,
+            backlog: Backlog::default(),
         }
     }
 
@@ -138,19 +143,43 @@ impl Group {
         (!std::mem::replace(&mut self.visit.is_on, true), &mut self.replica)
     }
 
-    /// Passes an input to a quiescent replica. Returns its result, and whether the group now needs a visit. A new
-    /// commit index needs one even if nothing can be applied yet, because it ends the published lease.
-    pub(crate) fn pass_at_rest<T>(
-        &mut self,
-        disk: Option<Instant>,
-        input: impl FnOnce(&mut Replica) -> T,
-    ) -> (T, bool) {
-        let replica = &mut self.replica;
-        let commit = replica.commit_index();
-        replica.on_disk(disk);
-        let result = input(replica);
-        let is_unchanged = !self.visit.is_on && replica.is_resting() && replica.commit_index() == commit;
-        (result, !is_unchanged || replica.has_ready())
+    /// Passes an input to the replica, and returns its result. The caller must then schedule a visit, unless the
+    /// replica was quiescent and [`needs_visit`](Self::needs_visit) returns `false`.
+    pub(crate) fn pass<T>(&mut self, disk: Option<Instant>, input: impl FnOnce(&mut Replica) -> T) -> T {
+        self.replica.on_disk(disk);
+        input(&mut self.replica)
+    }
+
+    /// Returns `true` if a replica that was quiescent with the commit index `commit` needs a visit after an input. A new
+    /// commit index needs one even if nothing can be applied yet, because it ends a leader's published lease.
+    pub(crate) fn needs_visit(&self, commit: Index) -> bool {
+        let has_committed = self.replica.commit_index() != commit && self.backlog.is_empty();
+        self.visit.is_on || !self.replica.is_resting() || has_committed || self.replica.has_ready()
+    }
+
+    /// Returns `true` if the replica is a quiescent follower whose applied state is not needed, and whose entries need no
+    /// disk loads.
+    pub(crate) fn may_have_backlog(&self) -> bool {
+        let needs_loads = self.loads.prefetches > 0 || self.loads.is_waiting() || self.loads.is_held;
+        self.replica.is_resting()
+            && !self.replica.is_leader()
+            && self.waiters.count() == 0
+            && self.installing.is_none()
+            && !needs_loads
+    }
+
+    /// Defers all committed entries, whose size is `bytes`.
+    pub(crate) fn extend_backlog(&mut self, bytes: u32) {
+        self.backlog.bytes = bytes;
+        self.replica.defer_committed();
+    }
+
+    /// Lets the replica hand out the entries of its backlog, and returns their size.
+    pub(crate) fn end_backlog(&mut self) -> u32 {
+        if !self.backlog.is_empty() {
+            self.replica.resume_committed();
+        }
+        std::mem::take(&mut self.backlog.bytes)
     }
 
     /// Clears the mark that the group has work in this turn.
@@ -163,6 +192,7 @@ impl Group {
         self.armed = None;
         self.visit = Visit::default();
         self.is_writer = false;
+        self.backlog.is_queued = false;
     }
 
     /// Records whether the group is quiescent, and returns the resulting change in the worker's count of

@@ -53,6 +53,16 @@ pub const UNAPPLIED_BYTES_MAX: u64 = 8 << 20;
 /// one large entry must not reach it.
 pub(crate) const JOB_BACKLOG_BYTES_MAX: u64 = 2 * PAYLOAD_BYTES_MAX as u64;
 
+/// The time after which a quiescent follower applies its backlog in the worker's next turn. With the default
+/// timeouts, the backlogs of a failed leader's followers therefore end by about their first campaign.
+pub(crate) const BACKLOG_TIME: Duration = Duration::from_millis(300);
+
+/// The most bytes of committed entries that one quiescent follower defers. Longer batches save little more.
+pub(crate) const BACKLOG_BYTES_PER_GROUP_MAX: usize = 32 << 10;
+
+/// The most bytes of committed entries that all quiescent followers of a worker defer beyond the current turn.
+pub(crate) const BACKLOG_BYTES_PER_WORKER_MAX: usize = 1 << 20;
+
 /// The number of log writes that are prefetched after a group has needed a disk load. Prefetching starts the
 /// loads for a write's entries before they are committed.
 pub(crate) const PREFETCHED_WRITES: u8 = 32;
@@ -175,6 +185,10 @@ pub const TAIL_BYTES_PER_GROUP_MIN: usize = 64 << 10;
 /// The usual maximum number of times that a worker wakes to send heartbeats in one heartbeat interval,
 /// however many groups it leads.
 pub(crate) const WAKES_PER_HEARTBEAT_MAX: u32 = 8;
+
+/// The most quiescent leaders that a worker with node leases wakes in one heartbeat interval because a node has
+/// returned.
+pub(crate) const RETURN_WAKES_MAX: usize = 256;
 
 /// The interval at which a worker asks the network for its free capacity while appends wait for a full link.
 pub(crate) const DEFERRED_POLL_INTERVAL: Duration = Duration::from_millis(2);

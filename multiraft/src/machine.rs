@@ -238,6 +238,14 @@ pub trait StateMachine {
         let _ = command;
         false
     }
+    /// Returns `true` if a quiescent follower of `group` may apply the committed `command` a few tenths of a second
+    /// late, together with later ones. Only a worker with [node leases](crate::Neighbours::with_node_leases) does so.
+    /// Must return `false` if the node waits for an effect of the command, such as a split. Must be cheap. The default
+    /// is `false`.
+    fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
+        let _ = (group, command);
+        false
+    }
     /// Discards the state that the last `apply` made for `child`, a group that [`split_off`](Self::split_off)
     /// returned and that the worker does not open. That happens if this node's replica of `child` already has
     /// a state, is installing a snapshot, or was removed. A state that `child` had before the split must

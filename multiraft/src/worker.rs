@@ -23,6 +23,7 @@
 //! at its index. Its outcome is `Unknown` if neither happens within [`WorkerOptions::patience`].
 
 mod applying;
+mod backlogs;
 mod backpressure;
 mod bars;
 mod checkpoints;
@@ -71,6 +72,7 @@ use crate::storage::{RaftStorage, RestoredGroup};
 use crate::timers::Timers;
 use crate::types::{GroupId, Instant, Stamp};
 use applying::ApplyState;
+use backlogs::Backlogs;
 use backpressure::Backpressure;
 use checkpoints::Checkpoints;
 use clock::Moment;
@@ -117,6 +119,7 @@ pub struct Worker<S, N, M> {
     allowance: Allowance,
     output: Output,
     applying: ApplyState,
+    backlogs: Backlogs,
     /// The state of the jobs, or `None` if the turns run the state machine themselves.
     jobs: Option<Jobs>,
     checkpoints: Checkpoints,
@@ -145,6 +148,8 @@ struct WorkList {
     /// The time since which a log batch has been in flight without the store completing any batch. `None` if
     /// no batch is in flight.
     waiting_since: Option<Instant>,
+    /// The number of inputs that have loaded a group without adding it to `groups`.
+    extra_visits: u64,
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
@@ -196,6 +201,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             allowance: Allowance::default(),
             output: Output::new(is_in_process),
             applying: ApplyState::default(),
+            backlogs: Backlogs::default(),
             jobs: None,
             checkpoints: Checkpoints::default(),
             shipping: SnapshotSender::new(snapshots_max),
@@ -267,6 +273,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.review_writers();
         }
         self.fire_timers();
+        self.end_due_backlogs();
         self.check_barred();
         self.report_unreachable();
         self.resume_deferred();
@@ -320,6 +327,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Returns the worker's counters as of the last turn.
     pub fn counters(&self) -> &Counters {
         &self.counters
+    }
+
+    /// Returns the number of times that the worker has loaded a group. Unlike [`Counters::touched`], this also counts each
+    /// message, completion, review and timer that caused no visit of its own.
+    pub fn visits(&self) -> u64 {
+        self.counters.touched + self.busy.extra_visits
     }
 
     /// Returns the status of the local replica of `group`, or `None` if this worker does not run one.
@@ -445,6 +458,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 // An append or a commit report has postponed the follower's election timeout.
                 let due = group.deadline();
                 self.timers.arm(id, &mut group.armed, due);
+                self.busy.extra_visits += 1;
                 continue;
             }
             let own = group.id;
@@ -466,6 +480,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         // Update the time since which the replica's disk counts as stalled, because a log batch may have
         // completed earlier in this turn.
         group.enter(self.busy.waiting_since);
+        if !group.backlog.is_empty() && (self.stopped || !group.may_have_backlog()) {
+            self.backlogs.end(group);
+        }
         group.ask(self.moment.now, &mut self.ids.read, &mut self.requests.answers);
         let stamp = match (group.waiters.need_stamp(), group.replica().is_leader()) {
             (true, true) => self.machine.stamp(id, self.moment.wall(clock)),

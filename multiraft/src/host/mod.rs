@@ -102,6 +102,11 @@ pub trait Observer: Send + Sync {
     fn on_transfers(&self, worker: usize, transfers: Vec<TransferStatus>) {
         let _ = (worker, transfers);
     }
+
+    /// Reports the total of [`Worker::visits`] for the worker with index `worker`. It is called after each turn.
+    fn on_visits(&self, worker: usize, visits: u64) {
+        let _ = (worker, visits);
+    }
 }
 
 impl Observer for () {

@@ -377,6 +377,13 @@ impl Watches {
         receiver
     }
 
+    /// Calls `visit` for each group whose status has a subscriber.
+    pub(super) fn for_each_watched(&self, visit: impl FnMut(GroupId)) {
+        if self.is_watched.load(Ordering::Acquire) {
+            self.lock().senders.keys().copied().for_each(visit);
+        }
+    }
+
     /// Publishes the status of the groups that the last turn of worker `number` touched, and answers one-time
     /// status requests.
     pub(super) fn publish<S: RaftStorage, N: RaftNetwork, M: StateMachine>(

@@ -158,17 +158,26 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> WorkerLoop<S, N, M> {
     /// Publishes the counters, and the statuses of the groups that `turn` has touched.
     pub(super) fn publish(&self, turn: &Turn) {
         self.observer.on_turn(self.number, turn, self.worker.counters());
+        self.observer.on_visits(self.number, self.worker.visits());
         self.watches
             .publish(self.number, &self.worker, &self.inbox, &turn.gone);
     }
 
-    pub(super) fn after_turn(&mut self, turn: Turn) -> Turn {
+    pub(super) fn after_turn(&mut self, mut turn: Turn) -> Turn {
         for &group in &turn.born {
             // Assign a group that a split has created to this worker before the group sends anything, so that
             // the replies reach this worker.
             self.intake.homes().settle(group, self.number);
         }
         self.publish(&turn);
+        if self.worker.has_backlogs() {
+            // A subscriber may wait for the applied index, for example before it transfers the leadership.
+            self.watches.for_each_watched(|group| {
+                if self.worker.end_backlog(group) {
+                    turn.deadline = Some(turn.now);
+                }
+            });
+        }
         if let Some(transfers) = self.worker.take_transfers() {
             self.observer.on_transfers(self.number, transfers);
         }

@@ -45,6 +45,8 @@ pub(crate) struct Cache {
     pub(crate) resumed: Vec<GroupId>,
     /// Whether `try_apply` applies the entries before the first cold one.
     pub(crate) applies_cached: bool,
+    /// Whether `may_defer` allows the commands that split no group.
+    pub(crate) defers: bool,
     /// The ID of the last load that was queued.
     pub(crate) queued: u64,
     /// The ID of the last load that has completed.
@@ -233,6 +235,11 @@ impl StateMachine for Tally {
 
     fn may_split(&self, command: &[u8]) -> bool {
         command.starts_with(SPLITS)
+    }
+
+    #[cfg(test)]
+    fn may_defer(&self, _group: GroupId, command: &[u8]) -> bool {
+        self.cache.defers && !self.may_split(command)
     }
 
     fn discard_child(&mut self, child: GroupId) {

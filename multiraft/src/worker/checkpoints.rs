@@ -72,12 +72,19 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let Some(found) = self.groups.get(&group) else {
             return ticket.answer(Outcome::Refused(Refusal::NoSuchGroup));
         };
+        // The caller cannot know of a backlog, so its entries count as applied.
+        let applied = if found.backlog.is_empty() {
+            found.applied.index
+        } else {
+            found.replica().commit_index()
+        };
         self.checkpoints.requests.push(CheckpointRequest {
             group,
             life: found.life,
-            applied: found.applied.index,
+            applied,
             ticket,
         });
+        self.end_backlog(group);
         self.answer_checkpoint_requests();
     }
 

@@ -592,6 +592,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn detach(&mut self, id: GroupId) -> Option<Box<Group>> {
         let mut group = self.groups.swap_remove(&id)?;
         leases::withdraw(&mut self.machine, id, &mut group);
+        self.backlogs.end(&mut group);
         self.resting -= isize::from(group.is_counted_resting());
         self.busy.groups.retain(|busy| *busy != id);
         self.checkpoints.dirty.retain(|dirty| *dirty != id);

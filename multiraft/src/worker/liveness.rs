@@ -3,8 +3,13 @@
 //! A group may quiesce ("rest") only with peers whose nodes are monitored, and it must be notified when such
 //! a node goes down or comes back. Until [`Worker::watch`] is called, the worker monitors no node and no
 //! group quiesces.
+//!
+//! A leader needs a few rounds of heartbeats to bring a returning replica up to date. If thousands did that at once, their
+//! responses would come so late that they would step down. A worker with node leases therefore wakes only
+//! [`RETURN_WAKES_MAX`] quiescent leaders in each heartbeat interval. The others keep serving without that replica.
 
-use super::{Worker, touch};
+use super::Worker;
+use crate::limits::RETURN_WAKES_MAX;
 use crate::machine::StateMachine;
 use crate::neighbours::{Neighbours, Presence};
 use crate::network::RaftNetwork;
@@ -12,7 +17,7 @@ use crate::storage::RaftStorage;
 use crate::types::{GroupId, Instant, NodeId, ReplicaId};
 use crate::wire::GroupMessage;
 use raft_core::{Message, Replica};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A worker's view of which other nodes are up, as of its last check.
@@ -23,6 +28,8 @@ pub(super) struct PeerLiveness {
     pub(super) nodes: Vec<(NodeId, Presence)>,
     /// The nodes to which the network reported lost frames in this turn.
     pub(super) unreachable: BTreeSet<NodeId>,
+    /// For each node that has come back, the quiescent leaders that have not been notified yet. No list is empty.
+    returned: BTreeMap<NodeId, Vec<GroupId>>,
 }
 
 #[derive(Debug)]
@@ -73,6 +80,19 @@ impl PeerLiveness {
             if replica.is_resting() || replica.is_leader() {
                 set_support(replica, now, node, is_there);
             }
+        }
+    }
+
+    /// Returns `true` if `node` is down, or if some quiescent leaders have not been notified of its return.
+    pub(super) fn is_absent(&self, node: NodeId) -> bool {
+        let is_down = |(known, presence): &(NodeId, Presence)| *known == node && !presence.is_there;
+        self.returned.contains_key(&node) || self.nodes.iter().any(is_down)
+    }
+
+    /// Reports the returns that are still pending to a replica that leaves this worker.
+    pub(super) fn report_returns(&self, now: Instant, replica: &mut Replica) {
+        for node in self.returned.keys() {
+            set_support(replica, now, *node, true);
         }
     }
 
@@ -150,6 +170,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         for (node, is_there) in self.liveness.changes_since(&before) {
             self.report_presence(node, is_there);
         }
+        self.wake_for_returns();
         true
     }
 
@@ -174,7 +195,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 let peers = nodes.iter().filter(|(_, home)| **home == node);
                 let peers: Vec<_> = peers.map(|(peer, _)| *peer).collect();
                 for peer in peers {
-                    touch(&mut self.busy, *id, group).unreachable(now, peer);
+                    let report = |replica: &mut Replica| replica.unreachable(now, peer);
+                    self.node_leases.pass(&mut self.busy, (*id, &mut **group), report);
                 }
             }
         }
@@ -183,13 +205,37 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Reports whether `node` is up to every leader and every quiescent replica that has a member on it.
     fn report_presence(&mut self, node: NodeId, is_there: bool) {
         let now = self.moment.now;
+        self.liveness.returned.remove(&node);
         for (id, group) in &mut self.groups {
             let replica = group.replica();
             let is_concerned = replica.is_resting() || replica.is_leader();
-            if is_concerned && members_on(replica, node).next().is_some() {
-                set_support(touch(&mut self.busy, *id, group), now, node, is_there);
+            if !is_concerned || members_on(replica, node).next().is_none() {
+                continue;
+            }
+            if is_there && replica.is_leader() && self.node_leases.spares(group) {
+                self.liveness.returned.entry(node).or_default().push(*id);
+            } else {
+                let report = |replica: &mut Replica| set_support(replica, now, node, is_there);
+                self.node_leases.pass(&mut self.busy, (*id, &mut **group), report);
             }
         }
+    }
+
+    /// Notifies the next quiescent leaders of the nodes that have come back.
+    fn wake_for_returns(&mut self) {
+        let now = self.moment.now;
+        let mut room = RETURN_WAKES_MAX;
+        self.liveness.returned.retain(|node, leaders| {
+            let count = room.min(leaders.len());
+            room -= count;
+            for id in leaders.drain(..count) {
+                if let Some(group) = self.groups.get_mut(&id) {
+                    let report = |replica: &mut Replica| set_support(replica, now, *node, true);
+                    self.node_leases.pass(&mut self.busy, (id, &mut **group), report);
+                }
+            }
+            !leaders.is_empty()
+        });
     }
 
     /// Wakes the quiescent followers of a replica that stops on this node, if they may still regard it as

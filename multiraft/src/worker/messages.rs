@@ -1,11 +1,12 @@
 //! Checks incoming Raft messages and passes them to their replicas.
 
-use super::{Worker, touch};
+use super::Worker;
 use crate::limits::JOB_BACKLOG_BYTES_MAX;
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
+use crate::room::Allowance;
 use crate::storage::RaftStorage;
-use crate::types::{GroupId, NodeId};
+use crate::types::{Entries, GroupId, NodeId};
 use crate::wire::GroupMessage;
 use raft_core::{Envelope, Message, Replica};
 
@@ -53,6 +54,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.counters.misaddressed += 1;
             return;
         }
+        let is_spared = self.node_leases.spares(found);
+        let is_pre_vote = matches!(envelope.message, Message::PreVote { .. });
+        if is_pre_vote && is_spared && found.replica().is_leader() && self.liveness.is_absent(from) {
+            // All replicas of a returning node campaign at once. Their leaders wake up at the worker's own pace instead.
+            self.busy.extra_visits += 1;
+            return;
+        }
         if let Message::Append { previous, commit, .. } = envelope.message {
             found.on_append(previous.index, commit);
         }
@@ -65,33 +73,33 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 // send the entries again.
                 return;
             }
-            let machine = &self.machine;
             let most = self.options.payload_bytes_max;
-            let full = self.allowance.refusals.appends_full;
-            let taken = self
-                .allowance
-                .append(entries, most, |command| machine.growth(command));
-            if self.allowance.refusals.appends_full > full {
-                // The append did not fit, so request a checkpoint to free log space. An idle node would
-                // never take one by itself.
-                self.storage.want_checkpoint();
-            }
-            if taken == 0 {
+            if !fit_entries(
+                &mut self.allowance,
+                &mut self.storage,
+                &self.machine,
+                most,
+                entries,
+            ) {
                 return;
             }
-            *entries = entries.beginning(taken);
         }
         let sender = envelope.from;
         let may_be_non_member = home.is_none() || matches!(envelope.message, Message::Append { .. });
-        let neighbours = self.node_leases.neighbours.as_ref();
-        let pledge = neighbours.and_then(|neighbours| neighbours.pledge_for(from, &envelope.message));
-        if !matches!(envelope.message, Message::AppendReply(_)) {
-            touch(&mut self.busy, group, found);
-        }
+        let pledge = self.node_leases.pledge_for(from, &envelope.message);
+        let may_skip_visit = is_spared && may_leave_idle(&envelope.message);
+        let commit = found.replica().commit_index();
         let step = |replica: &mut Replica| replica.step_with(now, envelope, pledge);
-        if let Err(ignored) = self.node_leases.pass(&mut self.busy, (group, found), step) {
+        if let Err(ignored) = found.pass(self.busy.waiting_since, step) {
             *self.counters.ignored.entry(ignored).or_default() += 1;
         }
+        if self.node_leases.neighbours.is_some() && found.replica().commit_index() != commit {
+            self.backlogs
+                .on_committed(&self.machine, now, (group, found), commit);
+        }
+        let needs_visit = !may_skip_visit || found.needs_visit(commit);
+        self.node_leases
+            .finish_input(&mut self.busy, (group, found), needs_visit);
         found.on_message_from(sender, now);
         // Remember the node of a sender that is not a member. This includes a leader whose own append has
         // just removed it, because it still waits for the acknowledgement.
@@ -99,4 +107,31 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             found.members.on_non_member(sender, from);
         }
     }
+}
+
+/// Shortens the `entries` of an append to those that this node has room for. Returns `false` if there are none.
+fn fit_entries(
+    allowance: &mut Allowance,
+    storage: &mut impl RaftStorage,
+    machine: &impl StateMachine,
+    payload_bytes_max: usize,
+    entries: &mut Entries,
+) -> bool {
+    let full = allowance.refusals.appends_full;
+    let taken = allowance.append(entries, payload_bytes_max, |command| machine.growth(command));
+    if allowance.refusals.appends_full > full {
+        // The append did not fit, so request a checkpoint to free log space. An idle node would never take one by
+        // itself.
+        storage.want_checkpoint();
+    }
+    if taken == 0 {
+        return false;
+    }
+    *entries = entries.beginning(taken);
+    true
+}
+
+/// Returns `true` for a message that often gives a quiescent replica nothing to do.
+fn may_leave_idle(message: &Message) -> bool {
+    matches!(message, Message::AppendReply(_) | Message::PreVote { .. }) || message.is_commit_report()
 }

@@ -2,7 +2,8 @@
 //!
 //! `docs/internals/raft.md` describes the protocol. The worker sends the commit indexes of all its quiescent
 //! leaders in one list for each node. It also skips the visit to a quiescent replica after an input that gives it
-//! nothing to do, such as a follower's durable write or the acknowledgement that a majority did not need.
+//! nothing to do, such as a follower's durable write, the acknowledgement that a majority did not need, or the report of
+//! a commit that goes into a backlog.
 
 use super::{WorkList, Worker, touch};
 use crate::group::Group;
@@ -12,7 +13,7 @@ use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
 use crate::types::{GroupId, Instant, NodeId};
 use crate::wire::GroupMessage;
-use raft_core::{Lease, Replica};
+use raft_core::{Lease, Message, NodePledge, Replica};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -33,6 +34,11 @@ impl NodeLeases {
         self.neighbours.is_some() && group.replica().is_resting()
     }
 
+    /// Returns the node pledge that a replica needs with `message` from node `from`.
+    pub(super) fn pledge_for(&self, from: NodeId, message: &Message) -> Option<NodePledge> {
+        self.neighbours.as_ref()?.pledge_for(from, message)
+    }
+
     /// Passes an input to a replica, and schedules a visit unless the replica needs none.
     pub(super) fn pass<T>(
         &mut self,
@@ -40,16 +46,28 @@ impl NodeLeases {
         (id, group): (GroupId, &mut Group),
         input: impl FnOnce(&mut Replica) -> T,
     ) -> T {
-        if !self.spares(group) {
-            return input(touch(busy, id, group));
-        }
-        let (result, needs_visit) = group.pass_at_rest(busy.waiting_since, input);
+        let is_spared = self.spares(group);
+        let commit = group.replica().commit_index();
+        let result = group.pass(busy.waiting_since, input);
+        let needs_visit = !is_spared || group.needs_visit(commit);
+        self.finish_input(busy, (id, group), needs_visit);
+        result
+    }
+
+    /// Counts an input that `group` has handled, and schedules a visit if it needs one.
+    pub(super) fn finish_input(
+        &mut self,
+        busy: &mut WorkList,
+        (id, group): (GroupId, &mut Group),
+        needs_visit: bool,
+    ) {
+        let listed = busy.groups.len();
         if needs_visit {
             _ = touch(busy, id, group);
         } else {
             self.unvisited.push(id);
         }
-        result
+        busy.extra_visits += u64::from(busy.groups.len() == listed);
     }
 
     /// Lists a leader for the next review if it has written without waking up.

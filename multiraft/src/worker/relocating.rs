@@ -146,6 +146,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         for peer in self.backpressure.take_deferred(id) {
             group.enter(self.busy.waiting_since).1.resume_appends(peer);
         }
+        let replica = group.enter(self.busy.waiting_since).1;
+        self.liveness.report_returns(self.moment.now, replica);
         group.unschedule();
         group.last_write = group
             .last_write

@@ -192,6 +192,10 @@ impl Observer for Turns {
         self.transfers.publish(worker, transfers);
     }
 
+    fn on_visits(&self, worker: usize, visits: u64) {
+        self.totals[worker].visits.store(visits, Ordering::Relaxed);
+    }
+
     fn on_turn(&self, worker: usize, turn: &Turn, counters: &Counters) {
         self.seconds.observe(turn.took.as_secs_f64());
         let totals = &self.totals[worker];
@@ -205,7 +209,6 @@ impl Observer for Turns {
             (&totals.snapshots_failed, counters.snapshots_failed),
             (&totals.snapshots_installed, counters.snapshots_installed),
             (&totals.messages_sent, counters.messages_out),
-            (&totals.visits, counters.touched),
             (&totals.lapses, counters.lapses),
         ] {
             total.store(count, Ordering::Relaxed);

@@ -609,6 +609,11 @@ impl StateMachine for Machine {
         crate::range_ops::split::is_split(command)
     }
 
+    fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
+        // Splits, merges, audits, clock repairs and the steps of transactions and feeds all have other formats.
+        group != GroupId::META && kv::Command::has_format(command)
+    }
+
     fn may_grow_slightly(&self, command: &[u8]) -> bool {
         kv::growth::rewrites(command) > 0
     }

@@ -203,7 +203,7 @@ pub struct Raft {
     pub lapses: Counter,
     /// The number of Raft messages that were sent.
     pub messages_sent: Counter,
-    /// The number of times that a worker processed a replica.
+    /// The number of times that a worker loaded a replica, for any input.
     pub visits: Counter,
     /// The number of log entries that were applied.
     pub applied_entries: Counter,
@@ -742,7 +742,7 @@ impl Maker<'_> {
                 "flotilla_raft_messages_sent_total",
                 "Number of Raft messages sent, without node heartbeats. A list of commits counts once.",
             ),
-            visits: self.counter("flotilla_raft_visits_total", "Number of times a worker ran a replica."),
+            visits: self.counter("flotilla_raft_visits_total", "Number of times a worker used a replica."),
             snapshots_wanted: self.counter(
                 "flotilla_raft_snapshots_wanted_total",
                 "Number of times that a follower needed a snapshot because the log was truncated.",

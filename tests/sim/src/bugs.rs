@@ -273,11 +273,15 @@ pub enum Bug {
     NodeIgnoresHungWorker,
     /// A quiescent leader does not notice that its disk hangs.
     RestingLeaderIgnoresDisk,
+    /// A quiescent leader wakes up for a write that only waits for slow disks.
+    LateWriteWakesLeader,
+    /// A quiescent follower never applies the entries that it has deferred.
+    RestingFollowerKeepsBacklog,
 }
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 129] = [
+    pub const ALL: [Bug; 131] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -407,6 +411,8 @@ impl Bug {
         Bug::StageRestartsAfterSweep,
         Bug::AdoptionIgnoresPromise,
         Bug::BundleRepeatsSlowRequests,
+        Bug::LateWriteWakesLeader,
+        Bug::RestingFollowerKeepsBacklog,
     ];
 
     /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
@@ -595,6 +601,8 @@ impl Bug {
                 | Bug::NodePledgeIgnoresDrift
                 | Bug::NodeIgnoresHungWorker
                 | Bug::RestingLeaderIgnoresDisk
+                | Bug::LateWriteWakesLeader
+                | Bug::RestingFollowerKeepsBacklog
         )
     }
 
@@ -636,6 +644,8 @@ impl Bug {
             Bug::ExpiredNodePledgeRevives => Some(ExtraBug::ExpiredNodePledgeRevives),
             Bug::NodePledgeIgnoresDrift => Some(ExtraBug::NodePledgeIgnoresDrift),
             Bug::RestingLeaderIgnoresDisk => Some(ExtraBug::RestingLeaderIgnoresDisk),
+            Bug::LateWriteWakesLeader => Some(ExtraBug::LateWriteWakesLeader),
+            Bug::RestingFollowerKeepsBacklog => Some(ExtraBug::RestingFollowerKeepsBacklog),
             _ => None,
         }
     }

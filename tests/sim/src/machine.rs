@@ -349,6 +349,10 @@ impl StateMachine for Machine {
         self.lock().may_split(command)
     }
 
+    fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
+        self.lock().may_defer(group, command)
+    }
+
     fn discard_child(&mut self, child: GroupId) {
         self.lock().discard_child(child);
     }
@@ -513,6 +517,10 @@ impl StateMachine for Lists {
                 .map(|entry| self.apply_one(group, &mut head, entry)),
         );
         self.rows.write_head(group, head);
+    }
+
+    fn may_defer(&self, _group: GroupId, _command: &[u8]) -> bool {
+        true
     }
 
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried {

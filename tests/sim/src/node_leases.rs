@@ -1,4 +1,5 @@
-//! Checks leases against the true clock, and checks that node leases keep no hung leader in office.
+//! Checks leases against the true clock, and checks that node leases keep no hung leader in office and that slow
+//! disks wake no group.
 //!
 //! A stale read needs an election and a write within the last moments of a lease, so it would reveal few wrong leases.
 //! The check here fails as soon as a lease would outlast the pledges of a majority.
@@ -12,10 +13,12 @@ use super::trouble::at;
 use super::world::World;
 use flotilla_history::rng::Rng;
 use multiraft::{GroupId, NodeId, ReplicaId};
+use raft_core::Message;
 use std::collections::BTreeSet;
 
 const PLEDGED: &str = "a majority is pledged until a lease ends";
 const REPLACED: &str = "a hung leader is replaced";
+const STAYS_AT_REST: &str = "slow disks wake no group";
 
 /// The leases are checked after one in this many turns.
 const TURNS_PER_CHECK: u64 = 8;
@@ -26,11 +29,15 @@ const STALL_AT: Nanos = 3 * SECOND;
 /// The number of election timeouts within which a hung leader must be replaced. A disk counts as hung after five.
 const STALL_TIMEOUTS: u64 = 10;
 
-/// The part of a leader's node that hangs until the faults end.
+/// The part of the cluster that stops working.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stall {
+    /// The worker of a leader hangs until the faults end.
     Worker,
+    /// The disk of a leader hangs until the faults end.
     Disk,
+    /// All disks pause for longer than two heartbeat intervals, but not for the longest election timeout.
+    AllDisks,
 }
 
 impl Options {
@@ -115,6 +122,13 @@ impl Options {
                 self.stall = Some(Stall::Worker);
                 self.load.reads = 900;
             }
+            Bug::LateWriteWakesLeader => {
+                self.stall = Some(Stall::AllDisks);
+                self.load.reads = 0;
+                // With several workers, a node could acknowledge the delayed appends out of order.
+                self.workers = 1;
+            }
+            Bug::RestingFollowerKeepsBacklog => {}
             _ => self.stall = Some(Stall::Disk),
         }
     }
@@ -127,7 +141,7 @@ impl World {
         }
     }
 
-    /// Makes the worker or the disk of a group's leader hang.
+    /// Makes the worker or the disk of a group's leader hang, or pauses all disks.
     pub(super) fn stall(&mut self, stall: Stall) {
         let group = self.rng.pick(&self.members.groups());
         let Some(node) = self.leader(group) else { return };
@@ -137,12 +151,54 @@ impl World {
         match stall {
             Stall::Worker => process.seats[worker].hung_until = until,
             Stall::Disk => process.hung_until = until,
+            Stall::AllDisks => return self.pause_disks(),
         }
         self.transcript.note(self.now, "stall", &[node.0, group.0], || {
             format!("{node} {group}: {stall:?} hangs")
         });
         let due = self.now + STALL_TIMEOUTS * self.options.election_max();
         self.schedule.push(due, WorldEvent::Replaced { node, group });
+    }
+
+    /// Pauses all disks, unless a group is awake or lacks its lease, because it then has another reason for heartbeats.
+    fn pause_disks(&mut self) {
+        let timeout = self.options.election_max();
+        let has_lease = |group: GroupId| {
+            let Some(node) = self.leader(group) else {
+                return false;
+            };
+            let process = &self.nodes[at(node)];
+            let lease = process.seats[process.home(group)].worker.lease(group);
+            lease.is_some_and(|lease| process.clock.when(lease.end()) > self.now)
+        };
+        if self.now - self.last_round < timeout || !self.members.groups().into_iter().all(has_lease) {
+            return;
+        }
+        let since = self.now;
+        for process in &mut self.nodes {
+            process.hung_until = since + timeout * 5 / 8;
+        }
+        self.transcript
+            .note(since, "pause disks", &[], || "all disks pause".to_owned());
+        self.schedule
+            .push(since + 2 * timeout, WorldEvent::StayedAtRest { since });
+    }
+
+    /// Records the time if `message` belongs to a round of heartbeats.
+    pub(super) fn note_round(&mut self, message: &Message) {
+        if matches!(message, Message::Heartbeat { .. }) && !message.is_commit_report() {
+            self.last_round = self.now;
+        }
+    }
+
+    pub(super) fn check_stayed_at_rest(&mut self, since: Nanos) {
+        if self.last_round >= since {
+            let text = format!(
+                "a leader sent heartbeats {} ns after the disks paused",
+                self.last_round - since
+            );
+            self.checkers.fail(STAYS_AT_REST, text);
+        }
     }
 
     pub(super) fn check_replaced(&mut self, node: NodeId, group: GroupId) {

@@ -472,6 +472,10 @@ impl StateMachine for Product {
         self.bug != Some(Bug::VotersLeaveBeforeSplit) && self.machine.may_split(command)
     }
 
+    fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
+        self.machine.may_defer(group, command)
+    }
+
     fn discard_child(&mut self, child: GroupId) {
         if self.bug != Some(Bug::UnbornChildIsKept) {
             self.machine.discard_child(child);

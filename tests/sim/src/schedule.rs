@@ -54,6 +54,8 @@ pub(super) enum WorldEvent {
     Stall(Stall),
     /// The hung leader on `node` must have been replaced.
     Replaced { node: NodeId, group: GroupId },
+    /// No group may have sent a heartbeat since the disks became slow.
+    StayedAtRest { since: Nanos },
     /// A process starts again.
     Restart { node: NodeId },
     /// A node that runs on an old disk gets its current one back.

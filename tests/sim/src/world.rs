@@ -77,6 +77,8 @@ pub(super) struct World {
     pub(super) core: Core,
     /// The time at which any replica last sent a message.
     pub(super) spoken: Nanos,
+    /// The time at which any leader last sent a round of heartbeats.
+    pub(super) last_round: Nanos,
     /// The progress of the recovery.
     pub(super) progress: Progress,
     /// Whether ranges merge in this run.
@@ -129,6 +131,7 @@ impl World {
             placing: PlacementState::default(),
             core: Core::default(),
             spoken: 0,
+            last_round: 0,
             progress: Progress::default(),
             merges: options.merges.is_some(),
             is_placed: options.placement.is_some(),
@@ -193,6 +196,7 @@ impl World {
             }
             WorldEvent::Stall(stall) => self.stall(stall),
             WorldEvent::Replaced { node, group } => self.check_replaced(node, group),
+            WorldEvent::StayedAtRest { since } => self.check_stayed_at_rest(since),
             WorldEvent::Restart { node } => self.restart(node),
             WorldEvent::PutBack { node } => self.put_back(node),
             WorldEvent::Clocks => self.run_clock_step(),
@@ -479,6 +483,7 @@ impl World {
             .filter(|message| message.group != GroupId::NODE_LEASES)
         {
             self.spoken = now;
+            self.note_round(&message.envelope.message);
             self.totals.commit_reports += u64::from(message.envelope.message.is_commit_report());
             self.transcript
                 .note(now, "send", &[from.0, to.0, message.envelope.term.0], || {

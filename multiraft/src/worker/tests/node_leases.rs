@@ -2,6 +2,9 @@
 
 use super::*;
 
+mod backlogs;
+mod lateness;
+
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(10);
 
@@ -203,7 +206,7 @@ fn a_follower_that_cannot_wake_its_leader_withdraws_the_pledge_of_its_node() {
     let mut trio = Trio::with_node_leases(1, 0..3);
     trio.write_to_all(1);
     trio.deaf = Some((2, GROUP));
-    trio.pass(2 * SECOND);
+    trio.pass(4 * SECOND);
     assert_eq!(trio.status(2, GROUP).role, RoleKind::PreCandidate);
 }
 

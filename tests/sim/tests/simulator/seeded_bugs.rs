@@ -212,6 +212,8 @@ finds! {
     a_pledge_without_a_margin_for_drift_breaks_a_lease: NodePledgeIgnoresDrift, "a majority is pledged", 10;
     beats_beside_a_hung_worker_keep_its_leaders: NodeIgnoresHungWorker, "a hung leader is replaced", 10;
     a_resting_leader_that_ignores_its_disk_stays: RestingLeaderIgnoresDisk, "a hung leader is replaced", 10;
+    a_leader_that_wakes_for_a_late_write_sends_heartbeats: LateWriteWakesLeader, "slow disks wake no group", 10;
+    a_follower_that_keeps_its_backlog_breaks_liveness: RestingFollowerKeepsBacklog, "does not catch up", 10;
 }
 
 macro_rules! history_finds {

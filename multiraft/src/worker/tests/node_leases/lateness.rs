@@ -1,0 +1,93 @@
+//! Tests that slow links, slow disks and a returning node do not wake many quiescent groups at once.
+
+use super::*;
+use crate::limits::RETURN_WAKES_MAX;
+use std::collections::VecDeque;
+
+/// Returns the messages for each put, when frames take `link_steps` and disks complete their writes once in `disk_steps`.
+fn messages_per_put(link_steps: usize, disk_steps: usize) -> f64 {
+    const GROUPS: u64 = 100;
+    let mut trio = Trio::with_node_leases(GROUPS, 0..3);
+    let mut in_transit = [const { VecDeque::new() }; NODES];
+    let mut run = |trio: &mut Trio, steps: std::ops::Range<usize>| {
+        for step in steps {
+            trio.clock.now.set((trio.clock.now() + STEP).0);
+            trio.propose(0, GroupId(1 + step as u64 % GROUPS), Tally::add(1));
+            for (node, queue) in in_transit.iter_mut().enumerate() {
+                if step.is_multiple_of(disk_steps) {
+                    trio.nodes[node].disk.sync();
+                }
+                trio.turn(node);
+                let mut frames = trio.nodes[node].wire.frames.lock().unwrap();
+                queue.push_back(std::mem::take(&mut *frames));
+                // The delay grows gradually, so that no node appears to be down.
+                if queue.len() > link_steps.min(step / 4) {
+                    *frames = queue.pop_front().expect("each step adds one");
+                }
+                drop(frames);
+                trio.deliver(node);
+            }
+        }
+    };
+    run(&mut trio, 0..200);
+    let (messages, _) = trio.cost_of(|trio| run(trio, 200..650));
+    assert!((0..NODES).all(|node| trio.counters(node).resting == GROUPS));
+    assert!(trio.nodes[0].worker.waiting() < 100, "the puts are answered");
+    messages as f64 / 450.0
+}
+
+#[test]
+fn a_put_causes_few_messages_although_links_delay_by_250_ms() {
+    let messages = messages_per_put(25, 1);
+    assert!(messages <= 4.5, "{messages} messages");
+}
+
+#[test]
+fn a_put_causes_few_messages_although_disks_need_450_ms() {
+    let messages = messages_per_put(0, 45);
+    assert!(messages <= 4.5, "{messages} messages");
+}
+
+#[test]
+fn a_node_that_fails_wakes_no_leader_and_its_return_wakes_few_at_a_time() {
+    const GROUPS: u64 = 3 * RETURN_WAKES_MAX as u64;
+    let mut trio = Trio::with_node_leases(GROUPS, 0..3);
+    let before = trio.counters(0).messages_out;
+    trio.cut_off.push(2);
+    trio.pass(SECOND);
+    assert_eq!(trio.counters(0).messages_out, before);
+    trio.write_to_all(GROUPS);
+    trio.pass(SECOND);
+
+    trio.cut_off.clear();
+    let mut followed = 0;
+    for _ in 0..100 {
+        trio.pass(STEP);
+        let has_leader = |group: &u64| trio.status(2, GroupId(*group)).leader.is_some();
+        let earlier = std::mem::replace(&mut followed, (1..=GROUPS).filter(has_leader).count());
+        assert!(
+            followed <= earlier + RETURN_WAKES_MAX,
+            "{followed} after {earlier}"
+        );
+    }
+    trio.pass(SECOND);
+    assert!((1..=GROUPS).all(|group| trio.is_applied_everywhere(GroupId(group))));
+    assert_eq!(trio.counters(0).resting, GROUPS);
+    assert_eq!([0, 1, 2].map(|node| trio.counters(node).elected), [GROUPS, 0, 0]);
+}
+
+#[test]
+fn inputs_that_leave_a_replica_idle_count_as_visits() {
+    let mut trio = Trio::with_node_leases(1, 0..3);
+    let extra = |trio: &Trio| {
+        let workers = trio.nodes.iter().map(|node| &node.worker);
+        workers
+            .map(|worker| worker.visits() - worker.counters().touched)
+            .sum::<u64>()
+    };
+    let before = extra(&trio);
+    trio.write_to_all(1);
+    trio.pass(SECOND);
+    // There are at least the writes of two followers, one acknowledgement and two reviews.
+    assert!(extra(&trio) >= before + 5);
+}
