@@ -1,28 +1,34 @@
 //! The state that a worker keeps for each group: the local replica, its view of the members (`members`) and
 //! its pending requests (`waiters`).
+//!
+//! With thousands of groups, every input loads its `Group` from memory. It therefore holds only what a follower needs
+//! for a write. A leader also needs its peers, its requests and its lease, which are boxed.
 
 mod backlog;
 mod campaigns;
 mod loads;
+mod upkeep;
 
 pub(crate) use backlog::Backlog;
 pub(crate) use campaigns::ChildCampaigns;
 pub(crate) use loads::GroupLoads;
+pub(crate) use upkeep::PendingInstall;
 
 use crate::limits::{REMOVAL_CHECK_INTERVAL, STATELESS_PATIENCE};
 use crate::machine::{ReportedLease, StateMachine};
 use crate::members::Members;
-use crate::snapshot::{Reply, SnapshotHead};
 use crate::storage::{BatchId, GroupRow};
 use crate::types::{
-    Entry, EntryId, GroupId, Index, Instant, Life, Membership, NodeId, Payload, Refusal, ReplicaId,
-    StagingId, Stamp, Ticket,
+    Entry, EntryId, GroupId, Index, Instant, Life, Membership, NodeId, Payload, Refusal, ReplicaId, Stamp,
+    Ticket,
 };
 use crate::waiters::{Answers, DueRead, ReadHorizon, Waiters, refusal};
 use crate::wire::ORDINAL_MAX;
 use bytes::Bytes;
+use raft_core::layout::{self, Packed, Seldom};
 use raft_core::{LeadershipChange, MemberChange, ReadId, Refused, Replica, WriteId};
 use std::time::Duration;
+use upkeep::Upkeep;
 
 /// The local replica of one Raft group, with everything that the worker tracks about it.
 #[derive(Debug)]
@@ -36,56 +42,32 @@ pub(crate) struct Group {
     pub(crate) applied: EntryId,
     /// The index that the replica must apply before it counts as caught up, or `None` until it has received
     /// an append.
-    catch_up_target: Option<Index>,
-    /// The group's members as of the last applied entry.
-    pub(crate) members: Members,
-    pub(crate) waiters: Waiters,
+    catch_up_target: Packed<Index>,
+    pub(crate) waiters: Seldom<Waiters>,
+    pub(crate) upkeep: Seldom<Upkeep>,
     /// The deadline for which the group is armed in the worker's timers.
-    pub(crate) armed: Option<Instant>,
+    pub(crate) armed: Packed<Instant>,
     visit: Visit,
     /// Whether the group has written to its log or applied an entry since a checkpoint last recorded it.
     pub(crate) dirty: bool,
-    /// For a replica that waits for its first snapshot, the time of the last message that it received. `None`
-    /// once it has a state.
-    pub(crate) uninitialized: Option<Instant>,
-    /// The schedule of repeated campaigns, while the group has no leader after it was split off a group that
-    /// this node leads.
-    pub(crate) campaigns: Option<ChildCampaigns>,
     /// Whether the replica's removal from the group is known to be applied.
     pub(crate) is_removed: bool,
-    /// The time at which the replica next asks other nodes whether it was removed. Reset to `None` when it
-    /// learns of a leader.
-    removal_check_at: Option<Instant>,
-    /// The snapshot that is replacing the log and the state, until the installation is durable.
-    pub(crate) installing: Option<Box<PendingInstall>>,
-    /// The disk loads that the group's committed entries need.
-    pub(crate) loads: GroupLoads,
     /// The most recent log write that was submitted. It may be durable by now.
-    pub(crate) last_write: Option<SubmittedWrite>,
-    /// The number of fetches of log entries that are in flight.
-    pub(crate) fetches: u32,
-    /// The lease that was last reported to the state machine.
-    pub(crate) lease: ReportedLease,
+    pub(crate) last_write: SubmittedWrite,
+    /// The lease that was last reported to the state machine, or `None` unless the replica leads.
+    pub(crate) lease: Option<Box<ReportedLease>>,
     /// Whether the worker lists the group for the next review of quiescent leaders that have written.
     pub(crate) is_writer: bool,
     /// The committed entries that a quiescent follower has deferred.
     pub(crate) backlog: Backlog,
 }
 
-/// A log write that was submitted to the store, without its contents.
-#[derive(Clone, Copy, Debug)]
+/// A log write that was submitted to the store, without its contents. The default has batch 0, which is never in flight.
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SubmittedWrite {
     pub(crate) batch: BatchId,
     pub(crate) id: WriteId,
     pub(crate) commit: Index,
-}
-
-/// A snapshot that the replica has accepted and whose installation is not durable yet.
-#[derive(Debug)]
-pub(crate) struct PendingInstall {
-    pub(crate) staging: StagingId,
-    pub(crate) head: SnapshotHead,
-    pub(crate) reply: Reply,
 }
 
 /// The worker's bookkeeping for a visit to a group, which lasts from `Group::enter` to `Group::leave`.
@@ -110,21 +92,15 @@ impl Group {
             id,
             life,
             applied,
-            catch_up_target: None,
-            members: Members::new(id, membership),
-            waiters: Waiters::default(),
-            armed: None,
+            catch_up_target: Packed::NONE,
+            waiters: Seldom::new(Waiters::default()),
+            upkeep: Seldom::new(Upkeep::new(Members::new(id, membership))),
+            armed: Packed::NONE,
             visit: Visit::default(),
             dirty: true,
-            uninitialized: None,
-            campaigns: None,
             is_removed: false,
-            removal_check_at: None,
-            installing: None,
-            loads: GroupLoads::default(),
-            last_write: None,
-            fetches: 0,
-            lease: ReportedLease::default(),
+            last_write: SubmittedWrite::default(),
+            lease: None,
             is_writer: false,
             backlog: Backlog::default(),
         }
@@ -133,6 +109,48 @@ impl Group {
     /// Returns the replica for read-only access.
     pub(crate) fn replica(&self) -> &Replica {
         &self.replica
+    }
+
+    /// Returns `true` while the replica waits for its first snapshot.
+    pub(crate) fn is_uninitialized(&self) -> bool {
+        self.upkeep.has(|upkeep| upkeep.uninitialized.is_some())
+    }
+
+    /// Returns `true` while the installation of a snapshot is not durable.
+    pub(crate) fn is_installing(&self) -> bool {
+        self.upkeep.has(|upkeep| upkeep.installing.is_some())
+    }
+
+    /// Returns the disk loads that the group's committed entries need.
+    pub(crate) fn loads(&self) -> &GroupLoads {
+        self.upkeep
+            .in_use()
+            .map_or(&GroupLoads::IDLE, |upkeep| &upkeep.loads)
+    }
+
+    /// Returns the next batch of the `committed` entries. See [`GroupLoads::batch`].
+    pub(crate) fn batch<'e>(&mut self, committed: &'e [Entry]) -> &'e [Entry] {
+        let mut idle = GroupLoads::IDLE;
+        let loads = self
+            .upkeep
+            .in_use_mut()
+            .map_or(&mut idle, |upkeep| &mut upkeep.loads);
+        loads.batch(committed)
+    }
+
+    /// Prefetches the memory that a write needs, and that is `depth` pointers away from the group.
+    pub(crate) fn prefetch(&self, depth: u8) {
+        if depth == 0 {
+            return layout::prefetch(self);
+        }
+        self.replica.prefetch(depth);
+        if depth == 1 {
+            self.waiters.in_use().into_iter().for_each(layout::prefetch);
+            self.upkeep.in_use().into_iter().for_each(layout::prefetch);
+            self.lease.as_deref().into_iter().for_each(layout::prefetch);
+        } else if let Some(waiters) = self.waiters.in_use() {
+            waiters.prefetch_queues();
+        }
     }
 
     /// Marks the group as having work, and returns whether it was unmarked before, together with the mutable
@@ -160,11 +178,12 @@ impl Group {
     /// Returns `true` if the replica is a quiescent follower whose applied state is not needed, and whose entries need no
     /// disk loads.
     pub(crate) fn may_have_backlog(&self) -> bool {
-        let needs_loads = self.loads.prefetches > 0 || self.loads.is_waiting() || self.loads.is_held;
+        let loads = self.loads();
+        let needs_loads = loads.prefetches > 0 || loads.is_waiting() || loads.is_held;
         self.replica.is_resting()
             && !self.replica.is_leader()
-            && self.waiters.count() == 0
-            && self.installing.is_none()
+            && !self.waiters.has(|waiters| waiters.count() > 0)
+            && !self.is_installing()
             && !needs_loads
     }
 
@@ -189,7 +208,7 @@ impl Group {
 
     /// Records that no worker has a timer for the group, lists it as having work, or counts it as quiescent.
     pub(crate) fn unschedule(&mut self) {
-        self.armed = None;
+        self.armed.set(None);
         self.visit = Visit::default();
         self.is_writer = false;
         self.backlog.is_queued = false;
@@ -211,17 +230,27 @@ impl Group {
     /// messages came.
     pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let home = self.replica.node_of(replica);
-        home.or_else(|| self.members.node_of_non_member(replica))
+        home.or_else(|| self.upkeep.members.node_of_non_member(replica))
     }
 
     /// Passes this turn's reads to the replica.
     pub(crate) fn ask(&mut self, now: Instant, last_read: &mut u64, answers: &mut Answers) {
-        self.waiters.ask(&mut self.replica, now, last_read, answers);
+        if let Some(waiters) = self.waiters.in_use_mut() {
+            waiters.ask(&mut self.replica, now, last_read, answers);
+        }
     }
 
     /// Passes this turn's proposals to the replica, and returns how many it accepted.
     pub(crate) fn propose(&mut self, now: Instant, stamp: Stamp, answers: &mut Answers) -> u64 {
-        self.waiters.propose(&mut self.replica, now, stamp, answers)
+        let waiters = self.waiters.in_use_mut();
+        waiters.map_or(0, |waiters| {
+            waiters.propose(&mut self.replica, now, stamp, answers)
+        })
+    }
+
+    /// Returns the payload bytes of the proposals that were answered since the last call.
+    pub(crate) fn released_bytes(&mut self) -> usize {
+        self.waiters.in_use_mut().map_or(0, Waiters::released_bytes)
     }
 
     /// Proposes a membership change. Returns `true` if the replica accepted it, in which case `ticket` is
@@ -249,8 +278,8 @@ impl Group {
         if change.leader.is_some() {
             // The group has a leader, so stop the campaigns that follow a split. Otherwise the replica could
             // take back a leadership that it transfers later.
-            self.campaigns = None;
-            self.removal_check_at = None;
+            self.upkeep.campaigns = None;
+            self.upkeep.removal_check_at = None;
         }
         let last = self.replica.last().index;
         self.waiters.on_leadership(change, last, (now, patience), answers);
@@ -271,7 +300,7 @@ impl Group {
         now: Instant,
     ) {
         assert_eq!(results.len(), entries.len(), "one answer per applied entry");
-        let has_proposals = self.waiters.has_proposals();
+        let has_proposals = self.waiters.has(Waiters::has_proposals);
         for (entry, result) in entries.iter().zip(results) {
             assert_eq!(
                 entry.id.index,
@@ -280,7 +309,7 @@ impl Group {
             );
             self.applied = entry.id;
             if let Payload::Membership(membership) = &entry.payload {
-                self.is_removed |= self.members.follow((**membership).clone(), now);
+                self.is_removed |= self.upkeep.members.follow((**membership).clone(), now);
             }
             if has_proposals {
                 self.waiters.on_applied(&self.replica, entry, result, answers);
@@ -297,14 +326,16 @@ impl Group {
     /// counted, an overload would put all followers into one queue, whose share of the time is too small for
     /// them. Heartbeats are not used, because they report no commit beyond the entries that the replica has.
     pub(crate) fn on_append(&mut self, previous: Index, commit: Index) {
-        if self.catch_up_target.is_none() || commit > previous {
-            self.catch_up_target = self.catch_up_target.max(Some(commit));
+        let target = self.catch_up_target.get();
+        if target.is_none() || commit > previous {
+            self.catch_up_target.set(target.max(Some(commit)));
         }
     }
 
     /// Returns `true` if the replica does not lead, and has not yet applied the entries that it had missed.
     pub(crate) fn is_catching_up(&self) -> bool {
         self.catch_up_target
+            .get()
             .is_none_or(|target| self.applied.index < target)
             && !self.replica.is_leader()
     }
@@ -318,17 +349,17 @@ impl Group {
         answers: &mut Answers,
     ) {
         self.applied = snapshot;
-        self.uninitialized = None;
-        self.is_removed |= self.members.follow(membership, now);
+        self.upkeep.uninitialized = None;
+        self.is_removed |= self.upkeep.members.follow(membership, now);
         self.waiters.on_installed(snapshot.index, answers);
     }
 
     /// Returns `true` if the applied state proves that `asker`, whose log ends at `last`, was removed from
     /// the group. See rule R6 of `worker::lifecycle`.
     pub(crate) fn has_removed(&self, asker: ReplicaId, last: EntryId) -> bool {
-        let is_member = self.members.applied().nodes.contains_key(&asker);
+        let is_member = self.upkeep.members.applied().nodes.contains_key(&asker);
         let is_of_the_past = last.index <= self.applied.index || last.term < self.applied.term;
-        self.uninitialized.is_none() && !is_member && is_of_the_past
+        !self.is_uninitialized() && !is_member && is_of_the_past
     }
 
     /// Returns a log position at or after the entry that added this replica to the group.
@@ -336,7 +367,7 @@ impl Group {
     /// This is normally the replica's last entry. While its state predates its addition, it is the highest
     /// possible position in its current term.
     pub(crate) fn horizon(&self) -> EntryId {
-        if self.members.has_this() {
+        if self.upkeep.members.has_this() {
             self.replica.last()
         } else {
             EntryId {
@@ -346,17 +377,20 @@ impl Group {
         }
     }
 
-    /// Records that a message from `replica` arrived.
+    /// Records that a message from `replica` has arrived, before the replica handles it.
     pub(crate) fn on_message_from(&mut self, replica: ReplicaId, now: Instant) {
-        self.uninitialized = self.uninitialized.map(|_| now);
-        self.members.on_message_from(replica, now);
+        if self.replica.is_resting() && self.upkeep.in_use().is_none() {
+            return; // A voter has recorded its sender when they agreed to quiesce.
+        }
+        self.upkeep.uninitialized = self.upkeep.uninitialized.map(|_| now);
+        self.upkeep.members.on_message_from(replica, now);
     }
 
     /// Returns the removed replicas that are due for a `Gone` notice, which informs them of their removal.
     /// Returns none unless this replica leads.
     pub(crate) fn ask_departed(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
         if self.waiters.leads {
-            self.members.ask_departed(now)
+            self.upkeep.members.ask_departed(now)
         } else {
             Vec::new()
         }
@@ -366,7 +400,7 @@ impl Group {
     /// has no vote and has received no messages for a while.
     pub(crate) fn members_to_ask(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
         if self.membership_check_at().is_some_and(|at| at <= now) {
-            self.members.ask_others(now)
+            self.upkeep.members.ask_others(now)
         } else {
             Vec::new()
         }
@@ -376,13 +410,13 @@ impl Group {
     /// R9 of `worker::lifecycle`). A voter notices that its leader is gone. A learner does not, so it asks
     /// those nodes whenever it asks the members (`asks_members`).
     pub(crate) fn is_removal_check_due(&mut self, now: Instant, asks_members: bool) -> bool {
-        if self.uninitialized.is_some() || self.replica.leader().is_some() && !asks_members {
+        if self.is_uninitialized() || self.replica.leader().is_some() && !asks_members {
             return false;
         }
         let next = now + REMOVAL_CHECK_INTERVAL;
-        let is_due = asks_members || *self.removal_check_at.get_or_insert(next) <= now;
+        let is_due = asks_members || *self.upkeep.removal_check_at.get_or_insert(next) <= now;
         if is_due {
-            self.removal_check_at = Some(next);
+            self.upkeep.removal_check_at = Some(next);
         }
         is_due
     }
@@ -390,7 +424,7 @@ impl Group {
     fn membership_check_at(&self) -> Option<Instant> {
         // A quiescent replica expects no messages. It is notified if its leader's node fails, so it need not
         // ask.
-        let membership_check_at = self.members.membership_check_at(self.uninitialized.is_none());
+        let membership_check_at = self.upkeep.members.membership_check_at(!self.is_uninitialized());
         membership_check_at.filter(|_| !self.replica.is_resting())
     }
 
@@ -407,8 +441,10 @@ impl Group {
     ) -> u64 {
         let horizon = self.read_horizon();
         let replica = (&mut self.replica, horizon);
-        self.waiters
-            .serve(replica, (group, machine), now, limits, answers)
+        let waiters = self.waiters.in_use_mut();
+        waiters.map_or(0, |waiters| {
+            waiters.serve(replica, (group, machine), now, limits, answers)
+        })
     }
 
     /// Takes back the reads of a job, and returns how many were answered.
@@ -424,14 +460,15 @@ impl Group {
 
     /// Returns `true` if reads are ready but were left for the next turn because this turn's budget ran out.
     pub(crate) fn has_reads_left(&self) -> bool {
-        self.waiters.has_reads_left(self.read_horizon())
+        self.waiters
+            .has(|waiters| waiters.has_reads_left(self.read_horizon()))
     }
 
     /// Returns the log positions up to which reads can be served. Reads overtake only committed entries, and
     /// only while those wait for a disk load.
     fn read_horizon(&self) -> ReadHorizon {
         let applied = self.applied.index;
-        let ahead = if self.loads.is_waiting() && self.installing.is_none() {
+        let ahead = if self.loads().is_waiting() && !self.is_installing() {
             self.replica.commit_index()
         } else {
             applied
@@ -448,12 +485,20 @@ impl Group {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let all = [
             self.replica.deadline(),
-            self.waiters.deadline(),
-            // `worker::lifecycle` and `worker::splits` act on this deadline and the following ones.
-            self.members.departed_at().filter(|_| self.waiters.leads),
-            self.uninitialized.map(|heard| heard + STATELESS_PATIENCE),
+            self.waiters.in_use().and_then(Waiters::deadline),
+            self.upkeep_deadline(),
+        ];
+        all.into_iter().flatten().min()
+    }
+
+    /// Returns the earliest deadline on which `worker::lifecycle` or `worker::splits` acts.
+    fn upkeep_deadline(&self) -> Option<Instant> {
+        let upkeep = self.upkeep.in_use()?;
+        let all = [
+            upkeep.members.departed_at().filter(|_| self.waiters.leads),
+            upkeep.uninitialized.map(|heard| heard + STATELESS_PATIENCE),
             self.membership_check_at(),
-            self.campaigns.map(|campaigns| campaigns.next),
+            upkeep.campaigns.map(|campaigns| campaigns.next),
         ];
         all.into_iter().flatten().min()
     }
@@ -470,13 +515,31 @@ impl Group {
             replica: self.id,
             life: self.life,
             applied: self.applied,
-            membership: self.members.applied().clone(),
+            membership: self.upkeep.members.applied().clone(),
             descriptor,
         }
     }
 
     /// Asserts the invariants of the group's pending requests at the end of a turn.
     pub(crate) fn check(&self, group: GroupId) {
-        self.waiters.check(group, self.applied.index);
+        if let Some(waiters) = self.waiters.in_use() {
+            waiters.check(group, self.applied.index);
+        }
+    }
+
+    /// Notes which boxes have become idle, so that later visits need not load them.
+    pub(crate) fn release_boxes(&mut self) {
+        self.waiters.release();
+        self.upkeep.release();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_fills_at_most_twelve_cache_lines() {
+        assert!(size_of::<Group>() <= 768, "{} bytes", size_of::<Group>());
     }
 }

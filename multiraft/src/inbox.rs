@@ -86,6 +86,13 @@ pub struct Events<'a> {
     current: Option<std::vec::Drain<'a, Event>>,
 }
 
+impl Events<'_> {
+    /// Returns the remaining events of the class that is being drained.
+    pub(crate) fn upcoming(&self) -> &[Event] {
+        self.current.as_ref().map_or(&[], |events| events.as_slice())
+    }
+}
+
 impl Iterator for Events<'_> {
     type Item = Event;
 

@@ -78,6 +78,8 @@ pub use machine::Offspring;
 pub use machine::{LoadId, Queried, ReleasedState, SplitChild, StateMachine, Unapplied};
 pub use neighbours::{Beat, Liveness, Neighbours, Presence, Sight};
 pub use network::{Frame, Lane, Outgoing, RaftNetwork};
+#[doc(hidden)]
+pub use raft_core::layout;
 pub use raft_core::{
     ChangeRefused, Entries, Entry, EntryId, HardState, Index, Instant, Lapse, LeadershipChange, Lease,
     MemberChange, Membership, NodeId, Options, Payload, PeerStatus, ReadPolicy, ReplicaId, Restored,

@@ -321,6 +321,12 @@ pub trait StateMachine {
     fn renew_lease(&mut self, group: GroupId, lease: &Lease) {
         self.set_lease(group, Some(lease.clone()));
     }
+    /// Prefetches the state of `groups` into the processor's cache, because the worker is about to use it. `depth` is
+    /// the number of pointers that lead to that state. The worker passes 0, 1 and then, before it applies entries, 2.
+    #[doc(hidden)]
+    fn prefetch(&self, groups: &[GroupId], depth: u8) {
+        let _ = (groups, depth);
+    }
     /// Returns the ID up to which all disk loads have completed. Called at the end of every turn in which a
     /// read or an entry waits for a load. When the value next advances, the machine must wake the worker with
     /// an event, such as a [`Completion::Checkpointed`](crate::Completion::Checkpointed) without rows.

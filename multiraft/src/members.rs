@@ -30,8 +30,8 @@ pub(crate) struct Members {
     non_members: BTreeMap<ReplicaId, NodeId>,
 }
 
-/// The local replica's role in the applied membership. It is cached because every visit to the group needs
-/// it.
+/// The local replica's role in the applied membership. It is cached because the group's deadline depends
+/// on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MemberRole {
     Outside,
@@ -90,6 +90,11 @@ impl Members {
             departed: BTreeMap::new(),
             non_members: BTreeMap::new(),
         }
+    }
+
+    /// Returns `true` if no notice will become due without further input.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.standing == MemberRole::Voter && self.departed.is_empty()
     }
 
     /// Returns the membership as of the last applied entry.

@@ -1,6 +1,7 @@
 //! The timers of a worker's groups, in one heap. A group without a deadline has no entry.
 
 use crate::types::{GroupId, Instant};
+use raft_core::layout::Packed;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -16,10 +17,10 @@ pub(crate) struct Timers {
 
 impl Timers {
     /// Arms the group's timer for `due`, unless it is already armed for that time or an earlier one.
-    pub(crate) fn arm(&mut self, group: GroupId, armed: &mut Option<Instant>, due: Option<Instant>) {
+    pub(crate) fn arm(&mut self, group: GroupId, armed: &mut Packed<Instant>, due: Option<Instant>) {
         let Some(due) = due else { return };
-        if armed.is_none_or(|armed| due < armed) {
-            *armed = Some(due);
+        if armed.get().is_none_or(|armed| due < armed) {
+            armed.set(Some(due));
             self.heap.push(Reverse((due, group)));
         }
     }
@@ -47,7 +48,7 @@ mod tests {
     fn a_postponed_deadline_adds_no_timer_and_an_earlier_one_does() {
         let mut timers = Timers::default();
         let group = GroupId(3);
-        let mut armed = None;
+        let mut armed = Packed::NONE;
         timers.arm(group, &mut armed, None);
         assert_eq!(timers.next(), None);
         timers.arm(group, &mut armed, Some(Instant(50)));
@@ -55,7 +56,10 @@ mod tests {
         timers.arm(group, &mut armed, Some(Instant(50)));
         assert_eq!(timers.heap.len(), 1);
         timers.arm(group, &mut armed, Some(Instant(20)));
-        assert_eq!((timers.next(), armed), (Some(Instant(20)), Some(Instant(20))));
+        assert_eq!(
+            (timers.next(), armed.get()),
+            (Some(Instant(20)), Some(Instant(20)))
+        );
         assert_eq!(timers.pop(Instant(19)), None);
         assert_eq!(timers.pop(Instant(20)), Some((Instant(20), group)));
         assert_eq!(

@@ -12,6 +12,7 @@ use crate::limits::{ANY_AGE, LOAD_ROUNDS_MAX, LOCAL_READ_TIMEOUT, READ_BYTES};
 use crate::machine::{LoadId, Queried, StateMachine, Unapplied};
 use crate::types::{Entry, EntryId, GroupId, Index, Instant, Outcome, Payload, Refusal, Stamp, Term, Ticket};
 use bytes::Bytes;
+use raft_core::layout::{self, Idle};
 use raft_core::{LeadershipChange, MemberChange, ReadGrant, ReadId, ReadPolicy, Refused, Replica};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -159,7 +160,20 @@ pub(crate) fn refusal(replica: &Replica, refused: Refused) -> Refusal {
     }
 }
 
+impl Idle for Waiters {
+    fn is_idle(&self) -> bool {
+        !self.leads && self.count() == 0 && self.counted == 0 && self.give_up_at.is_none()
+    }
+}
+
 impl Waiters {
+    /// Prefetches the queues that a proposal passes through.
+    pub(crate) fn prefetch_queues(&self) {
+        layout::prefetch_end(&self.arriving.payloads);
+        layout::prefetch_end(&self.arriving.tickets);
+        layout::prefetch_ends(&self.proposed);
+    }
+
     /// Returns the number of requests that were accepted and not answered yet.
     pub(crate) fn count(&self) -> usize {
         let changing = usize::from(self.changing.is_some());

@@ -41,6 +41,7 @@ mod node_leases;
 mod opening;
 mod options;
 mod output;
+mod prefetching;
 mod relocating;
 mod report;
 mod requests;
@@ -62,7 +63,7 @@ pub use transfers::{TransferPhase, TransferStatus};
 use crate::counters::Counters;
 use crate::event::Event;
 use crate::group::Group;
-use crate::inbox::{Inbox, InboxSender};
+use crate::inbox::{Events, Inbox, InboxSender};
 use crate::limits::{APPEND_BYTES_MAX, READS_BYTES_SOFT, READS_TIME_SOFT, WAKES_PER_HEARTBEAT_MAX};
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
@@ -71,6 +72,7 @@ use crate::shipping::SnapshotSender;
 use crate::storage::{RaftStorage, RestoredGroup};
 use crate::timers::Timers;
 use crate::types::{GroupId, Instant, Stamp};
+use crate::waiters::Waiters;
 use applying::ApplyState;
 use backlogs::Backlogs;
 use backpressure::Backpressure;
@@ -83,6 +85,7 @@ use lifecycle::Lifecycle;
 use liveness::PeerLiveness;
 use node_leases::NodeLeases;
 use output::Output;
+use prefetching::Reach;
 use raft_core::{Options, Replica, Status};
 use relocating::Strays;
 use requests::Requests;
@@ -260,15 +263,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let is_new_interval = self.check_liveness();
         self.adopt_all(arrivals);
         self.resume_postponed();
-        for event in events {
-            match self.standby() {
-                Some(jobs) => jobs
-                    .postpone(event)
-                    .into_iter()
-                    .for_each(|event| self.dispatch(event)),
-                None => self.dispatch(event),
-            }
-        }
+        self.dispatch_all(events);
         if is_new_interval {
             self.review_writers();
         }
@@ -282,7 +277,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.busy.groups.sort_unstable();
         let room = std::mem::take(&mut self.touched);
         let touched = std::mem::replace(&mut self.busy.groups, room);
-        for &group in &touched {
+        for (at, &group) in touched.iter().enumerate() {
+            self.prefetch_next(at, &touched[at..], Reach::Leases, |id| Some(*id));
             // Passes the group's new requests to its replica, and collects the replica's output.
             self.advance(group, clock);
         }
@@ -294,7 +290,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.apply(clock); // Applies the entries that are committed and durable here.
             late = clock.now() + READS_TIME_SOFT;
         }
-        for &group in &touched {
+        for (at, &group) in touched.iter().enumerate() {
+            self.prefetch_next(at, &touched[at..], Reach::Leases, |id| Some(*id));
             // Serves the reads that are ready, arms the timer and checks invariants.
             self.finish_group(group, &|| clock.now() >= late);
         }
@@ -408,6 +405,25 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.counters.turns += 1;
     }
 
+    /// Handles `events`, or postpones those that must wait for a running job.
+    fn dispatch_all(&mut self, mut events: Events<'_>) {
+        let mut requests = 0;
+        while let Some(event) = events.next() {
+            if requested_group(&event).is_some() {
+                let upcoming = std::iter::once(&event).chain(events.upcoming());
+                self.prefetch_next(requests, upcoming, Reach::Replica, requested_group);
+                requests += 1;
+            }
+            let event = match self.standby() {
+                Some(jobs) => jobs.postpone(event),
+                None => Some(event),
+            };
+            if let Some(event) = event {
+                self.dispatch(event);
+            }
+        }
+    }
+
     fn dispatch(&mut self, event: Event) {
         match event {
             Event::Storage(completion) => self.on_completion(completion),
@@ -449,10 +465,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
-            if group.armed != Some(due) {
+            if group.armed.get() != Some(due) {
                 continue; // This timer is stale, because an earlier deadline replaced it.
             }
-            group.armed = None;
+            group.armed.set(None);
             until = now + ahead;
             if self.node_leases.spares(group) && group.deadline().is_none_or(|due| due > until) {
                 // An append or a commit report has postponed the follower's election timeout.
@@ -484,7 +500,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.backlogs.end(group);
         }
         group.ask(self.moment.now, &mut self.ids.read, &mut self.requests.answers);
-        let stamp = match (group.waiters.need_stamp(), group.replica().is_leader()) {
+        let stamp = match (
+            group.waiters.has(Waiters::need_stamp),
+            group.replica().is_leader(),
+        ) {
             (true, true) => self.machine.stamp(id, self.moment.wall(clock)),
             // A follower needs a timestamp only for reads, because it accepts no proposals.
             (true, false) => self.moment.wall(clock).max(self.machine.clock(id)),
@@ -526,7 +545,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         leases::review(&mut self.machine, id, group, self.stopped);
         self.resting += group.count_rest();
         self.node_leases.note_writes(id, group);
-        self.requests.waiting_bytes -= group.waiters.released_bytes();
+        self.requests.waiting_bytes -= group.released_bytes();
         let now = self.moment.now;
         let room = (&mut self.requests.reads_room, is_late);
         if self.jobs.is_none() {
@@ -538,10 +557,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             // because the steps of this turn that send and write are already over.
             touch(&mut self.busy, id, group);
         }
-        self.applying.wait(id, group.waiters.awaited_load());
+        self.applying
+            .wait(id, group.waiters.in_use().and_then(Waiters::awaited_load));
         let due = group.deadline();
         self.timers.arm(id, &mut group.armed, due);
         group.check(id);
+        group.release_boxes();
     }
 
     /// Completes the turn's report, including the deadline of the next turn.
@@ -570,6 +591,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             Some(self.moment.now)
         };
         turn
+    }
+}
+
+/// Returns the group of a read or a proposal.
+fn requested_group(event: &Event) -> Option<GroupId> {
+    match event {
+        Event::Read { group, .. } | Event::Propose { group, .. } => Some(*group),
+        _ => None,
     }
 }
 

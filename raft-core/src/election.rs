@@ -132,7 +132,7 @@ impl Replica {
                 self.become_follower(self.hard.term, None)
             };
         }
-        let until = self.doubt_bond().unwrap_or(self.pledged_until);
+        let until = self.doubt_bond().unwrap_or(self.election.pledged_until);
         self.set_election_deadline(until);
     }
 
@@ -145,7 +145,7 @@ impl Replica {
         if !self.writes.is_in_flight(self.hard) || self.leader().is_some() {
             return false;
         }
-        let waited = self.now - self.hard_submitted_at;
+        let waited = self.now - self.election.hard_submitted_at;
         let slow = self.options.election_timeout_min / 3..self.options.election_timeout_max * DISK_TIMEOUTS;
         if !slow.contains(&waited) || bugs::is_extra_on(ExtraBug::ElectionIgnoresSlowDisk) {
             return false;
@@ -207,7 +207,7 @@ impl Replica {
         }
         let pledge = self.options.election_timeout_min;
         // An earlier promise may last longer, if it was made with other options before a restart.
-        self.pledged_until = self.pledged_until.max(self.now + pledge);
+        self.election.pledged_until = self.election.pledged_until.max(self.now + pledge);
         pledge
     }
 
@@ -221,7 +221,7 @@ impl Replica {
     pub(crate) fn is_leader_in_contact(&self) -> bool {
         let loyal = |since: Instant| self.now < since + self.options.election_timeout_min;
         match &self.role {
-            Role::Follower(follower) => follower.contact.is_some_and(loyal),
+            Role::Follower(follower) => follower.contact.get().is_some_and(loyal),
             Role::Leader(_) => loyal(self.quorum_contact()),
             Role::PreCandidate(_) | Role::Candidate(_) => false,
         }

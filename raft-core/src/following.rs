@@ -31,8 +31,8 @@ impl Replica {
             return;
         };
         follower.leader = Some(leader);
-        follower.contact = Some(self.now);
-        follower.deadline = self.now + follower.timeout;
+        follower.contact.set(Some(self.now));
+        follower.deadline = self.now + follower.timeout();
     }
 
     /// Returns `true` if this replica must not respond to its leader, because the leader lacks committed
@@ -57,7 +57,7 @@ impl Replica {
             self.note_lapse(from, Sign::Disorder);
             return Ok(());
         }
-        if self.is_stateless {
+        if self.is_stateless() {
             self.ask_for_state(from);
             return Ok(());
         }
@@ -153,8 +153,10 @@ impl Replica {
         let Some(leader) = follower.leader else { return };
         if let Some(index) = follower
             .owed
-            .take_if(|index| *index <= durable && is_term_durable)
+            .get()
+            .filter(|index| *index <= durable && is_term_durable)
         {
+            follower.owed.set(None);
             self.send(leader, Message::AppendReply(AppendOutcome::Matched { index }));
         }
     }
@@ -225,7 +227,7 @@ impl Replica {
         } else if self.is_write_due() {
             self.send_after_write(leader, message);
         } else if let Role::Follower(follower) = &mut self.role {
-            follower.owed = follower.owed.max(Some(index));
+            follower.owed.set(follower.owed.get().max(Some(index)));
         }
     }
 

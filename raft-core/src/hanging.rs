@@ -33,35 +33,10 @@ use crate::role::Role;
 use crate::types::Instant;
 use std::time::Duration;
 
-/// The timer that detects a hung disk.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HangTimer {
-    /// The time since which the disk has had a pending write without completing any. `None` if no write is
-    /// pending.
-    waiting_since: Option<Instant>,
-    /// The time without a completed write after which the disk counts as hung.
-    limit: Duration,
-}
-
-impl HangTimer {
-    pub(crate) fn new(options: &Options, seed: u64) -> HangTimer {
-        let most = options.election_timeout_max;
-        let spread = Rng::new(seed.rotate_left(17)).duration(Duration::ZERO, most);
-        HangTimer {
-            waiting_since: None,
-            limit: most * DISK_TIMEOUTS + spread,
-        }
-    }
-
-    /// Records that a write was submitted to the disk.
-    pub(crate) fn on_submitted(&mut self, now: Instant) {
-        self.waiting_since.get_or_insert(now);
-    }
-
-    /// Records that a write completed. Restarts the timer if more writes are pending, and stops it otherwise.
-    pub(crate) fn on_finished(&mut self, now: Instant, is_more_waiting: bool) {
-        self.waiting_since = is_more_waiting.then_some(now);
-    }
+/// Returns the time without a completed write after which the replica with this `seed` considers its disk hung.
+pub(crate) fn limit(options: &Options, seed: u64) -> Duration {
+    let most = options.election_timeout_max;
+    most * DISK_TIMEOUTS + Rng::new(seed.rotate_left(17)).duration(Duration::ZERO, most)
 }
 
 impl Replica {
@@ -72,14 +47,20 @@ impl Replica {
     /// completing one. It is `None` if no write is pending. Without these calls, a replica judges the disk by
     /// its own writes.
     pub fn on_disk(&mut self, waiting_since: Option<Instant>) {
-        self.patience.waiting_since = waiting_since;
+        self.disk_waiting_since.set(waiting_since);
     }
 
     /// Returns `true` if the disk has had a pending write without completing any for four to five times
     /// `election_timeout_max`.
     pub fn is_disk_hanging(&self) -> bool {
-        let waits = |since: Instant| self.now - since >= self.patience.limit;
-        self.patience.waiting_since.is_some_and(waits) && !bugs::is_on(Bug::HangingDiskIgnored)
+        let Some(since) = self.disk_waiting_since.get() else {
+            return false;
+        };
+        let waited = self.now - since;
+        // The first comparison usually decides, so that the boxed limit need not be loaded.
+        waited >= self.options.election_timeout_max
+            && waited >= self.election.hang_limit
+            && !bugs::is_on(Bug::HangingDiskIgnored)
     }
 
     /// Steps down if this leader's disk is hung and enough other voters are alive to elect a successor

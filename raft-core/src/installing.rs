@@ -49,7 +49,7 @@ impl Replica {
         }
         self.follow(from);
         self.end_quiescence(); // like any message from the leader, this wakes a quiescent follower
-        if self.installing.is_some() {
+        if self.is_installing() {
             return Err(Ignored::Installing);
         }
         let is_news = snapshot.index > self.marks.commit && !self.log.contains(snapshot);
@@ -88,29 +88,42 @@ impl Replica {
             membership => Memberships::new(id.index, membership),
         };
         self.marks.commit = id.index;
-        self.installing = Some(id.index);
-        self.is_stateless = false;
+        self.side.installing = Some(id.index);
+        self.side.is_stateless = false;
         if let Role::Follower(follower) = &mut self.role {
             // Drop any pending acknowledgement, because it refers to the log that the snapshot has just
             // replaced. The acknowledgement of the snapshot supersedes it.
             follower.matched = Index(0);
-            follower.owed = None;
+            follower.owed.set(None);
         }
         self.confirm_position(from);
     }
 
     /// Moves the applied and checkpointed indexes to the snapshot, once its install is durable.
     pub(crate) fn finish_install(&mut self) {
-        if let Some(index) = self.installing.take_if(|index| *index <= self.writes.durable()) {
+        let Some(side) = self.side.in_use_mut() else {
+            return;
+        };
+        if let Some(index) = side.installing.take_if(|index| *index <= self.writes.durable()) {
             self.marks.handed = index;
             self.marks.applied = index;
             self.marks.checkpointed = index;
         }
     }
 
+    /// Returns `true` while the install of a snapshot is not durable.
+    pub(crate) fn is_installing(&self) -> bool {
+        self.side.has(|side| side.installing.is_some())
+    }
+
+    /// Returns `true` if the replica needs a snapshot before it accepts entries.
+    pub(crate) fn is_stateless(&self) -> bool {
+        self.side.has(|side| side.is_stateless)
+    }
+
     /// Returns the last index that `ready` may pass to the host for applying.
     pub(crate) fn committed_through(&self) -> Index {
-        if self.installing.is_some() || self.marks.is_deferred {
+        if self.is_installing() || self.marks.is_deferred {
             self.marks.handed
         } else {
             self.marks.commit.min(self.writes.durable())

@@ -5,22 +5,16 @@
 
 use crate::bugs::{self, ExtraBug};
 use crate::message::{AppendOutcome, Envelope, Message};
-use crate::quorum;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::types::{EntryId, HardState, Index};
 
-/// The state at the previous check, for the invariants that restrict how the state may change.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LastCheck {
-    hard: HardState,
-    commit: EntryId,
-}
-
 impl Replica {
     /// Asserts those of the invariants I1 to I13 that can be checked on the replica's state.
     pub(crate) fn check_invariants(&mut self) {
-        self.check_votes();
+        if cfg!(debug_assertions) {
+            self.check_votes(); // `ready` also checks each change that it writes.
+        }
         self.check_log();
         self.check_marks();
         self.check_commit();
@@ -29,15 +23,15 @@ impl Replica {
     }
 
     /// Asserts that the term never decreases, and that a vote never changes within a term (I1).
-    fn check_votes(&mut self) {
-        let before = self.checked.hard;
+    pub(crate) fn check_votes(&mut self) {
+        let before = self.election.hard_checked;
         let now = self.hard;
         assert!(
             now.term > before.term
                 || (now.term == before.term && (before.vote.is_none() || now.vote == before.vote)),
             "I1: {before:?} became {now:?}"
         );
-        self.checked.hard = now;
+        self.election.hard_checked = now;
     }
 
     /// Asserts that indexes are contiguous, and that the last entry's term is at most the current term (I2).
@@ -60,7 +54,7 @@ impl Replica {
         let submitted = self.writes.submitted();
         let last = self.log.last().index;
         // Until an install is durable, the state machine still has its old state.
-        let is_base_held = truncated <= marks.checkpointed || self.installing.is_some();
+        let is_base_held = truncated <= marks.checkpointed || self.is_installing();
         assert!(
             is_base_held
                 && marks.checkpointed <= marks.applied
@@ -78,7 +72,7 @@ impl Replica {
     /// Asserts that the commit index has not decreased, and that the last committed entry has not changed
     /// (I5).
     fn check_commit(&mut self) {
-        let before = self.checked.commit;
+        let before = self.commit_checked;
         let commit = self.marks.commit;
         assert!(
             commit >= before.index,
@@ -90,7 +84,7 @@ impl Replica {
         }
         if commit != before.index {
             let term = self.log.term(commit).expect("I3: commit is within the log");
-            self.checked.commit = EntryId { term, index: commit };
+            self.commit_checked = EntryId { term, index: commit };
         }
     }
 
@@ -132,7 +126,7 @@ impl Replica {
     /// Asserts that the lease expires at most one election timeout after the last contact with a quorum
     /// (I11).
     fn check_lease(&self) {
-        if !self.options.leases || quorum::is_sole_voter(self.memberships.effective(), self.id) {
+        if !self.options.leases || self.memberships.is_sole_voter(self.id) {
             return;
         }
         let end = self.lease_end();

@@ -30,14 +30,14 @@ impl Replica {
     pub(crate) fn note_lapse(&mut self, member: ReplicaId, sign: Sign) {
         let term = self.hard.term;
         let lapse = Lapse { member, term, sign };
-        if self.lapses.contains(&lapse) {
+        if self.election.lapses.contains(&lapse) {
             return;
         }
-        if self.lapses.len() == LAPSES_MAX {
-            self.lapses.remove(0);
+        if self.election.lapses.len() == LAPSES_MAX {
+            self.election.lapses.remove(0);
         }
-        self.lapses.push(lapse);
-        self.outbox.lapses.push(lapse);
+        self.election.lapses.push(lapse);
+        self.side.outputs.lapses.push(lapse);
     }
 
     /// Returns `true` if the current term has a known leader other than `from`.
@@ -97,7 +97,7 @@ impl Replica {
         let is_it = |lapse: &Lapse| {
             lapse.member == candidate && lapse.term == term && lapse.sign == Sign::LacksCommitted
         };
-        self.lapses.iter().any(is_it)
+        self.election.lapses.iter().any(is_it)
     }
 
     /// Checks whether this replica has lost entries, and reports the loss if so. `index` comes from the
@@ -105,7 +105,7 @@ impl Replica {
     pub(crate) fn recall(&mut self, index: Index) {
         if index > self.log.last().index && !bugs::is_on(Bug::LossForgotten) {
             let term = self.hard.term;
-            self.confirmed = self.confirmed.max(EntryId { term, index });
+            self.election.confirmed = self.election.confirmed.max(EntryId { term, index });
             self.note_lapse(self.id, Sign::Rejects(index));
         }
     }
@@ -113,12 +113,12 @@ impl Replica {
     /// Returns the last entry that this replica has, or had acknowledged before losing it. A candidate's log
     /// must be at least as up to date to get its vote.
     pub(crate) fn horizon(&self) -> EntryId {
-        self.log.last().max(self.confirmed)
+        self.log.last().max(self.election.confirmed)
     }
 
     /// Returns `true` if this replica has every entry that it acknowledged, and its disk is not hung.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
-        self.log.last() >= self.confirmed && !self.is_disk_hanging()
+        self.log.last() >= self.election.confirmed && !self.is_disk_hanging()
     }
 }
 

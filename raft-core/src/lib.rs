@@ -99,6 +99,8 @@ mod hanging;
 mod installing;
 mod invariants;
 mod lapses;
+#[doc(hidden)]
+pub mod layout;
 mod limits;
 mod log;
 mod membership;
@@ -109,6 +111,7 @@ mod options;
 mod patience;
 mod progress;
 mod quorum;
+mod rare;
 mod read;
 mod ready;
 mod replica;

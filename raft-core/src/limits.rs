@@ -72,3 +72,9 @@ const _: () = assert!(
     VOTERS_INLINE >= 7,
     "usual groups must be tallied without allocation"
 );
+
+/// The number of members whose state a replica stores without a further allocation.
+pub(crate) const MEMBERS_INLINE: usize = 3;
+
+/// The number of log writes, and of appends to one peer, that can be in flight without a further allocation.
+pub(crate) const FLIGHTS_INLINE: usize = 2;

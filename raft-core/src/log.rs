@@ -18,6 +18,7 @@
 //! it, so that size limits can be checked without reading entries.
 
 use crate::entries::Entries;
+use crate::layout;
 use crate::limits::{MILESTONE_BYTES, RUN_BYTES_MAX};
 use crate::types::{Entry, EntryId, Index, Term};
 use std::collections::VecDeque;
@@ -27,8 +28,8 @@ use std::collections::VecDeque;
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
     truncated: EntryId,
-    /// The first index of each term after `truncated`.
-    terms: VecDeque<TermStart>,
+    /// The first index of the newest term in `past.terms`, or the index after `truncated` if the log is empty.
+    last_term_first: Index,
     /// The last index that is not in memory and must be fetched. Later entries are in `tail`, followed by
     /// `open`.
     cold: Index,
@@ -41,11 +42,21 @@ pub(crate) struct Log {
     cost_through_cold: u64,
     /// The total size in bytes (`Entry::cost`) of all entries ever appended, up to and including `last`.
     cost_through_last: u64,
+    /// The cumulative size at the newest milestone, or at the truncation point if there is none.
+    cost_through_milestone: u64,
+    last: EntryId,
+    past: Box<Past>,
+}
+
+/// The facts about older entries, which appending, committing and applying the newest ones do not need.
+#[derive(Clone, Debug, Default)]
+struct Past {
+    /// The first index of each term after `truncated`.
+    terms: VecDeque<TermStart>,
     /// Samples of the log's cumulative size in bytes at some indexes whose entries were evicted from memory,
     /// oldest first. Indexes before the first sample use the cumulative size at the truncation point.
     milestones: VecDeque<(Index, u64)>,
     cost_through_base: u64,
-    last: EntryId,
 }
 
 /// The first index of a term in the log.
@@ -91,15 +102,15 @@ impl Log {
     pub(crate) fn new(truncated: EntryId) -> Log {
         Log {
             truncated,
-            terms: VecDeque::new(),
+            last_term_first: truncated.index.next(),
             cold: truncated.index,
             tail: VecDeque::new(),
             open: Vec::new(),
             cost_through_cold: 0,
             cost_through_last: 0,
-            milestones: VecDeque::new(),
-            cost_through_base: 0,
+            cost_through_milestone: 0,
             last: truncated,
+            past: Box::default(),
         }
     }
 
@@ -121,7 +132,7 @@ impl Log {
     /// Returns the term at `index`, or `None` if the index is before the last truncated entry or after the
     /// end of the log. The term of the last truncated entry itself is known.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
-        if index == self.last.index {
+        if (self.last_term_first..=self.last.index).contains(&index) {
             return Some(self.last.term);
         }
         if index == self.truncated.index {
@@ -130,12 +141,11 @@ impl Log {
         if index < self.truncated.index || index > self.last.index {
             return None;
         }
-        let newest = self.terms.back().filter(|beginning| beginning.first <= index);
-        let beginning = newest.unwrap_or_else(|| {
-            let after = self.terms.partition_point(|beginning| beginning.first <= index);
-            &self.terms[after - 1]
-        });
-        Some(beginning.term)
+        let after = self
+            .past
+            .terms
+            .partition_point(|beginning| beginning.first <= index);
+        Some(self.past.terms[after - 1].term)
     }
 
     /// Returns `true` if `id` is an entry of this log, or the last truncated entry. If nothing was truncated,
@@ -180,8 +190,9 @@ impl Log {
                 id.index == last.index.next() && id.term >= last.term,
                 "I2: {id} cannot follow {last}"
             );
-            if id.term > last.term || self.terms.is_empty() {
-                self.terms.push_back(TermStart {
+            if id.term > last.term || last.index == self.truncated.index {
+                self.last_term_first = id.index;
+                self.past.terms.push_back(TermStart {
                     first: id.index,
                     term: id.term,
                 });
@@ -230,17 +241,20 @@ impl Log {
         }
         self.cost_through_last = self.cost_through_tail();
         while self
+            .past
             .terms
             .back()
             .is_some_and(|beginning| beginning.first >= first)
         {
-            self.terms.pop_back();
+            self.past.terms.pop_back();
         }
         let term = self
+            .past
             .terms
             .back()
             .map_or(self.truncated.term, |beginning| beginning.term);
         self.last = EntryId { term, index };
+        self.refresh_last_term();
     }
 
     /// Removes all entries up to and including `index`, which becomes the new truncation point.
@@ -248,20 +262,39 @@ impl Log {
         let term = self
             .term(index)
             .expect("I3: the log is truncated within its bounds");
-        self.cost_through_base = self.cost_at(index);
+        self.past.cost_through_base = self.cost_at(index);
         self.evict_through(index);
-        let gone = self.milestones.partition_point(|(at, _)| *at <= index);
-        self.milestones.drain(..gone);
-        while self.terms.get(1).is_some_and(|next| next.first <= index.next()) {
-            self.terms.pop_front();
+        let gone = self.past.milestones.partition_point(|(at, _)| *at <= index);
+        self.past.milestones.drain(..gone);
+        while self
+            .past
+            .terms
+            .get(1)
+            .is_some_and(|next| next.first <= index.next())
+        {
+            self.past.terms.pop_front();
         }
-        if let Some(beginning) = self.terms.front_mut() {
+        if let Some(beginning) = self.past.terms.front_mut() {
             beginning.first = beginning.first.max(index.next());
         }
         self.truncated = EntryId { term, index };
         if self.last.index == index {
-            self.terms.clear();
+            self.past.terms.clear();
         }
+        self.refresh_last_term();
+        let newest = self.past.milestones.back();
+        self.cost_through_milestone = newest.map_or(self.past.cost_through_base, |(_, cost)| *cost);
+    }
+
+    /// Updates `last_term_first` after terms were removed.
+    fn refresh_last_term(&mut self) {
+        let newest = self.past.terms.back();
+        assert!(
+            newest.is_none_or(|beginning| beginning.term == self.last.term),
+            "I2: the log's terms disagree with {}",
+            self.last
+        );
+        self.last_term_first = newest.map_or(self.truncated.index.next(), |beginning| beginning.first);
     }
 
     /// Evicts the entries up to `index` from memory, but keeps their terms. If a shared slice is only partly
@@ -284,19 +317,17 @@ impl Log {
     /// to `milestones` each time that the log's cumulative size has grown by `MILESTONE_BYTES` since the
     /// previous sample.
     fn pass(&mut self, entries: &[Entry], last: Index, cost_through: u64) {
-        let newest = self.milestones.back();
-        let mut milestone = newest.map_or(self.cost_through_base, |(_, cost)| *cost);
         let mut cost = self.cost_through_cold;
         self.cold = last;
         self.cost_through_cold = cost_through;
-        if cost_through < milestone + MILESTONE_BYTES {
+        if cost_through < self.cost_through_milestone + MILESTONE_BYTES {
             return; // usually no sample is due, so the entries need not be read
         }
         for entry in entries {
             cost += entry.cost() as u64;
-            if cost >= milestone + MILESTONE_BYTES {
-                self.milestones.push_back((entry.id.index, cost));
-                milestone = cost;
+            if cost >= self.cost_through_milestone + MILESTONE_BYTES {
+                self.past.milestones.push_back((entry.id.index, cost));
+                self.cost_through_milestone = cost;
             }
         }
     }
@@ -321,18 +352,22 @@ impl Log {
     /// Returns the lowest index such that the entries after it, up to `through`, take at most `bytes` bytes.
     /// If that index is not in memory, the result may be too high, by up to `MILESTONE_BYTES` plus one entry.
     pub(crate) fn keeping(&self, bytes: u64, through: Index) -> Index {
-        if self.cost_through_last - self.cost_through_base <= bytes {
+        if self.cost_through_last - self.past.cost_through_base <= bytes {
             return self.truncated.index; // usually the whole log fits, so no entry need be read
         }
         let enough = self.cost_at(through).saturating_sub(bytes);
-        if enough <= self.cost_through_base {
+        if enough <= self.past.cost_through_base {
             return self.truncated.index;
         }
         if enough > self.cost_through_cold {
             return self.index_at(enough).min(through);
         }
-        let gone = self.milestones.partition_point(|(_, cost)| *cost < enough);
-        let found = self.milestones.get(gone).map_or(self.cold, |(index, _)| *index);
+        let gone = self.past.milestones.partition_point(|(_, cost)| *cost < enough);
+        let found = self
+            .past
+            .milestones
+            .get(gone)
+            .map_or(self.cold, |(index, _)| *index);
         found.min(through)
     }
 
@@ -365,9 +400,9 @@ impl Log {
                 None => self.cost_through_last - cost_of(&self.open[self.place_in_open(index.next())..]),
             };
         }
-        let before = self.milestones.partition_point(|(at, _)| *at <= index);
-        let milestone = before.checked_sub(1).map(|at| self.milestones[at].1);
-        milestone.unwrap_or(self.cost_through_base)
+        let before = self.past.milestones.partition_point(|(at, _)| *at <= index);
+        let milestone = before.checked_sub(1).map(|at| self.past.milestones[at].1);
+        milestone.unwrap_or(self.past.cost_through_base)
     }
 
     /// Returns the total size in bytes of all entries ever appended, up to the last one.
@@ -459,7 +494,11 @@ impl Log {
         }
         let mut index = at.index.min(self.last.index);
         while index > self.truncated.index {
-            let beginning = self.terms[self.terms.partition_point(|beginning| beginning.first <= index) - 1];
+            let beginning = self.past.terms[self
+                .past
+                .terms
+                .partition_point(|beginning| beginning.first <= index)
+                - 1];
             if beginning.term <= at.term {
                 return EntryId {
                     term: beginning.term,
@@ -480,10 +519,18 @@ impl Log {
                 .front()
                 .is_none_or(|run| run.first() == self.cold.next())
             && closed.0 + self.open.len() as u64 == self.last.index.0
-            && self
-                .terms
-                .back()
-                .is_none_or(|beginning| beginning.term == self.last.term)
+            && self.truncated.index < self.last_term_first
+            && self.last_term_first <= self.last.index.max(self.truncated.index.next())
+    }
+
+    /// Prefetches the oldest and the newest run (`depth` 1), or their first entries (`depth` 2).
+    pub(crate) fn prefetch(&self, depth: u8) {
+        if depth == 1 {
+            return layout::prefetch_ends(&self.tail);
+        }
+        let ends = self.tail.front().into_iter().chain(self.tail.back());
+        ends.filter_map(|run| run.entries.first())
+            .for_each(layout::prefetch);
     }
 
     /// Returns the shared slice that contains the in-memory entry at `index`, or `None` if the entry is in

@@ -15,13 +15,14 @@
 //! starts as a learner, so that an empty log never counts towards a quorum.
 
 use crate::bugs::{self, Bug, ExtraBug};
-use crate::limits::MEMBERS_MAX;
+use crate::limits::{MEMBERS_INLINE, MEMBERS_MAX};
 use crate::progress::{Peer, Progress};
 use crate::quorum;
 use crate::ready::{ChangeRefused, Refused};
 use crate::replica::Replica;
 use crate::role::{Leader, Role};
 use crate::types::{Entry, Index, Membership, NodeId, Payload, ReplicaId};
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
 /// A change to one member. A membership change is a list of these, each for a different replica, that take
@@ -158,19 +159,20 @@ impl Membership {
 /// The history of the memberships in a log.
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships {
-    /// Each membership with its log index, oldest first. Never empty, because the first element is the
-    /// membership as of the log's truncation point.
-    history: Vec<(Index, Membership)>,
-    /// The log index of the effective membership.
-    since: Index,
+    history: Box<History>,
     members: Members,
 }
+
+/// Each membership with its log index, oldest first. Never empty, because the first element is the membership as of
+/// the log's truncation point.
+#[derive(Clone, Debug)]
+struct History(Vec<(Index, Membership)>);
 
 /// A compact copy of a membership, for the lookups that every message and write needs. It occupies one or two
 /// cache lines instead of the nodes of four trees. This matters because with thousands of groups, most of
 /// their data is not in the CPU caches.
 #[derive(Clone, Debug)]
-pub(crate) struct Members(Box<[Member]>);
+pub(crate) struct Members(SmallVec<[Member; MEMBERS_INLINE]>);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Member {
@@ -207,17 +209,14 @@ impl Memberships {
     /// Creates a history that starts with `membership` at index `base`.
     pub(crate) fn new(base: Index, membership: Membership) -> Memberships {
         Memberships {
-            since: base,
             members: Members::of(&membership),
-            history: vec![(base, membership)],
+            history: Box::new(History(vec![(base, membership)])),
         }
     }
 
-    /// Updates `since` and `members` after the effective membership has changed.
+    /// Updates `members` after the effective membership has changed.
     fn refresh_members(&mut self) {
-        let (since, membership) = self.history.last().expect("the base membership stays");
-        self.since = *since;
-        self.members = Members::of(membership);
+        self.members = Members::of(self.effective());
     }
 
     /// Returns the members of the effective membership.
@@ -236,21 +235,33 @@ impl Memberships {
             .is_some_and(|member| member.is_incoming || member.is_outgoing)
     }
 
+    /// Returns `true` if the effective membership is joint.
+    pub(crate) fn is_joint(&self) -> bool {
+        self.members.iter().any(|member| member.is_outgoing)
+    }
+
+    /// Returns `true` if `id` alone is a quorum of the effective membership.
+    pub(crate) fn is_sole_voter(&self, id: ReplicaId) -> bool {
+        let is_incoming = self.member(id).is_some_and(|member| member.is_incoming);
+        let mut others = self.members.iter().filter(|member| member.id != id);
+        is_incoming && others.all(|other| !other.is_incoming && !other.is_outgoing)
+    }
+
     /// Returns the effective membership, which is the last one in the log.
     pub(crate) fn effective(&self) -> &Membership {
-        &self.history.last().expect("the base membership stays").1
+        &self.history.0.last().expect("the base membership stays").1
     }
 
     /// Returns the log index of the effective membership.
     pub(crate) fn effective_since(&self) -> Index {
-        self.since
+        self.history.0.last().expect("the base membership stays").0
     }
 
     /// Returns the membership that was effective at `index`, which must not be truncated.
     pub(crate) fn at(&self, index: Index) -> &Membership {
-        let mut older = self.history.iter().rev();
+        let mut older = self.history.0.iter().rev();
         let found = older.find(|(since, _)| *since <= index);
-        &found.unwrap_or(&self.history[0]).1
+        &found.unwrap_or(&self.history.0[0]).1
     }
 
     /// Records an appended entry. Returns `true` if it changed the membership.
@@ -266,14 +277,14 @@ impl Memberships {
     }
 
     fn enter(&mut self, index: Index, membership: Membership) {
-        self.history.push((index, membership));
+        self.history.0.push((index, membership));
         self.refresh_members();
     }
 
     /// Discards the memberships at and after index `first`, because those entries were removed from the log.
     pub(crate) fn roll_back(&mut self, first: Index) {
-        while self.history.len() > 1 && self.history.last().is_some_and(|(index, _)| *index >= first) {
-            self.history.pop();
+        while self.history.0.len() > 1 && self.history.0.last().is_some_and(|(index, _)| *index >= first) {
+            self.history.0.pop();
             self.refresh_members();
         }
     }
@@ -283,10 +294,11 @@ impl Memberships {
     pub(crate) fn truncate(&mut self, base: Index) {
         let covered = self
             .history
+            .0
             .iter()
             .take_while(|(index, _)| *index <= base)
             .count();
-        self.history.drain(..covered.saturating_sub(1));
+        self.history.0.drain(..covered.saturating_sub(1));
     }
 }
 
@@ -391,9 +403,8 @@ impl Replica {
     /// during a leadership transfer, because the target must have the leader's last entry.
     pub(crate) fn leave_joint(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
-        let is_settled = self.memberships.effective_since() <= self.marks.commit;
         let may_leave = leader.transfer.is_none() && !bugs::is_on(Bug::JointNeverLeft);
-        if self.memberships.effective().is_joint() && is_settled && may_leave {
+        if self.memberships.is_joint() && self.is_membership_committed() && may_leave {
             let next = self.memberships.effective().left();
             self.append_membership(next);
         }
@@ -402,11 +413,14 @@ impl Replica {
     /// Steps down if this leader's own removal or demotion is committed. It asks a successor to campaign, so
     /// that the group does not wait for an election timeout.
     pub(crate) fn leave_if_removed(&mut self) {
-        let is_settled = self.memberships.effective_since() <= self.marks.commit;
         let stays = bugs::is_on(Bug::RemovedLeaderStays);
-        if is_settled && !self.memberships.is_voter(self.id) && !stays {
+        if !self.memberships.is_voter(self.id) && self.is_membership_committed() && !stays {
             self.name_successor();
             self.become_follower(self.hard.term, None);
         }
+    }
+
+    fn is_membership_committed(&self) -> bool {
+        self.memberships.effective_since() <= self.marks.commit
     }
 }

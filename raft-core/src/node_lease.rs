@@ -9,8 +9,9 @@
 //! `docs/internals/raft.md`, which has the safety argument.
 
 use crate::bugs::{self, ExtraBug};
+use crate::layout::Packed;
 use crate::message::{AppendOutcome, Envelope, Message};
-use crate::node_pledge::{NodePledge, VoterPledges};
+use crate::node_pledge::{NodePledge, Pledges, VoterPledges};
 use crate::patience::NodeActivity;
 use crate::progress::Peer;
 use crate::quorum;
@@ -28,7 +29,7 @@ pub(crate) struct Bond {
     round: Round,
     pledge: NodePledge,
     /// The time at which the follower first tried to wake its leader.
-    doubted: Option<Instant>,
+    doubted: Packed<Instant>,
 }
 
 impl Bond {
@@ -52,7 +53,7 @@ impl Replica {
     /// Returns the time until which this replica has promised to support no other candidate than its leader.
     pub fn pledge_end(&self) -> Instant {
         let bound = self.bond.as_ref().map(|bond| bond.pledge.until());
-        self.pledged_until.max(bound.unwrap_or_default())
+        self.election.pledged_until.max(bound.unwrap_or_default())
     }
 
     /// Binds a follower that has quiesced in `round` (G1). A bond that remains at this point is of the same round or a
@@ -63,7 +64,7 @@ impl Replica {
             term: self.hard.term,
             round,
             pledge,
-            doubted: None,
+            doubted: Packed::NONE,
         });
     }
 
@@ -94,13 +95,13 @@ impl Replica {
         let now = self.now;
         let interval = self.options.heartbeat_interval;
         let bond = self.bond.as_mut().filter(|bond| now < bond.pledge.until())?;
-        if now - *bond.doubted.get_or_insert(now) >= 2 * interval {
+        if now - bond.doubted.get_or_insert(now) >= 2 * interval {
             bond.pledge.withdraw();
         }
         let leader = bond.leader;
         self.send_term(leader, Round(0));
         // The pledges of all followers expire together, so a random delay must prevent a split vote.
-        Some(self.pledge_end() + self.rng.duration(Duration::ZERO, interval))
+        Some(self.pledge_end() + self.election.rng.duration(Duration::ZERO, interval))
     }
 
     /// Returns `true` if a quiescent replica handles `envelope` without waking up.
@@ -268,7 +269,7 @@ impl Leader {
             .filter(|_| membership.is_voter(own))?;
         let voters = self.resting_peers().filter(|peer| membership.is_voter(peer.id));
         let pledges = voters.filter_map(|peer| peer.node_pledge.clone());
-        let pledges: Vec<NodePledge> = pledges.filter(|pledge| pledge.since() <= sent).collect();
+        let pledges: Pledges = pledges.filter(|pledge| pledge.since() <= sent).collect();
         (!pledges.is_empty()).then(|| {
             Arc::new(VoterPledges {
                 needed: quorum::majority(membership.voters.len()) - 1,

@@ -5,10 +5,12 @@
 //! `docs/internals/raft.md`, which has the safety argument.
 
 use crate::bugs::{self, ExtraBug};
+use crate::limits::MEMBERS_INLINE;
 use crate::limits::STEADY_PLEDGE_TIMEOUTS;
 use crate::options::Options;
 use crate::patience::NodeActivity;
 use crate::types::Instant;
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -178,10 +180,13 @@ impl PledgeHolder {
     }
 }
 
+/// The pledges of the nodes of a leader's peers.
+pub(crate) type Pledges = SmallVec<[NodePledge; MEMBERS_INLINE - 1]>;
+
 /// The node pledges of a quiescent leader's voters.
 #[derive(Debug)]
 pub(crate) struct VoterPledges {
-    pub(crate) pledges: Vec<NodePledge>,
+    pub(crate) pledges: Pledges,
     /// The number of pledges that form a majority together with the leader.
     pub(crate) needed: usize,
     /// Whether every reachable peer is a voter with one of these pledges.

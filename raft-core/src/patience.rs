@@ -175,7 +175,7 @@ impl Replica {
         };
         // The last request reaches all followers together, so a random delay must prevent a split vote.
         let shortest = self.options.election_timeout_min;
-        let delay = follower.timeout.saturating_sub(shortest) / 3;
+        let delay = follower.timeout().saturating_sub(shortest) / 3;
         let limit = follower.deadline + self.options.election_timeout_max * COMMIT_WAIT_TIMEOUTS;
         (activity.asked.get() + shortest + delay).clamp(follower.deadline, limit)
     }

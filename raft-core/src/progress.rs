@@ -15,13 +15,14 @@
 //! only causes needless copies.
 
 use crate::bugs::{self, Bug, ExtraBug};
+use crate::limits::FLIGHTS_INLINE;
 use crate::limits::{REPEATED_PROBE_BYTES_MAX, RETRY_TIMEOUTS_MAX, UNCHECKED_RESEND_BYTES_MAX};
 use crate::log::Log;
 use crate::node_pledge::NodePledge;
 use crate::options::Options;
 use crate::ready::{OrderId, PeerStatus, Sending};
 use crate::types::{Index, Instant, ReplicaId, Round};
-use std::collections::VecDeque;
+use smallvec::SmallVec;
 use std::time::Duration;
 
 /// The leader's replication state for one other member. `matched < next` always holds (I10).
@@ -95,7 +96,7 @@ pub(crate) enum Shipment {
 #[derive(Clone, Debug)]
 pub(crate) struct Inflight {
     /// The appends, oldest first.
-    sent: VecDeque<SentAppend>,
+    sent: SmallVec<[SentAppend; FLIGHTS_INLINE]>,
     bytes: u64,
     /// The time since which appends have been in flight without any acknowledgement.
     waiting_since: Instant,
@@ -115,7 +116,7 @@ struct SentAppend {
 impl Inflight {
     pub(crate) fn new(now: Instant) -> Inflight {
         Inflight {
-            sent: VecDeque::new(),
+            sent: SmallVec::new(),
             bytes: 0,
             waiting_since: now,
             is_suspect: false,
@@ -132,7 +133,7 @@ impl Inflight {
 
     /// Returns the time at which the oldest of these appends was sent.
     pub(crate) fn oldest_sent(&self) -> Option<Instant> {
-        self.sent.front().map(|append| append.at)
+        self.sent.first().map(|append| append.at)
     }
 
     /// Returns `true` if no more appends may be sent until the peer acknowledges some.
@@ -146,15 +147,19 @@ impl Inflight {
         if self.sent.is_empty() {
             self.waiting_since = now;
         }
-        self.sent.push_back(SentAppend { last, bytes, at: now });
+        self.sent.push(SentAppend { last, bytes, at: now });
         self.bytes += bytes;
     }
 
     /// Forgets the appends that end at or before `matched`, and returns the time at which the newest of them was sent.
     fn acknowledge(&mut self, now: Instant, matched: Index) -> Option<Instant> {
         let mut newest = None;
-        while let Some(append) = self.sent.front().copied().filter(|append| append.last <= matched) {
-            self.sent.pop_front();
+        let count = self
+            .sent
+            .iter()
+            .take_while(|append| append.last <= matched)
+            .count();
+        for append in self.sent.drain(..count) {
             self.bytes -= append.bytes;
             newest = Some(append.at);
         }
@@ -165,8 +170,8 @@ impl Inflight {
 
     /// Forgets the appends that end after `index`.
     fn take_back(&mut self, index: Index) {
-        while let Some(append) = self.sent.back().copied().filter(|append| append.last > index) {
-            self.sent.pop_back();
+        while let Some(append) = self.sent.last().copied().filter(|append| append.last > index) {
+            self.sent.pop();
             self.bytes -= append.bytes;
         }
         self.is_suspect &= !self.sent.is_empty();
@@ -259,7 +264,7 @@ impl Peer {
     fn last_in_flight(&self) -> Option<Index> {
         match &self.progress {
             Progress::Probe { .. } => self.probed.map(|(last, _)| last),
-            Progress::Replicate(inflight) => inflight.sent.back().map(|append| append.last),
+            Progress::Replicate(inflight) => inflight.sent.last().map(|append| append.last),
             Progress::Snapshot(_) => None,
         }
     }

@@ -94,9 +94,3 @@ fn outcome_of(voters: &BTreeSet<ReplicaId>, answer: impl Fn(ReplicaId) -> Option
         Outcome::Pending
     }
 }
-
-/// Returns `true` if `replica` alone is a majority of every configuration.
-pub(crate) fn is_sole_voter(membership: &Membership, replica: ReplicaId) -> bool {
-    let alone = |voters: &BTreeSet<ReplicaId>| voters.len() == 1 && voters.contains(&replica);
-    alone(&membership.voters) && (!membership.is_joint() || alone(&membership.outgoing))
-}

@@ -277,7 +277,7 @@ impl Replica {
                 leader.end_quiescence();
                 leader.reads.add(read, index);
             }
-            _ => self.outbox.reads.push(ReadGrant { read, index }),
+            _ => self.side.outputs.reads.push(ReadGrant { read, index }),
         }
         Ok(())
     }
@@ -297,7 +297,9 @@ impl Replica {
                 let may_know = self.marks.commit >= leader.first || bugs::is_on(Bug::ReadBeforeFirstCommit);
                 leader.reads.is_round_due() && may_know
             }
-            Role::Follower(follower) => follower.leader.is_some() && self.asking.is_due(),
+            Role::Follower(follower) => {
+                follower.leader.is_some() && self.side.has(|side| side.asking.is_due())
+            }
             _ => false,
         }
     }
@@ -311,7 +313,7 @@ impl Replica {
         if !self.is_leader() {
             return self.ask_leader();
         }
-        let alone = quorum::is_sole_voter(self.memberships.effective(), self.id);
+        let alone = self.memberships.is_sole_voter(self.id);
         if !alone {
             self.broadcast_heartbeat();
         }
@@ -352,7 +354,7 @@ impl Replica {
 
     /// Returns the latest time at which this replica was certainly the only leader.
     fn confirmed_at(&self) -> Option<Instant> {
-        if quorum::is_sole_voter(self.memberships.effective(), self.id) {
+        if self.memberships.is_sole_voter(self.id) {
             return Some(self.now);
         }
         let Role::Leader(leader) = &self.role else {
@@ -431,7 +433,7 @@ impl Replica {
     fn grant(&mut self, reads: Vec<PendingRead>) {
         for PendingRead { reader, index } in reads {
             match reader {
-                Reader::Host(read) => self.outbox.reads.push(ReadGrant { read, index }),
+                Reader::Host(read) => self.side.outputs.reads.push(ReadGrant { read, index }),
                 Reader::Follower(id, request) => self.send(id, Message::ReadIndexReply { request, index }),
             }
         }
@@ -445,24 +447,29 @@ impl Replica {
         if let ReadPolicy::Confirmed | ReadPolicy::Lease = policy {
             return refused;
         }
-        let known = self.asking.known.filter(|(at, _)| match policy {
+        let known = self.side.asking.known.filter(|(at, _)| match policy {
             ReadPolicy::Within(bound) => is_fresh(self.now - *at, bound),
             _ => false,
         });
         match known {
-            Some((_, index)) => self.outbox.reads.push(ReadGrant { read, index }),
+            Some((_, index)) => self.side.outputs.reads.push(ReadGrant { read, index }),
             None if self.leader().is_none() || self.is_mute() => return refused,
             None => {
                 self.end_quiescence();
-                self.asking.waiting.push(read);
+                self.side.asking.waiting.push(read);
             }
         }
         Ok(())
     }
 
+    /// Returns `true` if a read is waiting for a read index from the leader.
+    pub(crate) fn awaits_read_index(&self) -> bool {
+        self.side.has(|side| side.asking.is_waited_for())
+    }
+
     fn ask_leader(&mut self) {
         if let Some(leader) = self.leader() {
-            let request = self.asking.ask(self.now);
+            let request = self.side.asking.ask(self.now);
             self.send(leader, Message::ReadIndex { request });
         }
     }
@@ -471,17 +478,17 @@ impl Replica {
     /// heartbeat arrives, so the leader is alive and the request or response may be lost.
     pub(crate) fn ask_again(&mut self) {
         let patience = self.options.heartbeat_interval;
-        let newest = self.asking.flight.back();
+        let newest = self.side.in_use().and_then(|side| side.asking.flight.back());
         if newest.is_some_and(|question| self.now - question.sent >= patience) {
             self.ask_leader();
         }
     }
 
     pub(crate) fn on_read_index_reply(&mut self, request: u64, index: Index) -> Result<(), Ignored> {
-        let (sent, reads) = self.asking.answer(request).ok_or(Ignored::StaleReply)?;
-        self.asking.known = self.asking.known.max(Some((sent, index)));
+        let (sent, reads) = self.side.asking.answer(request).ok_or(Ignored::StaleReply)?;
+        self.side.asking.known = self.side.asking.known.max(Some((sent, index)));
         let grants = reads.into_iter().map(|read| ReadGrant { read, index });
-        self.outbox.reads.extend(grants);
+        self.side.outputs.reads.extend(grants);
         Ok(())
     }
 
@@ -489,7 +496,7 @@ impl Replica {
     /// leader, if known.
     pub(crate) fn refuse_asked(&mut self, leader: Option<ReplicaId>) {
         let refused = Refused::NotLeader(leader);
-        let reads = self.asking.take_all().map(|read| (read, refused));
-        self.outbox.reads_refused.extend(reads);
+        let reads = self.side.asking.take_all().map(|read| (read, refused));
+        self.side.outputs.reads_refused.extend(reads);
     }
 }

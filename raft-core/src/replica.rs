@@ -6,8 +6,8 @@
 
 use crate::bugs::{self, Bug, ExtraBug};
 use crate::entries::Entries;
-use crate::hanging::HangTimer;
-use crate::invariants::LastCheck;
+use crate::hanging;
+use crate::layout::{self, Packed, Seldom};
 use crate::limits::{COMMITTED_BYTES_MAX, TAIL_STRETCH};
 use crate::log::Log;
 use crate::membership::{MemberChange, Memberships};
@@ -16,14 +16,11 @@ use crate::node_lease::Bond;
 use crate::node_pledge::NodePledge;
 use crate::options::Options;
 use crate::progress::Progress;
-use crate::read::{FollowerReads, ReadPolicy};
-use crate::ready::{
-    Ignored, Lapse, LeadershipChange, LogFetch, OrderId, ReadGrant, Ready, Refused, Snapshot, SnapshotOrder,
-    SnapshotOutcome, Status,
-};
+use crate::rare::{ElectionState, SideWork};
+use crate::read::ReadPolicy;
+use crate::ready::{Ignored, LeadershipChange, OrderId, Ready, Refused, Snapshot, SnapshotOutcome, Status};
 use crate::rng::Rng;
 use crate::role::{Follower, Role};
-use crate::shipping::Shipments;
 use crate::types::{
     Entry, EntryId, HardState, Index, Instant, Membership, NodeId, Payload, ReadId, ReplicaId, Stamp, Term,
     WriteId,
@@ -100,7 +97,6 @@ pub struct Restored {
 pub struct Replica {
     pub(crate) id: ReplicaId,
     pub(crate) options: Arc<Options>,
-    pub(crate) rng: Rng,
     /// The latest time that the host has passed in.
     pub(crate) now: Instant,
     /// The current term and vote, which may not be durable yet.
@@ -110,29 +106,18 @@ pub struct Replica {
     pub(crate) memberships: Memberships,
     pub(crate) writes: Writes,
     pub(crate) marks: Marks,
-    /// The time at which this replica's lease promise expires. Until then it supports no other candidate.
-    /// After a restart, this covers any promise that it may have made before.
-    pub(crate) pledged_until: Instant,
-    /// The node pledge that extends this promise. See `node_lease.rs`.
+    /// The node pledge that extends this replica's lease promise. See `node_lease.rs`.
     pub(crate) bond: Option<Bond>,
-    pub(crate) asking: FollowerReads,
-    pub(crate) outbox: Outbox,
-    pub(crate) shipments: Shipments,
-    /// The last index of the snapshot that is being installed, until the install is durable.
-    pub(crate) installing: Option<Index>,
-    /// Whether the replica needs a snapshot before it accepts entries. See `awaits_state`.
-    pub(crate) is_stateless: bool,
-    /// The detector for a hung disk.
-    pub(crate) patience: HangTimer,
-    /// The time at which the latest change of the term or vote was submitted to the disk.
-    pub(crate) hard_submitted_at: Instant,
-    /// The last entry that this replica had acknowledged but has since lost. See `lapses.rs`.
-    pub(crate) confirmed: EntryId,
-    /// The most recently reported state losses, which are not reported again.
-    pub(crate) lapses: Vec<Lapse>,
+    /// The messages that are queued for the next call of `ready`.
+    pub(crate) outbox: Vec<Envelope>,
+    /// The time since which the disk has had a pending write without completing any. See `hanging.rs`.
+    pub(crate) disk_waiting_since: Packed<Instant>,
     /// The term and leader last reported in `Ready`.
     pub(crate) reported: (Term, Option<ReplicaId>),
-    pub(crate) checked: LastCheck,
+    /// The last committed entry at the previous check of I5.
+    pub(crate) commit_checked: EntryId,
+    pub(crate) election: Box<ElectionState>,
+    pub(crate) side: Seldom<SideWork>,
 }
 
 /// The indexes that track the progress of entries from commit to checkpoint (I3).
@@ -151,30 +136,6 @@ pub(crate) struct Marks {
     pub(crate) replicated: Index,
     /// The index up to which the host asked to truncate the log, even if a member still needs it.
     pub(crate) released: Index,
-    /// The index after which the host asked to keep entries beyond `kept_bytes_max`.
-    pub(crate) kept_after: Option<Index>,
-}
-
-/// The outputs that are queued for the next call of `ready`.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Outbox {
-    pub(crate) messages: Vec<Envelope>,
-    pub(crate) reads: Vec<ReadGrant>,
-    pub(crate) reads_refused: Vec<(ReadId, Refused)>,
-    pub(crate) fetch: Vec<LogFetch>,
-    pub(crate) snapshots: Vec<SnapshotOrder>,
-    pub(crate) lapses: Vec<Lapse>,
-}
-
-impl Outbox {
-    fn is_empty(&self) -> bool {
-        self.messages.is_empty()
-            && self.reads.is_empty()
-            && self.reads_refused.is_empty()
-            && self.fetch.is_empty()
-            && self.snapshots.is_empty()
-            && self.lapses.is_empty()
-    }
 }
 
 impl Replica {
@@ -206,16 +167,7 @@ impl Replica {
         let mut rng = Rng::new(seed ^ id.0.rotate_left(32));
         let timeout = rng.duration(options.election_timeout_min, options.election_timeout_max);
         let timeout = timeout + options.campaign_delay;
-        let follower = Follower {
-            leader: None,
-            contact: None,
-            timeout,
-            deadline: now + timeout,
-            matched: Index(0),
-            owed: None,
-            rests: false,
-            is_silent: false,
-        };
+        let follower = Follower::new(None, now, timeout);
         let hard = restored.hard_state;
         let may_have_pledged = hard.term > Term(0) && !bugs::is_on(Bug::PledgeForgottenAtStart);
         let silence = if may_have_pledged {
@@ -223,11 +175,18 @@ impl Replica {
         } else {
             Duration::ZERO
         };
-        let patience = HangTimer::new(&options, seed ^ id.0);
+        let election = ElectionState {
+            rng,
+            pledged_until: now + silence,
+            hang_limit: hanging::limit(&options, seed ^ id.0),
+            hard_submitted_at: now,
+            hard_checked: hard,
+            confirmed: EntryId::ZERO,
+            lapses: Vec::new(),
+        };
         let mut replica = Replica {
             id,
             options,
-            rng,
             now,
             hard,
             role: Role::Follower(follower),
@@ -243,21 +202,14 @@ impl Replica {
                 checkpointed: restored.checkpointed,
                 replicated: restored.truncated.index,
                 released: Index(0),
-                kept_after: None,
             },
-            pledged_until: now + silence,
             bond: None,
-            asking: FollowerReads::new(seed ^ id.0.rotate_left(32)),
-            outbox: Outbox::default(),
-            shipments: Shipments::default(),
-            installing: None,
-            is_stateless: false,
-            patience,
-            hard_submitted_at: now,
-            confirmed: EntryId::ZERO,
-            lapses: Vec::new(),
+            outbox: Vec::new(),
+            disk_waiting_since: Packed::NONE,
             reported: (hard.term, None),
-            checked: LastCheck::default(),
+            commit_checked: EntryId::ZERO,
+            election: Box::new(election),
+            side: Seldom::new(SideWork::new(seed ^ id.0.rotate_left(32))),
         };
         replica.evict();
         replica.check_invariants();
@@ -426,7 +378,7 @@ impl Replica {
     /// Declares that this replica was just created and has never run on any disk. It cannot have made a lease
     /// promise, so it may vote and campaign without the wait that follows a restart.
     pub fn never_ran(&mut self) {
-        self.pledged_until = Instant(0);
+        self.election.pledged_until = Instant(0);
     }
 
     /// Declares that this replica lacks even the initial state, so it needs a snapshot before it accepts
@@ -447,7 +399,7 @@ impl Replica {
             self.log.last(),
             self.membership()
         );
-        self.is_stateless = true;
+        self.side.is_stateless = true;
     }
 
     /// Sets an extra delay before this replica campaigns, so that other replicas are more likely to lead. It
@@ -606,7 +558,7 @@ impl Replica {
     /// A host calls this while it sends a snapshot and while the receiver catches up. The host must bound
     /// that time, because the log grows meanwhile.
     pub fn keep_log_after(&mut self, index: Option<Index>) {
-        self.marks.kept_after = index.filter(|_| !bugs::is_extra_on(ExtraBug::SnapshotKeepsNoLog));
+        self.side.kept_after = index.filter(|_| !bugs::is_extra_on(ExtraBug::SnapshotKeepsNoLog));
         self.check_input();
     }
 
@@ -632,8 +584,7 @@ impl Replica {
         self.advance_clock(now);
         self.extend_slow_election();
         self.writes.complete(write);
-        self.patience
-            .on_finished(self.now, self.writes.is_any_in_flight());
+        self.on_disk(self.writes.is_any_in_flight().then_some(self.now));
         self.finish_install();
         self.count_own_vote();
         self.advance_commit();
@@ -729,9 +680,10 @@ impl Replica {
         // entries, and can then share them without a copy.
         let write = self.writes.take(self.hard, &mut self.log, self.marks.commit);
         if let Some(write) = &write {
-            self.patience.on_submitted(self.now);
+            self.disk_waiting_since.get_or_insert(self.now);
             if write.hard_state.is_some() {
-                self.hard_submitted_at = self.now;
+                self.check_votes();
+                self.election.hard_submitted_at = self.now;
             }
         }
         self.send_appends();
@@ -739,26 +691,32 @@ impl Replica {
         self.evict();
         let committed = self.take_committed();
         let leadership = self.take_leadership();
-        let outbox = std::mem::take(&mut self.outbox);
+        let outputs = self
+            .side
+            .in_use_mut()
+            .map(|side| std::mem::take(&mut side.outputs));
+        let outputs = outputs.unwrap_or_default();
+        self.side.release();
         self.check_invariants();
         Ready {
-            messages: outbox.messages,
+            messages: std::mem::take(&mut self.outbox),
             write,
             committed,
-            reads: outbox.reads,
-            reads_refused: outbox.reads_refused,
-            fetch: outbox.fetch,
-            snapshots: outbox.snapshots,
+            reads: outputs.reads,
+            reads_refused: outputs.reads_refused,
+            fetch: outputs.fetch,
+            snapshots: outputs.snapshots,
             snapshots_cancelled,
             truncate,
             leadership,
-            lapses: outbox.lapses,
+            lapses: outputs.lapses,
         }
     }
 
     /// Returns `true` if [`Replica::ready`] would return any action.
     pub fn has_ready(&self) -> bool {
         !self.outbox.is_empty()
+            || self.side.has(|side| !side.outputs.is_empty())
             || self.is_write_due()
             || self.committed_through() > self.marks.handed
             || self.are_appends_due()
@@ -773,7 +731,7 @@ impl Replica {
         match &self.role {
             _ if self.is_resting() && (self.is_leader() || self.is_committed()) => None,
             Role::Follower(follower) => {
-                (self.may_campaign() || self.asking.is_waited_for()).then(|| self.election_deadline(follower))
+                (self.may_campaign() || self.awaits_read_index()).then(|| self.election_deadline(follower))
             }
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => Some(campaign.deadline),
             Role::Leader(leader) if leader.peers.is_empty() => None,
@@ -845,9 +803,21 @@ impl Replica {
     /// Returns the size of the entries that are committed and not yet applied, as [`Entry::cost`] counts it.
     /// These entries stay in memory, so a host that defers them should bound this size.
     pub fn unapplied_bytes(&self) -> u64 {
-        match self.installing {
-            Some(_) => 0,
-            None => self.log.cost_at(self.marks.commit) - self.log.cost_at(self.marks.applied),
+        if self.is_installing() {
+            return 0;
+        }
+        self.log.cost_at(self.marks.commit) - self.log.cost_at(self.marks.applied)
+    }
+
+    /// Prefetches the memory that the replica points to, and that a write needs. `depth` is the number of pointers
+    /// that lead to it, 1 or 2. The previous depth should have been prefetched a moment before.
+    #[doc(hidden)]
+    pub fn prefetch(&self, depth: u8) {
+        self.log.prefetch(depth);
+        match &self.role {
+            Role::Leader(leader) if depth == 1 => layout::prefetch(&**leader),
+            Role::Leader(leader) => leader.voters.as_deref().into_iter().for_each(layout::prefetch),
+            _ => {}
         }
     }
 
@@ -1009,7 +979,7 @@ impl Replica {
             message,
         };
         self.check_leaving(&envelope);
-        self.outbox.messages.push(envelope);
+        self.outbox.push(envelope);
     }
 
     /// Queues a message to be sent once everything accepted so far is durable.
@@ -1055,13 +1025,13 @@ impl Replica {
             checkpointed,
             replicated,
             released,
-            kept_after,
             ..
         } = self.marks;
+        let kept_after = self.side.in_use().and_then(|side| side.kept_after);
         // `replicated` never falls, so a new member may need entries below it.
         let unkept = kept_after.unwrap_or(checkpointed);
         let needless = replicated.min(unkept).max(released);
-        if needless >= checkpointed || self.installing.is_some() {
+        if needless >= checkpointed || self.is_installing() {
             return checkpointed;
         }
         match self.options.kept_bytes_max {

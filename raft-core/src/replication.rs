@@ -254,7 +254,7 @@ impl Replica {
                 rest: is_idle && peer.matched == last
                     || rests_writing && peer.keeps_up(self.now, &self.options),
             };
-            self.outbox.messages.push(Envelope {
+            self.outbox.push(Envelope {
                 from: self.id,
                 to: peer.id,
                 term: self.hard.term,
@@ -325,9 +325,9 @@ impl Replica {
             NextSend::Snapshot => {
                 // A snapshot must cover at least one entry.
                 let at_least = self.log.truncated().index.max(Index(1));
-                let order = self.shipments.order(peer.id, self.hard.term, at_least);
+                let order = self.side.shipments.order(peer.id, self.hard.term, at_least);
                 peer.progress = Progress::Snapshot(Shipment::Ordered(order.id));
-                self.outbox.snapshots.push(order);
+                self.side.outputs.snapshots.push(order);
             }
             NextSend::Check(last) => {
                 peer.on_check_sent();
@@ -336,7 +336,7 @@ impl Replica {
             }
             NextSend::Fetch => {
                 peer.fetching = Some(peer.next);
-                self.outbox.fetch.push(LogFetch {
+                self.side.outputs.fetch.push(LogFetch {
                     peer: peer.id,
                     range: peer.next..=self.log.cold(),
                     bytes_max: self.options.append_bytes_max,

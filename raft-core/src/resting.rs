@@ -65,7 +65,9 @@ impl Replica {
         match &mut self.role {
             Role::Follower(_) if !is_committed => {}
             Role::Follower(follower) => {
-                follower.contact = follower.contact.map(|contact| contact + slept);
+                follower
+                    .contact
+                    .set(follower.contact.get().map(|contact| contact + slept));
                 follower.deadline = follower.deadline + slept;
             }
             Role::PreCandidate(_) | Role::Candidate(_) => {}
@@ -98,7 +100,7 @@ impl Replica {
             && self.is_all_settled(self.marks.commit)
             && !self.is_disk_hanging()
             && leader.transfer.is_none()
-            && !self.memberships.effective().is_joint()
+            && !self.memberships.is_joint()
     }
 
     /// Returns `true` if the log ends at `commit`, and all of it is committed and durable.
@@ -117,9 +119,9 @@ impl Replica {
         let awaits_commit = is_patient && commit <= last && !self.is_committed();
         let may_rest = self.options.rests
             && (self.is_all_settled(commit) || awaits_commit)
-            && !self.is_stateless
-            && self.installing.is_none()
-            && !self.asking.is_waited_for();
+            && !self.is_stateless()
+            && !self.is_installing()
+            && !self.awaits_read_index();
         match &mut self.role {
             Role::Follower(follower) if may_rest && follower.matched == last => follower.rests = true,
             _ => return false,
@@ -202,12 +204,12 @@ impl Replica {
     /// timeout.
     fn lose_leader(&mut self) {
         let spread = self.options.election_timeout_max - self.options.election_timeout_min;
-        let wait = self.rng.duration(Duration::ZERO, spread) + self.options.campaign_delay;
+        let wait = self.election.rng.duration(Duration::ZERO, spread) + self.options.campaign_delay;
         let is_paused = self.is_committed();
         self.keep_postponement();
         if let Role::Follower(follower) = &mut self.role {
             follower.rests = false;
-            follower.contact = None;
+            follower.contact.set(None);
             follower.deadline = if is_paused {
                 self.now + wait
             } else {

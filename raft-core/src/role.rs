@@ -10,6 +10,8 @@
 //! ```
 
 use crate::bugs::{self, Bug};
+use crate::layout::Packed;
+use crate::limits::MEMBERS_INLINE;
 use crate::message::Message;
 use crate::node_pledge::VoterPledges;
 use crate::progress::Peer;
@@ -17,6 +19,7 @@ use crate::read::{Reads, Rounds};
 use crate::ready::{ReadGrant, Refused, RoleKind};
 use crate::replica::Replica;
 use crate::types::{HardState, Index, Instant, Payload, ReplicaId, Round, Stamp, Term};
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,21 +38,43 @@ pub(crate) struct Follower {
     /// The leader of the current term, if known.
     pub(crate) leader: Option<ReplicaId>,
     /// The time of the last message from the leader in this term.
-    pub(crate) contact: Option<Instant>,
-    /// The election timeout, which is drawn at random for each term.
-    pub(crate) timeout: Duration,
+    pub(crate) contact: Packed<Instant>,
+    /// The election timeout in nanoseconds, which is drawn at random for each term.
+    timeout_nanos: u64,
     /// The time at which the follower starts to campaign.
     pub(crate) deadline: Instant,
     /// The last index at which this log is known to match the leader's. It may not be durable yet.
     pub(crate) matched: Index,
     /// An index to acknowledge as soon as it is durable. The acknowledgement could not be attached to the log
     /// write that contains the entry, because the write was already in flight.
-    pub(crate) owed: Option<Index>,
+    pub(crate) owed: Packed<Index>,
     /// Whether the follower is quiescent, with its timers paused. See `resting.rs`.
     pub(crate) rests: bool,
     /// Whether the follower has stopped responding because its leader lacks committed entries. See
     /// `lapses.rs`.
     pub(crate) is_silent: bool,
+}
+
+impl Follower {
+    /// Creates a follower whose election `timeout` starts at `now`.
+    pub(crate) fn new(leader: Option<ReplicaId>, now: Instant, timeout: Duration) -> Follower {
+        let deadline = now + timeout;
+        Follower {
+            leader,
+            contact: Packed::new(leader.map(|_| now)),
+            timeout_nanos: deadline.0 - now.0,
+            deadline,
+            matched: Index(0),
+            owed: Packed::NONE,
+            rests: false,
+            is_silent: false,
+        }
+    }
+
+    /// Returns the election timeout.
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_nanos(self.timeout_nanos)
+    }
 }
 
 /// The state of a replica that is collecting votes or pre-votes.
@@ -79,7 +104,7 @@ impl Campaign {
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     /// The replication state of every other member, in ID order.
-    pub(crate) peers: Vec<Peer>,
+    pub(crate) peers: SmallVec<[Peer; MEMBERS_INLINE - 1]>,
     /// The index of the first entry of this term. Until it is committed, the leader grants no reads and
     /// commits no older entries.
     pub(crate) first: Index,
@@ -158,27 +183,17 @@ impl Replica {
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<ReplicaId>) {
         self.enter_term(term, None);
         self.refuse_asked(leader);
-        let timeout = self.draw_timeout();
-        let follower = Follower {
-            leader,
-            contact: leader.map(|_| self.now),
-            timeout,
-            deadline: self.now + timeout,
-            matched: Index(0),
-            owed: None,
-            rests: false,
-            is_silent: false,
-        };
+        let follower = Follower::new(leader, self.now, self.draw_timeout());
         let before = std::mem::replace(&mut self.role, Role::Follower(follower));
         if let Role::Leader(mut before) = before {
             let refused = Refused::NotLeader(leader);
             let reads = before.reads.take_all().map(|read| (read, refused));
-            self.outbox.reads_refused.extend(reads);
+            self.side.outputs.reads_refused.extend(reads);
             if bugs::is_on(Bug::DeposedLeaderServes) {
                 let index = self.marks.commit;
-                let refused = std::mem::take(&mut self.outbox.reads_refused).into_iter();
+                let refused = std::mem::take(&mut self.side.outputs.reads_refused).into_iter();
                 let served = refused.map(|(read, _)| ReadGrant { read, index });
-                self.outbox.reads.extend(served);
+                self.side.outputs.reads.extend(served);
             }
         }
     }
@@ -203,7 +218,7 @@ impl Replica {
     pub(crate) fn become_candidate(&mut self, transfer: bool) {
         assert!(!self.is_leader(), "a leader does not campaign");
         assert!(
-            transfer || self.pledged_until <= self.now,
+            transfer || self.election.pledged_until <= self.now,
             "I11: {} campaigns and is pledged",
             self.id
         );
@@ -261,7 +276,8 @@ impl Replica {
     }
 
     pub(crate) fn draw_timeout(&mut self) -> Duration {
-        let Replica { rng, options, .. } = self;
+        let options = &self.options;
+        let rng = &mut self.election.rng;
         rng.duration(options.election_timeout_min, options.election_timeout_max) + options.campaign_delay
     }
 

@@ -42,10 +42,10 @@ impl Shipments {
 
 impl Replica {
     pub(crate) fn conclude_order(&mut self, peer: ReplicaId, order: OrderId, outcome: SnapshotOutcome) {
-        if self.shipments.open.get(&peer) != Some(&order) {
+        if self.side.shipments.open.get(&peer) != Some(&order) {
             return; // the snapshot request was cancelled in the meantime
         }
-        self.shipments.open.remove(&peer);
+        self.side.shipments.open.remove(&peer);
         let now = self.now;
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else {
@@ -63,18 +63,18 @@ impl Replica {
 
     /// Returns `true` if any open request to send a snapshot must be cancelled.
     pub(crate) fn are_orders_void(&self) -> bool {
-        self.shipments.is_busy() && self.void_orders().next().is_some()
+        self.side.has(|side| side.shipments.is_busy()) && self.void_orders().next().is_some()
     }
 
     /// Removes and returns the requests to send a snapshot that must be cancelled, because the peer has left
     /// or does not need the snapshot, or because this replica lost leadership.
     pub(crate) fn take_cancelled(&mut self) -> Vec<OrderId> {
-        if !self.shipments.is_busy() {
+        if !self.side.has(|side| side.shipments.is_busy()) {
             return Vec::new();
         }
         let void: Vec<(ReplicaId, OrderId)> = self.void_orders().collect();
         for (peer, _) in &void {
-            self.shipments.open.remove(peer);
+            self.side.shipments.open.remove(peer);
         }
         void.into_iter().map(|(_, order)| order).collect()
     }
@@ -88,7 +88,12 @@ impl Replica {
             let found = peers.iter().find(|candidate| candidate.id == peer);
             found.is_some_and(|found| found.awaits(order))
         };
-        let open = self.shipments.open.iter().map(|(peer, order)| (*peer, *order));
+        let open = self
+            .side
+            .shipments
+            .open
+            .iter()
+            .map(|(peer, order)| (*peer, *order));
         open.filter(move |(peer, order)| !is_awaited(*peer, *order))
     }
 }

@@ -23,10 +23,12 @@
 
 use crate::bugs::{self, Bug};
 use crate::entries::Entries;
+use crate::limits::FLIGHTS_INLINE;
 use crate::log::Log;
 use crate::message::{AppendOutcome, Envelope, Message};
 use crate::ready::{LogWrite, Snapshot};
 use crate::types::{HardState, Index, ReplicaId, Term, WriteId};
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 
 /// The state of one replica's log writes.
@@ -36,21 +38,22 @@ pub(crate) struct Writes {
     submitted: Index,
     durable: Index,
     hard_submitted: HardState,
-    hard_durable: HardState,
-    flights: VecDeque<Flight>,
+    /// For each write in flight, oldest first, the last index of the current log that becomes durable when it
+    /// completes. The newest one has the ID `last_id`.
+    flights: SmallVec<[Index; FLIGHTS_INLINE]>,
+    /// The changes of the term or vote that are in flight, or `None` if `hard_submitted` is durable.
+    hard_changes: Option<Box<HardChanges>>,
     /// The snapshot that replaces the log and the state in the next write.
     install: Option<Box<Snapshot>>,
     /// The messages to attach to the next write.
     then_send: Vec<Envelope>,
 }
 
-/// A write that the host has taken and not yet completed.
-#[derive(Clone, Copy, Debug)]
-struct Flight {
-    id: WriteId,
-    hard_state: HardState,
-    /// The last index of the current log that becomes durable when this write completes.
-    covers: Index,
+/// The durable term and vote, and the writes in flight that change them.
+#[derive(Clone, Debug)]
+struct HardChanges {
+    durable: HardState,
+    flights: VecDeque<(WriteId, HardState)>,
 }
 
 impl Writes {
@@ -61,8 +64,8 @@ impl Writes {
             submitted: last,
             durable: last,
             hard_submitted: hard_state,
-            hard_durable: hard_state,
-            flights: VecDeque::new(),
+            flights: SmallVec::new(),
+            hard_changes: None,
             install: None,
             then_send: Vec::new(),
         }
@@ -80,12 +83,13 @@ impl Writes {
 
     /// Returns the durable term and vote, which would survive a crash.
     pub(crate) fn hard_durable(&self) -> HardState {
-        self.hard_durable
+        let changes = self.hard_changes.as_ref();
+        changes.map_or(self.hard_submitted, |changes| changes.durable)
     }
 
     /// Returns `true` if `hard_state` is the latest one that was submitted, and is not durable yet.
     pub(crate) fn is_in_flight(&self, hard_state: HardState) -> bool {
-        self.hard_submitted == hard_state && self.hard_durable != hard_state
+        self.hard_submitted == hard_state && self.hard_durable() != hard_state
     }
 
     /// Returns `true` if the host has not completed all writes yet.
@@ -138,8 +142,8 @@ impl Writes {
         if bugs::is_on(Bug::OverwrittenWriteAcknowledges) {
             return;
         }
-        for flight in &mut self.flights {
-            flight.covers = flight.covers.min(kept);
+        for covered in &mut self.flights {
+            *covered = kept.min(*covered);
         }
     }
 
@@ -176,27 +180,40 @@ impl Writes {
             then_send: std::mem::take(&mut self.then_send),
         };
         self.submitted = last;
-        self.hard_submitted = hard_state;
-        self.flights.push_back(Flight {
-            id: write.id,
-            hard_state,
-            covers: last,
-        });
+        self.flights.push(last);
+        if write.hard_state.is_some() {
+            self.submit_hard_state(write.id, hard_state);
+        }
         Some(write)
+    }
+
+    fn submit_hard_state(&mut self, write: WriteId, hard_state: HardState) {
+        let changes = self.hard_changes.get_or_insert_with(|| {
+            Box::new(HardChanges {
+                durable: self.hard_submitted,
+                flights: VecDeque::new(),
+            })
+        });
+        changes.flights.push_back((write, hard_state));
+        self.hard_submitted = hard_state;
     }
 
     /// Records that write `id` and all earlier writes are durable.
     pub(crate) fn complete(&mut self, id: WriteId) {
-        let oldest = self.flights.front().map(|flight| flight.id);
+        let completed = WriteId(self.last_id.0 - self.flights.len() as u64);
         assert!(
-            oldest.is_some_and(|oldest| oldest <= id) && id <= self.last_id,
-            "I4: write {id} completes, in flight from {oldest:?}, submitted {}",
+            completed < id && id <= self.last_id,
+            "I4: write {id} completes, completed {completed}, submitted {}",
             self.last_id
         );
-        while let Some(flight) = self.flights.front().copied().filter(|flight| flight.id <= id) {
-            self.flights.pop_front();
-            self.durable = self.durable.max(flight.covers);
-            self.hard_durable = flight.hard_state;
+        let count = usize::try_from(id.0 - completed.0).expect("at most the number of flights");
+        self.durable = self.flights.drain(..count).fold(self.durable, Index::max);
+        if let Some(changes) = &mut self.hard_changes {
+            while let Some(&(_, hard_state)) = changes.flights.front().filter(|(write, _)| *write <= id) {
+                changes.flights.pop_front();
+                changes.durable = hard_state;
+            }
         }
+        self.hard_changes.take_if(|changes| changes.flights.is_empty());
     }
 }

@@ -10,7 +10,7 @@ use crate::types::{Entry, Index};
 use raft_core::Replica;
 
 /// The disk loads that the committed entries of one group need before they can be applied.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct GroupLoads {
     /// The disk load that must complete before the replica passes more committed entries to the worker.
     pub(crate) awaited: Option<LoadId>,
@@ -29,6 +29,25 @@ pub(crate) struct GroupLoads {
 }
 
 impl GroupLoads {
+    /// The state of a group that has not needed a load recently.
+    pub(crate) const IDLE: GroupLoads = GroupLoads {
+        awaited: None,
+        is_held: false,
+        batch_end: Index(0),
+        rounds: 0,
+        halvings: 0,
+        prefetches: 0,
+    };
+
+    /// Returns `true` if this state behaves like [`Self::IDLE`]. `batch_end` is applied once `rounds` is 0.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.awaited.is_none()
+            && !self.is_held
+            && self.rounds == 0
+            && self.halvings == 0
+            && self.prefetches == 0
+    }
+
     /// Returns `true` while the group's committed entries wait for a load.
     pub(crate) fn is_waiting(&self) -> bool {
         self.awaited.is_some()

@@ -33,7 +33,7 @@
 //! ends a batch early, in [`StateMachine::apply_prefix`].
 
 use super::clock::Clock;
-use super::{Worker, touch};
+use super::{Reach, Worker, touch};
 use crate::group::{Group, GroupLoads};
 use crate::limits::{APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, LOAD_ROUNDS_MAX, PREFETCHED_WRITES};
 use crate::machine::{LoadId, SplitChild, StateMachine};
@@ -156,7 +156,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         }
         let is_one_batch =
-            matches!(&committed[..], [(id, entries)] if self.groups[id].loads.is_one_batch(entries));
+            matches!(&committed[..], [(id, entries)] if self.groups[id].loads().is_one_batch(entries));
         // A single batch needs no reading of the clock, unless the state machine divides it.
         let start = if is_one_batch {
             self.moment.now
@@ -164,7 +164,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             clock.now()
         };
         let is_late = || clock.now() >= start + APPLY_TIME_SOFT;
-        for (at, (id, entries)) in committed.drain(..).enumerate() {
+        let mut committed = committed.drain(..);
+        for at in 0.. {
+            self.prefetch_next(at, committed.as_slice(), Reach::Rows, |(id, _)| Some(*id));
+            let Some((id, entries)) = committed.next() else {
+                break;
+            };
             if at > 0 && is_late() {
                 queue.postponed.get_or_insert(id);
                 self.hand_back(id);
@@ -185,14 +190,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     ) {
         loop {
             let group = &mut self.groups[&id];
-            let batch = group.loads.batch(committed);
+            let batch = group.batch(committed);
             let batch = &batch[..self.machine.applicable(id, batch)];
             if batch.is_empty() {
-                group.loads.is_held = true;
+                group.upkeep.loads.is_held = true;
                 return take_back(touch(&mut self.busy, id, group));
             }
             let results = &mut self.applying.results;
-            let load = apply_batch(&mut self.machine, id, batch, group.loads.rounds, results);
+            let load = apply_batch(&mut self.machine, id, batch, group.loads().rounds, results);
             let entries = &batch[..results.len()];
             if !entries.is_empty() {
                 let children = self.machine.split_off();
@@ -203,12 +208,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             }
             if let Some(load) = load {
                 let group = &mut self.groups[&id];
-                group.loads.defer(batch, load);
+                group.upkeep.loads.defer(batch, load);
                 take_back(touch(&mut self.busy, id, group));
                 return self.applying.wait(id, Some(load));
             }
             if entries.len() < batch.len() {
-                self.groups[&id].loads.end_batch();
+                self.groups[&id].upkeep.loads.end_batch();
             }
             committed = &committed[entries.len()..];
             if committed.is_empty() {
@@ -250,17 +255,17 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
-            let horizon = Index(group.applied.index.0 + u64::from(group.loads.batch_entries()));
+            let horizon = Index(group.applied.index.0 + u64::from(group.loads().batch_entries()));
             let prepared = match entries.partition_point(|entry| entry.id.index <= horizon) {
                 0 => Ok(()),
                 near => self.machine.prepare(id, &entries[..near]),
             };
             match prepared {
-                Err(_) => group.loads.prefetches = PREFETCHED_WRITES,
+                Err(_) => group.upkeep.loads.prefetches = PREFETCHED_WRITES,
                 // Keep prefetching while the group waits for a disk load. These entries need no load now, but
                 // may need one by the time they are applied.
-                Ok(()) if group.loads.awaited.is_some() => {}
-                Ok(()) => group.loads.prefetches = group.loads.prefetches.saturating_sub(1),
+                Ok(()) if group.upkeep.loads.awaited.is_some() => {}
+                Ok(()) => group.upkeep.loads.prefetches = group.upkeep.loads.prefetches.saturating_sub(1),
             }
         }
     }
@@ -269,7 +274,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn resume_applying(&mut self) {
         for id in self.machine.take_resumed() {
             if let Some(group) = self.groups.get_mut(&id) {
-                let was_held = std::mem::take(&mut group.loads.is_held);
+                let was_held = std::mem::take(&mut group.upkeep.loads.is_held);
                 let replica = touch(&mut self.busy, id, group);
                 if was_held {
                     replica.resume_committed();
@@ -292,7 +297,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 continue;
             };
             group.waiters.on_loaded(loaded);
-            let may_apply = group.loads.awaited.take_if(|load| *load <= loaded).is_some();
+            let may_apply = group
+                .upkeep
+                .loads
+                .awaited
+                .take_if(|load| *load <= loaded)
+                .is_some();
             let replica = touch(&mut self.busy, id, group);
             if may_apply {
                 replica.resume_committed();

@@ -29,7 +29,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Quarantines the local replica of group `id`, as the host requested with `Control::Bar`.
     pub(super) fn bar(&mut self, id: GroupId) {
         let found = self.groups.get(&id);
-        if found.is_none_or(|found| found.uninitialized.is_some() || found.installing.is_some()) {
+        if found.is_none_or(|found| found.is_uninitialized() || found.is_installing()) {
             // There is no state to quarantine, because the replica was destroyed after the host's request, is
             // uninitialized, or is about to have its state replaced by a snapshot.
             return;

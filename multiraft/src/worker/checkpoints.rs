@@ -57,7 +57,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let rows = dirty.iter().filter_map(|id| {
             let group = self.groups.get_mut(id)?;
             group.dirty = false;
-            let descriptor = match group.uninitialized {
+            let descriptor = match group.upkeep.uninitialized {
                 Some(_) => Bytes::new(),
                 None => self.machine.descriptor(*id),
             };

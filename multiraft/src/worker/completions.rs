@@ -1,6 +1,6 @@
 //! Handles the completions that the storage reports, and passes them to their replicas.
 
-use super::{Worker, touch};
+use super::{Reach, Worker, touch};
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::storage::{BatchId, Completion, RaftStorage};
@@ -20,7 +20,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 then_send
                     .into_iter()
                     .for_each(|outgoing| self.network.send(outgoing));
-                self.on_durable(batch, writes);
+                self.on_durable(batch, &writes);
             }
             Completion::Installed {
                 group,
@@ -38,12 +38,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    fn on_durable(&mut self, batch: BatchId, writes: Vec<(GroupId, Life, raft_core::WriteId)>) {
+    fn on_durable(&mut self, batch: BatchId, writes: &[(GroupId, Life, raft_core::WriteId)]) {
         let oldest = self.output.in_flight.pop_front();
         assert_eq!(Some(batch), oldest, "batches become durable in submit order");
         let now = self.moment.now;
         self.busy.waiting_since = (!self.output.in_flight.is_empty()).then_some(now);
-        for (group, life, write) in writes {
+        for (at, &(group, life, write)) in writes.iter().enumerate() {
+            self.prefetch_next(at, &writes[at..], Reach::Replica, |(id, ..)| Some(*id));
             let complete = |replica: &mut Replica| replica.on_durable(now, write);
             match self.groups.get_mut(&group).filter(|found| found.life == life) {
                 Some(found) => self.node_leases.pass(&mut self.busy, (group, found), complete),
@@ -67,7 +68,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if let Some(replica) = self.live(group, life) {
             replica.on_fetched(now, peer, entries.into());
             // A program's own store may report a fetch twice, which the replica tolerates.
-            let fetches = &mut self.groups[&group].fetches;
+            let fetches = &mut self.groups[&group].upkeep.fetches;
             *fetches = fetches.saturating_sub(1);
         }
     }

@@ -243,7 +243,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         for id in touched {
             // The store may delete the old rows as soon as a snapshot is installed, even during a job.
-            if let Some(group) = self.groups.get_mut(id).filter(|group| group.installing.is_none()) {
+            if let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_installing()) {
                 group.waiters.take_due(*id, group.applied.index, &mut job.reads);
             }
         }
@@ -342,10 +342,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
 
     fn visit_if_needed(&mut self, id: GroupId) {
         let group = &mut self.groups[&id];
-        self.requests.waiting_bytes -= group.waiters.released_bytes();
+        self.requests.waiting_bytes -= group.released_bytes();
         let is_due_earlier = group
             .deadline()
-            .is_some_and(|due| group.armed.is_none_or(|armed| due < armed));
+            .is_some_and(|due| group.armed.get().is_none_or(|armed| due < armed));
         if is_due_earlier || group.is_removed || group.has_reads_left() || group.replica().has_ready() {
             touch(&mut self.busy, id, group);
         }

@@ -18,22 +18,23 @@ use crate::types::GroupId;
 
 /// Reports the lease of `group` if it has changed. A worker that has stopped has no leases.
 pub(super) fn review(machine: &mut impl StateMachine, id: GroupId, group: &mut Group, is_stopped: bool) {
-    let mut last = group.lease.last.take();
-    let has_changed = group.replica().refresh_lease(&mut last).filter(|_| !is_stopped);
-    match has_changed.zip(last.as_ref()) {
-        Some((has_changed, lease)) if has_changed || !group.lease.is_valid => {
-            group.lease.is_valid = true;
-            machine.renew_lease(id, lease);
-        }
-        Some(_) => {}
-        None => withdraw(machine, id, group),
+    if is_stopped || !group.replica().is_leader() {
+        return withdraw(machine, id, group);
     }
-    group.lease.last = last;
+    let mut reported = group.lease.take().unwrap_or_default();
+    let has_changed = group.replica().refresh_lease(&mut reported.last);
+    match has_changed.zip(reported.last.as_ref()) {
+        Some((has_changed, lease)) if has_changed || !reported.is_valid => machine.renew_lease(id, lease),
+        None if reported.is_valid => machine.set_lease(id, None),
+        _ => {}
+    }
+    reported.is_valid = has_changed.is_some();
+    group.lease = Some(reported);
 }
 
-/// Withdraws the lease of `group`, if it has one.
+/// Withdraws the lease of a group that does not lead on this worker, if it has one.
 pub(super) fn withdraw(machine: &mut impl StateMachine, id: GroupId, group: &mut Group) {
-    if std::mem::take(&mut group.lease.is_valid) {
+    if group.lease.take().is_some_and(|reported| reported.is_valid) {
         machine.set_lease(id, None);
     }
 }

@@ -210,7 +210,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.add_replica(group, replica, restored, 0);
         let opened = self.groups.get_mut(&group).expect("it was just opened");
         touch(&mut self.busy, group, opened).awaits_state();
-        opened.uninitialized = Some(self.moment.now);
+        opened.upkeep.uninitialized = Some(self.moment.now);
         self.lifecycle.uninitialized.insert(group);
     }
 
@@ -331,7 +331,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let Some(found) = self.groups.get_mut(&group).filter(|found| found.id == to) else {
             return;
         };
-        self.counters.removals_confirmed += u64::from(found.members.on_absent(node, from, lowest > from));
+        self.counters.removals_confirmed +=
+            u64::from(found.upkeep.members.on_absent(node, from, lowest > from));
         // The `Absent` notice shows that the peer's node is up, even if it sends no node heartbeats. Report
         // that to the replica, so that a leader keeps sending to the node until the missing replica exists.
         touch(&mut self.busy, group, found).on_support(self.moment.now, from, true);
@@ -402,7 +403,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     fn introduce_by(&mut self, id: GroupId, messages: &[Envelope], is_durable: bool) {
         let group = self.groups.get(&id).expect("touched groups exist");
-        let unheard = group.members.needing_contact(messages);
+        let unheard = group.upkeep.members.needing_contact(messages);
         if unheard.is_empty() {
             return;
         }
@@ -451,7 +452,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let members = group.members_to_ask(now);
         if group.is_removal_check_due(now, !members.is_empty()) {
             let mut hosts = self.machine.possible_hosts(id, from);
-            let known = &group.members.applied().nodes;
+            let known = &group.upkeep.members.applied().nodes;
             // Skip the nodes of known members, because the loop below covers them.
             hosts.retain(|host| !known.values().any(|node| node == host));
             let notice = removal_check(id, from, group.horizon());
@@ -471,12 +472,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.output.sends.notify(node, &notice);
         }
         let is_over = |heard: Instant| heard + STATELESS_PATIENCE <= now;
-        if !group.uninitialized.is_some_and(is_over) {
+        if !group.upkeep.uninitialized.is_some_and(is_over) {
             return;
         }
         if !group.replica().is_durable() {
             // The replica may become dormant only when its term and vote are durable, so restart its timeout.
-            group.uninitialized = Some(now);
+            group.upkeep.uninitialized = Some(now);
         } else {
             let hard_state = group.replica().status().hard_state;
             self.lifecycle.dormant.insert(id, (from, hard_state));
@@ -551,7 +552,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             }
             row = self.last_row(group, &ended);
             self.counters.removed += 1;
-            if ended.uninitialized.is_none() {
+            if !ended.is_uninitialized() {
                 self.turn.gone.push(group);
             }
         }
@@ -571,7 +572,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     fn last_row(&self, id: GroupId, ended: &Group) -> Option<GroupRow> {
-        let is_due = ended.dirty && ended.uninitialized.is_none();
+        let is_due = ended.dirty && !ended.is_uninitialized();
         is_due.then(|| ended.row(id, self.machine.descriptor(id)))
     }
 
@@ -582,7 +583,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.lifecycle.uninitialized.remove(&id);
         let refused = Outcome::Refused(Refusal::NoSuchGroup);
         group.waiters.fail_pending(&refused, &mut self.requests.answers);
-        self.requests.waiting_bytes -= group.waiters.released_bytes();
+        self.requests.waiting_bytes -= group.released_bytes();
         self.shipping.cancel_all(id, group.life);
         self.answer_checkpoint_requests();
         Some(group)
@@ -627,7 +628,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let found = self.groups.get(&group);
         // A snapshot that is being installed counts as a state, because the store installs it once it is
         // submitted. Creating the replica after that would create it twice.
-        let is_here = found.is_some_and(|found| found.uninitialized.is_none() || found.installing.is_some());
+        let is_here = found.is_some_and(|found| !found.is_uninitialized() || found.is_installing());
         is_here
             || self.lifecycle.barred.contains_key(&group)
             || self.lifecycle.leaving.contains_key(&group)

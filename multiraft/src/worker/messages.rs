@@ -1,6 +1,6 @@
 //! Checks incoming Raft messages and passes them to their replicas.
 
-use super::Worker;
+use super::{Reach, Worker};
 use crate::limits::JOB_BACKLOG_BYTES_MAX;
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
@@ -13,7 +13,14 @@ use raft_core::{Envelope, Message, Replica};
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn on_messages(&mut self, from: NodeId, messages: Vec<GroupMessage>) {
         let mut has_commits = false;
-        for GroupMessage { group, envelope } in messages {
+        let mut messages = messages.into_iter();
+        for at in 0.. {
+            self.prefetch_next(at, messages.as_slice(), Reach::Replica, |message| {
+                Some(message.group)
+            });
+            let Some(GroupMessage { group, envelope }) = messages.next() else {
+                break;
+            };
             if let (GroupId::NODE_LEASES, Some(neighbours)) = (group, &self.node_leases.neighbours) {
                 if let Some(envelope) = neighbours.on_pledge_message(self.moment.now, from, &envelope) {
                     self.output.sends.push(from, GroupMessage { group, envelope });
@@ -68,7 +75,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             && !entries.is_empty()
         {
             let lags = self.jobs.is_some() && found.replica().unapplied_bytes() > JOB_BACKLOG_BYTES_MAX;
-            if lags || found.loads.is_backlogged(found.replica()) {
+            if lags || found.loads().is_backlogged(found.replica()) {
                 // Drop the append, because this replica is too far behind in applying. The leader will
                 // send the entries again.
                 return;
@@ -85,6 +92,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             }
         }
         let sender = envelope.from;
+        found.on_message_from(sender, now);
         let may_be_non_member = home.is_none() || matches!(envelope.message, Message::Append { .. });
         let pledge = self.node_leases.pledge_for(from, &envelope.message);
         let may_skip_visit = is_spared && may_leave_idle(&envelope.message);
@@ -100,11 +108,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let needs_visit = !may_skip_visit || found.needs_visit(commit);
         self.node_leases
             .finish_input(&mut self.busy, (group, found), needs_visit);
-        found.on_message_from(sender, now);
         // Remember the node of a sender that is not a member. This includes a leader whose own append has
         // just removed it, because it still waits for the acknowledgement.
         if may_be_non_member && found.replica().node_of(sender).is_none() {
-            found.members.on_non_member(sender, from);
+            found.upkeep.members.on_non_member(sender, from);
         }
     }
 }

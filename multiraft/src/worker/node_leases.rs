@@ -5,7 +5,7 @@
 //! nothing to do, such as a follower's durable write, the acknowledgement that a majority did not need, or the report of
 //! a commit that goes into a backlog.
 
-use super::{WorkList, Worker, touch};
+use super::{Reach, WorkList, Worker, touch};
 use crate::group::Group;
 use crate::machine::StateMachine;
 use crate::neighbours::Neighbours;
@@ -82,7 +82,7 @@ impl NodeLeases {
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Returns the lease of `group` that the state machine was last given, if any.
     pub fn lease(&self, group: GroupId) -> Option<&Lease> {
-        self.groups.get(&group)?.lease.get()
+        self.groups.get(&group)?.lease.as_ref()?.get()
     }
 
     /// Returns the time until which the local replica of `group` supports no other candidate than its leader.
@@ -94,7 +94,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Called once per heartbeat interval, after the turn's acknowledgements were handled.
     pub(super) fn review_writers(&mut self) {
         let mut lists: BTreeMap<NodeId, Vec<GroupMessage>> = BTreeMap::new();
-        for id in std::mem::take(&mut self.node_leases.writers) {
+        let writers = std::mem::take(&mut self.node_leases.writers);
+        for (at, &id) in writers.iter().enumerate() {
+            self.prefetch_next(at, &writers[at..], Reach::Replica, |id| Some(*id));
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };

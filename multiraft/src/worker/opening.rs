@@ -81,7 +81,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             applied,
             membership,
         ));
-        group.is_removed = was_member && !group.members.has_this();
+        group.is_removed = was_member && !group.upkeep.members.has_this();
         if group.is_removed {
             self.lifecycle.removed.push(id);
         }

@@ -51,12 +51,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let then_send = std::mem::take(&mut write.then_send);
             self.counters.unroutable += self.output.after_fsync.fold(id, then_send, node_of);
             self.counters.entries += write.entries.len() as u64;
-            self.applying.on_appended(id, &group.loads, &write.entries);
-            group.last_write = Some(SubmittedWrite {
+            self.applying.on_appended(id, group.loads(), &write.entries);
+            group.last_write = SubmittedWrite {
                 batch: BatchId(self.ids.batch + 1),
                 id: write.id,
                 commit: write.commit,
-            });
+            };
             self.output.batch.writes.push(group_write(id, group, write));
             self.checkpoints.mark_dirty(id, group);
         }
@@ -67,7 +67,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.storage.truncate(id, index);
         }
         for fetch in ready.fetch {
-            group.fetches += 1;
+            group.upkeep.fetches += 1;
             self.storage.fetch(FetchRequest {
                 group: id,
                 life: group.life,

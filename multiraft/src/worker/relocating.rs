@@ -28,12 +28,12 @@
 //!   replica whatever has changed since the old worker's last check, so a quiescent replica misses no failure.
 
 use super::{Clock, Worker, touch};
-use crate::group::Group;
+use crate::group::{Group, SubmittedWrite};
 use crate::limits::{APPLY_TIME_SOFT, RELOCATION_INTERVAL, RELOCATIONS_PER_TURN_MAX};
 use crate::machine::{LoadId, StateMachine};
 use crate::network::RaftNetwork;
 use crate::relocation::Relocation;
-use crate::storage::{GroupWrite, RaftStorage};
+use crate::storage::{BatchId, GroupWrite, RaftStorage};
 use crate::types::{GroupId, Instant, Life};
 use std::collections::BTreeSet;
 
@@ -131,10 +131,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Returns `true` if nothing ties the running replica of `id` to this worker (M4).
     fn is_free(&self, id: GroupId) -> bool {
         let group = &self.groups[&id];
-        let is_member = group.uninitialized.is_none() && !group.is_removed;
-        let is_waiting = group.installing.is_some()
-            || group.fetches > 0
-            || group.loads.is_held
+        let is_member = !group.is_uninitialized() && !group.is_removed;
+        let is_waiting = group.is_installing()
+            || group.upkeep.fetches > 0
+            || group.upkeep.loads.is_held
             || self.shipping.has_orders(id)
             || self.has_transfers(id)
             || self.checkpoints.has_requests(id);
@@ -149,11 +149,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let replica = group.enter(self.busy.waiting_since).1;
         self.liveness.report_returns(self.moment.now, replica);
         group.unschedule();
-        group.last_write = group
-            .last_write
-            .filter(|write| self.output.in_flight.contains(&write.batch));
+        if !self.output.in_flight.contains(&group.last_write.batch) {
+            group.last_write = SubmittedWrite::default();
+        }
         self.requests.waiting -= group.waiters.count();
-        self.requests.waiting_bytes -= group.waiters.released_bytes() + group.waiters.bytes();
+        self.requests.waiting_bytes -= group.released_bytes() + group.waiters.bytes();
         self.strays.released.push(Relocation {
             id,
             group,
@@ -195,7 +195,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         group.life = Life(self.ids.life);
         self.requests.waiting += group.waiters.count();
         self.requests.waiting_bytes += group.waiters.bytes();
-        if let Some(last) = group.last_write.take() {
+        let last = std::mem::take(&mut group.last_write);
+        if last.batch != BatchId::default() {
             self.output.batch.writes.push(GroupWrite {
                 group: id,
                 replica: group.id,
@@ -211,7 +212,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         group.dirty = false;
         self.checkpoints.mark_dirty(id, &mut group);
         group.waiters.on_loaded(LoadId(u64::MAX));
-        group.loads.awaited = None;
+        group.upkeep.loads.awaited = None;
         let replica = touch(&mut self.busy, id, &mut group);
         replica.resume_committed();
         self.liveness.report_changes(self.moment.now, &nodes, replica);

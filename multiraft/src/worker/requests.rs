@@ -74,7 +74,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return Err(Refusal::Stopping);
         }
         let found = self.groups.get_mut(&group);
-        let found = found.filter(|found| found.uninitialized.is_none());
+        let found = found.filter(|found| !found.is_uninitialized());
         let found = found.ok_or(Refusal::NoSuchGroup)?;
         let bytes_max = self.options.waiting_bytes_max;
         let full = self.requests.waiting >= self.options.waiting_max

@@ -108,7 +108,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 let replica = touch(&mut self.busy, address.group, found);
                 let installed = replica.install(now, address.from, address.term, snapshot);
                 installed.expect("the replica has just accepted the offer");
-                found.installing = Some(Box::new(PendingInstall {
+                found.upkeep.installing = Some(Box::new(PendingInstall {
                     staging: staged.hand_over(),
                     head,
                     reply,
@@ -129,7 +129,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return Err("the process is stopping".to_owned());
         }
         let found = self.groups.get_mut(&group);
-        let has_state = found.as_ref().is_some_and(|found| found.uninitialized.is_none());
+        let has_state = found.as_ref().is_some_and(|found| !found.is_uninitialized());
         if self.allowance.is_short() && !(has_state && self.storage.checks_snapshot_space()) {
             return Err(SnapshotFailure::NO_SPACE.to_owned());
         }
@@ -157,7 +157,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Adds the installation of a group's staged snapshot to this turn's batch.
     pub(super) fn install(&mut self, id: GroupId, snapshot: &Snapshot) {
         let group = self.groups.get(&id).expect("touched groups exist");
-        let installing = group.installing.as_ref();
+        let installing = group.upkeep.installing.as_ref();
         let installing = installing.expect("raft-core installs only what arrived");
         assert_eq!(
             installing.head.snapshot, snapshot.id,
@@ -182,7 +182,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         }
         let group = self.groups.get_mut(&id).expect("it is live");
-        let installing = group.installing.take();
+        let installing = group.upkeep.installing.take();
         let PendingInstall { head, reply, .. } = *installing.expect("what is installed was submitted");
         assert!(
             is_installed,

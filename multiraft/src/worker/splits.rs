@@ -103,7 +103,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let parent_group = self.groups.get(&parent).expect("touched groups exist");
         // `home` returns this node's ID even if an entry after the split removed the parent's replica in the
         // same turn.
-        let here = parent_group.members.home()?;
+        let here = parent_group.upkeep.members.home()?;
         let mut members = child.membership.nodes.iter();
         let (&replica, _) = members.find(|(_, node)| **node == here)?;
         let hard_state = HardState {
@@ -165,7 +165,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.ids.read += 1;
         let _ = touch(&mut self.busy, parent, found).read(now, ReadId(self.ids.read));
         let created = self.groups.get_mut(&child).expect("it was just created");
-        created.campaigns = Some(ChildCampaigns::begin(now));
+        created.upkeep.campaigns = Some(ChildCampaigns::begin(now));
         touch(&mut self.busy, child, created).campaign(now);
     }
 
@@ -176,11 +176,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let Some(found) = self.groups.get_mut(&child) else {
             return;
         };
-        let Some(campaigns) = found.campaigns.filter(|campaigns| campaigns.next <= now) else {
+        let Some(campaigns) = found.upkeep.campaigns.filter(|campaigns| campaigns.next <= now) else {
             return;
         };
         let is_led = found.replica().leader().is_some();
-        found.campaigns = campaigns.again(now).filter(|_| !is_led);
+        found.upkeep.campaigns = campaigns.again(now).filter(|_| !is_led);
         if !is_led {
             touch(&mut self.busy, child, found).campaign(now);
         }

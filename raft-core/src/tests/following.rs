@@ -337,7 +337,7 @@ fn nothing_is_pledged_in_a_term_that_is_not_durable() {
 #[test]
 fn a_new_pledge_does_not_shorten_one_from_before_the_restart() {
     let mut replica = pledger(&[1]);
-    replica.pledged_until = Instant(3_000_000_000); // a long promise from before a restart
+    replica.election.pledged_until = Instant(3_000_000_000); // a long promise from before a restart
     deliver_at(600, &mut replica, 1, 1, heartbeat()).unwrap();
-    assert_eq!(replica.pledged_until, Instant(3_000_000_000));
+    assert_eq!(replica.election.pledged_until, Instant(3_000_000_000));
 }

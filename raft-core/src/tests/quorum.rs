@@ -1,9 +1,9 @@
 //! Compares the quorum calculations with their definition. The tests are exhaustive for all simple and joint
 //! memberships of five replicas, and property-based for more voters.
 
-use crate::membership::Members;
-use crate::quorum::{self, Outcome, is_sole_voter, majority, outcome};
-use crate::{Membership, NodeId, ReplicaId};
+use crate::membership::{Members, Memberships};
+use crate::quorum::{self, Outcome, majority, outcome};
+use crate::{Index, Membership, NodeId, ReplicaId};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -92,6 +92,10 @@ fn two_majorities_share_a_voter() {
     for voters in 1..100 {
         assert!(2 * majority(voters) > voters && 2 * (majority(voters) - 1) <= voters);
     }
+}
+
+fn is_sole_voter(membership: &Membership, id: ReplicaId) -> bool {
+    Memberships::new(Index(0), membership.clone()).is_sole_voter(id)
 }
 
 #[test]

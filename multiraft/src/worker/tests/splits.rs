@@ -197,7 +197,7 @@ fn a_split_creates_no_child_whose_replica_is_installing_its_first_snapshot() {
     }
     trio.hanging = vec![2];
     let stream = trio.carry(0, StreamFault::Arrive);
-    while trio.nodes[2].worker.groups[&CHILD].installing.is_none() {
+    while !trio.nodes[2].worker.groups[&CHILD].is_installing() {
         assert!(!stream.is_finished());
         trio.settle();
         std::thread::yield_now();
