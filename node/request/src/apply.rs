@@ -63,6 +63,7 @@ mod cached_tests;
 mod captures;
 mod cleanup;
 mod clock_repairs;
+mod cpu_cache;
 mod installs;
 mod leases;
 #[cfg(test)]
@@ -437,6 +438,10 @@ impl StateMachine for Machine {
         pass.reads = Reads::Blocking;
         self.apply_stamped(group, &rest[..ready], &mut pass, answers);
         Ok(())
+    }
+
+    fn prefetch(&self, groups: &[GroupId], depth: u8) {
+        self.prefetch_groups(groups, depth);
     }
 
     fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {

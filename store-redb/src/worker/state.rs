@@ -483,6 +483,12 @@ impl WorkerState {
         }
     }
 
+    /// Loads the bookkeeping of `groups` into the processor's cache, because they are about to be written. It reads no
+    /// rows, changes no result, and ignores groups that do not exist.
+    pub fn prefetch(&self, groups: &[GroupId]) {
+        self.unsettled_memory().prefetch(groups);
+    }
+
     /// Adds the writes of a [`Fork`](crate::Fork) to its group, as if they had been made here and now. Only a small
     /// number of rows is copied. The group must not have been written since the fork was created.
     ///

@@ -238,6 +238,13 @@ fn renewal_margin(lease: &Lease, now: Instant) -> u64 {
     lease.end().0.saturating_sub(now.0) / RENEWAL_PARTS
 }
 
+impl LeaseHandle {
+    /// Loads the published lease into the processor's cache.
+    pub(super) fn prefetch(&self) {
+        multiraft::layout::prefetch(&*self.published);
+    }
+}
+
 impl Drop for LeaseHandle {
     fn drop(&mut self) {
         let mut shard = self.leases.lock_shard(self.group);

@@ -53,6 +53,13 @@ impl DeferredRows {
         let row = self.rows.get(&slot).filter(|row| row.is_newer)?;
         Some(Bytes::copy_from_slice(&row.value))
     }
+
+    /// Loads the deferred row of `slot`, if there is one, into the processor's cache.
+    pub(super) fn prefetch(&self, slot: Slot) {
+        if let Some(row) = self.rows.get(&slot) {
+            multiraft::layout::prefetch(row);
+        }
+    }
 }
 
 impl WorkerMemtables {

@@ -6,6 +6,7 @@
 //! log.
 //!
 //! * `pairs.rs` holds the writes to one slot in layers. `layer.rs` uses `arena.rs`, `hash_index.rs` and `key_order.rs`.
+//! * `cpu_cache.rs` loads a group's entries into the processor's cache before a write.
 //! * `deferred.rs` keeps the newest value of a frequently overwritten row beside the memtable.
 //! * `forks.rs` shares a group's writes with another thread.
 //! * `gaps.rs` remembers ranges in which every key was deleted, so that scans can skip them.
@@ -13,6 +14,7 @@
 //! * `totals.rs` holds the memtables of all workers and their total size.
 
 mod arena;
+mod cpu_cache;
 mod deferred;
 pub(crate) mod forks;
 pub(crate) mod gaps;
