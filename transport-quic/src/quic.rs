@@ -67,7 +67,8 @@ impl Quic {
     /// **A blocked runtime then also stops the node's heartbeats and votes.** If a task or the state machine
     /// blocks it for an election timeout, the node's groups elect other leaders. After five seconds, its
     /// links close too. The transport itself blocks a thread of the runtime while it writes a small file for
-    /// a new link, so a disk that hangs can block the runtime.
+    /// a new link, so a disk that hangs can block the runtime. A node with a `CustomStorage` cannot use this,
+    /// because that write could wait for a task of the blocked runtime.
     ///
     /// The node can be started and dropped on any thread, including those of `runtime`. It stops if the
     /// runtime shuts down. A node that stops does not wait for its peers to confirm that their links have
@@ -154,6 +155,10 @@ impl Network for Quic {
             None => open_on_thread(config, arrivals)?,
         };
         Ok(Arc::new(open))
+    }
+
+    fn shares_runtime(&self) -> bool {
+        self.runtime.is_some()
     }
 }
 
@@ -334,11 +339,6 @@ impl OpenNetwork for Open {
                 Err(CallError::NotSent(why)) => Err(CallFault::NotSent(why.to_string())),
             });
         });
-    }
-
-    fn shares_runtime(&self) -> bool {
-        let owner = self.owner.lock().expect("no code that holds it panics");
-        matches!(*owner, Some((_, TransportOwner::Runtime(_))))
     }
 
     fn close(&self) {

@@ -199,8 +199,9 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         };
 
         let called_by = now() + network.calling_time();
+        let defers = runtime.is_some() && network.shares_runtime();
         let (network, calls) = disk.connect(id, network, &intake, &signals)?;
-        let sinks = completion_sinks(&intake, &network, runtime.is_some());
+        let sinks = completion_sinks(&intake, &network, defers);
         disk.roster
             .storage()
             .as_ref()
@@ -262,6 +263,11 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     fn checked_runtime(&self) -> Result<Option<Handle>, StartError> {
         if self.runtime.is_some() && self.database.is_some() {
             let fault = "a database would block the runtime: remove the call of `Builder::runtime`";
+            return Err(StartError::Options(vec![fault.to_owned()]));
+        }
+        // The network writes the roster while it admits a link, and blocks its thread meanwhile.
+        if self.storage.may_use_runtime() && self.network.shares_runtime() {
+            let fault = "a custom store could deadlock the network: remove the call of `Quic::runtime`";
             return Err(StartError::Options(vec![fault.to_owned()]));
         }
         self.options.check(self.id)?;
@@ -409,13 +415,13 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
     }
 }
 
-/// Returns the sink to which the storage reports the completions of each worker.
+/// Returns the sink to which the storage reports the completions of each worker. If `defers` is set, the
+/// workers send the frames that have waited for an fsync.
 fn completion_sinks(
     intake: &Intake,
     network: &Arc<dyn OpenNetwork>,
-    are_workers_tasks: bool,
+    defers: bool,
 ) -> impl Iterator<Item = Arc<dyn crate::storage::CompletionSink>> {
-    let defers = are_workers_tasks && network.shares_runtime();
     (0..intake.workers()).map(move |worker| {
         if defers {
             intake.deferring_sink(worker)

@@ -41,6 +41,13 @@ pub trait Network {
     ///
     /// Returns an error if the network cannot start, for example because its address is in use.
     fn open(self, caller: Caller, arrivals: Arc<dyn Arrivals>) -> Result<Arc<dyn OpenNetwork>, Cause>;
+    /// Returns `true` if the network runs as tasks on the program's runtime. The default is `false`.
+    ///
+    /// Workers on that runtime then send the frames that have waited for an fsync, so that the storage wakes it
+    /// only once. The builder rejects such a network together with a `CustomStorage`.
+    fn shares_runtime(&self) -> bool {
+        false
+    }
 }
 
 /// The identity and known peers of the node that opens a network.
@@ -81,11 +88,6 @@ pub trait OpenNetwork: RaftNetwork {
     fn call(&self, to: NodeId, payload: Bytes, answer: Answer);
     /// Closes all links. After this returns, nothing more is delivered and the address is free.
     fn close(&self);
-    /// Returns `true` if the network runs as tasks on the program's runtime. Workers on that runtime then send
-    /// the frames that have waited for an fsync, so that the storage wakes it only once. The default is `false`.
-    fn shares_runtime(&self) -> bool {
-        false
-    }
 }
 
 /// The reason why a node is refused a link.

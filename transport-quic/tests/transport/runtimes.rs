@@ -2,9 +2,10 @@
 
 use crate::logs;
 use crate::parts::{Ca, DEADLINE, run, within};
+use multiraft::custom::CustomStorage;
 use multiraft::node::{Builder, Context, Machine, Node, StartError};
 use multiraft::parts::{Arrivals, Caller, Cause, Network, OpenNetwork};
-use multiraft::testing::MemDisk;
+use multiraft::testing::{MemDisk, MemStore};
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -57,6 +58,10 @@ impl Network for PromptQuic {
 
     fn open(self, caller: Caller, arrivals: Arc<dyn Arrivals>) -> Result<Arc<dyn OpenNetwork>, Cause> {
         self.0.open(caller, arrivals)
+    }
+
+    fn shares_runtime(&self) -> bool {
+        self.0.shares_runtime()
     }
 }
 
@@ -243,4 +248,17 @@ fn a_start_fails_if_the_port_is_in_use_or_the_runtime_has_shut_down() {
     let cluster = Cluster::new(&[id]);
     assert_start_fails(&cluster);
     cluster.assert_port_is_free(id);
+}
+
+#[test]
+fn a_custom_store_is_rejected_if_the_transport_shares_the_runtime() {
+    let id = NodeId(1);
+    let cluster = Cluster::new(&[id]);
+    let runtime = current_thread();
+    let quic = Quic::new(cluster.ca.node(id.0), cluster.addresses[&id]).runtime(runtime.handle().clone());
+    let storage = CustomStorage::new(MemStore::default());
+    let why = Builder::new(id, storage, quic, |_| Counter(0))
+        .start()
+        .unwrap_err();
+    assert!(why.to_string().contains("`Quic::runtime`"), "{why}");
 }
