@@ -51,7 +51,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 const PIECE: u8 = 0;
@@ -518,11 +517,14 @@ async fn read_pieces(
     Ok(ended)
 }
 
-/// Runs `receiver` on a blocking thread. Returns the channel that feeds it and a handle for its result.
+/// Runs `receiver` on a blocking thread. Returns the channel that feeds it and a channel for its result.
 fn hand_over(
     tasks: &Tasks,
     mut receiver: Box<dyn BulkReceiver>,
-) -> (mpsc::Sender<ReceiverInput>, JoinHandle<Result<Bytes, String>>) {
+) -> (
+    mpsc::Sender<ReceiverInput>,
+    oneshot::Receiver<Result<Bytes, String>>,
+) {
     let (pieces, mut arrived) = mpsc::channel(BULK_PIECES_AHEAD);
     let receiving = tasks.spawn_blocking(move || {
         while let Some(next) = arrived.blocking_recv() {

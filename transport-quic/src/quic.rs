@@ -235,10 +235,11 @@ fn run(
     let transport = Transport::start(config, runtime.handle(), sinks(arrivals))?;
     let _ = started.send(Ok(Arc::downgrade(&transport)));
     runtime.block_on(supervise(&transport, &**arrivals, closed));
+    let tasks = transport.shared().tasks.clone();
     drop(transport);
-    // Dropping the runtime would wait without a limit for the threads of bulk streams, and one of them may
-    // hang in a read of the node's disk.
-    runtime.shutdown_timeout(BULK_THREADS_TIMEOUT);
+    // Dropping the runtime would wait without a limit for a lookup of a host name.
+    runtime.shutdown_background();
+    tasks.wait_for_blocking(BULK_THREADS_TIMEOUT);
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
 /// A set of tasks on one runtime. Its clones refer to the same set.
@@ -153,17 +153,26 @@ impl Tasks {
         self.runtime.spawn(self.track(future));
     }
 
-    /// Runs `work` on a thread that may block, and returns the handle to its result. It cannot be cancelled.
+    /// Runs `work` on a new thread, and returns a channel for its result. It cannot be cancelled.
+    ///
+    /// The runtime's blocking pool is not used, because dropping a runtime waits for that pool without a limit.
     pub(crate) fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> JoinHandle<T> {
+    ) -> oneshot::Receiver<T> {
         lock(&self.registry.state).blocking += 1;
         let guard = BlockingGuard(Arc::clone(&self.registry));
-        self.runtime.spawn_blocking(move || {
+        let runtime = self.runtime.clone();
+        let (done, result) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("transport-bulk".to_owned());
+        let thread = thread.spawn(move || {
             let _guard = guard;
-            work()
-        })
+            // The application's sources and receivers may use the context of a runtime.
+            let _entered = runtime.enter();
+            let _ = done.send(work());
+        });
+        drop(thread.expect("the system gives us a thread"));
+        result
     }
 
     /// Polls each future once on the current thread. The futures may lose their wake-ups, so the caller must
@@ -228,7 +237,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::sync::oneshot;
 
     async fn hold_forever<T>(_held: T) {
         std::future::pending::<()>().await;
@@ -268,5 +276,16 @@ mod tests {
         tasks.cancel();
         tasks.wait_for_blocking(Duration::from_secs(20));
         assert_eq!(Arc::strong_count(&resource), 1);
+    }
+
+    #[test]
+    fn a_blocking_task_does_not_delay_the_drop_of_its_runtime() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let wait = move || receiver.recv_timeout(Duration::from_secs(20));
+        let result = Tasks::new(runtime.handle()).spawn_blocking(wait);
+        drop(runtime);
+        sender.send(7).unwrap();
+        assert_eq!(result.blocking_recv().unwrap(), Ok(7));
     }
 }
