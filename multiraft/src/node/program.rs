@@ -3,13 +3,8 @@
 //! A machine or a store may wait for a task on that runtime, such as the connection of a database driver. The
 //! task needs a thread while the node starts or stops, and it ends before the node if the runtime shuts down.
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, TryRecvError};
-use std::time::Duration;
+use std::sync::mpsc::{self, Receiver, TryRecvError};
 use tokio::runtime::{Handle, RuntimeFlavor};
-
-/// The time within which a runtime with a free thread runs a new task.
-const PROBE_TIME: Duration = Duration::from_millis(50);
 
 /// The runtime in which the program has started a node, if there is one.
 #[derive(Clone)]
@@ -35,24 +30,18 @@ fn probe(runtime: &Handle) -> Receiver<()> {
     receiver
 }
 
-/// Runs `work`, which blocks, and returns its result. If that would stall a multi-thread runtime, another
-/// thread takes over the runtime's tasks meanwhile.
+/// Runs `work`, which blocks, and returns its result. On a worker of a multi-thread runtime, another thread
+/// takes over that worker's tasks meanwhile.
 pub(super) fn without_stalling<T>(work: impl FnOnce() -> T) -> T {
-    // `block_in_place` panics in a `LocalSet`, which Tokio offers no way to detect. Such a set occupies none of
-    // the runtime's threads, so the probe nearly always rules it out.
-    let is_stalled = |runtime: Handle| {
-        runtime.runtime_flavor() == RuntimeFlavor::MultiThread
-            && probe(&runtime).recv_timeout(PROBE_TIME) == Err(RecvTimeoutError::Timeout)
-    };
-    if tokio::task::try_id().is_none() || !Handle::try_current().is_ok_and(is_stalled) {
-        return work();
+    // `block_in_place` panics in a `LocalSet`, which never runs on a worker.
+    if is_in_runtime(RuntimeFlavor::MultiThread) && tokio::runtime::worker_index().is_some() {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
     }
-    let mut pending = Some(work);
-    let outcome = catch_unwind(AssertUnwindSafe(|| {
-        tokio::task::block_in_place(|| pending.take().expect("it runs once")())
-    }));
-    match pending {
-        Some(work) => work(),
-        None => outcome.unwrap_or_else(|panic| resume_unwind(panic)),
-    }
+}
+
+/// Returns `true` if the caller is in the context of a runtime of the given `flavor`.
+pub(super) fn is_in_runtime(flavor: RuntimeFlavor) -> bool {
+    Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == flavor)
 }
