@@ -99,8 +99,8 @@ impl Default for StorageOptions {
 ///   them. A sender stores a copy of each row that changes before it is sent.
 /// * Every value has a checksum. A missing log entry, group or tombstone is detected too, but a row that the
 ///   store loses entirely is not.
-/// * Stopping a node waits for its current write, so give network calls a timeout. Time during which the
-///   process is paused does not count towards the minute after which a call is a fatal error.
+/// * The store is closed only after its current write, so give network calls a timeout. Time during which
+///   the process is paused does not count towards the minute after which a call is a fatal error.
 #[derive(Clone, Debug)]
 pub struct CustomStorage<S> {
     store: S,

@@ -188,7 +188,8 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         let mut storage = self.storage;
         let network = self.network;
         let options = self.options;
-        if self.stops_on_fatal_error || storage.may_use_runtime() {
+        let storage_uses_runtime = storage.may_use_runtime();
+        if self.stops_on_fatal_error || storage_uses_runtime {
             storage.on_fatal(fatal.clone());
         }
         let mut disk = Disk::open(id, options.workers, storage, &network, self.overrides_rejection)?;
@@ -241,7 +242,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             .background
             .runtime
             .spawn(Arc::clone(&shared).serve_links(calls));
-        let running = RunningParts::new(host, &shared, program);
+        let running = RunningParts::new(host, &shared, program, storage_uses_runtime);
         Ok(Node::new(shared, running, tallies))
     }
 

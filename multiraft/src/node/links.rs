@@ -32,15 +32,15 @@ impl BulkSink for ArrivalHandler {
     fn begin(&self, from: NodeId, header: Bytes) -> Result<Box<dyn BulkReceiver>, String> {
         let incoming = Box::new(self.snapshots.admit(from, &header)?);
         lock(&self.signals.receiving).push(incoming.group());
-        let _guard = ReceivingGuard(Arc::clone(&self.signals), incoming.group());
-        Ok(Box::new(ListedSnapshot { incoming, _guard }))
+        let guard = ReceivingGuard(Arc::clone(&self.signals), incoming.group());
+        Ok(Box::new(ListedSnapshot { incoming, guard }))
     }
 }
 
 /// An incoming snapshot that is listed in [`Signals::receiving`] until it is installed or discarded.
 struct ListedSnapshot {
     incoming: Box<Incoming>,
-    _guard: ReceivingGuard,
+    guard: ReceivingGuard,
 }
 
 impl BulkReceiver for ListedSnapshot {
@@ -59,6 +59,10 @@ impl BulkReceiver for ListedSnapshot {
         if simulated::is_on() {
             return simulated_response(&self.incoming.arrive()?);
         }
+        let signals = Arc::clone(&self.guard.0);
+        // The thread is listed before the check, so a stop either waits for the import or prevents it.
+        let _importer = ImporterGuard::new(&signals);
+        signals.runs().map_err(|why| why.to_string())?;
         self.incoming.finish()
     }
 }
@@ -77,6 +81,23 @@ impl Drop for ReceivingGuard {
         if let Some(at) = groups.iter().position(|group| *group == self.1) {
             groups.swap_remove(at);
         }
+    }
+}
+
+/// A guard that lists the current thread in [`Signals::importers`].
+struct ImporterGuard<'a>(&'a Signals);
+
+impl ImporterGuard<'_> {
+    fn new(signals: &Signals) -> ImporterGuard<'_> {
+        lock(&signals.importers).push(std::thread::current().id());
+        ImporterGuard(signals)
+    }
+}
+
+impl Drop for ImporterGuard<'_> {
+    fn drop(&mut self) {
+        let own = std::thread::current().id();
+        lock(&self.0.importers).retain(|thread| *thread != own);
     }
 }
 

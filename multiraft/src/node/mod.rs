@@ -117,8 +117,9 @@ use tokio::sync::watch;
 /// A running node with all its groups.
 ///
 /// Dropping the node stops it, and blocks until its storage is closed and its network address is free. It
-/// waits at most 10 s for a machine that is busy, and the storage then stays locked until the machine returns.
-/// Async code should await [`shutdown`](Self::shutdown) first.
+/// waits at most 10 s for a machine or an import that is busy, and the storage then stays locked until that
+/// returns. On a current-thread runtime, the same limit applies to a custom store. Async code should
+/// await [`shutdown`](Self::shutdown) first.
 #[must_use = "a node stops when it is dropped"]
 pub struct Node<M> {
     shared: Arc<Shared>,

@@ -8,6 +8,7 @@ use crate::types::GroupId;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::thread::{JoinHandle, ThreadId};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -24,6 +25,10 @@ pub(super) struct Signals {
     pub(super) deadlines: Deadlines,
     /// The group of each snapshot that is being received.
     pub(super) receiving: Mutex<Vec<GroupId>>,
+    /// The threads that are completing an incoming snapshot, and may therefore import the program's database.
+    pub(super) importers: Mutex<Vec<ThreadId>>,
+    /// The threads of the workers. There are none if the workers are tasks.
+    pub(super) worker_threads: Mutex<Vec<JoinHandle<()>>>,
     /// The reason why the node has stopped.
     reason: OnceLock<String>,
     is_stopped: watch::Sender<bool>,
@@ -37,6 +42,8 @@ impl Signals {
             news: Notify::new(),
             deadlines: Deadlines::default(),
             receiving: Mutex::default(),
+            importers: Mutex::default(),
+            worker_threads: Mutex::default(),
             reason: OnceLock::new(),
             is_stopped: watch::Sender::new(false),
             fatal: OnceLock::new(),

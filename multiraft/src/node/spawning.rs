@@ -1,5 +1,6 @@
 //! Starts the workers of a node, on threads of their own or as tasks on the program's runtime.
 
+use super::locks::lock;
 use super::signals::Signals;
 use crate::host::{JobRunner, context, simulated};
 use crate::network::RaftNetwork;
@@ -41,5 +42,5 @@ pub(super) fn spawn<S, N, M>(
     }
     let thread = std::thread::Builder::new().name(format!("multiraft-{number}"));
     let thread = thread.spawn(context::inheriting(|| worker.run_here()));
-    drop(thread.expect("the system gives us a thread"));
+    lock(&signals.worker_threads).push(thread.expect("the system gives us a thread"));
 }

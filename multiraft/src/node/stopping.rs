@@ -1,24 +1,32 @@
 //! Stops the workers, the network and the storage of a node, in that order.
 //!
-//! A worker ends only after its job, which runs the program's code and may hang. The caller then stops
-//! waiting, but the storage stays open until the job has ended. Otherwise a new node could start on the same
-//! storage, and apply commands to the program's database beside the old job.
+//! A worker's job and the import of a snapshot run the program's code, which may hang. The caller then stops
+//! waiting, but the storage stays open until that code has returned. Otherwise a new node could start on the
+//! same storage, and apply commands to the program's database beside it. A thread that a fatal error has
+//! parked will run no more code, so it does not keep the storage open.
 
-use super::program::ProgramRuntime;
+use super::locks::lock;
+use super::program::{ProgramRuntime, is_in_runtime};
 use super::roster::Roster;
 use super::shared::Shared;
 use super::signals::Signals;
 use crate::host::{Host, simulated};
-use crate::parts::OpenNetwork;
-use std::sync::Arc;
-use std::time::Duration;
+use crate::parts::{OpenNetwork, is_parked};
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use tokio::runtime::RuntimeFlavor;
 use tokio::sync::watch;
 
-/// The time for which a stop waits for the workers.
-const WORKERS_TIME: Duration = Duration::from_secs(10);
-/// The time for which a stop waits for the workers while the program's runtime shuts down. A job may be
-/// waiting for a task that the runtime drops only after the node.
-const WORKERS_TIME_AT_EXIT: Duration = Duration::from_secs(1);
+/// The time for which a stop waits for the program's code.
+const STOP_TIME: Duration = Duration::from_secs(10);
+/// The time for which a stop waits for the program's code while the program's runtime shuts down. That code may
+/// be waiting for a task that the runtime drops only after the node.
+const STOP_TIME_AT_EXIT: Duration = Duration::from_secs(1);
+/// The time after which a stop looks for parked workers. Their standby threads take a last turn meanwhile.
+const WORKERS_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a stop checks whether the imports have ended.
+const IMPORTS_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The parts of a node that must be stopped.
 pub(super) struct RunningParts {
@@ -27,18 +35,26 @@ pub(super) struct RunningParts {
     roster: Arc<Roster>,
     signals: Arc<Signals>,
     program: ProgramRuntime,
+    /// Whether the storage may wait for a task of the program's runtime.
+    storage_uses_runtime: bool,
     /// A sender that is dropped when the storage is closed. Nothing is sent on it.
     closed: watch::Sender<()>,
 }
 
 impl RunningParts {
-    pub(super) fn new(host: Host, shared: &Shared, program: ProgramRuntime) -> RunningParts {
+    pub(super) fn new(
+        host: Host,
+        shared: &Shared,
+        program: ProgramRuntime,
+        storage_uses_runtime: bool,
+    ) -> RunningParts {
         RunningParts {
             host,
             network: Arc::clone(&shared.network),
             roster: Arc::clone(&shared.roster),
             signals: Arc::clone(&shared.signals),
             program,
+            storage_uses_runtime,
             closed: watch::Sender::new(()),
         }
     }
@@ -59,34 +75,71 @@ impl RunningParts {
 
     /// Stops the parts, and blocks meanwhile. [`Signals::end`] must have been called.
     pub(super) fn stop(self) {
-        let have_workers_ended = self.wait_for_workers();
+        let is_exiting = self.program.has_shut_down();
+        let deadline = Instant::now() + if is_exiting { STOP_TIME_AT_EXIT } else { STOP_TIME };
+        simulated::run_workers_until(|| self.host.ends_within(Duration::ZERO).then_some(()));
+        let have_workers_stopped = retry_until(deadline, || self.wait_for_workers());
         self.network.close();
-        let signals = Arc::clone(&self.signals);
-        if have_workers_ended {
+        let is_idle = have_workers_stopped && retry_until(deadline, || self.wait_for_imports());
+        // A store may need a task that cannot run until the caller returns. Any other storage gets as much time
+        // as it needs, so that a slow disk can be opened again after a drop.
+        let may_deadlock =
+            self.storage_uses_runtime && (is_exiting || is_in_runtime(RuntimeFlavor::CurrentThread));
+
+        let (closing, ended) = mpsc::channel::<()>();
+        std::thread::spawn(move || {
+            if !is_idle {
+                while !self.wait_for_workers() {}
+                while !self.wait_for_imports() {}
+            }
+            let signals = Arc::clone(&self.signals);
             // This fails only after a fatal error, which has been logged.
             let _ = signals.supervise(move || self.close_storage());
-        } else {
+            drop(closing);
+        });
+        if !is_idle {
             tracing::warn!("the state machine is still busy, so the storage stays open until it returns");
-            std::thread::spawn(move || self.close_storage());
+        } else if may_deadlock {
+            let _ = ended.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+        } else {
+            let _ = ended.recv();
         }
     }
 
-    /// Returns `false` if a worker has not ended in time.
+    /// Waits briefly, and returns `true` if all workers have ended or are parked.
     fn wait_for_workers(&self) -> bool {
-        simulated::run_workers_until(|| self.host.ends_within(Duration::ZERO).then_some(()));
-        let time = if self.program.has_shut_down() {
-            WORKERS_TIME_AT_EXIT
-        } else {
-            WORKERS_TIME
-        };
-        self.host.ends_within(time)
+        if self.host.ends_within(WORKERS_INTERVAL) {
+            return true;
+        }
+        let threads = lock(&self.signals.worker_threads);
+        let has_stopped = |worker: &JoinHandle<()>| worker.is_finished() || is_parked(worker.thread().id());
+        !threads.is_empty() && threads.iter().all(has_stopped)
+    }
+
+    /// Returns `true` if all imports have ended or are parked. Otherwise, it waits briefly.
+    fn wait_for_imports(&self) -> bool {
+        let have_ended = lock(&self.signals.importers).iter().copied().all(is_parked);
+        if !have_ended {
+            // pace: The stop polls, because a thread that is parked raises no event.
+            std::thread::sleep(IMPORTS_INTERVAL);
+        }
+        have_ended
     }
 
     fn close_storage(self) {
-        self.host.stop();
         if self.signals.fatal_error().is_none() {
             self.roster.persist_positions();
         }
         self.roster.close();
     }
+}
+
+/// Calls `attempt` until it returns `true`. Returns `false` if it still fails at `deadline`.
+fn retry_until(deadline: Instant, attempt: impl Fn() -> bool) -> bool {
+    while !attempt() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+    }
+    true
 }

@@ -2,7 +2,11 @@
 
 use std::fmt;
 use std::io::Write;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::ThreadId;
+
+/// The threads that a fatal error has blocked forever, because they could not unwind.
+static PARKED: Mutex<Vec<ThreadId>> = Mutex::new(Vec::new());
 
 /// The kind of a [`FatalError`], which determines what the operator must do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,10 +108,24 @@ impl FatalHandler {
         if cfg!(panic = "unwind") {
             std::panic::resume_unwind(Box::new(error));
         }
-        loop {
-            std::thread::park();
-        }
+        park_forever()
     }
+}
+
+/// Blocks the calling thread forever, and records that it will run no more code.
+pub(crate) fn park_forever() -> ! {
+    let thread = std::thread::current().id();
+    PARKED.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
+    loop {
+        std::thread::park();
+    }
+}
+
+/// Returns `true` if a fatal error has blocked `thread` forever.
+#[cfg(feature = "node")]
+pub(crate) fn is_parked(thread: ThreadId) -> bool {
+    let parked = PARKED.lock().unwrap_or_else(PoisonError::into_inner);
+    parked.contains(&thread)
 }
 
 impl fmt::Debug for FatalHandler {

@@ -8,9 +8,11 @@ mod fatal;
 mod network;
 mod storage;
 
-#[cfg(feature = "node")]
-pub(crate) use fatal::panic_text;
+#[cfg(all(test, feature = "node"))]
+pub(crate) use fatal::park_forever;
 pub use fatal::{FatalError, FatalHandler, FatalKind};
+#[cfg(feature = "node")]
+pub(crate) use fatal::{is_parked, panic_text};
 pub use network::{Answer, Arrivals, CallFault, Caller, Network, OpenNetwork, Rejection};
 pub use storage::{OpenStorage, Opened, Owner, Rows, Storage, Visit};
 

@@ -1,7 +1,8 @@
 //! Tests starting and stopping a node whose machine depends on a task of the program's runtime.
 
 use super::*;
-use crate::node::Cause;
+use crate::node::{Cause, Database};
+use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Notify, Semaphore};
@@ -89,6 +90,50 @@ impl Machine for Client {
     }
 }
 
+/// An empty database, whose import calls the driver.
+impl Database for Driver {
+    fn applied(&self, _: GroupId) -> Result<u64, Cause> {
+        Ok(0)
+    }
+
+    fn sync(&self, _: GroupId) -> Result<(), Cause> {
+        Ok(())
+    }
+
+    fn export(&self, _: GroupId, to: &Path) -> Result<(), Cause> {
+        Ok(std::fs::write(to, "empty")?)
+    }
+
+    fn import(&self, _: GroupId, _: &Path) -> Result<(), Cause> {
+        self.call()
+    }
+
+    fn delete(&self, _: GroupId) -> Result<(), Cause> {
+        Ok(())
+    }
+}
+
+/// A machine that fails as `Context::fail` does in a program that is built with `panic = "abort"`.
+#[derive(Serialize, Deserialize)]
+struct ParkingMachine {
+    #[serde(skip)]
+    called: Arc<Notify>,
+}
+
+impl Machine for ParkingMachine {
+    type Command = ();
+    type Answer = ();
+    type Query = ();
+    type Found = ();
+
+    fn apply(&mut self, (): (), _: &mut Context<'_>) {
+        self.called.notify_one();
+        crate::parts::park_forever()
+    }
+
+    fn query(&self, (): (), _: &Context<'_>) {}
+}
+
 async fn founded(node: &Node<Client>) -> Raft<Client> {
     let raft = node.raft(GROUP).with_timeout(WAIT_TIMEOUT);
     raft.found(ids([1])).await.unwrap();
@@ -164,4 +209,49 @@ async fn a_group_is_founded_after_paused_time_has_advanced() {
     tokio::time::advance(Duration::from_secs(3600)).await;
     let cluster = Cluster::of(1);
     cluster.raft(1).found(ids([1])).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_parked_worker_does_not_keep_the_storage_open() {
+    let called = Arc::new(Notify::new());
+    let shared = Arc::clone(&called);
+    let make = move |_| ParkingMachine {
+        called: Arc::clone(&shared),
+    };
+    let node = Builder::new(NodeId(1), MemDisk::default(), MemNetwork::new(), make)
+        .start()
+        .unwrap();
+    let raft = node.raft(GROUP).with_timeout(WAIT_TIMEOUT);
+    raft.found(ids([1])).await.unwrap();
+    tokio::select! {
+        written = raft.write(()) => panic!("the machine does not return: {written:?}"),
+        () = called.notified() => {}
+    }
+    node.shutdown(WAIT_TIMEOUT).await.unwrap();
+    assert!(node.shared.roster.storage().is_none());
+}
+
+#[tokio::test]
+async fn a_shutdown_waits_for_an_import() {
+    let driver = Driver::new(0);
+    let network = MemNetwork::new();
+    let copies = tempfile::tempdir().unwrap();
+    let [one, two] = [1, 2].map(|id| {
+        let builder = Builder::new(NodeId(id), MemDisk::default(), network.clone(), |_| Client {
+            driver: None,
+        });
+        builder
+            .database(driver.clone(), copies.path().join(id.to_string()))
+            .start()
+            .unwrap()
+    });
+    founded(&one).await;
+    let joiner = two.raft(GROUP).with_timeout(WAIT_TIMEOUT);
+    tokio::select! {
+        joined = joiner.join() => panic!("the driver has no permit: {joined:?}"),
+        () = driver.called.notified() => {}
+    }
+    assert_error(two.shutdown(BRIEFLY / 5).await, "has not stopped");
+    driver.permits.add_permits(1);
+    two.shutdown(WAIT_TIMEOUT).await.unwrap();
 }
