@@ -19,11 +19,12 @@ use super::stopping::RunningParts;
 use super::{Machine, Node, StartError};
 use crate::host::{Host, Intake, WorkerParts, context, simulated, worker_of};
 use crate::inbox::InboxLimits;
-use crate::parts::{Caller, FatalHandler, Network, OpenNetwork, Owner, Rows, Storage};
+use crate::parts::{Caller, FatalHandler, FatalKind, Network, OpenNetwork, Owner, Rows, Storage};
 use crate::snapshot::SnapshotStaging;
 use crate::storage::{RaftStorage, RestoredGroup};
 use crate::types::{GroupId, NodeId};
 use crate::worker::WorkerOptions;
+use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -133,8 +134,10 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     /// [`start_async`](Self::start_async) if the machine, the database or the store needs a task of the
     /// caller's current-thread runtime.
     ///
-    /// Once the caller's runtime has shut down, a fatal error of the machine, its database or a custom store
-    /// only stops the node. An async driver fails then, which must not change the program's exit code.
+    /// An async driver fails when the program closes it or its runtime. So once the node has stopped, and for
+    /// 10 s after the caller's runtime has shut down, a panic or an I/O error of the machine, its database or a
+    /// custom store is printed and only stops the node. With `panic = "abort"`, a panic still ends the process,
+    /// and so does an error of a node that uses [`runtime`](Self::runtime).
     ///
     /// # Errors
     ///
@@ -252,7 +255,15 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         // Without unwinding, a failed worker blocks its thread, and a runtime would wait for that thread.
         let may_stop = cfg!(panic = "unwind") || self.runtime.is_none();
         FatalHandler::new(move |error| {
-            if always_stops || (may_stop && program.has_shut_down()) {
+            if always_stops {
+                return signals.fail(error);
+            }
+            // A driver that the program has closed returns an error or panics. It causes no other kind.
+            let may_be_driver = matches!(error.kind, FatalKind::Disk | FatalKind::Panic);
+            if may_stop && may_be_driver && (signals.runs().is_err() || program.is_exiting()) {
+                if signals.fatal_error().is_none() {
+                    let _ = writeln!(std::io::stderr(), "multiraft: {error}");
+                }
                 signals.fail(error);
             } else {
                 FatalHandler::default().report(error);

@@ -192,7 +192,8 @@ impl<M: Machine> Node<M> {
     /// # Errors
     ///
     /// Returns [`Error::Unavailable`] at the timeout, for example if the machine hangs. The storage is then
-    /// still locked. The program may exit nevertheless, which loses no acknowledged write.
+    /// still locked. Call [`std::process::exit`] to end the program then, which loses no acknowledged write.
+    /// Returning from `main` blocks if the machine hangs on a thread of the [runtime](Builder::runtime).
     pub async fn shutdown(&self, timeout: Duration) -> Result<(), Error> {
         if let Some(running) = self.begin_stop("it was shut down") {
             running.stop_in_background();

@@ -75,7 +75,7 @@ impl RunningParts {
 
     /// Stops the parts, and blocks meanwhile. [`Signals::end`] must have been called.
     pub(super) fn stop(self) {
-        let is_exiting = self.program.has_shut_down();
+        let is_exiting = self.program.is_exiting();
         let deadline = Instant::now() + if is_exiting { STOP_TIME_AT_EXIT } else { STOP_TIME };
         simulated::run_workers_until(|| self.host.ends_within(Duration::ZERO).then_some(()));
         let have_workers_stopped = retry_until(deadline, || self.wait_for_workers());

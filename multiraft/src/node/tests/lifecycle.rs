@@ -28,9 +28,9 @@ impl Driver {
         let driver = self.clone();
         let task = self.runtime.spawn(async move {
             driver.called.notify_one();
-            drop(driver.permits.acquire().await);
+            driver.permits.acquire().await.map(drop)
         });
-        Ok(self.runtime.block_on(task)?)
+        Ok(self.runtime.block_on(task)??)
     }
 
     fn builder(&self, disk: &MemDisk) -> Builder<MemDisk, MemNetwork, Client> {
@@ -254,4 +254,14 @@ async fn a_shutdown_waits_for_an_import() {
     assert_error(two.shutdown(BRIEFLY / 5).await, "has not stopped");
     driver.permits.add_permits(1);
     two.shutdown(WAIT_TIMEOUT).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_driver_that_is_closed_after_a_shutdown_does_not_end_the_process() {
+    let driver = Driver::new(0);
+    let node = driver.busy_node(&MemDisk::default()).await;
+    assert_error(node.shutdown(Duration::ZERO).await, "has not stopped");
+    driver.permits.close();
+    node.shutdown(WAIT_TIMEOUT).await.unwrap();
+    assert!(node.fatal_error().is_some());
 }
