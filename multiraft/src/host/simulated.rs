@@ -29,6 +29,7 @@ thread_local! {
 type Delivery = Box<dyn FnOnce()>;
 
 struct TestState {
+    seed: u64,
     began: Instant,
     /// The seeded generator, which returns a number below its argument.
     below: Box<dyn FnMut(u64) -> u64>,
@@ -63,8 +64,9 @@ fn with<T>(action: impl FnOnce(&mut TestState) -> T) -> Option<T> {
 }
 
 /// Starts a test on this thread, which must be inside the test's runtime.
-pub(crate) fn begin(below: impl FnMut(u64) -> u64 + 'static) {
+pub(crate) fn begin(seed: u64, below: impl FnMut(u64) -> u64 + 'static) {
     CURRENT.set(Some(TestState {
+        seed,
         began: Instant::now(),
         below: Box::new(below),
         workers: Vec::new(),
@@ -80,6 +82,11 @@ pub(crate) fn end() {
 /// Returns `true` if this thread runs a deterministic test.
 pub(crate) fn is_on() -> bool {
     with(|_| ()).is_some()
+}
+
+/// Returns the seed of this thread's test, if there is one.
+pub(crate) fn seed() -> Option<u64> {
+    with(|test| test.seed)
 }
 
 /// Returns the simulated time since the start of the test, if there is one.

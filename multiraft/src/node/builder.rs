@@ -266,6 +266,13 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
                 }
                 signals.fail(error);
             } else {
+                if let Some(seed) = simulated::seed() {
+                    // The test harness would capture the output of `eprintln`, and lose it at the exit.
+                    let _ = writeln!(
+                        std::io::stderr(),
+                        "the deterministic test failed with the seed {seed}"
+                    );
+                }
                 FatalHandler::default().report(error);
             }
         })

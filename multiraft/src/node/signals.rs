@@ -10,7 +10,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{JoinHandle, ThreadId};
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 /// The time for which a supervised step may continue after a fatal error. Its thread may hang forever.
 const GRACE: Duration = Duration::from_secs(5);
@@ -31,7 +31,8 @@ pub(super) struct Signals {
     pub(super) worker_threads: Mutex<Vec<JoinHandle<()>>>,
     /// The reason why the node has stopped.
     reason: OnceLock<String>,
-    is_stopped: watch::Sender<bool>,
+    /// Notified when the node stops. A `watch` channel would wake its tasks in a random order.
+    stopped: Notify,
     fatal: OnceLock<FatalError>,
 }
 
@@ -45,7 +46,7 @@ impl Signals {
             importers: Mutex::default(),
             worker_threads: Mutex::default(),
             reason: OnceLock::new(),
-            is_stopped: watch::Sender::new(false),
+            stopped: Notify::new(),
             fatal: OnceLock::new(),
         }
     }
@@ -55,7 +56,7 @@ impl Signals {
         self.reason.get_or_init(|| why);
         self.intake.stop();
         self.deadlines.stop();
-        self.is_stopped.send_replace(true);
+        self.stopped.notify_waiters();
     }
 
     /// Stops the node because of `error`. Only the first error is kept, because later ones follow from it.
@@ -79,8 +80,11 @@ impl Signals {
     }
 
     pub(super) async fn ended(&self) -> Error {
-        // The wait cannot fail, because `self` holds the sender.
-        let _ = self.is_stopped.subscribe().wait_for(|is| *is).await;
+        // The future receives a notification from its creation on, so it must be created before the check.
+        let stopped = self.stopped.notified();
+        if self.reason.get().is_none() {
+            stopped.await;
+        }
         self.runs().expect_err("the reason is recorded first")
     }
 

@@ -14,9 +14,12 @@ use tokio::runtime::Builder;
 /// Other storages and networks have threads of their own, and are not supported. A machine must not wait for
 /// a task. The test must avoid other sources of randomness, such as `select!` without `biased;`.
 ///
+/// Start each node on the test's thread. A node that is started in `spawn_blocking` gets real threads and time.
+///
 /// # Panics
 ///
-/// Panics if it is called inside a Tokio runtime. If `test` panics, this prints the seed to standard error.
+/// Panics if it is called inside a Tokio runtime. If `test` panics, or a fatal error ends the process, this
+/// prints the seed to standard error.
 pub fn deterministic<T>(seed: u64, test: impl Future<Output = T>) -> T {
     assert!(
         tokio::runtime::Handle::try_current().is_err(),
@@ -31,7 +34,7 @@ pub fn deterministic<T>(seed: u64, test: impl Future<Output = T>) -> T {
         .expect("a runtime without I/O needs no resources");
     let mut dice = Dice(seed);
     runtime.block_on(async move {
-        simulated::begin(move |bound| dice.below(bound));
+        simulated::begin(seed, move |bound| dice.below(bound));
         test.await
     })
 }

@@ -60,3 +60,23 @@ fn a_task_may_own_the_nodes_when_the_test_ends() {
         });
     });
 }
+
+#[test]
+fn the_tasks_that_wait_for_a_stop_wake_in_a_fixed_order() {
+    let order = async || {
+        let cluster = Cluster::of(1);
+        let mut tasks = tokio::task::JoinSet::new();
+        for number in 0..16 {
+            let signals = std::sync::Arc::clone(&cluster.nodes[&1].shared.signals);
+            tasks.spawn(async move {
+                signals.ended().await;
+                number
+            });
+        }
+        // pace: All tasks begin to wait during this simulated time.
+        tokio::time::sleep(BRIEFLY).await;
+        drop(cluster);
+        tasks.join_all().await
+    };
+    assert_eq!(deterministic(1, order()), deterministic(1, order()));
+}
