@@ -200,7 +200,9 @@ impl Context<'_> {
     /// Return that error as the answer.
     ///
     /// In `query`, this fails only the read, with [`Error::Invalid`]. That requires unwinding, so the error is
-    /// fatal there too in a program that is built with `panic = "abort"`.
+    /// fatal there too in a program that is built with `panic = "abort"`. Unwinding also poisons a
+    /// [`Mutex`](std::sync::Mutex) that the query holds, which may make a later `apply` panic. So prefer to make
+    /// [`Machine::Found`] a `Result`.
     pub fn fail(&self, why: impl std::fmt::Display) -> ! {
         if self.is_query && cfg!(panic = "unwind") {
             let error = Error::Invalid(format!("the query failed: {why}"));
