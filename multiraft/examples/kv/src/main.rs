@@ -68,6 +68,7 @@ async fn run(arguments: Arguments) -> Result<(), Cause> {
     let network = Quic::new(Credentials::load("certs", id)?, arguments.listen).peers(arguments.peers.clone());
     // The network and the worker share this runtime, which saves switches between threads. Remove both calls of
     // `runtime` if the rows outgrow the memory, because slow reads from the disk would delay the heartbeats.
+    // With `panic = "abort"`, `stop_on_fatal_error` keeps the worker on a thread of its own.
     let network = network.runtime(tokio::runtime::Handle::current());
     let mut options = Options::default();
     options.timeout = Duration::from_millis(arguments.timeout_ms);
