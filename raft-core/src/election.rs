@@ -221,7 +221,9 @@ impl Replica {
     pub(crate) fn is_leader_in_contact(&self) -> bool {
         let loyal = |since: Instant| self.now < since + self.options.election_timeout_min;
         match &self.role {
-            Role::Follower(follower) => follower.contact.get().is_some_and(loyal),
+            Role::Follower(follower) => {
+                follower.contact.get().is_some_and(loyal) || self.is_leader_node_alive()
+            }
             Role::Leader(_) => loyal(self.quorum_contact()),
             Role::PreCandidate(_) | Role::Candidate(_) => false,
         }

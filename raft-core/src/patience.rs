@@ -91,14 +91,34 @@ impl Peer {
 
 /// The leader's side.
 impl Replica {
-    /// Records that a peer that is awake is patient, if its node's `pledge` shows that. A leader that has never been
-    /// idle learns this in no other way.
+    /// Records whether a peer that is awake is patient, as its node's `pledge` shows. A leader that has never been
+    /// idle learns this in no other way. A peer can stop being patient when its node restarts.
     pub(crate) fn note_patience(&mut self, from: ReplicaId, pledge: Option<NodePledge>) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer(from)
-            && pledge.as_ref().and_then(NodePledge::activity).is_some()
         {
-            peer.node_pledge = pledge;
+            let patient = pledge.filter(|pledge| pledge.activity().is_some());
+            if patient.is_some() || peer.activity().is_some() {
+                peer.node_pledge = patient;
+            }
+        }
+    }
+
+    /// Counts the time that the host needed to notice the failure of the node of `lost` as silence of that peer. A
+    /// patient peer has counted as in contact until now, so a writing leader without a quorum would step down late.
+    pub(crate) fn backdate_contact(&mut self, lost: ReplicaId) {
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        if leader.unreported.is_none() {
+            return;
+        }
+        let timeout = u64::try_from(self.options.election_timeout_min.as_nanos()).unwrap_or(u64::MAX);
+        let silent_since = Instant(self.now.0.saturating_sub(timeout));
+        // The peer's pledge counts from the latest round at most, and must not outlast its contact (I11).
+        let round_sent = leader.rounds.left_at(leader.round).unwrap_or_default();
+        if let Some(peer) = leader.peer(lost).filter(|peer| peer.activity().is_some()) {
+            peer.heard = peer.heard.min(silent_since.max(round_sent));
         }
     }
 
@@ -180,13 +200,18 @@ impl Replica {
         (activity.asked.get() + shortest + delay).clamp(follower.deadline, limit)
     }
 
+    /// Returns `true` if this replica is a quiescent, patient follower whose leader's node has asked for a pledge within
+    /// the shortest election timeout.
+    pub(crate) fn is_leader_node_alive(&self) -> bool {
+        let is_alive =
+            |activity: &NodeActivity| self.now - activity.asked.get() < self.options.election_timeout_min;
+        self.is_resting() && self.leader_activity().is_some_and(is_alive)
+    }
+
     /// Wakes the leader of a patient follower whose timer has expired although the leader's node is alive. The report
     /// of a commit was probably lost. Returns `true` if the follower now waits for a heartbeat instead of campaigning.
     pub(crate) fn remind_leader(&mut self) -> bool {
-        let is_alive =
-            |activity: &NodeActivity| self.now - activity.asked.get() < self.options.election_timeout_min;
-        let is_due = self.is_resting() && self.leader_activity().is_some_and(is_alive);
-        let Some(leader) = self.leader().filter(|_| is_due) else {
+        let Some(leader) = self.leader().filter(|_| self.is_leader_node_alive()) else {
             return false;
         };
         self.end_quiescence();

@@ -113,10 +113,10 @@ impl Replica {
     /// and stays active if quiescence is off, entries or state are missing, or a read is pending.
     ///
     /// A patient follower also quiesces while it awaits a commit. Its timer then runs, so an old request cannot keep it
-    /// waiting for a leader that is gone.
+    /// waiting for a leader that is gone, or that owes it no report. A learner has no such timer, so it stays active.
     pub(crate) fn quiesce_follower(&mut self, commit: Index, is_patient: bool) -> bool {
         let last = self.log.last().index;
-        let awaits_commit = is_patient && commit <= last && !self.is_committed();
+        let awaits_commit = is_patient && commit <= last && !self.is_committed() && self.may_campaign();
         let may_rest = self.options.rests
             && (self.is_all_settled(commit) || awaits_commit)
             && !self.is_stateless()
@@ -188,8 +188,14 @@ impl Replica {
 
     /// Handles the host's report that the node of `peer` became unreachable or reachable.
     pub(crate) fn on_node_reachability(&mut self, peer: ReplicaId, is_there: bool) {
-        if bugs::is_on(Bug::SleepsThroughLoss) || !is_there && self.rest_without(peer) {
+        if bugs::is_on(Bug::SleepsThroughLoss) {
             return;
+        }
+        if !is_there {
+            self.backdate_contact(peer);
+            if self.rest_without(peer) {
+                return;
+            }
         }
         if let Role::Leader(leader) = &mut self.role {
             on_peer_reachability(leader, peer, is_there);

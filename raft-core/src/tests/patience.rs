@@ -3,8 +3,8 @@
 use crate::bugs::{ExtraBug, with_extra};
 use crate::rng::Rng;
 use crate::{
-    Envelope, Index, Instant, LogWrite, Membership, Message, NodeId, Options, PledgeGiver, PledgeHolder,
-    Replica, ReplicaId, Restored, Stamp, Term,
+    Envelope, Ignored, Index, Instant, LogWrite, Membership, Message, NodeId, Options, PledgeGiver,
+    PledgeHolder, Replica, ReplicaId, Restored, Round, Stamp, Term,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -402,6 +402,110 @@ fn a_leader_rests_through_the_failure_of_a_node_while_it_has_a_quorum() {
     nodes.replicas[0][0].on_support(now, ReplicaId(2), true);
     nodes.steps_until(idle, Nodes::is_settled);
     assert!(nodes.has_first_leaders());
+}
+
+/// Returns a message between two replicas of a group.
+fn envelope(from: u64, to: u64, term: u64, message: Message) -> Envelope {
+    Envelope {
+        from: ReplicaId(from),
+        to: ReplicaId(to),
+        term: Term(term),
+        message,
+    }
+}
+
+#[test]
+fn a_response_without_a_patient_pledge_ends_the_patience_of_its_sender() {
+    let mut nodes = Nodes::new(1, [true; NODES]);
+    let now = nodes.now();
+    let leader = &mut nodes.replicas[0][0];
+    assert!(leader.may_rest_while_writing());
+    let reply = Message::HeartbeatReply {
+        round: Round(0),
+        matched: Index(0),
+        pledge: Duration::ZERO,
+        rests: false,
+    };
+    leader.step_with(now, envelope(2, 0, 1, reply), None).unwrap();
+    assert!(!leader.may_rest_while_writing());
+}
+
+#[test]
+fn a_writing_leader_that_receives_nothing_steps_down_after_one_election_timeout() {
+    let mut nodes = Nodes::new(1, [true; NODES]);
+    nodes.loses =
+        Box::new(|_, message| matches!(message, Message::AppendReply(_) | Message::HeartbeatReply { .. }));
+    nodes.put(0);
+    nodes.pass(30);
+    let now = nodes.now();
+    for peer in [1, 2] {
+        nodes.replicas[0][0].on_support(now, ReplicaId(peer), false);
+    }
+    let steps = 30 + nodes.steps_until(idle, |nodes| !nodes.replicas[0][0].is_leader());
+    assert!((60..=60 + INTERVAL).contains(&steps), "{steps} steps");
+}
+
+#[test]
+fn a_follower_with_an_expired_bond_that_awaits_a_commit_ignores_other_candidates() {
+    let mut nodes = Nodes::new(1, [true; NODES]);
+    nodes.pledges.values().for_each(|(giver, _)| giver.withdraw());
+    nodes.pass(60);
+    nodes.loses = Box::new(|_, message| message.is_commit_report());
+    nodes.put(0);
+    nodes.pass(50);
+    let now = nodes.now();
+    let follower = &mut nodes.replicas[1][0];
+    assert!(follower.pledge_end() < now && !follower.is_committed());
+    let last = follower.last();
+    let request = || envelope(2, 1, 2, Message::PreVote { last });
+    assert_eq!(follower.step(now, request()), Err(Ignored::LeaderInContact));
+    let after_silence = now + nodes.options.election_timeout_min;
+    assert_eq!(follower.step(after_silence, request()), Ok(()));
+}
+
+#[test]
+fn a_learner_does_not_rest_while_it_awaits_a_commit() {
+    for is_learner in [false, true] {
+        let mut nodes = Nodes::new(1, [true; NODES]);
+        let mut membership = Membership::of_voters((0..3).map(|id| (ReplicaId(id), NodeId(id))));
+        if is_learner {
+            membership.voters.remove(&ReplicaId(1));
+            membership.learners.insert(ReplicaId(1));
+        }
+        let restored = Restored {
+            membership,
+            ..Restored::default()
+        };
+        let now = nodes.now();
+        let mut follower = Replica::new(ReplicaId(1), restored, nodes.options.clone(), 0, now);
+        let entry = crate::Entry {
+            id: crate::EntryId {
+                term: Term(1),
+                index: Index(1),
+            },
+            payload: crate::Payload::Noop(Stamp(0)),
+        };
+        // The append has overtaken a round in which the idle leader asks its followers to rest.
+        let append = Message::Append {
+            previous: crate::EntryId::ZERO,
+            entries: vec![entry].into(),
+            commit: Index(0),
+            replicated: Index(0),
+        };
+        let round = Message::Heartbeat {
+            commit: Index(0),
+            replicated: Index(0),
+            round: Round(1),
+            rest: true,
+        };
+        for message in [append, round] {
+            let pledge = Some(nodes.pledges(1, 0).0.current());
+            follower
+                .step_with(now, envelope(0, 1, 1, message), pledge)
+                .unwrap();
+        }
+        assert_eq!(follower.is_resting(), !is_learner);
+    }
 }
 
 #[test]
