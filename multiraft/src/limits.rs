@@ -186,8 +186,8 @@ pub const TAIL_BYTES_PER_GROUP_MIN: usize = 64 << 10;
 /// however many groups it leads.
 pub(crate) const WAKES_PER_HEARTBEAT_MAX: u32 = 8;
 
-/// The most quiescent leaders that a worker with node leases wakes in one heartbeat interval because a node has
-/// returned.
+/// The most quiescent leaders that a worker with patient node leases wakes in one heartbeat interval because a
+/// node has returned.
 pub(crate) const RETURN_WAKES_MAX: usize = 256;
 
 /// The interval at which a worker asks the network for its free capacity while appends wait for a full link.

@@ -66,6 +66,8 @@ pub struct Liveness {
     /// The number of beats that this node may send without receiving one from a peer. After more, the peer
     /// counts as down.
     patience: u64,
+    /// The number of intervals that an acknowledgement may spend in transit without counting as older for it.
+    transit: u64,
     nodes: BTreeMap<NodeId, Neighbour>,
 }
 
@@ -80,6 +82,8 @@ struct Neighbour {
     heard_at: u64,
     /// The number of our last beat that the node has acknowledged.
     echoed: u64,
+    /// Our own beat number at the time when that acknowledgement arrived, but at most `echoed + transit`.
+    echoed_at: u64,
 }
 
 impl Liveness {
@@ -91,6 +95,7 @@ impl Liveness {
             breaks: 0,
             number: 0,
             patience,
+            transit: 0,
             nodes: BTreeMap::new(),
         }
     }
@@ -148,10 +153,18 @@ impl Liveness {
         neighbour.heard_at = self.number;
         if let Some((incarnation, number)) = beat.heard
             && incarnation == self.incarnation
+            && number > neighbour.echoed
         {
-            neighbour.echoed = neighbour.echoed.max(number);
+            neighbour.echoed = number;
+            neighbour.echoed_at = self.number.clamp(number, number.saturating_add(self.transit));
         }
         neighbour.presence.is_there = neighbour.has_recent_beat(self.number, self.patience);
+    }
+
+    /// Returns the incarnation of `node`, or `None` if no beat has arrived from it.
+    fn incarnation_of(&self, node: NodeId) -> Option<u64> {
+        let last = self.nodes.get(&node)?.last;
+        (last.number > 0).then_some(last.incarnation)
     }
 
     /// Records that a leader has stopped on this node. The next beats report this, which wakes its quiescent
@@ -169,12 +182,12 @@ impl Liveness {
 }
 
 impl Neighbour {
-    /// Returns `true` if the node's last beat arrived within `patience` intervals, and the node has
-    /// acknowledged one of our last `2 * patience` beats. The second limit is larger because an
+    /// Returns `true` if the node's last beat arrived within `patience` intervals, and its newest
+    /// acknowledgement is at most `2 * patience` intervals old. The second limit is larger because an
     /// acknowledgement lags by one of the node's intervals plus the transit time. `number` is our current
     /// beat number.
     fn has_recent_beat(&self, number: u64, patience: u64) -> bool {
-        self.echoed > 0 && self.heard_at + patience >= number && self.echoed + 2 * patience >= number
+        self.echoed > 0 && self.heard_at + patience >= number && self.echoed_at + 2 * patience >= number
     }
 
     fn lose(&mut self) {
@@ -241,11 +254,36 @@ impl Neighbours {
     /// those of all earlier starts of this node.
     #[must_use]
     pub fn with_node_leases(self, now: Instant, options: &Options) -> Neighbours {
+        self.with_pledges(now, options, false)
+    }
+
+    /// Turns node leases on as [`with_node_leases`](Self::with_node_leases) does, and makes the replicas *patient*.
+    ///
+    /// Quiescent groups then stay quiescent while nodes or links are slow, and when a follower's node fails. When that
+    /// node returns, their leaders wake up a few at a time. In exchange, a lost message is repaired later.
+    #[must_use]
+    pub fn with_patient_node_leases(self, now: Instant, options: &Options) -> Neighbours {
+        self.with_pledges(now, options, true)
+    }
+
+    fn with_pledges(self, now: Instant, options: &Options, is_patient: bool) -> Neighbours {
         if options.leases && options.rests {
             let mut shared = self.lock();
-            shared.pledges = Some(Pledges::new(shared.liveness.incarnation, now, options.clone()));
+            let incarnation = shared.liveness.incarnation;
+            shared.pledges = Some(Pledges::new(incarnation, now, options.clone(), is_patient));
+            if is_patient {
+                // Otherwise a node would repeatedly count as down if a round trip took almost two election timeouts.
+                shared.liveness.transit = shared.liveness.patience;
+            }
         }
         self
+    }
+
+    pub(crate) fn is_patient(&self) -> bool {
+        self.lock()
+            .pledges
+            .as_ref()
+            .is_some_and(|pledges| pledges.is_patient)
     }
 
     pub(crate) fn has_node_leases(&self) -> bool {
@@ -292,7 +330,13 @@ impl Neighbours {
 
     /// Records a beat from node `from`, as authenticated by the transport.
     pub fn on_beat(&self, from: NodeId, beat: Beat) {
-        self.lock().liveness.on_beat(from, beat);
+        let mut shared = self.lock();
+        let before = shared.liveness.incarnation_of(from);
+        shared.liveness.on_beat(from, beat);
+        let has_restarted = before.is_some() && before != shared.liveness.incarnation_of(from);
+        if has_restarted && let Some(pledges) = &mut shared.pledges {
+            pledges.on_restart(from);
+        }
     }
 
     /// Starts monitoring `node`. See [`Liveness::watch`].

@@ -30,6 +30,8 @@ pub struct Intake {
     /// The failure detector that receives node heartbeats. It is set when the workers start.
     neighbours: Arc<OnceLock<Arc<Neighbours>>>,
     pub(super) has_node_leases: bool,
+    /// Whether the node leases are patient.
+    pub(super) is_patient: bool,
 }
 
 struct Slot {
@@ -64,6 +66,7 @@ impl Intake {
             clock,
             neighbours: Arc::default(),
             has_node_leases: false,
+            is_patient: false,
         }
     }
 
@@ -72,6 +75,14 @@ impl Intake {
     pub fn with_node_leases(mut self) -> Intake {
         self.has_node_leases = true;
         self
+    }
+
+    /// Turns on [patient node leases](Neighbours::with_patient_node_leases) for the host that is started with the
+    /// result.
+    #[must_use]
+    pub fn with_patient_node_leases(mut self) -> Intake {
+        self.is_patient = true;
+        self.with_node_leases()
     }
 
     /// Returns the number of workers.

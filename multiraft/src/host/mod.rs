@@ -196,7 +196,9 @@ impl Host {
         // A node with quiescence turned off needs the failure detector too, to respond to node heartbeats.
         let incarnation = simulated::random();
         let neighbours = Neighbours::new(incarnation, parts.len(), &options.replica);
-        let neighbours = Arc::new(if intake.has_node_leases {
+        let neighbours = Arc::new(if intake.is_patient {
+            neighbours.with_patient_node_leases(intake.clock().now(), &options.replica)
+        } else if intake.has_node_leases {
             neighbours.with_node_leases(intake.clock().now(), &options.replica)
         } else {
             neighbours

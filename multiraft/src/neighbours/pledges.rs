@@ -9,7 +9,7 @@
 use crate::types::GroupId;
 use crate::types::{Index, Instant, NodeId, ReplicaId, Term};
 use raft_core::{Envelope, Message, NodePledge, Options, PledgeGiver, PledgeHolder, Round};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The bits of an incarnation that fit into a replica ID on the wire.
 const INCARNATION_MASK: u64 = (1 << 59) - 1;
@@ -23,19 +23,33 @@ pub(super) struct Pledges {
     options: Options,
     started: Instant,
     incarnation: ReplicaId,
+    /// Whether the replicas on this node are patient with nodes that are patient too.
+    pub(super) is_patient: bool,
     /// For each node, this node's pledge and the node's count of losses at its last request.
     given: BTreeMap<NodeId, (PledgeGiver, u64)>,
     held: BTreeMap<NodeId, PledgeHolder>,
+    /// The nodes that have given no pledge since they restarted.
+    restarted: BTreeSet<NodeId>,
 }
 
 impl Pledges {
-    pub(super) fn new(incarnation: u64, started: Instant, options: Options) -> Pledges {
+    pub(super) fn new(incarnation: u64, started: Instant, options: Options, is_patient: bool) -> Pledges {
         Pledges {
             options,
             started,
             incarnation: ReplicaId(incarnation & INCARNATION_MASK),
+            is_patient,
             given: BTreeMap::new(),
             held: BTreeMap::new(),
+            restarted: BTreeSet::new(),
+        }
+    }
+
+    /// Hides the pledge of `node` from the replicas until that node gives another. Its new process may have no node
+    /// leases, and leaders that still took it for patient would wake its followers with their commit reports.
+    pub(super) fn on_restart(&mut self, node: NodeId) {
+        if self.is_patient {
+            self.restarted.insert(node);
         }
     }
 
@@ -64,7 +78,12 @@ impl Pledges {
     ) -> Option<Envelope> {
         match envelope.message {
             Message::Heartbeat { round, .. } => {
-                let first = || (PledgeGiver::patient(self.started, &self.options), losses);
+                let start = if self.is_patient {
+                    PledgeGiver::patient
+                } else {
+                    PledgeGiver::new
+                };
+                let first = || (start(self.started, &self.options), losses);
                 let (giver, known) = self.given.entry(from).or_insert_with(first);
                 // A leader on that node may be gone, so its followers must become free to replace it.
                 if *known != losses {
@@ -73,7 +92,11 @@ impl Pledges {
                 }
                 let message = Message::HeartbeatReply {
                     round,
-                    matched: PATIENT_REVISION,
+                    matched: if self.is_patient {
+                        PATIENT_REVISION
+                    } else {
+                        Index(0)
+                    },
                     pledge: giver.give(now, &self.options)?,
                     rests: false,
                 };
@@ -85,8 +108,9 @@ impl Pledges {
                 pledge,
                 ..
             } if envelope.to == self.incarnation && round.0 <= now.0 => {
+                self.restarted.remove(&from);
                 let holder = self.held.entry(from).or_default();
-                if revision >= PATIENT_REVISION {
+                if self.is_patient && revision >= PATIENT_REVISION {
                     holder.receive_patient(now, Instant(round.0), pledge, &self.options);
                 } else {
                     holder.receive(now, Instant(round.0), pledge, &self.options);
@@ -101,6 +125,7 @@ impl Pledges {
     pub(super) fn for_message(&self, from: NodeId, message: &Message) -> Option<NodePledge> {
         match message {
             Message::Heartbeat { .. } => Some(self.given.get(&from)?.0.current()),
+            _ if self.restarted.contains(&from) => None,
             _ => self.held.get(&from)?.current(),
         }
     }

@@ -142,3 +142,43 @@ fn a_worker_that_hangs_silences_its_node() {
     assert_eq!(beats(&[0, 1]), 0, "it is back, and the next beat says so");
     assert_eq!(beats(&[0, 1]), 1);
 }
+
+/// Returns how two nodes see each other after 3 s on links that delay by 255 ms. The second one beats `phase` ms later.
+fn presence_on_slow_links(is_patient: bool, phase: u64) -> [Presence; 2] {
+    let options = Options {
+        leases: true,
+        rests: true,
+        ..Options::default()
+    };
+    let at = |ms| Instant(0) + Duration::from_millis(ms);
+    let ids = [A, B];
+    let nodes =
+        [10, 20].map(|life| Neighbours::new(life, 1, &options).with_pledges(at(0), &options, is_patient));
+    nodes[0].watch(B);
+    nodes[1].watch(A);
+    let mut in_transit: BTreeMap<u64, Vec<(usize, Beat)>> = BTreeMap::new();
+    for ms in (0..3000).step_by(5) {
+        for (from, beat) in in_transit.remove(&ms).unwrap_or_default() {
+            nodes[1 - from].on_beat(ids[from], beat);
+        }
+        let running = if ms < phase { 1 } else { 2 };
+        for (from, node) in nodes.iter().enumerate().take(running) {
+            for (_, beat) in node.look(0, at(ms)).beats {
+                in_transit.entry(ms + 255).or_default().push((from, beat));
+            }
+        }
+    }
+    nodes.map(|node| node.look(0, at(2995)).nodes[0].1)
+}
+
+#[test]
+fn patient_nodes_stay_up_on_links_that_delay_by_a_quarter_of_a_second() {
+    let steady = [Presence {
+        is_there: true,
+        losses: 0,
+    }; 2];
+    for phase in (0..100).step_by(10) {
+        assert_eq!(presence_on_slow_links(true, phase), steady, "phase {phase}");
+    }
+    assert_ne!(presence_on_slow_links(false, 50), steady);
+}

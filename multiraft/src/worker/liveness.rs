@@ -5,7 +5,7 @@
 //! group quiesces.
 //!
 //! A leader needs a few rounds of heartbeats to bring a returning replica up to date. If thousands did that at once, their
-//! responses would come so late that they would step down. A worker with node leases therefore wakes only
+//! responses would come so late that they would step down. A worker with patient node leases therefore wakes only
 //! [`RETURN_WAKES_MAX`] quiescent leaders in each heartbeat interval. The others keep serving without that replica.
 
 use super::Worker;
@@ -29,6 +29,7 @@ pub(super) struct PeerLiveness {
     /// The nodes to which the network reported lost frames in this turn.
     pub(super) unreachable: BTreeSet<NodeId>,
     /// For each node that has come back, the quiescent leaders that have not been notified yet. No list is empty.
+    /// A list outlasts a further loss of its node, so that a node that is lost often still reaches every leader.
     returned: BTreeMap<NodeId, Vec<GroupId>>,
 }
 
@@ -85,13 +86,12 @@ impl PeerLiveness {
 
     /// Returns `true` if `node` is down, or if some quiescent leaders have not been notified of its return.
     pub(super) fn is_absent(&self, node: NodeId) -> bool {
-        let is_down = |(known, presence): &(NodeId, Presence)| *known == node && !presence.is_there;
-        self.returned.contains_key(&node) || self.nodes.iter().any(is_down)
+        self.returned.contains_key(&node) || is_down(&self.nodes, node)
     }
 
     /// Reports the returns that are still pending to a replica that leaves this worker.
     pub(super) fn report_returns(&self, now: Instant, replica: &mut Replica) {
-        for node in self.returned.keys() {
+        for node in self.returned.keys().filter(|node| !is_down(&self.nodes, **node)) {
             set_support(replica, now, *node, true);
         }
     }
@@ -138,6 +138,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// that node's quiescent leaders do not notice when this node returns.
     pub fn watch(&mut self, neighbours: Arc<Neighbours>, number: usize) {
         self.node_leases.neighbours = neighbours.has_node_leases().then(|| Arc::clone(&neighbours));
+        self.node_leases.is_patient = neighbours.is_patient();
         self.liveness.detector = Some(Detector {
             neighbours,
             worker: number,
@@ -205,15 +206,18 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Reports whether `node` is up to every leader and every quiescent replica that has a member on it.
     fn report_presence(&mut self, node: NodeId, is_there: bool) {
         let now = self.moment.now;
-        self.liveness.returned.remove(&node);
+        let pending = self.liveness.returned.get(&node);
+        let pending: BTreeSet<GroupId> = pending.into_iter().flatten().copied().collect();
         for (id, group) in &mut self.groups {
             let replica = group.replica();
             let is_concerned = replica.is_resting() || replica.is_leader();
             if !is_concerned || members_on(replica, node).next().is_none() {
                 continue;
             }
-            if is_there && replica.is_leader() && self.node_leases.spares(group) {
-                self.liveness.returned.entry(node).or_default().push(*id);
+            if is_there && self.node_leases.paces(group) {
+                if !pending.contains(id) {
+                    self.liveness.returned.entry(node).or_default().push(*id);
+                }
             } else {
                 let report = |replica: &mut Replica| set_support(replica, now, node, is_there);
                 self.node_leases.pass(&mut self.busy, (*id, &mut **group), report);
@@ -226,6 +230,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let now = self.moment.now;
         let mut room = RETURN_WAKES_MAX;
         self.liveness.returned.retain(|node, leaders| {
+            if is_down(&self.liveness.nodes, *node) {
+                return true;
+            }
             let count = room.min(leaders.len());
             room -= count;
             for id in leaders.drain(..count) {
@@ -246,6 +253,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             detector.neighbours.interrupt();
         }
     }
+}
+
+/// Returns `true` if `node` is one of the monitored `nodes`, and is down.
+fn is_down(nodes: &[(NodeId, Presence)], node: NodeId) -> bool {
+    nodes
+        .iter()
+        .any(|(known, presence)| *known == node && !presence.is_there)
 }
 
 fn set_support(replica: &mut Replica, now: Instant, node: NodeId, is_there: bool) {

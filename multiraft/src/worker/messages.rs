@@ -63,7 +63,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         let is_spared = self.node_leases.spares(found);
         let is_pre_vote = matches!(envelope.message, Message::PreVote { .. });
-        if is_pre_vote && is_spared && found.replica().is_leader() && self.liveness.is_absent(from) {
+        if is_pre_vote && self.node_leases.paces(found) && self.liveness.is_absent(from) {
             // All replicas of a returning node campaign at once. Their leaders wake up at the worker's own pace instead.
             self.busy.extra_visits += 1;
             return;

@@ -230,7 +230,7 @@ impl Core {
         let workers = plan.options.workers;
         let traces: Vec<Arc<WriteTrace>> = (0..workers).map(|_| Arc::default()).collect();
         let network = start_network(&plan.options)?;
-        let intake = Intake::new(workers, InboxLimits::default()).with_node_leases();
+        let intake = Intake::new(workers, InboxLimits::default()).with_patient_node_leases();
         let cluster_info = ClusterInfo::default();
         let view = View::default();
         let users = open_users(&plan.options, &opened, &cluster_file);

@@ -77,6 +77,27 @@ fn a_node_that_fails_wakes_no_leader_and_its_return_wakes_few_at_a_time() {
 }
 
 #[test]
+fn a_returning_node_that_is_lost_in_each_interval_still_reaches_every_leader() {
+    const GROUPS: u64 = 5 * RETURN_WAKES_MAX as u64;
+    let mut trio = Trio::with_node_leases(GROUPS, 0..3);
+    trio.cut_off.push(2);
+    trio.pass(2 * SECOND);
+    let mut waiting: Vec<GroupId> = (1..=GROUPS).map(GroupId).collect();
+    assert!(
+        waiting
+            .iter()
+            .all(|group| trio.status(2, *group).leader.is_none())
+    );
+    trio.cut_off.clear();
+    for _ in 0..15 {
+        trio.nodes[2].neighbours.interrupt();
+        trio.pass(10 * STEP);
+        waiting.retain(|group| trio.status(2, *group).leader.is_none());
+    }
+    assert_eq!(waiting.len(), 0);
+}
+
+#[test]
 fn inputs_that_leave_a_replica_idle_count_as_visits() {
     let mut trio = Trio::with_node_leases(1, 0..3);
     let extra = |trio: &Trio| {
