@@ -27,8 +27,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The slew rate: a clock is corrected by at most 1 ms for every `SLEW` ms of elapsed time.
 const SLEW: i64 = 100;
 /// The largest expected delay, in milliseconds, between a leader stamping an entry and a follower applying
-/// it.
-const LATE_MAX: i64 = 1000;
+/// it. One second is for replication and the report of the commit, and the rest is for the follower's backlog.
+const LATE_MAX: i64 = 1000 + 400;
+/// The time in milliseconds within which the arrivals of entries count as one moment.
+const MOMENT: i64 = 1000;
 /// The assumed error of this node's measurements of other nodes' clocks, in milliseconds.
 const ERROR_MAX: i64 = 250;
 /// The lag in milliseconds beyond which a range's time is corrected in one jump. Retried writes tolerate a
@@ -157,7 +159,7 @@ impl WallClock {
 #[derive(Clone, Copy, Debug)]
 struct StampSeries {
     first: SteadyClock,
-    /// The monotonic time at which the last counted entry arrived. Entries within `LATE_MAX` of it count only
+    /// The monotonic time at which the last counted entry arrived. Entries within `MOMENT` of it count only
     /// once in `moments`.
     last: i64,
     moments: u32,
@@ -169,7 +171,7 @@ impl StampSeries {
     /// Two arrivals do not prove that. After a restart, the log is replayed at once and its tail commits when
     /// a majority is back, and both lag by the cluster's downtime.
     fn is_live(&self) -> bool {
-        self.moments >= 3 && self.last - self.first.since >= 3 * LATE_MAX
+        self.moments >= 3 && self.last - self.first.since >= 3 * MOMENT
     }
 }
 
@@ -257,7 +259,7 @@ impl RangeClock {
             last: now,
             moments: 1,
         });
-        if self.time.ahead - ahead <= LATE_MAX && now - heard.last >= LATE_MAX {
+        if self.time.ahead - ahead <= LATE_MAX && now - heard.last >= MOMENT {
             heard.last = now;
             heard.moments = heard.moments.saturating_add(1);
         }
@@ -359,7 +361,7 @@ mod tests {
     fn assert_passed(from: (i64, i64), to: (i64, i64)) {
         let real = to.0 - from.0;
         let seen = to.1 - from.1;
-        let most = real / SLEW + LATE_MAX;
+        let most = real / SLEW + 1000;
         assert!((seen - real).abs() <= most, "{seen} ms in {real}");
     }
 
@@ -454,6 +456,15 @@ mod tests {
             .step_by(500)
             .for_each(|now| node.follow(now - 2700, now));
         assert_passed((0, 0), (10_000, node.lead(10_000)));
+    }
+
+    #[test]
+    fn a_follower_that_has_applied_from_backlogs_leads_with_the_correct_time() {
+        let mut node = Node::new(0);
+        (2000..=9000)
+            .step_by(500)
+            .for_each(|now| node.follow(now - 1200, now));
+        assert_eq!(node.lead(10_000), 10_000);
     }
 
     #[test]
