@@ -259,7 +259,9 @@ pub enum Bug {
     LeasedReadIgnoresCut,
     /// A lease stays published while entries are applied, so that readers can see half an `MSET`.
     LeasedReadSeesHalfAnEntry,
-    /// A leased read does not check the sequence number of its lease, so it misses a withdrawal.
+    /// A leased read does not check the sequence number of its lease, so it misses a withdrawal. The simulator
+    /// covers the check for an odd number. A unit test in `node/request/src/apply/leases_tests.rs` covers the second
+    /// load of the number, after the read.
     LeasedReadIgnoresSequence,
     /// A restarted node extends its earlier pledge, although its followers have forgotten their bonds.
     NodePledgesRightAfterStart,
