@@ -3,6 +3,7 @@
 //! A machine or a store may wait for a task on that runtime, such as the connection of a database driver. The
 //! task needs a thread while the node starts or stops, and it ends before the node if the runtime shuts down.
 
+use super::deadlines::now;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ struct DropTimer(Arc<OnceLock<Instant>>);
 
 impl Drop for DropTimer {
     fn drop(&mut self) {
-        self.0.get_or_init(Instant::now);
+        self.0.get_or_init(now);
     }
 }
 

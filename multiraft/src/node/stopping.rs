@@ -5,6 +5,7 @@
 //! same storage, and apply commands to the program's database beside it. A thread that a fatal error has
 //! parked will run no more code, so it does not keep the storage open.
 
+use super::deadlines::now;
 use super::locks::lock;
 use super::program::{ProgramRuntime, is_in_runtime};
 use super::roster::Roster;
@@ -76,7 +77,7 @@ impl RunningParts {
     /// Stops the parts, and blocks meanwhile. [`Signals::end`] must have been called.
     pub(super) fn stop(self) {
         let is_exiting = self.program.is_exiting();
-        let deadline = Instant::now() + if is_exiting { STOP_TIME_AT_EXIT } else { STOP_TIME };
+        let deadline = now() + if is_exiting { STOP_TIME_AT_EXIT } else { STOP_TIME };
         simulated::run_workers_until(|| self.host.ends_within(Duration::ZERO).then_some(()));
         let have_workers_stopped = retry_until(deadline, || self.wait_for_workers());
         self.network.close();
@@ -100,7 +101,7 @@ impl RunningParts {
         if !is_idle {
             tracing::warn!("the state machine is still busy, so the storage stays open until it returns");
         } else if may_deadlock {
-            let _ = ended.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+            let _ = ended.recv_timeout(deadline.saturating_duration_since(now()));
         } else {
             let _ = ended.recv();
         }
@@ -117,6 +118,7 @@ impl RunningParts {
     }
 
     /// Returns `true` if all imports have ended or are parked. Otherwise, it waits briefly.
+    #[expect(clippy::disallowed_methods, reason = "a stop may block")]
     fn wait_for_imports(&self) -> bool {
         let have_ended = lock(&self.signals.importers).iter().copied().all(is_parked);
         if !have_ended {
@@ -137,7 +139,7 @@ impl RunningParts {
 /// Calls `attempt` until it returns `true`. Returns `false` if it still fails at `deadline`.
 fn retry_until(deadline: Instant, attempt: impl Fn() -> bool) -> bool {
     while !attempt() {
-        if Instant::now() >= deadline {
+        if now() >= deadline {
             return false;
         }
     }

@@ -9,7 +9,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(10);
 
 /// A method that turns on one kind of node leases.
-type LeaseKind = fn(Neighbours, Instant, &raft_core::Options) -> Neighbours;
+type LeaseKind = fn(Neighbours, Instant, &Options) -> Neighbours;
 
 impl Trio {
     /// Creates a cluster of quiescent groups that node 0 leads. Only `nodes` have node leases, which are patient.
