@@ -74,6 +74,8 @@ pub(crate) struct Runner {
     memory: Arc<ClientMemory>,
     holders: Holders,
     declines: Declines,
+    /// The time at which this node has last delegated a batch.
+    delegated_at: Mutex<Option<Instant>>,
     pool: Mutex<Pool>,
     wake: Condvar,
 }
@@ -117,6 +119,7 @@ impl Runner {
             memory: memory.clone(),
             holders: Holders::default(),
             declines: Declines::default(),
+            delegated_at: Mutex::default(),
             pool: Mutex::default(),
             wake: Condvar::new(),
         })

@@ -199,13 +199,15 @@ fn a_slow_script_through_a_follower_is_killed_there() {
     let cluster = led_by_first_node();
     let [mut looping, mut other] = [(); 2].map(|()| connect(&cluster.nodes[1]));
     wait_for_delegation(&cluster.nodes[1], &mut other);
+    let forwarded = || cluster.nodes[1].metric("flotilla_requests_forwarded_total");
+    let before = forwarded();
     let looping = thread::spawn(move || {
         let script = "redis.call('set', KEYS[1], 1) while true do end";
         redis::cmd("EVAL").arg(script).arg(1).arg("a").exec(&mut looping)
     });
-    wait_until("the script is killed", || {
-        redis::cmd("SCRIPT").arg("KILL").exec(&mut other).is_ok()
-    });
+    wait_until("the script is delegated", || forwarded() > before);
+    // One command must be enough, although the script is probably still at its leader.
+    redis::cmd("SCRIPT").arg("KILL").exec(&mut other).unwrap();
     let error = looping.join().unwrap().unwrap_err().to_string();
     assert!(error.contains("killed by user"), "{error}");
     assert_eq!(other.get::<_, Option<i64>>("a").unwrap(), None);

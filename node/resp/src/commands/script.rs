@@ -9,14 +9,14 @@ mod host;
 
 use super::call::{Call, Outcome, QueuedCommand, SessionState, Work};
 use crate::database::user_key;
-use crate::limits::SCRIPT_BYTES_MAX;
+use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_KILL_AGE_MIN};
 use crate::node::Node;
 use crate::program::wire::ScriptCall;
 use crate::program::{Environment, Job, Limit, PortableScript, ScriptBudget};
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::value::write_value;
 use crate::routine::{Body, Publications, Routine};
-use crate::task::{Class, Task};
+use crate::task::{self, Class, Task};
 use bytes::{Bytes, BytesMut};
 use flotilla_kv::Slice;
 use flotilla_script::{Limits, Script, Stop, Value};
@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
+const NOTBUSY: &str = "NOTBUSY No scripts in execution right now.";
 const NOSCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
 
 /// The index of the first key among the arguments of EVAL.
@@ -230,7 +231,7 @@ pub(crate) fn script(call: &mut Call<'_>) -> Outcome {
         }
         "help" => call.help(),
         "kill" if call.node.scripts.kill() => call.reply().ok(),
-        "kill" => return Err("NOTBUSY No scripts in execution right now.".into()),
+        "kill" => return kill_delegated(call),
         "load" => {
             let client = call.session.client.id;
             return chore(call, move |node| {
@@ -243,6 +244,37 @@ pub(crate) fn script(call: &mut Call<'_>) -> Outcome {
         other => unreachable!("{other} is in the table"),
     }
     Ok(None)
+}
+
+/// Executes SCRIPT KILL while no slow script runs on this node. One may be running at its leader, which will soon decline
+/// it, so the command waits for that.
+fn kill_delegated(call: &Call<'_>) -> Outcome {
+    // Only tests and fuzz targets run a session without a runtime.
+    let may_wait = !call.is_queued && tokio::runtime::Handle::try_current().is_ok();
+    let deadline = call
+        .node
+        .runner
+        .killable_by()
+        .filter(|_| may_wait)
+        .ok_or(NOTBUSY)?;
+    let protocol = call.session.protocol;
+    Ok(Some(Work::Task(Task::new(
+        Class::Alone,
+        0,
+        move |node, ticket| {
+            let node = node.clone();
+            tokio::spawn(async move {
+                while !node.scripts.kill() {
+                    if Instant::now() >= deadline {
+                        return task::answer(&ticket, protocol, |reply| reply.error(NOTBUSY));
+                    }
+                    // pace: A script becomes old enough to be killed without any event.
+                    tokio::time::sleep(SCRIPT_KILL_AGE_MIN / 4).await;
+                }
+                task::answer(&ticket, protocol, |reply| reply.ok());
+            });
+        },
+    ))))
 }
 
 fn check_flush_mode(call: &Call<'_>) -> Result<(), Refused> {

@@ -37,6 +37,8 @@ use std::time::{Duration, Instant};
 /// The time for which a script runs on this node after its leader has declined it. Otherwise a script that is always
 /// declined would run twice each time.
 const DECLINED_FOR: Duration = Duration::from_secs(10);
+/// The time within which a leader declines a slow script, and that script runs here for long enough to be killed.
+const RETURN_TIME: Duration = FETCH_PATIENCE.saturating_mul(3);
 /// The number of declines that a node remembers.
 const DECLINES_MAX: usize = 4096;
 
@@ -176,7 +178,15 @@ impl Runner {
             first: offer.first,
             wanted_until: Instant::now() + FETCH_PATIENCE,
         });
+        *self.delegated_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         write_once(&self.marker, offer.request, Ticket { sink, number: 0 });
+    }
+
+    /// Returns the time by which the slow scripts that were delegated so far have returned to this node and can be
+    /// killed, or `None` if that time has passed.
+    pub(crate) fn killable_by(&self) -> Option<Instant> {
+        let delegated_at = *self.delegated_at.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(delegated_at? + RETURN_TIME).filter(|time| Instant::now() < *time)
     }
 
     /// Returns the range that holds all declared keys of `jobs`, if another node leads it and may run them.
