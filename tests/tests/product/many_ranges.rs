@@ -26,7 +26,8 @@ fn connect(cluster: &Cluster) -> redis::Connection {
 }
 
 /// `multiraft` checks the exact counts with 2,000 groups and a simulated clock. Here the meta group and the upkeep of
-/// ranges add a few, and a pause of a process makes groups wake up once, so the measurement is repeated.
+/// ranges add a few, and a pause of a process makes groups wake up once, so the measurement is repeated. The
+/// metric of visits also counts the completions, acknowledgements and reviews of a put, which are about seven.
 #[test]
 fn requests_to_resting_ranges_cause_few_messages_and_visits() {
     let cluster = Cluster::start(3, 200, &["--split-requests=0"]);
@@ -34,7 +35,7 @@ fn requests_to_resting_ranges_cause_few_messages_and_visits() {
         ["flotilla_raft_messages_sent_total", "flotilla_raft_visits_total"]
             .map(|name| cluster.nodes.iter().map(|node| node.metric(name)).sum::<f64>())
     };
-    for (operation, limits) in [("put", [4.5, 7.0]), ("get", [0.1, 0.2])] {
+    for (operation, limits) in [("put", [4.5, 13.0]), ("get", [0.1, 0.2])] {
         wait_until(&format!("a {operation} causes at most {limits:?}"), || {
             let before = counts();
             let line = format!("bench --op {operation} --keys 5000 --rate 600 --duration 1s --warmup 0s");
