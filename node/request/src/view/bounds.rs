@@ -23,7 +23,7 @@ pub(super) struct Bounds {
 impl Bounds {
     /// Creates the index of `sorted`, whose keys must be in ascending order.
     pub(super) fn new(sorted: &[&[u8]]) -> Bounds {
-        let (Some(first), Some(last)) = (sorted.first(), sorted.last()) else {
+        let Some((first, last)) = sorted.first().zip(sorted.last()) else {
             return Bounds::default();
         };
         let pairs = first.iter().zip(last.iter());
