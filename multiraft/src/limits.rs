@@ -190,6 +190,12 @@ pub(crate) const WAKES_PER_HEARTBEAT_MAX: u32 = 8;
 /// node has returned.
 pub(crate) const RETURN_WAKES_MAX: usize = 256;
 
+/// The most elections that a worker with patient node leases runs at once.
+pub(crate) const ELECTIONS_MAX: usize = 512;
+
+/// The number of longest election timeouts after which an election no longer counts towards [`ELECTIONS_MAX`].
+pub(crate) const ELECTION_PLACE_TIMEOUTS: u32 = 2;
+
 /// The interval at which a worker asks the network for its free capacity while appends wait for a full link.
 pub(crate) const DEFERRED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 

@@ -30,6 +30,7 @@ mod checkpoints;
 mod clock;
 mod completions;
 mod control;
+mod elections;
 mod ids;
 #[cfg_attr(not(feature = "node"), allow(dead_code))]
 mod jobs;
@@ -78,6 +79,7 @@ use backlogs::Backlogs;
 use backpressure::Backpressure;
 use checkpoints::Checkpoints;
 use clock::Moment;
+use elections::Elections;
 use ids::{IdHasher, Ids};
 use indexmap::IndexMap;
 use jobs::Jobs;
@@ -130,6 +132,7 @@ pub struct Worker<S, N, M> {
     transfers: Transfers,
     liveness: PeerLiveness,
     node_leases: NodeLeases,
+    elections: Elections,
     backpressure: Backpressure,
 
     moment: Moment,
@@ -211,6 +214,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             transfers: Transfers::default(),
             liveness: PeerLiveness::default(),
             node_leases: NodeLeases::default(),
+            elections: Elections::default(),
             backpressure: Backpressure::default(),
             moment: Moment { now, wall: None },
             turn: Turn::default(),
@@ -266,6 +270,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.dispatch_all(events);
         if is_new_interval {
             self.review_writers();
+            self.review_elections();
         }
         self.fire_timers();
         self.end_due_backlogs();
@@ -460,6 +465,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     fn fire_timers(&mut self) {
         let now = self.moment.now;
         let ahead = self.options.replica.heartbeat_interval / WAKES_PER_HEARTBEAT_MAX;
+        let limits_elections = self.node_leases.is_patient && self.options.replica.rests;
         let mut until = now;
         while let Some((due, id)) = self.timers.pop(until) {
             let Some(group) = self.groups.get_mut(&id) else {
@@ -475,6 +481,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 let due = group.deadline();
                 self.timers.arm(id, &mut group.armed, due);
                 self.busy.extra_visits += 1;
+                continue;
+            }
+            if limits_elections && !self.elections.admit(id, group, now) {
                 continue;
             }
             let own = group.id;

@@ -1,7 +1,7 @@
-//! Tests that slow links, slow disks and a returning node do not wake many quiescent groups at once.
+//! Tests that slow links, slow disks and a failing or returning node do not wake many quiescent groups at once.
 
 use super::*;
-use crate::limits::RETURN_WAKES_MAX;
+use crate::limits::{ELECTIONS_MAX, RETURN_WAKES_MAX};
 use std::collections::VecDeque;
 
 /// Returns the messages for each put, when frames take `link_steps` and disks complete their writes once in `disk_steps`.
@@ -74,6 +74,28 @@ fn a_node_that_fails_wakes_no_leader_and_its_return_wakes_few_at_a_time() {
     assert!((1..=GROUPS).all(|group| trio.is_applied_everywhere(GroupId(group))));
     assert_eq!(trio.counters(0).resting, GROUPS);
     assert_eq!([0, 1, 2].map(|node| trio.counters(node).elected), [GROUPS, 0, 0]);
+}
+
+#[test]
+fn the_groups_of_a_failed_node_elect_their_leaders_few_at_a_time() {
+    const GROUPS: u64 = 6 * ELECTIONS_MAX as u64;
+    let mut trio = Trio::with_node_leases(GROUPS, 0..3);
+    trio.cut_off.push(0);
+    let mut elected = [0, 0];
+    for _ in 0..30 {
+        trio.pass(10 * STEP);
+        let earlier = std::mem::replace(&mut elected, [1, 2].map(|node| trio.counters(node).elected));
+        for (now, before) in elected.into_iter().zip(earlier) {
+            assert!(now - before <= ELECTIONS_MAX as u64, "{now} after {before}");
+        }
+        if [1, 2].map(|node| trio.counters(node).resting) == [GROUPS; 2] && elected != [0, 0] {
+            break;
+        }
+    }
+    for group in (1..=GROUPS).map(GroupId) {
+        let is_leader = |node| trio.status(node, group).role == raft_core::RoleKind::Leader;
+        assert!(is_leader(1) || is_leader(2), "{group} has no leader");
+    }
 }
 
 #[test]

@@ -1,0 +1,97 @@
+//! Limits the number of elections that a worker runs at once.
+//!
+//! When a node fails, thousands of groups may need a leader. Each new leader sends heartbeats until its group is
+//! quiescent again. If all did that at once, the responses could come so late that the leaders would step down, and
+//! the nodes would count each other as failed. All groups would then campaign, and the overload would never end.
+//!
+//! A worker with patient node leases therefore has [`ELECTIONS_MAX`] places for elections. A replica takes one when its
+//! election timer expires, and keeps it until its group is quiescent, so a slow node starts fewer elections. The other
+//! replicas wait in a queue, where they cost nothing and can still vote. A leadership transfer needs no place, and
+//! neither does the meta group.
+
+use super::{IdHasher, Worker};
+use crate::group::Group;
+use crate::limits::{ELECTION_PLACE_TIMEOUTS, ELECTIONS_MAX};
+use crate::machine::StateMachine;
+use crate::network::RaftNetwork;
+use crate::storage::RaftStorage;
+use crate::types::{GroupId, Instant};
+use indexmap::IndexSet;
+use raft_core::RoleKind;
+use std::hash::BuildHasherDefault;
+
+/// The elections that a worker has started recently, and those that wait for a place.
+#[derive(Debug, Default)]
+pub(super) struct Elections {
+    /// The groups that may still hold a place, with the time at which they took it.
+    started: Vec<(GroupId, Instant)>,
+    /// The number of places that were held at the last review, or have been taken since.
+    taken: usize,
+    /// The groups whose election timer has expired without a free place, oldest first. Their timers are not armed.
+    waiting: IndexSet<GroupId, BuildHasherDefault<IdHasher>>,
+}
+
+impl Elections {
+    /// Returns `true` if the worker may tick `group`, whose timer has fired. Otherwise the group joins the queue.
+    pub(super) fn admit(&mut self, id: GroupId, group: &Group, now: Instant) -> bool {
+        if id == GroupId::META || !is_election_due(group, now) {
+            return true;
+        }
+        if self.taken >= ELECTIONS_MAX {
+            self.waiting.insert(id);
+            return false;
+        }
+        self.taken += 1;
+        self.started.push((id, now));
+        true
+    }
+}
+
+impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
+    /// Frees the places of finished elections, and arms the timers of as many waiting groups as there are places.
+    /// Called once per heartbeat interval, before the timers fire.
+    pub(super) fn review_elections(&mut self) {
+        let now = self.moment.now;
+        // A group may never become quiescent, for example if it has a learner and keeps writing.
+        let longest = self.options.replica.election_timeout_max * ELECTION_PLACE_TIMEOUTS;
+        let mut taken = 0;
+        self.elections.started.retain(|(id, started)| {
+            let role = self.groups.get(id).and_then(|group| active_role(group));
+            // A pre-vote is cheap, and a group without a majority repeats it forever. So it holds no place.
+            taken += usize::from(matches!(role, Some(RoleKind::Candidate | RoleKind::Leader)));
+            role.is_some() && now - *started < longest
+        });
+        self.elections.taken = taken;
+
+        let mut free = ELECTIONS_MAX.saturating_sub(taken);
+        let mut released = 0;
+        for id in &self.elections.waiting {
+            if free == 0 {
+                break;
+            }
+            released += 1;
+            if let Some(group) = self.groups.get_mut(id) {
+                // Another replica may have won meanwhile. The timer is then armed for the new deadline.
+                free -= usize::from(is_election_due(group, now));
+                let due = group.deadline();
+                self.timers.arm(*id, &mut group.armed, due);
+            }
+        }
+        self.elections.waiting.drain(..released);
+    }
+}
+
+/// Returns `true` if the election timeout of a group's replica has expired.
+fn is_election_due(group: &Group, now: Instant) -> bool {
+    let replica = group.replica();
+    !replica.is_leader() && replica.deadline().is_some_and(|due| due <= now)
+}
+
+/// Returns the role of a replica that campaigns, or that leads and sends heartbeats.
+fn active_role(group: &Group) -> Option<RoleKind> {
+    let replica = group.replica();
+    if replica.is_leader() {
+        return (!replica.is_resting()).then_some(RoleKind::Leader);
+    }
+    Some(replica.status().role).filter(|role| *role != RoleKind::Follower)
+}
