@@ -191,7 +191,7 @@ pub(crate) const WAKES_PER_HEARTBEAT_MAX: u32 = 8;
 pub(crate) const RETURN_WAKES_MAX: usize = 256;
 
 /// The most elections that a worker with patient node leases runs at once.
-pub(crate) const ELECTIONS_MAX: usize = 512;
+pub(crate) const ELECTIONS_MAX: usize = 1024;
 
 /// The number of longest election timeouts after which an election no longer counts towards [`ELECTIONS_MAX`].
 pub(crate) const ELECTION_PLACE_TIMEOUTS: u32 = 2;

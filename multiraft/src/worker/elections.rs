@@ -16,15 +16,14 @@ use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
 use crate::types::{GroupId, Instant};
-use indexmap::IndexSet;
-use raft_core::RoleKind;
+use indexmap::{IndexMap, IndexSet};
 use std::hash::BuildHasherDefault;
 
 /// The elections that a worker has started recently, and those that wait for a place.
 #[derive(Debug, Default)]
 pub(super) struct Elections {
     /// The groups that may still hold a place, with the time at which they took it.
-    started: Vec<(GroupId, Instant)>,
+    started: IndexMap<GroupId, Instant, BuildHasherDefault<IdHasher>>,
     /// The number of places that were held at the last review, or have been taken since.
     taken: usize,
     /// The groups whose election timer has expired without a free place, oldest first. Their timers are not armed.
@@ -42,7 +41,7 @@ impl Elections {
             return false;
         }
         self.taken += 1;
-        self.started.push((id, now));
+        self.started.insert(id, now);
         true
     }
 }
@@ -52,15 +51,23 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Called once per heartbeat interval, before the timers fire.
     pub(super) fn review_elections(&mut self) {
         let now = self.moment.now;
+        let options = &self.options.replica;
         // A group may never become quiescent, for example if it has a learner and keeps writing.
-        let longest = self.options.replica.election_timeout_max * ELECTION_PLACE_TIMEOUTS;
-        let mut taken = 0;
-        self.elections.started.retain(|(id, started)| {
-            let role = self.groups.get(id).and_then(|group| active_role(group));
-            // A pre-vote is cheap, and a group without a majority repeats it forever. So it holds no place.
-            taken += usize::from(matches!(role, Some(RoleKind::Candidate | RoleKind::Leader)));
-            role.is_some() && now - *started < longest
-        });
+        let longest = options.election_timeout_max * ELECTION_PLACE_TIMEOUTS;
+        self.elections
+            .started
+            .retain(|_, started| now - *started < longest);
+        let holds_place = |(id, started): &(&GroupId, &Instant)| {
+            let Some(replica) = self.groups.get(*id).map(|group| group.replica()) else {
+                return false;
+            };
+            if replica.is_leader() {
+                return !replica.is_resting();
+            }
+            // A group without a majority campaigns forever, and must not keep the others waiting for long.
+            replica.leader().is_none() && now - **started < options.election_timeout_min
+        };
+        let taken = self.elections.started.iter().filter(holds_place).count();
         self.elections.taken = taken;
 
         let mut free = ELECTIONS_MAX.saturating_sub(taken);
@@ -85,13 +92,4 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 fn is_election_due(group: &Group, now: Instant) -> bool {
     let replica = group.replica();
     !replica.is_leader() && replica.deadline().is_some_and(|due| due <= now)
-}
-
-/// Returns the role of a replica that campaigns, or that leads and sends heartbeats.
-fn active_role(group: &Group) -> Option<RoleKind> {
-    let replica = group.replica();
-    if replica.is_leader() {
-        return (!replica.is_resting()).then_some(RoleKind::Leader);
-    }
-    Some(replica.status().role).filter(|role| *role != RoleKind::Follower)
 }

@@ -78,20 +78,25 @@ fn a_node_that_fails_wakes_no_leader_and_its_return_wakes_few_at_a_time() {
 
 #[test]
 fn the_groups_of_a_failed_node_elect_their_leaders_few_at_a_time() {
-    const GROUPS: u64 = 6 * ELECTIONS_MAX as u64;
+    const GROUPS: u64 = 3 * ELECTIONS_MAX as u64;
     let mut trio = Trio::with_node_leases(GROUPS, 0..3);
+    let elected = |trio: &Trio| [1, 2].map(|node| trio.counters(node).elected);
     trio.cut_off.push(0);
-    let mut elected = [0, 0];
-    for _ in 0..30 {
-        trio.pass(10 * STEP);
-        let earlier = std::mem::replace(&mut elected, [1, 2].map(|node| trio.counters(node).elected));
-        for (now, before) in elected.into_iter().zip(earlier) {
-            assert!(now - before <= ELECTIONS_MAX as u64, "{now} after {before}");
-        }
-        if [1, 2].map(|node| trio.counters(node).resting) == [GROUPS; 2] && elected != [0, 0] {
-            break;
+    for _ in 0..200 {
+        if elected(&trio) == [0, 0] {
+            trio.pass(STEP);
         }
     }
+    // All election timers expire in this time, and no new leader becomes quiescent yet.
+    trio.pass(50 * STEP);
+    for count in elected(&trio) {
+        // The meta group needs no place.
+        assert!(
+            (1..=ELECTIONS_MAX as u64 + 1).contains(&count),
+            "{count} elections"
+        );
+    }
+    trio.pass(SECOND);
     for group in (1..=GROUPS).map(GroupId) {
         let is_leader = |node| trio.status(node, group).role == raft_core::RoleKind::Leader;
         assert!(is_leader(1) || is_leader(2), "{group} has no leader");
