@@ -118,8 +118,8 @@ use tokio::sync::watch;
 ///
 /// Dropping the node stops it, and blocks until its storage is closed and its network address is free. It
 /// waits at most 10 s for a machine or an import that is busy, and the storage then stays locked until that
-/// returns. On a current-thread runtime, the same limit applies to a custom store. Async code should
-/// await [`shutdown`](Self::shutdown) first.
+/// returns. On a current-thread runtime, it waits only 1 s for them, because they may need the blocked
+/// thread, and at most 10 s for a custom store. Async code should await [`shutdown`](Self::shutdown) first.
 #[must_use = "a node stops when it is dropped"]
 pub struct Node<M> {
     shared: Arc<Shared>,

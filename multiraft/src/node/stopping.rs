@@ -21,9 +21,9 @@ use tokio::sync::watch;
 
 /// The time for which a stop waits for the program's code.
 const STOP_TIME: Duration = Duration::from_secs(10);
-/// The time for which a stop waits for the program's code while the program's runtime shuts down. That code may
-/// be waiting for a task that the runtime drops only after the node.
-const STOP_TIME_AT_EXIT: Duration = Duration::from_secs(1);
+/// The time for which a stop waits for the program's code if the program's runtime cannot run its tasks,
+/// because it is shutting down or the stop blocks its only thread. That code may be waiting for such a task.
+const STOP_TIME_WITHOUT_RUNTIME: Duration = Duration::from_secs(1);
 /// The time after which a stop looks for parked workers. Their standby threads take a last turn meanwhile.
 const WORKERS_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which a stop checks whether the imports have ended.
@@ -77,15 +77,16 @@ impl RunningParts {
     /// Stops the parts, and blocks meanwhile. [`Signals::end`] must have been called.
     pub(super) fn stop(self) {
         let is_exiting = self.program.is_exiting();
-        let deadline = now() + if is_exiting { STOP_TIME_AT_EXIT } else { STOP_TIME };
+        let lacks_runtime = is_exiting || is_in_runtime(RuntimeFlavor::CurrentThread);
+        let began = now();
+        let deadline = began + stop_time(lacks_runtime);
         simulated::run_workers_until(|| self.host.ends_within(Duration::ZERO).then_some(()));
         let have_workers_stopped = retry_until(deadline, || self.wait_for_workers());
         self.network.close();
         let is_idle = have_workers_stopped && retry_until(deadline, || self.wait_for_imports());
         // A store may need a task that cannot run until the caller returns. Any other storage gets as much time
         // as it needs, so that a slow disk can be opened again after a drop.
-        let may_deadlock =
-            self.storage_uses_runtime && (is_exiting || is_in_runtime(RuntimeFlavor::CurrentThread));
+        let may_deadlock = self.storage_uses_runtime && lacks_runtime;
 
         let (closing, ended) = mpsc::channel::<()>();
         std::thread::spawn(move || {
@@ -101,7 +102,9 @@ impl RunningParts {
         if !is_idle {
             tracing::warn!("the state machine is still busy, so the storage stays open until it returns");
         } else if may_deadlock {
-            let _ = ended.recv_timeout(deadline.saturating_duration_since(now()));
+            // A store with a runtime of its own may only be slow, and the program may want to open it again.
+            let store_deadline = began + stop_time(is_exiting);
+            let _ = ended.recv_timeout(store_deadline.saturating_duration_since(now()));
         } else {
             let _ = ended.recv();
         }
@@ -133,6 +136,15 @@ impl RunningParts {
             self.roster.persist_positions();
         }
         self.roster.close();
+    }
+}
+
+/// Returns the time for which a stop waits, which is short if the wait may be for a task that cannot run.
+fn stop_time(lacks_runtime: bool) -> Duration {
+    if lacks_runtime {
+        STOP_TIME_WITHOUT_RUNTIME
+    } else {
+        STOP_TIME
     }
 }
 

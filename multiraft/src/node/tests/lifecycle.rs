@@ -178,6 +178,19 @@ async fn an_async_start_leaves_the_only_thread_to_the_driver() {
     assert_eq!(node.groups(), [GROUP]);
 }
 
+#[tokio::test]
+async fn a_drop_on_the_only_thread_of_the_driver_returns_soon_and_the_stop_completes_later() {
+    let driver = Driver::new(0);
+    let node = driver.busy_node(&MemDisk::default()).await;
+    let mut closed = node.closed.clone();
+    driver.permits.add_permits(1);
+    let began = crate::node::deadlines::now();
+    drop(node);
+    assert!(began.elapsed() < BRIEFLY * 5);
+    let stopped = tokio::time::timeout(WAIT_TIMEOUT, closed.changed()).await;
+    assert!(stopped.unwrap().is_err());
+}
+
 #[test]
 fn a_task_drops_and_starts_a_node_on_the_only_worker() {
     let runtime = one_worker();
