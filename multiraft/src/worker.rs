@@ -277,6 +277,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.check_barred();
         self.report_unreachable();
         self.resume_deferred();
+        self.release_held();
         self.resume_applying();
 
         self.busy.groups.sort_unstable();
@@ -589,6 +590,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.liveness.due(),
                 self.barred_check_at(),
                 self.backpressure.deadline(),
+                self.held_deadline(),
                 self.strays.due,
                 self.shipping.deadline(),
                 self.transfers.due,

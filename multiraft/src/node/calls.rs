@@ -59,6 +59,9 @@ pub(super) enum Request {
     Bind(GroupId, BTreeSet<NodeId>),
     /// Asks for the status of the receiver's replica, if it has one. Release 0.1.3 does not know this request.
     Status(GroupId),
+    /// Asks for the time that the receiver's machine has recently taken for one command of the group. Release
+    /// 0.1.3 does not know this request.
+    CommandTime(GroupId),
 }
 
 /// A node's part of a group, as it reports it for a forced removal. Release 0.1.2 sends only the first two

@@ -6,8 +6,11 @@
 //! leader's speed, so a voter that is only slightly faster has no backlog either. Only a much faster voter is
 //! *idle* in most samples.
 //!
-//! Some causes follow the leadership, such as slow queries. A node therefore pauses after it has handed a
-//! group over, and each further pause is four times as long.
+//! Only the leader runs queries, so they make even an equally slow voter idle. If they may be the cause, the
+//! voter must therefore also apply a command in half of the leader's time.
+//!
+//! Some causes still follow the leadership, such as a query that hangs. A node therefore pauses after it has
+//! handed a group over, and each further pause is four times as long.
 
 use super::Error;
 use super::calls::{Miss, ReplicaReport, Request};
@@ -31,6 +34,8 @@ const OTHER_SAMPLES_MAX: u32 = 2;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// The time for which a voter's worker may always be busy with other groups.
 const VOTER_WAIT_MIN: Duration = Duration::from_millis(100);
+/// The difference between the times of two commands that may be noise.
+const COMMAND_TIME_NOISE: Duration = Duration::from_millis(1);
 /// The pause after a node's first handover of a group.
 const PAUSE_MIN: Duration = Duration::from_secs(15);
 /// The factor by which each further pause grows.
@@ -71,6 +76,11 @@ struct SuccessorSearch {
     reason: HandoverReason,
     /// The leader's applied index at the start of the search.
     applied: Index,
+}
+
+/// Returns `true` if the `voter`'s time for one command is clearly shorter than the `leader`'s.
+fn is_much_faster(voter: Duration, leader: Duration) -> bool {
+    voter < leader.saturating_sub(COMMAND_TIME_NOISE) / 2
 }
 
 impl Shared {
@@ -172,7 +182,25 @@ impl Shared {
                 None => return false,
             }
         }
-        better == BETTER_SAMPLES_MIN
+        better == BETTER_SAMPLES_MIN && self.has_faster_machine(search, node).await
+    }
+
+    /// Returns `true` if the voter on `node` beats the leader's time for one command, or need not beat it.
+    async fn has_faster_machine(&self, search: SuccessorSearch, node: NodeId) -> bool {
+        let (HandoverReason::Backlog(_, Some(own)) | HandoverReason::BlockedReads(_, Some(own))) =
+            search.reason
+        else {
+            return true;
+        };
+        let request = Request::CommandTime(search.group);
+        let nothing = Bytes::new();
+        let timeout = self.options.raft.election_timeout_max;
+        match self.within(timeout, self.ask(node, &request, &nothing)).await {
+            Some(Ok(time)) => decode::<Duration>(&time).is_ok_and(|time| is_much_faster(time, own)),
+            // Release 0.1.3 does not measure its commands, so the samples alone decide.
+            Some(Err(Miss::Failed(Error::Encoding(_)))) => true,
+            _ => false,
+        }
     }
 
     /// Returns whether the voter on `node` is doing better at this moment, or `None` if it does not respond.
@@ -186,9 +214,9 @@ impl Shared {
         // The leader's status is read after this pause, so that a voter of the same speed is not ahead of it.
         self.background.after(SAMPLE_INTERVAL).await;
         let (age, lead_min) = match search.reason {
-            HandoverReason::Backlog(age) => (age, 1),
+            HandoverReason::Backlog(age, _) => (age, 1),
             // A group that only serves reads has the same applied index on all replicas.
-            HandoverReason::BlockedReads(age) => (age, 0),
+            HandoverReason::BlockedReads(age, _) => (age, 0),
             HandoverReason::UnreadableSnapshot => return Some(voter.applied >= search.applied),
         };
         let is_idle = voter.applied >= voter.commit.min(voter.durable);
@@ -220,6 +248,20 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_clearly_shorter_command_time_is_much_faster() {
+        let micros = Duration::from_micros;
+        let times = [
+            (300_000, 300_000),
+            (200_000, 300_000),
+            (5, 50),
+            (0, 0),
+            (2000, 180_000),
+        ];
+        let verdicts = times.map(|(voter, leader)| is_much_faster(micros(voter), micros(leader)));
+        assert_eq!(verdicts, [false, false, false, false, true]);
+    }
 
     #[test]
     fn the_pauses_between_handovers_grow_until_the_group_has_needed_none_for_long() {

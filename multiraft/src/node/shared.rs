@@ -158,6 +158,9 @@ impl Shared {
             Request::Members(group) => return self.members(*group).await,
             Request::Report(group) => return self.report(*group).await,
             Request::Status(group) => return Ok(encode_plain(&self.status(*group).await).into()),
+            Request::CommandTime(group) => {
+                return Ok(encode_plain(&self.handovers.command_time(*group)).into());
+            }
             Request::LastRecord => return Ok(encode_plain(&self.roster.last_record()).into()),
             Request::Change(group, goals) => self.change(*group, goals).await,
             Request::SetVoters(group, voters, others) => self.set_voters(*group, voters, *others).await,

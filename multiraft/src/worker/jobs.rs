@@ -90,6 +90,8 @@ pub(crate) trait JobMachine: StateMachine {
     fn is_copying(&self) -> bool {
         false
     }
+    /// Reports the recent time of a job with one command of `group`, for comparisons between its voters.
+    fn report_command_time(&mut self, _group: GroupId, _time: Duration) {}
     /// Starts to look for a voter that would lead `group` better. Must not block.
     fn hand_over(&mut self, _group: GroupId, _reason: HandoverReason) {}
 }
@@ -337,7 +339,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
         jobs.has_saved = std::mem::take(&mut job.saves);
         jobs.next = job; // Put the empty vectors back to reuse their allocations.
         let has_postponed = !jobs.skipped.is_empty() || !jobs.postponed().is_empty();
-        has_work || has_postponed || jobs.has_saved || jobs.next.replaces
+        has_work || has_postponed || jobs.has_saved || jobs.next.replaces || jobs.pacing.holds_any()
     }
 
     fn visit_if_needed(&mut self, id: GroupId) {

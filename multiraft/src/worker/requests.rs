@@ -39,16 +39,22 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.allowance.refusals.too_large += 1;
             return ticket.answer(Outcome::Refused(Refusal::TooLarge));
         }
-        let refusal = match self.judge_wait(group, &ticket) {
-            Verdict::Admit => None,
-            Verdict::Retry => Some(Outcome::Refused(Refusal::Overloaded)),
-            Verdict::Shed => Some(Outcome::Answered(SHED)),
-        };
-        if let Some(refusal) = refusal {
-            self.counters.overloaded += 1;
-            self.allowance.refusals.waiting += 1;
-            return ticket.answer(refusal);
+        self.pace_proposal(group, payload, ticket);
+    }
+
+    /// Refuses a proposal that would wait too long for the machine, with the response for this `verdict`.
+    pub(super) fn refuse_proposal(&mut self, verdict: Verdict, ticket: Ticket) {
+        self.counters.overloaded += 1;
+        self.allowance.refusals.waiting += 1;
+        if verdict == Verdict::Shed {
+            ticket.answer(Outcome::Answered(SHED));
+        } else {
+            ticket.answer(Outcome::Refused(Refusal::Overloaded));
         }
+    }
+
+    /// Passes a proposal to its group, or refuses it if it exceeds a limit of the worker.
+    pub(super) fn submit_proposal(&mut self, group: GroupId, payload: Bytes, ticket: Ticket) {
         let growth = self.machine.growth(&payload);
         let rewritten = self.machine.rewrites(group, &payload);
         let grows_slightly = growth == 0 && self.machine.may_grow_slightly(&payload);

@@ -1,10 +1,12 @@
-//! Passes the groups that need another leader from the workers to the node's task (`node/handover.rs`).
+//! Passes the groups that need another leader from the workers to the node's task (`node/handover.rs`),
+//! and the times by which leaders compare the machines of their voters.
 
 use crate::node::locks::lock;
 use crate::types::GroupId;
 use crate::worker::HandoverReason;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The handovers that workers have requested, and that the node has not looked at yet.
@@ -12,12 +14,29 @@ use tokio::sync::Notify;
 pub(in crate::node) struct HandoverRequests {
     waiting: Mutex<BTreeMap<GroupId, HandoverReason>>,
     added: Notify,
+    /// The recent time of a job with one command, for each group that has a measurement.
+    command_times: Mutex<BTreeMap<GroupId, Duration>>,
 }
 
 impl HandoverRequests {
     pub(super) fn push(&self, group: GroupId, reason: HandoverReason) {
         lock(&self.waiting).insert(group, reason);
         self.added.notify_one();
+    }
+
+    /// Records the recent `time` of a job with one command of `group`. Zero deletes the record.
+    pub(super) fn set_command_time(&self, group: GroupId, time: Duration) {
+        let mut times = lock(&self.command_times);
+        if time.is_zero() {
+            times.remove(&group);
+        } else {
+            times.insert(group, time);
+        }
+    }
+
+    /// Returns the recent time of a job with one command of `group`, or zero if it is unknown.
+    pub(in crate::node) fn command_time(&self, group: GroupId) -> Duration {
+        lock(&self.command_times).get(&group).copied().unwrap_or_default()
     }
 
     /// Waits for a request, and returns all that are waiting. Dropping the future loses none.

@@ -128,6 +128,10 @@ impl<M: Machine> JobMachine for AdapterSlot<M> {
             .is_some_and(|databases| databases.is_copying())
     }
 
+    fn report_command_time(&mut self, group: GroupId, time: Duration) {
+        self.common.handovers.set_command_time(group, time);
+    }
+
     fn hand_over(&mut self, group: GroupId, reason: HandoverReason) {
         self.common.handovers.push(group, reason);
     }
@@ -169,6 +173,7 @@ impl<M: Machine> StateMachine for AdapterSlot<M> {
 
     fn forget(&mut self, group: GroupId) {
         self.state_changes.push(StateChange::Forget(group));
+        self.common.handovers.set_command_time(group, Duration::ZERO);
     }
 
     fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {

@@ -293,6 +293,26 @@ async fn a_leader_stays_if_all_machines_are_equally_slow() {
 }
 
 #[tokio::test]
+async fn a_read_overtakes_the_held_part_of_a_burst_and_every_write_succeeds() {
+    let trio = Trio::start(None).await;
+    let raft = &trio.rafts[0];
+    trio.gates[0].is_slow.store(true, Ordering::Relaxed);
+    for _ in 0..3 {
+        raft.write(Step::Count).await.unwrap();
+    }
+    let mut writes = tokio::task::JoinSet::new();
+    for raft in std::iter::repeat_n(raft.clone(), 30) {
+        writes.spawn(async move { raft.write(Step::Count).await.unwrap() });
+    }
+    writes.join_next().await.unwrap().unwrap();
+    let seen = raft.read(Step::Count).await.unwrap();
+    assert!(seen < 30, "{seen}");
+    trio.gates[0].is_slow.store(false, Ordering::Relaxed);
+    writes.join_all().await;
+    assert_eq!(raft.read(Step::Count).await, Ok(34));
+}
+
+#[tokio::test]
 async fn most_of_a_burst_for_a_busy_machine_is_refused_without_effect() {
     let trio = Trio::start(None).await;
     let mut unknown = 0_u64;

@@ -4,9 +4,10 @@
 //! take meanwhile. The age of the backlog would not do, because a whole burst arrives before any of its
 //! entries is old.
 //!
-//! A proposal is admitted if it fits into its caller's limit, so a long queue alone causes no refusal. Once a
-//! limit has been exceeded, the worker is *overloaded*. It then keeps the queue short, so that it recovers
-//! soon after the load ends.
+//! A proposal is admitted if it fits into its caller's limit, so a long queue alone causes no refusal. Only the
+//! head of that queue is appended to the log. The worker *holds* the other proposals (`pacing.rs`), so that
+//! reads overtake them, and so that it can still refuse them. Once a limit has been exceeded, the worker is
+//! *overloaded*. It then keeps the whole queue short, so that it recovers soon after the load ends.
 
 use crate::types::{GroupId, Instant};
 use std::collections::BTreeMap;
@@ -19,14 +20,16 @@ pub(crate) const JOB_TIME_SOFT: Duration = Duration::from_millis(25);
 const MEASURED_MIN: u64 = 16;
 /// The number of unapplied entries that a worker may have until then.
 const UNMEASURED_MAX: u64 = 32;
+/// The number of unapplied entries that a group may have in its log until the worker has applied a command.
+const FIRST_ENTRIES_MAX: u64 = 2;
 /// The weight that the cost of the earlier jobs keeps when another job is recorded.
 const COST_DECAY: f64 = 0.75;
 /// The most commands for which the earlier jobs count, so that a large cheap batch cannot hide slow commands.
 const HISTORY_MAX: f64 = 64.0;
 /// The time without unapplied entries after which a group's cost is discarded.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
-/// The longest expected wait that an overloaded worker admits, in seconds.
-const OVERLOADED_WAIT: f64 = 0.7;
+/// The longest expected wait, in seconds, with which a proposal is appended, or admitted during an overload.
+const SHORT_WAIT: f64 = 0.7;
 /// The time after its last refusal for which a worker remains overloaded.
 const OVERLOADED_TIME: Duration = Duration::from_secs(1);
 
@@ -108,12 +111,21 @@ impl Demand {
             turn: (self.turn - part.turn).max(0.0),
         }
     }
+
+    /// Returns the seconds for which the demand of the `others` delays this demand of one group.
+    fn delay(self, others: Demand) -> f64 {
+        // The groups take turns, so the others run at most one job each for each job of this group.
+        let jobs = self.seconds / self.turn.max(f64::MIN_POSITIVE);
+        others.seconds.min(jobs.max(1.0) * others.turn)
+    }
 }
 
 /// The measurements of one group that has had entries recently.
 #[derive(Debug, Default)]
 struct GroupDemand {
     cost: Option<CommandCost>,
+    /// The recent time of a job with one command. Unlike `cost`, it includes no queries.
+    command_time: Option<Duration>,
     demand: Demand,
     /// The last time at which the group had unapplied entries.
     active_at: Instant,
@@ -156,6 +168,37 @@ impl AdmissionControl {
         }
     }
 
+    /// Records that a job of the group with only one command would have taken this `time`.
+    pub(super) fn record_command_time(&mut self, id: GroupId, time: Duration) {
+        let group = self.groups.entry(id).or_default();
+        let earlier = group.command_time.unwrap_or(time);
+        group.command_time = Some(earlier.mul_f64(COST_DECAY) + time.mul_f64(1.0 - COST_DECAY));
+    }
+
+    /// Returns the recent time of a job with one command of the group, or zero if it is unknown.
+    pub(super) fn command_time(&self, id: GroupId) -> Duration {
+        let time = self.groups.get(&id).and_then(|group| group.command_time);
+        time.unwrap_or_default()
+    }
+
+    /// Returns `true` if an admitted proposal may be appended behind this many `appended` entries of its group
+    /// that are not applied yet.
+    pub(super) fn has_room(&self, id: GroupId, appended: u64) -> bool {
+        if self.measured == 0 {
+            return appended < FIRST_ENTRIES_MAX;
+        }
+        let Some(group) = self.groups.get(&id).filter(|_| appended > 0) else {
+            return true;
+        };
+        let cost = group.cost.unwrap_or(self.cost);
+        let own = cost.demand(appended + 1);
+        let wait = own.delay(self.total.minus(group.demand)) + own.seconds - cost.fixed;
+        // Holding must not shrink the batches, so one job is always filled, and so is the next one if the
+        // fixed cost dominates.
+        let is_one_job = own.seconds <= own.turn;
+        is_one_job || wait <= SHORT_WAIT.max(2.0 * cost.fixed)
+    }
+
     /// Recomputes all demands from the numbers of unapplied entries, and discards the idle groups.
     pub(super) fn review(&mut self, entries_of: impl Fn(GroupId) -> u64, is_behind: bool, now: Instant) {
         self.is_behind = is_behind;
@@ -181,9 +224,7 @@ impl AdmissionControl {
         if self.measured < MEASURED_MIN && waiting >= UNMEASURED_MAX {
             return Verdict::Retry;
         }
-        // The groups take turns, so the others run at most one job each for each job of this group.
-        let jobs = own.seconds / own.turn.max(f64::MIN_POSITIVE);
-        let delay = others.seconds.min(jobs.max(1.0) * others.turn);
+        let delay = own.delay(others);
         // The fixed cost of the proposal's own job does not count, because no refusal could avoid it.
         let wait = delay + own.seconds - cost.fixed;
         let wait_max = wait_max.as_secs_f64();
@@ -194,7 +235,7 @@ impl AdmissionControl {
         // Shedding shortens no queue that has a single entry, or whose work is that of much slower groups.
         let can_shed = waiting > 1 && 4.0 * own.seconds * waiting as f64 >= others.seconds;
         let limit = if can_shed && wait_max <= self.exceeded {
-            wait_max.min(OVERLOADED_WAIT)
+            wait_max.min(SHORT_WAIT)
         } else {
             wait_max
         };
@@ -205,7 +246,9 @@ impl AdmissionControl {
             group.active_at = now;
             return Verdict::Admit;
         }
-        if !can_shed || !self.is_behind {
+        // The short log of an overloaded worker is not always old, so an earlier confirmation remains valid.
+        let is_confirmed = self.is_behind || self.exceeded > 0.0;
+        if !can_shed || !is_confirmed {
             return Verdict::Retry;
         }
         if wait > wait_max {

@@ -228,3 +228,24 @@ fn a_slow_group_keeps_its_cost_and_does_not_block_a_fast_one() {
     let verdicts = [decide(slow, 5), decide(slow, 6), decide(fast, 0)];
     assert_eq!(verdicts, [Verdict::Admit, Verdict::Shed, Verdict::Admit]);
 }
+
+#[test]
+fn the_log_gets_little_work_for_a_slow_or_unknown_machine_and_whole_batches_for_a_fast_one() {
+    let id = GroupId(1);
+    let room = |admission: &AdmissionControl| {
+        let appended = (0..10_000).take_while(|appended| admission.has_room(id, *appended));
+        appended.count()
+    };
+    assert_eq!(room(&AdmissionControl::default()), 2);
+    for (micros, fixed, expected) in [
+        (3_000_000, 0, 1),
+        (30_000, 0, 23),
+        (10, 0, 10_000),
+        (1, 2000, 10_000),
+    ] {
+        let mut admission = AdmissionControl::default();
+        let took = Duration::from_micros(micros);
+        admission.record_cost(id, CommandTime { count: 1, took }, millis(fixed));
+        assert_eq!(room(&admission), expected, "{took:?}");
+    }
+}
