@@ -4,10 +4,10 @@
 //! take meanwhile. The age of the backlog would not do, because a whole burst arrives before any of its
 //! entries is old.
 //!
-//! A proposal is admitted if it fits into its caller's limit, so a long queue alone causes no refusal. Only the
-//! head of that queue is appended to the log. The worker *holds* the other proposals (`pacing.rs`), so that
-//! reads overtake them, and so that it can still refuse them. Once a limit has been exceeded, the worker is
-//! *overloaded*. It then keeps the whole queue short, so that it recovers soon after the load ends.
+//! A proposal is admitted if it fits into its caller's limit, so a long queue alone causes no refusal. Only
+//! the head of that queue is appended to the log. The worker *holds* the other proposals (`pacing.rs`), so
+//! that reads overtake them, and so that it can still refuse them. Once a limit has been exceeded, the worker
+//! is *overloaded*. It then keeps the whole queue short, so that it recovers soon after the load ends.
 
 use crate::types::{GroupId, Instant};
 use std::collections::BTreeMap;
@@ -181,8 +181,8 @@ impl AdmissionControl {
         time.unwrap_or_default()
     }
 
-    /// Returns `true` if an admitted proposal may be appended behind this many `appended` entries of its group
-    /// that are not applied yet.
+    /// Returns `true` if an admitted proposal may be appended behind this many `appended` entries of its
+    /// group that are not applied yet.
     pub(super) fn has_room(&self, id: GroupId, appended: u64) -> bool {
         if self.measured == 0 {
             return appended < FIRST_ENTRIES_MAX;
