@@ -98,7 +98,7 @@ fn the_groups_of_a_failed_node_elect_their_leaders_few_at_a_time() {
     }
     trio.pass(SECOND);
     for group in (1..=GROUPS).map(GroupId) {
-        let is_leader = |node| trio.status(node, group).role == raft_core::RoleKind::Leader;
+        let is_leader = |node| trio.status(node, group).role == RoleKind::Leader;
         assert!(is_leader(1) || is_leader(2), "{group} has no leader");
     }
 }
