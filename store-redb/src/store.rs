@@ -394,6 +394,12 @@ impl Store {
             .map(|since| since.elapsed())
     }
 
+    /// Returns how long the oldest disk read in flight has been running, or `None` if no read is in flight.
+    /// Time in the queue of background reads does not count, so a disk that is only busy gives small values.
+    pub fn read_wait(&self) -> Option<Duration> {
+        self.engine.guard.read_wait()
+    }
+
     /// Returns the store's current statistics.
     pub fn stats(&self) -> Stats {
         let counters = &self.engine.counters;

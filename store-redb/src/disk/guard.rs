@@ -4,21 +4,26 @@
 //! * The guard records the first failed write, whatever the caller does with the error. This is necessary
 //!   because redb also writes from threads that only read, and discards the errors of those writes.
 //! * A separate watchdog thread detects a call that does not return, because the calling thread is blocked.
+//!   Each call has its own deadline. Neither the other file nor other calls to the same file extend it,
+//!   because a disk can lose one request and serve all others.
 //! * After any other fatal error, [`Guard::halt`] rejects all calls as a failed write does.
 
 use super::{Disk, DiskSpace};
 use crate::limits::{HANG_STEPS, LONG_CALL_FACTOR};
+use crate::locks::lock;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, RwLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A file whose calls are monitored by a [`Guard`].
 #[derive(Clone, Debug)]
 pub(crate) struct GuardedDisk {
     guard: Arc<Guard>,
     disk: Arc<dyn Disk>,
+    /// The name of the file in error messages.
+    file: &'static str,
 }
 
 /// Records failed writes and detects hung calls for both files of a store.
@@ -29,13 +34,11 @@ pub(crate) struct Guard {
     failure: OnceLock<String>,
     /// Held in shared mode by every call that changes a file, from before it checks `failure`.
     changing: RwLock<()>,
-    /// The calls in flight that should return quickly: reads, and writes of log records and headers.
-    short: Calls,
+    reads: Calls,
+    /// The writes of log records and headers that are in flight.
+    writes: Calls,
     /// The calls in flight that may take long, such as a sync that has to write a whole checkpoint.
     long: Calls,
-    /// The watchdog step at which a durable write last completed. A disk that still completes such writes is
-    /// slow, but not hung.
-    moved: AtomicU64,
     /// The number of steps that the watchdog has counted, which serves as its clock. A suspended process
     /// counts no steps, so the time of the suspension is not mistaken for a hung disk.
     now: AtomicU64,
@@ -44,45 +47,47 @@ pub(crate) struct Guard {
     news: Condvar,
 }
 
-/// The deadlines of the disk calls in flight that share one timeout.
+/// The disk calls in flight that share one timeout.
 #[derive(Debug)]
 struct Calls {
+    /// The name of such a call in error messages.
+    kind: &'static str,
     /// The timeout of a call, in watchdog steps.
-    patience: u64,
-    /// The watchdog step at which each call in flight times out. 0 marks an unused element.
-    due: [AtomicU64; Calls::WATCHED],
+    steps: u64,
+    /// The calls in the order in which they began.
+    in_flight: Mutex<Vec<Call>>,
+}
+
+/// A disk call in flight. Equal values are interchangeable, so a call needs no ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Call {
+    began: Instant,
+    /// The watchdog step during which the call began.
+    step: u64,
+    file: &'static str,
 }
 
 impl Calls {
-    /// The maximum number of concurrent calls that are monitored. A node has fewer threads than this that use
-    /// the disk.
-    const WATCHED: usize = 64;
-
-    fn new(patience: u64) -> Calls {
+    fn new(kind: &'static str, steps: u64) -> Calls {
         Calls {
-            patience,
-            due: std::array::from_fn(|_| AtomicU64::new(0)),
+            kind,
+            steps,
+            in_flight: Mutex::default(),
         }
     }
 
-    fn watch<T>(&self, now: u64, call: impl FnOnce() -> T) -> T {
-        let due = now + self.patience;
-        let take = |place: &&AtomicU64| {
-            place
-                .compare_exchange(0, due, Ordering::Relaxed, Ordering::Relaxed)
-                .is_ok()
-        };
-        let place = self.due.iter().find(take);
-        let result = call();
-        if let Some(place) = place {
-            place.store(0, Ordering::Relaxed);
-        }
+    /// Lists `call` as in flight while `run` runs, and returns the result of `run`.
+    fn watch<T>(&self, call: Call, run: impl FnOnce() -> T) -> T {
+        lock(&self.in_flight).push(call);
+        let result = run();
+        let mut in_flight = lock(&self.in_flight);
+        let position = in_flight.iter().position(|other| *other == call);
+        in_flight.remove(position.expect("the call was listed"));
         result
     }
 
-    fn is_one_overdue(&self, now: u64) -> bool {
-        let due = self.due.iter().map(|place| place.load(Ordering::Relaxed));
-        due.into_iter().any(|due| due != 0 && due <= now)
+    fn oldest(&self) -> Option<Call> {
+        lock(&self.in_flight).first().copied()
     }
 }
 
@@ -91,19 +96,35 @@ impl Guard {
         Arc::new(Guard {
             failure: OnceLock::new(),
             changing: RwLock::default(),
-            // Add one step, because a call starts in the middle of a step.
-            short: Calls::new(HANG_STEPS + 1),
-            long: Calls::new(LONG_CALL_FACTOR * HANG_STEPS + 1),
-            moved: AtomicU64::new(0),
+            reads: Calls::new("read", HANG_STEPS),
+            writes: Calls::new("write", HANG_STEPS),
+            long: Calls::new("write or sync", LONG_CALL_FACTOR * HANG_STEPS),
             now: AtomicU64::new(0),
             is_over: Mutex::new(false),
             news: Condvar::new(),
         })
     }
 
+    /// Returns `disk` as a guarded state file.
     pub(crate) fn over(self: &Arc<Guard>, disk: Arc<dyn Disk>) -> GuardedDisk {
-        let guard = Arc::clone(self);
-        GuardedDisk { guard, disk }
+        GuardedDisk {
+            guard: Arc::clone(self),
+            disk,
+            file: "the state file",
+        }
+    }
+
+    /// Returns `disk` as a guarded log.
+    pub(crate) fn over_log(self: &Arc<Guard>, disk: Arc<dyn Disk>) -> GuardedDisk {
+        GuardedDisk {
+            file: "the log",
+            ..self.over(disk)
+        }
+    }
+
+    /// Returns how long the oldest read in flight has been running, or `None` if there is none.
+    pub(crate) fn read_wait(&self) -> Option<Duration> {
+        self.reads.oldest().map(|call| call.began.elapsed())
     }
 
     /// Returns an error if any write has failed, on any thread.
@@ -153,11 +174,12 @@ impl Guard {
     /// Returns an error if a call has hung, as of the last step that was counted.
     pub(crate) fn check_calls(&self, step: Duration) -> io::Result<()> {
         let now = self.now.load(Ordering::Relaxed);
-        let stands_still = now - self.moved.load(Ordering::Relaxed) >= HANG_STEPS;
-        for (calls, what) in [(&self.short, "read or write"), (&self.long, "sync")] {
-            if stands_still && calls.is_one_overdue(now) {
-                let time = step * u32::try_from(calls.patience - 1).expect("a few hundred steps");
-                let message = format!("the disk hangs: a {what} did not return within {time:?}");
+        for calls in [&self.reads, &self.writes, &self.long] {
+            // The step during which the call began does not count, because the call saw only a part of it.
+            if let Some(Call { file, .. }) = calls.oldest().filter(|call| call.step + calls.steps < now) {
+                let kind = calls.kind;
+                let time = step * u32::try_from(calls.steps).expect("a few hundred steps");
+                let message = format!("the disk hangs: a {kind} of {file} did not return within {time:?}");
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
         }
@@ -169,28 +191,38 @@ impl Guard {
         *self.is_over.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.news.notify_all();
     }
-
-    fn change(&self, calls: &Calls, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let _changing = self.changing.read().unwrap_or_else(PoisonError::into_inner);
-        self.check()?;
-        let changed = calls.watch(self.now.load(Ordering::Relaxed), change);
-        if let Err(error) = &changed {
-            self.halt(&error.to_string());
-        }
-        // Check for a recorded failure again. Another thread's write may have failed during this call, and
-        // the caller would otherwise assume that this call made that write durable.
-        changed.and_then(|()| self.check())
-    }
-
-    fn read(&self, read: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.check()?;
-        self.short.watch(self.now.load(Ordering::Relaxed), read)
-    }
 }
 
 impl GuardedDisk {
+    /// Describes a call to this file that begins now.
+    fn call(&self) -> Call {
+        Call {
+            began: Instant::now(),
+            step: self.guard.now.load(Ordering::Relaxed),
+            file: self.file,
+        }
+    }
+
+    fn change(&self, calls: &Calls, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let guard = &self.guard;
+        let _changing = guard.changing.read().unwrap_or_else(PoisonError::into_inner);
+        guard.check()?;
+        let changed = calls.watch(self.call(), change);
+        if let Err(error) = &changed {
+            guard.halt(&error.to_string());
+        }
+        // Check for a recorded failure again. Another thread's write may have failed during this call, and
+        // the caller would otherwise assume that this call made that write durable.
+        changed.and_then(|()| guard.check())
+    }
+
     fn long(&self, change: impl FnOnce(&dyn Disk) -> io::Result<()>) -> io::Result<()> {
-        self.guard.change(&self.guard.long, || change(&*self.disk))
+        self.change(&self.guard.long, || change(&*self.disk))
+    }
+
+    fn read(&self, read: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.guard.check()?;
+        self.guard.reads.watch(self.call(), read)
     }
 }
 
@@ -200,11 +232,11 @@ impl Disk for GuardedDisk {
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.guard.read(|| self.disk.read_at(offset, out))
+        self.read(|| self.disk.read_at(offset, out))
     }
 
     fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.guard.read(|| self.disk.read_scattered(offset, out))
+        self.read(|| self.disk.read_scattered(offset, out))
     }
 
     fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
@@ -212,7 +244,7 @@ impl Disk for GuardedDisk {
     }
 
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.guard.read(|| self.disk.read_stored(offset, out))
+        self.read(|| self.disk.read_stored(offset, out))
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -220,11 +252,7 @@ impl Disk for GuardedDisk {
     }
 
     fn write_durable(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let guard = &self.guard;
-        guard.change(&guard.short, || self.disk.write_durable(offset, data))?;
-        let now = guard.now.load(Ordering::Relaxed);
-        guard.moved.store(now, Ordering::Relaxed);
-        Ok(())
+        self.change(&self.guard.writes, || self.disk.write_durable(offset, data))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -330,6 +358,30 @@ mod tests {
         assert!(guard.check().is_ok());
     }
 
+    #[test]
+    fn a_read_hangs_although_all_other_calls_return() {
+        let guard = Guard::new();
+        let state = guard.over(Arc::new(SimDisk::new()));
+        let log = guard.over_log(Arc::new(SimDisk::new()));
+        let step = || {
+            for file in [&state, &log] {
+                file.write_durable(0, &[1]).unwrap();
+                file.read_at(0, &mut [0]).unwrap();
+            }
+            guard.count_step(Duration::from_secs(3))
+        };
+        let hung = state.read(|| {
+            assert!((0..HANG_STEPS).all(|_| step().is_ok()));
+            assert!(guard.read_wait().is_some());
+            step()
+        });
+        assert_eq!(
+            hung.unwrap_err().to_string(),
+            "the disk hangs: a read of the state file did not return within 60s"
+        );
+        assert_eq!(guard.read_wait(), None);
+    }
+
     /// The watchdog counts its own steps instead of elapsed time, so a suspended process is not mistaken for
     /// a hung disk.
     #[test]
@@ -343,7 +395,7 @@ mod tests {
             disk.hang();
             std::thread::scope(|scope| {
                 scope.spawn(|| call(&file));
-                while !guard.short.is_one_overdue(u64::MAX) && !guard.long.is_one_overdue(u64::MAX) {
+                while guard.writes.oldest().or(guard.long.oldest()).is_none() {
                     std::thread::yield_now();
                 }
                 let step = || guard.watch(Duration::ZERO).expect("nobody ended the watch");

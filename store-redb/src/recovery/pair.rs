@@ -42,7 +42,7 @@ impl Pair {
     pub(crate) fn open(disks: &Disks, identity: Identity, options: &Options) -> Result<Pair, OpenError> {
         let guard = Guard::new();
         let state = guard.over(disks.state.clone());
-        let log = guard.over(disks.log.clone());
+        let log = guard.over_log(disks.log.clone());
         let header = settle(&state, &log)?;
         let (state, log) = match (header, length_of(&state)?) {
             (None, 0) => create(state, log, identity, options)?,

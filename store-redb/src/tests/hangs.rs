@@ -47,7 +47,7 @@ fn a_write_of_the_log_that_does_not_return_ends_the_process() {
     let (reason, message) = ended.clone().expect("it ends in time");
     assert_eq!(reason.code(), 70);
     assert!(
-        message.contains("the disk hangs: a read or write did not return within 200ms"),
+        message.contains("the disk hangs: a write of the log did not return within 200ms"),
         "{message}"
     );
     disk.go_on();
