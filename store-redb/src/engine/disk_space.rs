@@ -338,13 +338,17 @@ impl Engine {
     /// space is left for client writes.
     pub(crate) fn merge_budget(&self) -> u64 {
         let geometry = self.geometry();
-        let spare = self.available().saturating_sub(self.needed());
-        (spare / 2).clamp(geometry.step_bytes(), geometry.merge_budget_max())
+        (self.spare() / 2).clamp(geometry.step_bytes(), geometry.merge_budget_max())
+    }
+
+    /// Returns the bytes that can be written before disk space is short.
+    pub(super) fn spare(&self) -> u64 {
+        self.available().saturating_sub(self.needed())
     }
 
     /// Returns `true` if disk space is short, or if a few merges would make it so.
     pub(crate) fn is_near_limit(&self) -> bool {
-        self.available().saturating_sub(self.needed()) < 4 * self.geometry().partition_bytes
+        self.spare() < 4 * self.geometry().partition_bytes
     }
 
     /// Returns `true` if a sweep would return enough to be worth its commit on a disk that is short of space.
@@ -385,12 +389,13 @@ impl Engine {
             return self.want_cut();
         }
         let size = self.active_size();
+        let is_near_limit = self.is_near_limit();
         let mut hurry = lock(&self.space.hurry);
         hurry.deletes_since = (size.tombstones > 0).then(|| hurry.deletes_since.unwrap_or_else(Instant::now));
         let is_due = if self.is_space_ample() {
             hurry
                 .deletes_since
-                .is_some_and(|since| since.elapsed() >= DELETES_FLUSH_AFTER)
+                .is_some_and(|since| is_near_limit || since.elapsed() >= DELETES_FLUSH_AFTER)
         } else {
             // After the last write, two more checkpoints release the log and remove truncated entries from
             // the cold table.

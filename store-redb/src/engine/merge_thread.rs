@@ -24,6 +24,9 @@ use std::time::{Duration, Instant};
 /// The limit for merges that scans request: they take at most `1 / SCAN_MERGE_SHARE` of the merge thread's
 /// time.
 const SCAN_MERGE_SHARE: u32 = 4;
+/// Near the limit of the disk, the store tolerates one byte of garbage for this many spare bytes. A small store
+/// on a small disk is therefore not rewritten after every checkpoint.
+const SPARE_PER_GARBAGE: u64 = 16;
 
 impl Engine {
     /// Wakes the merge thread, so that it checks for work.
@@ -91,12 +94,7 @@ impl Engine {
     fn reshape(&self, is_idle: bool) -> Result<bool, WriteError> {
         let version = Arc::clone(&self.runs.view()?.version);
         let geometry = self.geometry();
-        let eagerness = match (self.disk_space(), is_idle) {
-            (Space::Ample, false) => GarbageThreshold::Busy,
-            (Space::Ample, true) => GarbageThreshold::Idle,
-            (Space::Short, _) => GarbageThreshold::Short,
-            (Space::Low | Space::Gone, _) => GarbageThreshold::Desperate,
-        };
+        let eagerness = self.garbage_threshold(&version, is_idle);
         if let Some(key) = version.next_split(geometry) {
             self.writer()
                 .publish(Durability::None, |next| next.version.split_at(&self.runs, &key))?;
@@ -120,6 +118,21 @@ impl Engine {
             self.merge(version, choices)?;
         }
         Ok(true)
+    }
+
+    /// Returns the amount of garbage that is worth a merge now.
+    ///
+    /// Garbage must go before the disk is short. If it went only then, each merge would make the space ample,
+    /// the next writes would use that space up, and clients would be rejected in every round.
+    fn garbage_threshold(&self, version: &Version, is_idle: bool) -> GarbageThreshold {
+        let takes_spare_space = || version.garbage().iter().sum::<u64>() > self.spare() / SPARE_PER_GARBAGE;
+        match self.disk_space() {
+            Space::Ample if self.is_near_limit() && takes_spare_space() => GarbageThreshold::NearLimit,
+            Space::Ample if is_idle => GarbageThreshold::Idle,
+            Space::Ample => GarbageThreshold::Busy,
+            Space::Short => GarbageThreshold::Short,
+            Space::Low | Space::Gone => GarbageThreshold::Desperate,
+        }
     }
 
     /// Returns the merge that a scan has requested, if it is time for one.

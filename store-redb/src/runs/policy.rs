@@ -28,6 +28,9 @@ pub(crate) enum GarbageThreshold {
     Busy,
     /// The store is idle, so a partition is merged if a seventh of it is garbage.
     Idle,
+    /// Disk space would soon be short, so as much garbage is merged as for `Short`. Clients are still writing,
+    /// so a partition with too many runs goes first.
+    NearLimit,
     /// Disk space is short, so a partition is merged if a thousandth of it is garbage. The few rows that an
     /// idle node rewrites stay below that.
     Short,
@@ -143,7 +146,7 @@ impl Version {
                 let has_garbage = match eagerness {
                     GarbageThreshold::Busy => garbage > bytes / 3,
                     GarbageThreshold::Idle => garbage > bytes / 7,
-                    GarbageThreshold::Short => garbage > bytes / 1000,
+                    GarbageThreshold::NearLimit | GarbageThreshold::Short => garbage > bytes / 1000,
                     GarbageThreshold::Desperate => garbage > 0,
                 };
                 let parts: usize = partition.runs.iter().map(|run| run.parts.len()).sum();
@@ -175,8 +178,10 @@ impl Version {
             .into_iter()
             .flatten()
             .collect();
+        let is_crowded = |choice: &Choice| choice.partition.runs.len() >= RUNS_MAX;
         due.sort_by_key(|(choice, garbage)| match eagerness {
             GarbageThreshold::Short | GarbageThreshold::Desperate => (*garbage, 0),
+            GarbageThreshold::NearLimit => (u64::from(is_crowded(choice)), *garbage),
             GarbageThreshold::Busy | GarbageThreshold::Idle => (choice.partition.runs.len() as u64, *garbage),
         });
         let best: Vec<Choice> = due
@@ -184,7 +189,8 @@ impl Version {
             .rev()
             .take(count)
             .map(|(mut choice, _)| {
-                if eagerness == GarbageThreshold::Busy && choice.partition.runs.len() >= RUNS_MAX {
+                let may_postpone = matches!(eagerness, GarbageThreshold::Busy | GarbageThreshold::NearLimit);
+                if may_postpone && is_crowded(&choice) {
                     let sizes = Vec::from_iter(choice.inputs().iter().map(|run| run.bytes));
                     choice.count = shortcut(&sizes, choice.count).unwrap_or(choice.count);
                 }

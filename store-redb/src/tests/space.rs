@@ -204,6 +204,49 @@ fn a_disk_can_be_filled_and_emptied_again_and_again() {
 }
 
 #[test]
+fn garbage_is_merged_away_before_any_write_is_rejected() {
+    let disk = SmallDisk::new(64 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
+    let mut random = Random(1);
+    for key in (0..1200_u64).map(u64::to_be_bytes) {
+        lone.state.put(GROUP, &key, noise(&mut random, 500));
+    }
+    lone.write(0, 1);
+    lone.checkpoint();
+    work(&mut lone);
+    (1..1200).step_by(20).for_each(|key| lone.write(key, 0));
+    lone.checkpoint();
+    work(&mut lone);
+    let garbage = lone.store.run_stats().garbage_bytes;
+    assert!(garbage > 15_000, "a twentieth is not worth a merge: {garbage}");
+    let step = || {
+        // Simulate clients that take all space that becomes free, except for a few pages.
+        disk.resize(disk.used() + lone.store.engine().needed() + 12 * PAGE);
+        lone.store.look_at_space();
+        assert_eq!(space_of(&lone), Space::Ample);
+        lone.store.tidy_once()
+    };
+    assert!((0..10_000).any(|_| !step()), "the merge thread never rests");
+    let left = lone.store.run_stats().garbage_bytes;
+    assert!(left < garbage / 3, "{left} of {garbage} bytes");
+    assert_eq!(disk.refused(), 0);
+}
+
+#[test]
+fn near_the_limit_deletes_are_flushed_at_once() {
+    let disk = SmallDisk::new(64 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
+    lone.write(1, 0);
+    lone.store.engine().start_early_checkpoint();
+    assert!(!lone.try_checkpoint());
+    disk.resize(disk.used() + lone.store.engine().needed() + 8 * PAGE);
+    lone.store.look_at_space();
+    assert_eq!(space_of(&lone), Space::Ample);
+    lone.store.engine().start_early_checkpoint();
+    assert!(lone.try_checkpoint());
+}
+
+#[test]
 fn a_file_system_without_holes_can_be_filled_and_emptied() {
     let disk = SmallDisk::new(4 * MIB);
     disk.can_punch.store(false, Ordering::Relaxed);
