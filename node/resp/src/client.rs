@@ -29,7 +29,7 @@ pub(crate) struct Client {
     pub(crate) wake: Arc<Notify>,
     pub(crate) task: Task,
     pub(crate) is_tls: bool,
-    /// Whether the client has sent a command about keys or channels.
+    /// Whether the client has sent a command about keys or channels, or takes part in CLIENT TRACKING.
     pub(crate) uses_cluster: AtomicBool,
     is_dismissed: AtomicBool,
     pub(crate) is_closed: AtomicBool,

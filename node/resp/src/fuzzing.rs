@@ -210,6 +210,13 @@ pub fn gateway_call_seeds() -> Vec<Vec<u8>> {
         ],
         ..Page::default()
     };
+    let range_gap = Page {
+        notices: vec![Notice::RangeGap {
+            start: "a".into(),
+            end: Some("m".into()),
+        }],
+        ..Page::default()
+    };
     let scripts = ScriptBatch {
         timeout_ms: 500,
         is_mixed: false,
@@ -234,6 +241,7 @@ pub fn gateway_call_seeds() -> Vec<Vec<u8>> {
         Poll::default().encode(),
         page.encode(),
         scripts.encode().into(),
+        range_gap.encode(),
     ]
     .map(Vec::from)
     .into()

@@ -16,9 +16,16 @@ pub(crate) struct Invalidations {
     keys: BTreeSet<Bytes>,
     bytes: usize,
     has_all_keys: bool,
+    /// Whether some keys were tracked without BCAST. Redis sends a message for each such key, and Redisson
+    /// therefore reads only the first key of a message.
+    pub(crate) has_read_keys: bool,
 }
 
 impl Invalidations {
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.has_all_keys && self.keys.is_empty()
+    }
+
     /// Adds `key`, or all keys for `None`.
     pub(crate) fn add(&mut self, key: Option<&[u8]>) {
         match key {
@@ -37,6 +44,7 @@ impl Invalidations {
 
     /// Adds all of `other`.
     pub(crate) fn merge(&mut self, other: &Invalidations) {
+        self.has_read_keys |= other.has_read_keys;
         other
             .keys
             .iter()
@@ -45,22 +53,33 @@ impl Invalidations {
             .for_each(|key| self.add(key));
     }
 
-    /// Writes the message. In RESP2, the connection must have a subscription.
+    /// Writes the messages. In RESP2, the connection must have a subscription.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
-        let header: &[&[u8]] = match reply.protocol {
-            Protocol::Two => &[b"message", b"__redis__:invalidate"],
-            Protocol::Three => &[b"invalidate"],
-        };
-        if self.has_all_keys || !self.keys.is_empty() {
-            reply.push(header.len() + 1);
-            header.iter().for_each(|word| reply.bulk(word));
-            if self.has_all_keys {
-                reply.null();
-            } else {
-                reply.keys(self.keys.iter().map(|key| &key[..]));
+        let keys = self.keys.iter().map(|key| &key[..]);
+        if self.has_all_keys {
+            begin_message(reply);
+            reply.null();
+        } else if self.has_read_keys {
+            for key in keys {
+                begin_message(reply);
+                reply.array(1);
+                reply.bulk(key);
             }
+        } else if !self.keys.is_empty() {
+            begin_message(reply);
+            reply.keys(keys);
         }
     }
+}
+
+/// Writes an invalidation message up to its last element, which holds the keys.
+fn begin_message(reply: &mut Reply<'_>) {
+    let header: &[&[u8]] = match reply.protocol {
+        Protocol::Two => &[b"message", b"__redis__:invalidate"],
+        Protocol::Three => &[b"invalidate"],
+    };
+    reply.push(header.len() + 1);
+    header.iter().for_each(|word| reply.bulk(word));
 }
 
 /// Invalidations that other tasks pass to a connection. Checking for them takes no lock.
@@ -80,8 +99,13 @@ impl Mailbox {
     }
 
     #[inline]
+    pub(crate) fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::Acquire)
+    }
+
+    #[inline]
     pub(crate) fn take(&self) -> Option<Invalidations> {
-        let has_any = self.has_any.load(Ordering::Acquire) && self.has_any.swap(false, Ordering::AcqRel);
+        let has_any = self.has_any() && self.has_any.swap(false, Ordering::AcqRel);
         has_any.then(|| std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 }

@@ -322,16 +322,21 @@ impl Node {
     /// Returns `false` if `client` must be disconnected instead of running the command `spec`, because the
     /// node is cut off. Commands such as PING and INFO still work then.
     pub(crate) fn admits(&self, client: &Client, spec: &Spec) -> bool {
-        if client.uses_cluster.load(Ordering::Relaxed) || !(spec.is_about_data() || spec.group == "pubsub") {
-            return true;
-        }
+        client.uses_cluster.load(Ordering::Relaxed)
+            || !(spec.is_about_data() || spec.group == "pubsub")
+            || self.admits_to_cluster(client)
+    }
+
+    /// Records that `client` depends on the cluster, so that it is disconnected when the node is cut off. Returns
+    /// `false` if the node is cut off already.
+    pub(crate) fn admits_to_cluster(&self, client: &Client) -> bool {
         // The lock of the standing orders this store before `dismiss_if_cut_off`, unless the check sees the
         // change.
         client.uses_cluster.store(true, Ordering::Relaxed);
         !self.is_cut_off()
     }
 
-    /// Closes the connections that use keys or channels, if the node is cut off.
+    /// Closes the connections that use keys, channels or invalidations, if the node is cut off.
     pub(crate) fn dismiss_if_cut_off(&self) {
         if self.is_cut_off() {
             self.clients()

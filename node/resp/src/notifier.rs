@@ -2,8 +2,8 @@
 //! keys.
 //!
 //! Events go to the subscribers of keyspace notifications, and changes to the clients that cache keys
-//! (`tracking.rs`). Those clients must drop their whole cache if a journal has a gap or cannot be read. While
-//! no client wants either, nothing is recorded or sent.
+//! (`tracking.rs`). If a journal has a gap or cannot be read, all keys that may have changed are invalidated.
+//! While no client wants events or changes, nothing is recorded or sent.
 //!
 //! The polls also spread the setting `notify-keyspace-events`, so a node that restarts gets it from the
 //! others.
@@ -14,7 +14,8 @@ use crate::bus::Bus;
 use crate::limits::PEER_TIMEOUT;
 use crate::tracking::Trackers;
 use bytes::Bytes;
-use flotilla_kv::database;
+use flotilla_kv::feature_level::FIELDS_LEVEL;
+use flotilla_kv::{Span, database};
 use flotilla_service::journal::{Cursor, Notice, Topics};
 use flotilla_service::once::now_ms;
 use flotilla_service::{Service, ask_peer};
@@ -33,7 +34,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a page, in which further notices gather, and the pause after a failure.
 const PAGE_PAUSE: Duration = Duration::from_millis(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// The interval at which caches are dropped while a node does not respond. Its ranges normally get new
+/// The interval at which all cached keys are invalidated while a node does not respond. Its ranges normally get new
 /// leaders, but it might also keep serving them.
 const SILENCE_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which the list of nodes is read.
@@ -148,7 +149,14 @@ impl Notifier {
         }
         let journal = self.service.journal()?;
         let grown = journal.grown.notified();
-        let notices = journal.read(poll.from, poll.topics, &mut poll.cursor, Instant::now());
+        let mut notices = journal.read(poll.from, poll.topics, &mut poll.cursor, Instant::now());
+        if !self.service.allows(FIELDS_LEVEL) {
+            for notice in &mut notices {
+                if matches!(notice, Notice::RangeGap { .. }) {
+                    *notice = Notice::Gap;
+                }
+            }
+        }
         // The poll may be outdated after its wait, so a new one fetches the notices.
         if notices.is_empty() && poll.waits {
             drop(timeout(POLL_WAIT, grown).await);
@@ -173,9 +181,11 @@ impl Notifier {
         );
         loop {
             let nodes = self.nodes();
-            for (_, reader) in readers.iter().filter(|(node, _)| !nodes.contains(node)) {
-                reader.abort();
-                self.trackers.invalidate_all();
+            for (node, reader) in &readers {
+                if !nodes.contains(node) {
+                    reader.abort();
+                    self.trackers.invalidate_span(Span::ALL).await;
+                }
             }
             readers.retain(|node, _| nodes.contains(node));
             while tasks.try_join_next().is_some() {}
@@ -220,7 +230,7 @@ impl Notifier {
                 self.adopt(page.setting);
                 self.deliver(page.notices, &wish.setting).await;
             } else if invalidated.is_none_or(|at| at.elapsed() >= SILENCE_INTERVAL) {
-                self.trackers.invalidate_all();
+                self.trackers.invalidate_span(Span::ALL).await;
                 invalidated = Some(Instant::now());
             }
             // One failure proves little. After a link has come up, calls fail at once until a ping has
@@ -250,7 +260,14 @@ impl Notifier {
     async fn deliver(&self, notices: Vec<Notice>, setting: &Setting) {
         for notice in notices {
             match notice {
-                Notice::Gap => self.trackers.invalidate_all(),
+                Notice::Gap => self.trackers.invalidate_span(Span::ALL).await,
+                Notice::RangeGap { start, end } => {
+                    let range = Span {
+                        start: &start,
+                        end: end.as_deref(),
+                    };
+                    self.trackers.invalidate_span(range).await;
+                }
                 Notice::Change(key) => self.trackers.invalidate(database::split(&key).1),
                 Notice::Event(name, key) => self.publish(name.as_bytes(), &key, setting),
             }

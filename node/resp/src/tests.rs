@@ -45,6 +45,7 @@ mod sorted_set;
 mod staging;
 mod stream;
 mod strict;
+mod tracking;
 mod transactions;
 
 /// A test fixture with one session over two ranges, groups 2 and 3, which are split at the key `m`.

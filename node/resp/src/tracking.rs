@@ -1,21 +1,32 @@
 //! Remembers which of this node's clients may have cached which keys, for CLIENT TRACKING.
 //!
-//! A key is noted before it is read, so every later change finds it. The invalidation follows the replies of
-//! all commands that have started by then, so it never overtakes an old value. As in Redis, the name of a key
-//! stands for that key in all databases.
+//! A key is noted before it is read, so every later change finds it. `connection/invalidator.rs` makes sure that
+//! an invalidation follows every reply with the old value. As in Redis, the name of a key stands for that key
+//! in all databases.
+//!
+//! Redis sends the invalidation of all keys only for a flush, and some clients ignore it. Keys whose changes may
+//! have been lost are therefore invalidated by name, if their names are known.
+
+mod prefixes;
 
 use crate::client::Client;
 use crate::limits::TRACKED_SHARE;
 use bytes::Bytes;
+use flotilla_kv::{Span, database};
 use flotilla_service::memory::{Charge, ClientMemory};
+use prefixes::Prefixes;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The memory that a noted key uses in addition to its name and its clients, in bytes.
 const KEY_BYTES: usize = 96;
 /// The most keys that are noted for one command. Other connections wait for the table meanwhile.
 const READ_KEYS_MAX: usize = 1 << 17;
+/// The number of keys that one step of `Trackers::invalidate_span` invalidates. Connections run between the
+/// steps, so they can use the table, and can send their invalidations before too many are waiting.
+const KEYS_PER_STEP: usize = 256;
 
 /// The rule that selects the keys of which a client is told.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -45,15 +56,16 @@ pub(crate) struct TrackingOptions {
 struct Tracker {
     client: Arc<Client>,
     options: TrackingOptions,
-    /// Whether the client may have cached a key since it was last told to drop all.
-    has_cache: bool,
+    /// Whether the client has got the reply to CLIENT TRACKING ON.
+    is_confirmed: bool,
 }
 
 impl Tracker {
     fn tell(&self, key: Option<&[u8]>) {
-        self.client
-            .invalidations
-            .post(&self.client.wake, |waiting| waiting.add(key));
+        self.client.invalidations.post(&self.client.wake, |waiting| {
+            waiting.add(key);
+            waiting.has_read_keys |= self.options.mode != Mode::Broadcast;
+        });
     }
 }
 
@@ -62,9 +74,10 @@ struct Table {
     trackers: BTreeMap<u64, Tracker>,
     /// The sorted IDs of the clients that have read each key. Some may have gone.
     keys: BTreeMap<Bytes, SmallVec<[u64; 2]>>,
+    /// The databases in which those keys were read.
+    databases: BTreeSet<u16>,
     charge: Charge,
-    /// The IDs of the trackers that have prefixes.
-    broadcast: BTreeSet<u64>,
+    prefixes: Prefixes,
 }
 
 impl Table {
@@ -77,6 +90,61 @@ impl Table {
                 .for_each(|tracker| tracker.tell(Some(key)));
         }
     }
+
+    /// Invalidates the first noted keys among `names`. Returns the rest of `names` if it has further keys.
+    fn invalidate_step(&mut self, mut names: Names) -> Option<Names> {
+        let end = names.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let found = self
+            .keys
+            .range::<[u8], _>((Bound::Included(&names.start[..]), end));
+        let keys: Vec<Bytes> = found
+            .take(KEYS_PER_STEP + 1)
+            .map(|(key, _)| key.clone())
+            .collect();
+        for key in keys.iter().take(KEYS_PER_STEP) {
+            self.invalidate_reads(key);
+        }
+        names.start = keys.get(KEYS_PER_STEP)?.clone();
+        Some(names)
+    }
+
+    /// Invalidates the whole cache of each client that has a prefix of a stored key in `span`.
+    fn invalidate_prefixes(&self, span: Span<'_>) {
+        // Such a client may read through any connection, so it may have cached keys of any database.
+        let (first, after) = database::numbered();
+        let has_other_databases = span.start < &after[..] && span.end.is_none_or(|end| end > &first[..]);
+        let names = if has_other_databases { Span::ALL } else { span };
+        for id in self.prefixes.clients_within(names) {
+            let tracker = &self.trackers[&id];
+            if tracker.is_confirmed {
+                tracker.tell(None);
+            }
+        }
+    }
+}
+
+/// An interval of the names of keys, which is not empty.
+struct Names {
+    start: Bytes,
+    /// The exclusive upper bound, if there is one.
+    end: Option<Bytes>,
+}
+
+/// Returns the names of the keys of database `number` that are stored within `span`.
+fn names_within(span: Span<'_>, number: u16) -> Vec<Names> {
+    let name = |stored: &[u8]| Bytes::copy_from_slice(database::split(stored).1);
+    let mut found = Vec::new();
+    for (first, after) in database::spans(number) {
+        let start = span.start.max(&first[..]);
+        let end = span.end.into_iter().chain(after.as_deref()).min();
+        if end.is_none_or(|end| start < end) {
+            found.push(Names {
+                start: name(start),
+                end: end.filter(|end| database::split(end).0 == number).map(name),
+            });
+        }
+    }
+    found
 }
 
 /// The clients of one node that track keys.
@@ -98,19 +166,17 @@ impl Trackers {
         (table.trackers.len(), table.keys.len())
     }
 
-    /// Begins to track keys for `client`, or changes its options.
+    /// Begins to track keys for `client`, or changes its options. These must include its earlier prefixes.
     pub(crate) fn add(&self, client: &Arc<Client>, options: TrackingOptions) {
         let mut table = self.table();
-        let has_cache = table.trackers.get(&client.id).is_some_and(|old| old.has_cache);
-        table
-            .broadcast
-            .extend((options.mode == Mode::Broadcast).then_some(client.id));
+        let is_confirmed = table.trackers.get(&client.id).is_some_and(|old| old.is_confirmed);
+        table.prefixes.add(client.id, &options.prefixes);
         table.trackers.insert(
             client.id,
             Tracker {
                 client: client.clone(),
                 options,
-                has_cache,
+                is_confirmed,
             },
         );
     }
@@ -119,7 +185,7 @@ impl Trackers {
     /// cache keys that it reads through any connection.
     pub(crate) fn confirm(&self, id: u64) {
         if let Some(tracker) = self.table().trackers.get_mut(&id) {
-            tracker.has_cache |= tracker.options.mode == Mode::Broadcast;
+            tracker.is_confirmed = true;
         }
     }
 
@@ -129,29 +195,33 @@ impl Trackers {
 
     pub(crate) fn remove(&self, id: u64) {
         let mut table = self.table();
-        table.broadcast.remove(&id);
-        let was_tracking = table.trackers.remove(&id).is_some();
-        if was_tracking && table.trackers.is_empty() {
+        let Some(tracker) = table.trackers.remove(&id) else {
+            return;
+        };
+        table.prefixes.remove(id, &tracker.options.prefixes);
+        if table.trackers.is_empty() {
             *table = Table::default();
         }
     }
 
-    /// Notes that the client `id` is about to read `keys`. If they are too many, its whole cache is
-    /// invalidated after the reply.
+    /// Notes that the client `id` is about to read `keys` in `database`. If they are too many, its whole
+    /// cache is invalidated after the reply.
     pub(crate) fn note_read<'k>(
         &self,
         memory: &Arc<ClientMemory>,
         id: u64,
+        database: u16,
         mut keys: impl Iterator<Item = &'k [u8]>,
     ) {
         let table = &mut *self.table();
-        let Some(tracker) = table.trackers.get_mut(&id) else {
+        if !table.trackers.contains_key(&id) {
             return;
-        };
-        tracker.has_cache = true;
+        }
         if table.keys.is_empty() {
             table.charge = Charge::new(memory, 0);
+            table.databases.clear();
         }
+        table.databases.insert(database);
         for key in keys.by_ref().take(READ_KEYS_MAX) {
             while table.charge.bytes() > memory.limit() / TRACKED_SHARE
                 && let Some(other) = table.keys.keys().next().cloned()
@@ -193,26 +263,25 @@ impl Trackers {
     pub(crate) fn invalidate(&self, key: &[u8]) {
         let mut table = self.table();
         table.invalidate_reads(key);
-        let trackers = table.broadcast.iter().map(|id| &table.trackers[id]);
-        trackers
-            .filter(|tracker| {
-                tracker
-                    .options
-                    .prefixes
-                    .iter()
-                    .any(|prefix| key.starts_with(prefix))
-            })
-            .for_each(|tracker| tracker.tell(Some(key)));
+        for id in table.prefixes.clients_of(key) {
+            table.trackers[&id].tell(Some(key));
+        }
     }
 
-    /// Tells all clients to drop their caches.
-    pub(crate) fn invalidate_all(&self) {
-        let mut table = self.table();
-        for tracker in table.trackers.values_mut().filter(|tracker| tracker.has_cache) {
-            tracker.tell(None);
-            tracker.has_cache = tracker.options.mode == Mode::Broadcast;
+    /// Invalidates the cached keys that are stored within `span`, because any of them may have changed.
+    pub(crate) async fn invalidate_span(&self, span: Span<'_>) {
+        let mut intervals = Vec::new();
+        {
+            let table = self.table();
+            table.invalidate_prefixes(span);
+            for number in &table.databases {
+                intervals.extend(names_within(span, *number));
+            }
         }
-        table.keys = BTreeMap::new();
-        table.charge.resize(0);
+        while let Some(names) = intervals.pop() {
+            let rest = self.table().invalidate_step(names);
+            intervals.extend(rest);
+            tokio::task::yield_now().await;
+        }
     }
 }

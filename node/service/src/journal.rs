@@ -3,8 +3,10 @@
 //!
 //! The journal lives in memory, and records only what some reader has recently asked for. Its notices are
 //! numbered, so a reader always finds out if it has missed one. Only a leader records a change, and it may
-//! fail before it does. So every replica records a *gap* when its range gets a new leader.
+//! fail before it does. So every replica records a *gap* for the keys of its range when that range gets a new
+//! leader.
 
+use flotilla_kv::Span;
 use flotilla_kv::notices::{News, Notices};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -60,6 +62,13 @@ pub enum Notice {
     Change(Vec<u8>),
     /// The keyspace event with this name has happened to this key.
     Event(Cow<'static, str>, Vec<u8>),
+    /// Any key of one range may have changed without a notice. A node below `FIELDS_LEVEL` cannot decode this.
+    RangeGap {
+        /// The inclusive lower bound of the range.
+        start: Vec<u8>,
+        /// The exclusive upper bound of the range, or `None` for the end of the key space.
+        end: Option<Vec<u8>>,
+    },
 }
 
 impl Notice {
@@ -68,6 +77,7 @@ impl Notice {
             + match self {
                 Notice::Gap => 0,
                 Notice::Change(key) | Notice::Event(_, key) => key.len(),
+                Notice::RangeGap { start, end } => start.len() + end.as_ref().map_or(0, Vec::len),
             }
     }
 }
@@ -163,10 +173,12 @@ impl Journal {
         );
     }
 
-    /// Records that a range has a new leader, so that the notices of the old one may be lost.
-    pub fn add_gap(&self) {
+    /// Records that notices about the keys of `range` may be lost, for example because it has a new leader.
+    pub fn add_gap(&self, range: Span<'_>) {
         if self.is_on() {
-            self.append([(Topics::CHANGES, Notice::Gap)]);
+            let start = range.start.to_vec();
+            let end = range.end.map(<[u8]>::to_vec);
+            self.append([(Topics::CHANGES, Notice::RangeGap { start, end })]);
         }
     }
 

@@ -449,8 +449,8 @@ impl<'a> Call<'a> {
         };
         if self.spec.flags.contains(&"write") {
             trackers.note_write(id, self.keys());
-        } else if is_cached && self.spec.flags.contains(&"readonly") {
-            trackers.note_read(&self.node.options.memory, id, self.keys());
+        } else if is_cached && self.spec.is_read_of_keys() {
+            trackers.note_read(&self.node.options.memory, id, self.database().0, self.keys());
         }
     }
 

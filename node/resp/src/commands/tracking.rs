@@ -37,6 +37,12 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
         .prefixes
         .extend(notifier.trackers.options(client.id).unwrap_or_default().prefixes);
     check_count("prefixes", options.prefixes.len(), TRACKED_PREFIXES_MAX)?;
+    // These connections may never use a key themselves, but a cache relies on them.
+    let target = options.redirect.as_ref().unwrap_or(client);
+    if !(call.node.admits_to_cluster(client) && call.node.admits_to_cluster(target)) {
+        call.session.closing = true;
+        return Err("CLUSTERDOWN this node is cut off and cannot track keys: use another node".into());
+    }
     call.session.tracking = Some(options.mode);
     notifier.trackers.add(client, options);
     notifier.follow_trackers();

@@ -282,7 +282,7 @@ impl Session {
     }
 
     /// Returns the time at which the delay of a failed login ends, the blocking command of a client that has closed its
-    /// side, or the turn for a large reply or value. The session must then be advanced.
+    /// side, the turn for a large reply or value, or the wait of an invalidation. The session must then be advanced.
     pub(crate) fn delayed_until(&self) -> Option<Instant> {
         let blocked = self
             .blocked
@@ -295,6 +295,8 @@ impl Session {
         delay
             .into_iter()
             .chain(self.pipeline.turn_deadline())
+            // While output is pending, the session is advanced as soon as the socket has taken it.
+            .chain(self.invalidator.deadline().filter(|_| self.out.is_empty()))
             .chain(self.value_turn.as_ref().and_then(|turn| turn.deadline))
             .min()
     }
@@ -475,7 +477,7 @@ impl Session {
 
     fn write_invalidations(&mut self) {
         let mut unwritten = self.pipeline.unwritten();
-        // A blocking command may wait for any time, so invalidations overtake it.
+        // A blocking command may wait for any time, so invalidations do not wait for it.
         unwritten.end -= u64::from(self.blocked.is_some());
         self.invalidator
             .advance(&mut self.state, unwritten, &mut self.out);

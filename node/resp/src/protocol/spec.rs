@@ -119,6 +119,13 @@ impl Spec {
         self.has_keys() || self.flags.contains(&"readonly") || self.flags.contains(&"write")
     }
 
+    /// Returns `true` if the command names keys, and only reads them. As in Redis, a command with subcommands, such
+    /// as XINFO, lacks the flag `readonly`.
+    pub(crate) fn is_read_of_keys(&self) -> bool {
+        let has_reading_subcommands = !self.subcommands.is_empty() && !self.flags.contains(&"write");
+        self.has_keys() && (self.flags.contains(&"readonly") || has_reading_subcommands)
+    }
+
     /// Returns `true` if the command reads or writes keys without naming them, as KEYS and FLUSHDB do.
     pub(crate) fn is_about_all_keys(&self) -> bool {
         !self.has_keys() && self.is_about_data()
