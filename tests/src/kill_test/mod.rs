@@ -15,6 +15,7 @@
 //! they interleave. So a seed reproduces the plan of a run, not the run itself.
 
 mod backups;
+mod caches;
 mod cutter;
 mod diagnosis;
 mod directed;
@@ -44,6 +45,7 @@ pub use watchdog::kill_children_at_abort;
 
 use crate::cluster::{Cluster, Node, Preload};
 use backups::Backups;
+use caches::Staleness;
 use cutter::Cuts;
 use flotilla_client::{ClientOptions, Tls};
 use flotilla_history::{Limits, Operation, Verdict, judge, losses};
@@ -206,7 +208,7 @@ pub fn run(plan: Plan) -> Report {
     failures.extend(stocked.err().map(|error| format!("before all faults: {error}")));
     watchdog.enter("the clients' last answers", STEP_MAX);
     record.stop();
-    let lives = clients.join();
+    let (lives, staleness) = clients.join();
     failures.extend(faults.last().and_then(|fault| {
         let ran = fault.healed + nanos(fault.back.up?);
         settled::take_writes(&record, &nemesis.cluster, ran)
@@ -230,8 +232,7 @@ pub fn run(plan: Plan) -> Report {
     failures.extend(record.odds().into_iter().take(5));
     watchdog.enter("judging", STEP_MAX);
     let history = record.history();
-    let losses = losses(&history, last_reads);
-    failures.extend(losses.iter().take(5).map(ToString::to_string));
+    failures.extend(first_losses(&history, last_reads));
     let judging = Instant::now();
     let judgement = judge(&history, Limits::default());
     let report = Report {
@@ -249,6 +250,7 @@ pub fn run(plan: Plan) -> Report {
         work,
         stored,
         lives,
+        staleness,
         rate,
         slowdown: record.throttle.mean(),
         transactions: Findings::new(&ledger),
@@ -257,6 +259,12 @@ pub fn run(plan: Plan) -> Report {
     };
     keep_or_remove(&record, &ledger, &mut nemesis.cluster, &report);
     report
+}
+
+/// Describes the first acknowledged writes that the reads from the time `last_reads` on did not find.
+fn first_losses(history: &[Operation], last_reads: u64) -> Vec<String> {
+    let losses = losses(history, last_reads);
+    losses.iter().take(5).map(ToString::to_string).collect()
 }
 
 /// Starts the cluster, with the proxies and the preloaded library that faults need.
@@ -356,6 +364,8 @@ struct Clients {
     threads: Vec<JoinHandle<()>>,
     /// The clients that check keys with a time to live.
     watchers: Vec<JoinHandle<Lives>>,
+    /// The clients that keep a cache.
+    caches: Vec<JoinHandle<Vec<Duration>>>,
 }
 
 impl Clients {
@@ -403,19 +413,34 @@ impl Clients {
             std::thread::spawn(move || lives::run(&record, &ports, seed, number))
         });
         let watchers = watchers.collect();
+        let caches = (0..caches::MODES.len()).map(|number| {
+            let record = Arc::clone(record);
+            let ports = ports.clone();
+            std::thread::spawn(move || caches::run(&record, &ports, seed, number))
+        });
+        let caches = caches.collect();
         for observe in [Record::measure_stalls, Record::regulate_load] {
             let record = Arc::clone(record);
             threads.push(std::thread::spawn(move || observe(&record)));
         }
-        Clients { threads, watchers }
+        Clients {
+            threads,
+            watchers,
+            caches,
+        }
     }
 
-    fn join(self) -> Lives {
+    fn join(self) -> (Lives, Staleness) {
         let joined = self.threads.into_iter().map(JoinHandle::join);
         joined.for_each(|thread| thread.expect("no client panics"));
         let joined = self.watchers.into_iter().map(JoinHandle::join);
         let lives = joined.map(|thread| thread.expect("no client panics"));
-        lives.fold(Lives::default(), Lives::and)
+        let joined = self.caches.into_iter().map(JoinHandle::join);
+        let times = joined.flat_map(|thread| thread.expect("no client panics"));
+        (
+            lives.fold(Lives::default(), Lives::and),
+            Staleness::new(times.collect()),
+        )
     }
 }
 

@@ -1,6 +1,7 @@
 //! The result of a kill test: one table, and whether the run passed, failed, or did too little to count
 //! (INVALID).
 
+use super::caches::Staleness;
 use super::lives::Lives;
 use super::mover::MoveSummary;
 use super::nemesis::Kind;
@@ -56,6 +57,8 @@ pub struct Report {
     pub(super) stored: u64,
     /// The statistics of keys with a time to live.
     pub(super) lives: Lives,
+    /// The times for which the clients' caches were stale.
+    pub(super) staleness: Staleness,
     /// The number of operations that were answered per second, from the first fault to the last recovery.
     pub(super) rate: f64,
     /// The mean factor by which the clients lengthened their pauses, because the machine was saturated.
@@ -83,12 +86,14 @@ impl Report {
         }
         all.extend(self.transactions.failures());
         all.extend(self.backups.failures());
+        all.extend(self.staleness.failure());
         all.extend(self.faults.iter().filter_map(late));
         if all.is_empty() {
             let shortfall = self
                 .shortfall()
                 .or_else(|| self.transactions.shortfall(&self.plan))
-                .or_else(|| self.backups.shortfall(&self.plan));
+                .or_else(|| self.backups.shortfall(&self.plan))
+                .or_else(|| self.staleness.shortfall(self.plan.seconds));
             all.extend(shortfall.map(|why| format!("INVALID: {why}")));
         }
         (!all.is_empty()).then(|| all.join("\n"))
@@ -366,6 +371,7 @@ impl Report {
             "{} by running nodes; {stored:.1} MiB or more on each disk",
             self.work
         )?;
+        writeln!(f, "{}", self.staleness)?;
         let Lives { seen, late, early } = self.lives;
         writeln!(
             f,
