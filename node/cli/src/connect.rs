@@ -19,6 +19,10 @@ const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
 /// The directory to which `flotilla cert` writes by default.
 const DEFAULT_CERTS: &str = "./certs";
 
+/// The hint for a node whose certificate has expired.
+const RENEW_THE_NODE: &str = "unless this machine's clock is wrong, create a new certificate with `flotilla cert \
+     node` and put it in place on the node, which loads it without a restart (docs/operating/certificates.md)";
+
 /// The default of `--timeout`.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -107,7 +111,9 @@ impl ConnectArguments {
             return denied(why.to_owned());
         }
         let mut hint = advice(error.cause()).to_owned();
-        if error.cause() != ConnectCause::Certificate {
+        if error.is_node_certificate_expired() {
+            RENEW_THE_NODE.clone_into(&mut hint);
+        } else if error.cause() != ConnectCause::Certificate {
             for (endpoint, why) in &mut error.0 {
                 if lacks_port(endpoint) && self.endpoints.iter().any(|given| given.trim() == endpoint) {
                     "the port is missing".clone_into(why);

@@ -1,7 +1,7 @@
 //! Connects to the first endpoint that responds. The attempts start one after another, without waiting for
 //! earlier ones to time out.
 
-use crate::error::ConnectError;
+use crate::error::{ConnectError, NODE_CERTIFICATE_EXPIRED};
 use crate::frames::Frames;
 use crate::limits::{
     ACK_DELAY_MAX, DIAL_STAGGER, DIAL_TIMEOUT, IDLE_TIMEOUT, INITIAL_WINDOW, KEEP_ALIVE, PACKETS_PER_ACK,
@@ -208,8 +208,24 @@ fn explain(error: &quinn::ConnectionError) -> String {
         quinn::ConnectionError::ApplicationClosed(close) if close.reason.starts_with(DENIED.as_bytes()) => {
             String::from_utf8_lossy(&close.reason).into_owned()
         }
+        quinn::ConnectionError::TransportError(local) if is_expiry(local.code, &local.reason) => {
+            format!("{NODE_CERTIFICATE_EXPIRED} ({})", local.reason)
+        }
+        quinn::ConnectionError::ConnectionClosed(close)
+            if is_expiry(close.error_code, &String::from_utf8_lossy(&close.reason)) =>
+        {
+            let reason = String::from_utf8_lossy(&close.reason);
+            format!("the client's certificate has expired ({reason})")
+        }
         other => other.to_string(),
     }
+}
+
+/// Returns `true` if a handshake has failed because of an expired certificate. TLS uses the same alert for a
+/// certificate that is not valid yet, so only the text of the TLS library distinguishes the two.
+fn is_expiry(code: quinn::TransportErrorCode, reason: &str) -> bool {
+    let alert = rustls::AlertDescription::CertificateExpired;
+    code == quinn::TransportErrorCode::crypto(alert.into()) && reason.to_lowercase().contains("expired")
 }
 
 fn transport() -> quinn::TransportConfig {
@@ -244,4 +260,29 @@ fn bind(address: SocketAddr) -> std::io::Result<quinn::Endpoint> {
     socket.bind(&address.into())?;
     let runtime = quinn::default_runtime().ok_or_else(|| std::io::Error::other("no tokio runtime"))?;
     quinn::Endpoint::new(quinn::EndpointConfig::default(), None, socket.into(), runtime)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quinn::TransportErrorCode;
+    use rustls::CertificateError;
+    use rustls::pki_types::UnixTime;
+
+    #[test]
+    fn an_expired_certificate_differs_from_one_that_is_not_valid_yet() {
+        let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        let expired = CertificateError::ExpiredContext {
+            time: at(2),
+            not_after: at(1),
+        };
+        let early = CertificateError::NotValidYetContext {
+            time: at(1),
+            not_before: at(2),
+        };
+        let text = |error: CertificateError| rustls::Error::from(error).to_string();
+        assert!(is_expiry(TransportErrorCode::crypto(45), &text(expired)));
+        assert!(!is_expiry(TransportErrorCode::crypto(45), &text(early)));
+        assert!(!is_expiry(TransportErrorCode::PROTOCOL_VIOLATION, "expired"));
+    }
 }

@@ -5,6 +5,8 @@ use thiserror::Error;
 
 /// The message with which a node of 0.1.0 rejects a request that it does not know.
 const UNSUPPORTED_BY_FIRST_RELEASE: &str = "not a message of protocol version 1";
+/// The start of an endpoint's message in a [`ConnectError`] if the client has rejected an expired certificate.
+pub(crate) const NODE_CERTIFICATE_EXPIRED: &str = "the node's certificate has expired";
 
 /// The reason why a request failed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -161,6 +163,13 @@ impl ConnectError {
     pub fn denial(&self) -> Option<&str> {
         let mut messages = self.0.iter().map(|(_, message)| message.as_str());
         messages.find(|message| message.starts_with(DENIED))
+    }
+
+    /// Returns `true` if the certificate of a node has expired according to this machine's clock. The client's own
+    /// files are then not the cause.
+    pub fn is_node_certificate_expired(&self) -> bool {
+        let mut messages = self.0.iter().map(|(_, message)| message);
+        messages.any(|message| message.starts_with(NODE_CERTIFICATE_EXPIRED))
     }
 
     /// Returns [`ConnectCause::Certificate`] if a certificate was the problem at any endpoint.

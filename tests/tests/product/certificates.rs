@@ -1,8 +1,9 @@
 //! Tests certificates with real processes. A CA is replaced under load through SIGHUP, without any client
-//! error or lost link. A broken file changes nothing, and a killed node is detected quickly.
+//! error or lost link. A broken file changes nothing, and a killed node is detected quickly. A revoked
+//! node is cut off, and an expired certificate is named as the cause.
 
 use flotilla_config::tls;
-use flotilla_tests::cluster::{Cluster, Node, flotilla, run, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, get, run, wait_until};
 use multiraft::NodeId;
 use std::path::Path;
 use std::process::Command;
@@ -16,10 +17,11 @@ const RELOADED: &str = "flotilla_tls_reloads_total{result=\"ok\"}";
 const NOT_RELOADED: &str = "flotilla_tls_reloads_total{result=\"failed\"}";
 const EXPIRY: &str = "flotilla_tls_certificate_expiry_timestamp_seconds{certificate=\"node\"}";
 const REFUSED: &str = "flotilla_connections_refused_total{by=\"this_node\",reason=\"wrong_ca\"}";
+const NOT_ADMITTED: &str = "flotilla_connections_refused_total{by=\"this_node\",reason=\"not_admitted\"}";
 
 /// Returns the cluster ID, from the metric that identifies the node.
 fn cluster_id(node: &Node) -> String {
-    let (_, page) = flotilla_tests::cluster::get(node.http_port, "/metrics").expect("metrics");
+    let (_, page) = get(node.http_port, "/metrics").expect("metrics");
     let line = page
         .lines()
         .find(|line| line.starts_with("flotilla_node_info{"))
@@ -282,4 +284,84 @@ fn the_commands_for_an_own_ca_create_valid_certificates() {
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     tls::load_node(dir.path(), NodeId(1)).expect("a node takes its certificate");
     tls::load_client(dir.path()).expect("a client, too");
+}
+
+/// Issues a certificate with a new key for `node`, puts it into the place of the old one, and makes the node
+/// reload it.
+fn renew(dir: &Path, node: &Node, lifetime: Duration) {
+    let new = tempfile::tempdir().expect("a directory");
+    for name in ["ca.crt", "ca.key"] {
+        copy(&dir.join(name), &new.path().join(name));
+    }
+    let id = NodeId(node.id as u64);
+    let created = tls::create_node(new.path(), id, &[], lifetime).expect("a certificate");
+    let used = tls::Files::of_node(dir, id);
+    copy(&created.key, &used.key);
+    copy(&created.certificate, &used.certificate);
+    node.hang_up();
+}
+
+#[test]
+fn a_revoked_node_is_cut_off_until_it_has_a_new_key() {
+    let cluster = Cluster::start(3, 2, &[]);
+    let dir = cluster.dir.path();
+    let [first, _, third] = &cluster.nodes[..] else {
+        panic!("three nodes");
+    };
+    let revoke = |name: &str| ask(dir, first, &["cert", "revoke", text(&dir.join(name))]);
+    let stolen = dir.join("stolen");
+    copy(&dir.join("node-3.crt"), &stolen.with_extension("crt"));
+    copy(&dir.join("node-3.key"), &stolen.with_extension("key"));
+    assert!(get_with(first, &dir.join("ca.crt"), &stolen).0);
+
+    wait_until("the cluster can do without node 3", || {
+        revoke("stolen.crt").status.success()
+    });
+    let has_logged = |words: &str| std::fs::read_to_string(&third.log).is_ok_and(|log| log.contains(words));
+    wait_until("node 3 logs the reason", || {
+        has_logged("the certificate of node-3 was revoked")
+    });
+    for node in &cluster.nodes[..2] {
+        wait_until("new links of node 3 are refused", || {
+            node.metric(NOT_ADMITTED) > 0.0
+        });
+    }
+    let (is_admitted, words) = get_with(first, &dir.join("ca.crt"), &stolen);
+    assert!(!is_admitted && words.contains("revoked"), "{words}");
+    let needed = revoke("node-2.crt");
+    assert_eq!(needed.status.code(), Some(4), "{needed:?}");
+
+    renew(dir, third, tls::LEAF_LIFETIME);
+    wait_until("node 3 is back", || ask(dir, first, &["status"]).status.success());
+}
+
+#[test]
+fn an_expired_certificate_is_named_until_it_is_renewed() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let dir = cluster.dir.path();
+    let node = &cluster.nodes[0];
+    let readiness = || get(node.http_port, "/readyz").expect("a response");
+    // A node rejects a certificate that has expired before it is loaded, which can happen on a busy machine.
+    let usual = node.metric(EXPIRY);
+    wait_until("the node uses a short-lived certificate", || {
+        let reloads = || node.metric(RELOADED) + node.metric(NOT_RELOADED);
+        let before = reloads();
+        renew(dir, node, Duration::from_secs(2));
+        wait_until("the node reads its certificates", || reloads() > before);
+        node.metric(EXPIRY) < usual
+    });
+
+    wait_until("the command line names the cause", || {
+        let (_, words) = get_with(node, &dir.join("ca.crt"), &dir.join("client"));
+        words.contains("the node's certificate has expired") && !words.contains("--key")
+    });
+    let (status, checks) = readiness();
+    assert!(
+        status == 503 && checks.contains("[-]certificate failed: this node's certificate has expired"),
+        "{checks}"
+    );
+
+    renew(dir, node, tls::LEAF_LIFETIME);
+    wait_until("the node is ready again", || readiness().0 == 200);
+    assert!(get_with(node, &dir.join("ca.crt"), &dir.join("client")).0);
 }

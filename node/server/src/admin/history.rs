@@ -36,6 +36,8 @@ pub(crate) struct History {
     pub(super) disk_bytes: u64,
     /// The failures of the `/readyz` check of the data files.
     pub(super) failed_checks: Vec<String>,
+    /// Whether the node's certificate had expired at the last check.
+    is_expired: bool,
     /// The heat map of the last 15 minutes. `hours` covers the last six hours.
     pub(super) minutes: Heat,
     pub(super) hours: Heat,
@@ -53,6 +55,7 @@ impl Default for History {
             behind: BTreeMap::new(),
             disk_bytes: 0,
             failed_checks: Vec::new(),
+            is_expired: false,
             minutes: Heat::new(10),
             hours: Heat::new(240),
             minutes_curve: Curve::new(10),
@@ -140,8 +143,8 @@ impl Overview {
         history.hours.add(wall_clock(), &spans);
     }
 
-    /// Periodically checks the disk size and the data files. A file system may hang, so only one check runs
-    /// at a time and requests never trigger one.
+    /// Periodically checks the disk size, the data files and the certificate. A file system may hang, so only one
+    /// check runs at a time and requests never trigger one.
     async fn check_files(self: &Arc<Self>) {
         let mut interval = every(LOOK);
         loop {
@@ -150,6 +153,7 @@ impl Overview {
             let look = move || {
                 let disk = rustix::fs::statvfs(&this.options.data_dir);
                 let failures = this.health.report(Kind::Ready).failures;
+                this.log_expiry(&failures);
                 let failed = failures.iter().filter(|(name, _)| *name == "data");
                 let mut history = this.history();
                 // Exclude reserved blocks, so that the usage matches `df`.
@@ -173,6 +177,15 @@ impl Overview {
             };
             // The result is ignored, because the blocking task fails only if the node is stopping.
             let _ = tokio::task::spawn_blocking(look).await;
+        }
+    }
+
+    /// Logs an error if the `failures` of the readiness checks show that the certificate has just expired.
+    fn log_expiry(&self, failures: &[(&str, String)]) {
+        let expired = failures.iter().find(|(name, _)| *name == "certificate");
+        let was_expired = std::mem::replace(&mut self.history().is_expired, expired.is_some());
+        if let Some((_, why)) = expired.filter(|_| !was_expired) {
+            tracing::error!(target: LOG_TARGET, node = self.node.0, "{why}");
         }
     }
 

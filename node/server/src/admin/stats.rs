@@ -11,6 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use transport_quic::LinkStats;
 
 /// The maximum number of feeds that a node names in its statistics.
 const FEED_NAMES_MAX: usize = 100;
@@ -66,6 +67,8 @@ pub struct Stats {
     /// The expiry time of the node's certificate, in milliseconds since 1970.
     pub certificate_ends: u64,
     pub ca_ends: u64,
+    /// The nodes to which this node has no link, because their certificates have expired.
+    pub expired_peers: Vec<u64>,
     pub clock_ahead_seconds: f64,
     pub log_level: String,
     /// The disk space that may still be used before writes are rejected, or `None` if the node does not
@@ -87,6 +90,17 @@ impl Stats {
             ranges: verdict.counts(),
             meta_leader: verdict.leader(GroupId::META.0),
             may_stop: verdict.may_stop(node),
+            ..self
+        }
+    }
+
+    /// Fills in the fields that describe the node's `links`.
+    fn with_links(self, links: &[LinkStats]) -> Stats {
+        let expired = links
+            .iter()
+            .filter(|link| link.state.is_peer_certificate_expired());
+        Stats {
+            expired_peers: expired.map(|link| link.peer.0).collect(),
             ..self
         }
     }
@@ -169,6 +183,9 @@ impl Overview {
             strict_access: (!self.is_table_missing()).then(|| self.guard.policy().table().strict),
             ..Stats::default()
         };
-        stats.judged(self.node.0, &self.monitor.verdict())
+        let links = self.transport.upgrade().map(|transport| transport.links());
+        stats
+            .with_links(&links.unwrap_or_default())
+            .judged(self.node.0, &self.monitor.verdict())
     }
 }

@@ -4,6 +4,7 @@
 use super::inquiry::Responses;
 use super::stats::Stats;
 use flotilla_placement::words::size;
+use std::collections::BTreeSet;
 
 /// The number of days before a certificate expires from which a warning is shown.
 const DAYS: u64 = 21;
@@ -19,6 +20,13 @@ pub fn warnings(told: &Responses<Stats>, now: u64) -> Vec<String> {
     for (node, stats) in answered() {
         let all = of_node(stats, now).into_iter();
         warnings.extend(all.map(|warning| format!("node {node}: {warning}")));
+    }
+    // A node with an expired certificate cannot respond once its links are down, so its peers name the cause.
+    let expired: BTreeSet<&u64> = answered().flat_map(|(_, stats)| &stats.expired_peers).collect();
+    for node in expired {
+        if !matches!(told.get(node), Some(Ok(_))) {
+            warnings.push(format!("node {node}: its certificate has expired"));
+        }
     }
     if let Some(ends) = answered()
         .filter_map(|(_, stats)| ends_soon(stats.ca_ends, now))
@@ -115,6 +123,7 @@ fn ends_soon(ends: u64, now: u64) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::inquiry::Silence;
 
     #[test]
     fn a_node_is_only_mentioned_if_it_needs_attention() {
@@ -142,6 +151,20 @@ mod tests {
             "node 1: its certificate expires within 3 days",
         ];
         assert_eq!(warnings(&told, 0), expected);
+    }
+
+    #[test]
+    fn the_peers_of_an_unreachable_node_name_its_expired_certificate() {
+        let peer = Stats {
+            expired_peers: vec![3],
+            ..Stats::default()
+        };
+        let told = Responses::from([
+            (1, Ok(peer.clone())),
+            (2, Ok(peer)),
+            (3, Err(Silence::Unreachable)),
+        ]);
+        assert_eq!(warnings(&told, 0), ["node 3: its certificate has expired"]);
     }
 
     #[test]

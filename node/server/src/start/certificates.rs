@@ -1,8 +1,10 @@
-//! Reloads the certificates of a running node, and reports their expiry in the metrics and the log. The `tls`
-//! module reads and validates the files, and the transport renews the connections.
+//! Reloads the certificates of a running node, and reports their expiry in the metrics, the log and
+//! `/readyz`. The `tls` module reads and validates the files, and the transport renews the connections.
 
 use flotilla_config::exit::Failure;
 use flotilla_config::tls::valid_until;
+use flotilla_request::time::wall_clock;
+use flotilla_telemetry::checks::{Check, Kind};
 use flotilla_telemetry::metrics::Metrics;
 use rustls::pki_types::CertificateDer;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,6 +12,9 @@ use transport_quic::{Credentials, Transport};
 
 /// The node logs a warning if a certificate expires within this time.
 const SOON: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The reason why a node with an expired certificate is not ready.
+const EXPIRED: &str = "this node's certificate has expired, so other nodes and the command line cannot connect: \
+     renew it as docs/operating/certificates.md describes";
 
 /// Switches the transport to the credentials in `read`. If they could not be loaded or are unusable, logs an
 /// error and keeps the old ones. Returns `true` if the new ones are in use.
@@ -57,5 +62,24 @@ pub(super) fn note_expiry_of(metrics: &Metrics, which: &'static str, certificate
             days,
             "a certificate expires soon: replace its files"
         );
+    }
+}
+
+/// Returns the readiness check that fails once the node's certificate has expired. The links that are up keep
+/// working, so the node would otherwise look well while it refuses every new connection that needs TLS.
+pub(super) fn expiry_check(metrics: &Metrics) -> Check {
+    let expiry = metrics.tls.node_expiry.clone();
+    let is_valid = move || {
+        let ends = expiry.get().unsigned_abs().saturating_mul(1000);
+        // The time is 0 if the certificate's dates could not be read.
+        if ends == 0 || wall_clock() <= ends {
+            return Ok(());
+        }
+        Err(EXPIRED.to_owned())
+    };
+    Check {
+        kind: Kind::Ready,
+        name: "certificate",
+        ask: Box::new(is_valid),
     }
 }
