@@ -92,6 +92,8 @@ pub enum ExtraBug {
     LateWriteWakesLeader,
     /// A quiescent follower never hands out the entries that its host has deferred.
     RestingFollowerKeepsBacklog,
+    /// A response extends a node pledge although it belongs to another promise.
+    NodePledgeIdIgnored,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -131,7 +131,7 @@ pub use entries::Entries;
 pub use limits::MEMBERS_MAX;
 pub use membership::MemberChange;
 pub use message::{AppendOutcome, Envelope, Message};
-pub use node_pledge::{Lease, NodePledge, PledgeGiver, PledgeHolder};
+pub use node_pledge::{Lease, NodePledge, PledgeGiver, PledgeHolder, PledgeResponse};
 pub use options::Options;
 pub use read::ReadPolicy;
 pub use ready::{

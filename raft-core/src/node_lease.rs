@@ -219,7 +219,7 @@ impl Replica {
     /// newer ones, it passes a [commit report](Message::is_commit_report) for each follower to `report`. The host
     /// may send those without calling [`Replica::ready`].
     ///
-    /// A leader whose pledges are [patient](crate::PledgeHolder::receive_patient) wakes up only if an append is probably
+    /// A leader whose pledges are [patient](crate::PledgeResponse::is_patient) wakes up only if an append is probably
     /// lost, or if its disk is hung.
     pub fn review_writes(&mut self, now: Instant, mut report: impl FnMut(NodeId, Envelope)) {
         self.advance_clock(now);

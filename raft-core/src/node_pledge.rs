@@ -9,11 +9,15 @@ use crate::limits::MEMBERS_INLINE;
 use crate::limits::STEADY_PLEDGE_TIMEOUTS;
 use crate::options::Options;
 use crate::patience::NodeActivity;
+use crate::rng::Rng;
 use crate::types::Instant;
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+
+/// The number of bits of a pledge's ID. The ID then fits wherever a host can send a term or an index.
+const ID_BITS: u32 = 59;
 
 /// One node's copy of a promise between two nodes. Its clones share one deadline, so the host extends the
 /// promise for all groups without calling their replicas.
@@ -80,8 +84,8 @@ impl PledgeGiver {
     }
 
     /// Creates the state as [`PledgeGiver::new`] does, for *patient* followers. They stay quiescent while their leaders
-    /// are slow, and after their pledge has expired. Leaders rely on that only if their host calls
-    /// [`PledgeHolder::receive_patient`].
+    /// are slow, and after their pledge has expired. Leaders rely on that only if their host sets
+    /// [`PledgeResponse::is_patient`].
     pub fn patient(started: Instant, options: &Options) -> PledgeGiver {
         PledgeGiver::start(started, options, Some(Arc::default()))
     }
@@ -110,6 +114,18 @@ impl PledgeGiver {
         Some(length)
     }
 
+    /// Returns the ID of the current promise, for the response that follows a call of [`give`](Self::give) (N2). It is
+    /// between 1 and 2⁵⁹.
+    ///
+    /// `incarnation` must differ between the starts of this node, because a new process may repeat the clock
+    /// readings of an earlier one.
+    pub fn id(&self, incarnation: u64) -> u64 {
+        if bugs::is_extra_on(ExtraBug::NodePledgesRightAfterStart) {
+            return 1; // A new ID would hide the bug.
+        }
+        1 + (Rng::new(incarnation).next() ^ self.0.since().0) % (1 << ID_BITS)
+    }
+
     /// Lets the current promise expire, which frees the followers that are bound to it.
     pub fn withdraw(&self) {
         self.0.withdraw();
@@ -121,53 +137,74 @@ impl PledgeGiver {
     }
 }
 
+/// A node's response to a request for a pledge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PledgeResponse {
+    /// A time on this process's clock after which it sent the request.
+    pub asked: Instant,
+    /// The result of [`PledgeGiver::give`].
+    pub length: Duration,
+    /// The result of [`PledgeGiver::id`], or 0 if the node sends no IDs.
+    pub id: u64,
+    /// Whether the node's giver is [patient](PledgeGiver::patient). Leaders then stay quiescent while that node is
+    /// slow, and come to rest while they write.
+    pub is_patient: bool,
+}
+
 /// The promise that one other node has made to the leaders on this node.
 #[derive(Debug, Default)]
 pub struct PledgeHolder {
     current: Option<NodePledge>,
-    /// Whether an earlier copy has expired.
+    /// The ID that the other node has given to the current promise.
+    id: u64,
+    /// Whether an earlier copy has ended.
     has_lapsed: bool,
     activity: Arc<NodeActivity>,
 }
 
 impl PledgeHolder {
-    /// Handles a response that arrived before `now`, to a request that this process sent after `asked` (N3, N4).
+    /// Handles a response without an ID that arrived before `now`, to a request that this process sent after `asked`.
+    ///
+    /// Prefer [`receive_response`](Self::receive_response). Without IDs, only this node's clock shows that a promise has
+    /// ended, so a machine whose clock was paused mistakes a new promise for the old one.
     pub fn receive(&mut self, now: Instant, asked: Instant, length: Duration, options: &Options) {
-        self.extend(now, asked, length, options, false);
+        let response = PledgeResponse {
+            asked,
+            length,
+            id: 0,
+            is_patient: false,
+        };
+        self.receive_response(now, response, options);
     }
 
-    /// Handles a response as [`PledgeHolder::receive`] does, from a node whose giver is
-    /// [patient](PledgeGiver::patient). Leaders then stay quiescent while that node is slow, and come to rest while
-    /// they write.
-    pub fn receive_patient(&mut self, now: Instant, asked: Instant, length: Duration, options: &Options) {
-        self.extend(now, asked, length, options, true);
+    /// Handles a `response` that arrived before `now` (N3, N4).
+    pub fn receive_response(&mut self, now: Instant, response: PledgeResponse, options: &Options) {
+        self.extend(now, response, options);
         let steady_after = options.election_timeout_max * STEADY_PLEDGE_TIMEOUTS;
         if let Some(pledge) = &self.current
+            && response.is_patient
             && (!self.has_lapsed || now - pledge.since() >= steady_after)
         {
             self.activity.steady_until.advance(pledge.until());
         }
     }
 
-    fn extend(
-        &mut self,
-        now: Instant,
-        asked: Instant,
-        length: Duration,
-        options: &Options,
-        is_patient: bool,
-    ) {
+    fn extend(&mut self, now: Instant, response: PledgeResponse, options: &Options) {
         let until = if bugs::is_extra_on(ExtraBug::NodePledgeIgnoresDrift) {
-            asked + length
+            response.asked + response.length
         } else {
-            asked + options.lease_of(length)
+            response.asked + options.lease_of(response.length)
         };
         let revives = bugs::is_extra_on(ExtraBug::ExpiredNodePledgeRevives);
+        let is_same = response.id == self.id || bugs::is_extra_on(ExtraBug::NodePledgeIdIgnored);
         match &self.current {
-            Some(pledge) if now < pledge.until() || revives => pledge.extend(until),
+            Some(pledge) if (is_same && now < pledge.until()) || revives => pledge.extend(until),
+            // A delayed response of an earlier promise gives no time, so it must not replace a valid copy.
+            Some(pledge) if until <= now && now < pledge.until() => {}
             _ => {
                 self.has_lapsed = self.current.is_some();
-                let activity = is_patient.then(|| Arc::clone(&self.activity));
+                self.id = response.id;
+                let activity = response.is_patient.then(|| Arc::clone(&self.activity));
                 self.current = Some(NodePledge::new(now, until, activity));
             }
         }
@@ -236,5 +273,68 @@ impl Lease {
 impl PartialEq for Lease {
     fn eq(&self, other: &Lease) -> bool {
         self.until == other.until && self.rests_on(other.voters.as_ref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options() -> Options {
+        Options {
+            leases: true,
+            ..Options::default()
+        }
+    }
+
+    fn at(milliseconds: u64) -> Instant {
+        Instant(0) + Duration::from_millis(milliseconds)
+    }
+
+    /// Returns the response that `giver` sends at `now` on its own clock, to a request of the time `asked`.
+    fn respond(giver: &mut PledgeGiver, now: Instant, asked: Instant) -> PledgeResponse {
+        let length = giver.give(now, &options()).expect("the pledge is not withdrawn");
+        PledgeResponse {
+            asked,
+            length,
+            id: giver.id(7),
+            is_patient: false,
+        }
+    }
+
+    #[test]
+    fn a_holder_whose_clock_was_paused_does_not_extend_its_old_copy() {
+        let mut giver = PledgeGiver::new(at(0), &options());
+        let mut holder = PledgeHolder::default();
+        let mut exchange = |given, asked| {
+            let response = respond(&mut giver, at(given), at(asked));
+            holder.receive_response(at(asked + 1), response, &options());
+            holder.current().expect("a response has arrived")
+        };
+        let old = exchange(10_000, 0);
+        let end = exchange(10_010, 10).until();
+        assert_eq!(old.until(), end, "the same promise is extended");
+        let new = exchange(60_000, 20);
+        assert_eq!((old.until(), new.since()), (end, at(21)));
+    }
+
+    #[test]
+    fn a_delayed_response_of_an_earlier_promise_does_not_replace_a_valid_copy() {
+        let mut giver = PledgeGiver::new(at(0), &options());
+        let mut holder = PledgeHolder::default();
+        let delayed = respond(&mut giver, at(10_000), at(10_000));
+        holder.receive_response(
+            at(20_001),
+            respond(&mut giver, at(20_000), at(20_000)),
+            &options(),
+        );
+        holder.receive_response(at(20_002), delayed, &options());
+        assert_eq!(holder.current().map(|pledge| pledge.since()), Some(at(20_001)));
+    }
+
+    #[test]
+    fn two_processes_with_the_same_clock_readings_have_different_ids() {
+        let giver = PledgeGiver::new(at(0), &options());
+        assert_ne!(giver.id(1), giver.id(2));
     }
 }

@@ -3,18 +3,19 @@
 //! A request is a heartbeat of the reserved group [`GroupId::NODE_LEASES`], and its response is that of an ordinary
 //! heartbeat. A node without node leases treats the request like any message of a group that it does not have, so the
 //! nodes need not agree on a version. Both replica IDs hold the incarnation of the node that asks, and the round holds
-//! the time on its clock. The matched index of a response holds the revision of the protocol that its sender follows.
+//! the time on its clock. The matched index of a response holds the revision of the protocol that its sender follows,
+//! and its term holds the ID of the pledge. Release 0.1.3 sends 0 in both fields, and ignores what it receives there.
 
 #[cfg(doc)]
 use crate::types::GroupId;
 use crate::types::{Index, Instant, NodeId, ReplicaId, Term};
-use raft_core::{Envelope, Message, NodePledge, Options, PledgeGiver, PledgeHolder, Round};
+use raft_core::{Envelope, Message, NodePledge, Options, PledgeGiver, PledgeHolder, PledgeResponse, Round};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bits of an incarnation that fit into a replica ID on the wire.
 const INCARNATION_MASK: u64 = (1 << 59) - 1;
 
-/// The first revision whose followers are patient. Release 0.1.3 sends 0, and ignores the revision that it receives.
+/// The first revision whose followers are patient.
 const PATIENT_REVISION: Index = Index(1);
 
 /// The pledges that this process has given and received.
@@ -100,7 +101,11 @@ impl Pledges {
                     pledge: giver.give(now, &self.options)?,
                     rests: false,
                 };
-                Some(Envelope { message, ..*envelope })
+                Some(Envelope {
+                    term: Term(giver.id(self.incarnation.0)),
+                    message,
+                    ..*envelope
+                })
             }
             Message::HeartbeatReply {
                 round,
@@ -109,12 +114,14 @@ impl Pledges {
                 ..
             } if envelope.to == self.incarnation && round.0 <= now.0 => {
                 self.restarted.remove(&from);
+                let response = PledgeResponse {
+                    asked: Instant(round.0),
+                    length: pledge,
+                    id: envelope.term.0,
+                    is_patient: self.is_patient && revision >= PATIENT_REVISION,
+                };
                 let holder = self.held.entry(from).or_default();
-                if self.is_patient && revision >= PATIENT_REVISION {
-                    holder.receive_patient(now, Instant(round.0), pledge, &self.options);
-                } else {
-                    holder.receive(now, Instant(round.0), pledge, &self.options);
-                }
+                holder.receive_response(now, response, &self.options);
                 None
             }
             _ => None,

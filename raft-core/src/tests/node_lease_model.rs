@@ -6,6 +6,9 @@
 //! Time advances in ticks without an end, because all deadlines are relative. A message that was sent stays
 //! deliverable, so it can be lost, repeated and overtaken. Responses with node pledges are dropped once they could
 //! give no time. The follower's clock is as fast as the drift allows, so a pledge lasts one tick less than it seems.
+//!
+//! In a second run, the leader's clock may also pause for any number of ticks. No protocol can make the lease safe that
+//! the leader had then. So that run demands safety again once the leader's clock has advanced by the length of a pledge.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +22,34 @@ const ROUNDS: u8 = 3;
 enum Omission {
     DriftMargin,
     NewCopyAfterExpiry,
+    NewCopyForOtherId,
     SilenceAfterStart,
     CopyOlderThanRound,
     DropBeforeRound,
     OnlyLaterRoundReleases,
+}
+
+/// The variant of the protocol and of the faults that a run explores.
+#[derive(Clone, Copy, Debug)]
+struct Model {
+    /// Whether the leader's clock may pause. Responses then carry IDs, and otherwise they are those of release 0.1.3.
+    /// To keep the number of states small, a run with pauses has one round and no restarts.
+    has_pauses: bool,
+    omitted: Option<Omission>,
+}
+
+impl Model {
+    fn has(self, condition: Omission) -> bool {
+        self.omitted != Some(condition)
+    }
+
+    fn has_ids(self) -> bool {
+        self.has_pauses && self.has(Omission::NewCopyForOtherId)
+    }
+
+    fn rounds(self) -> u8 {
+        if self.has_pauses { 1 } else { ROUNDS }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +61,12 @@ struct State {
     /// Bit `n` is set if a request, or a response to one, was sent for the time `n` ticks ago.
     requests: u8,
     responses: u8,
+    /// The responses whose ID is that of an earlier copy of the follower's node.
+    old_responses: u8,
+    /// Whether the leader's copy has the ID of such an earlier copy.
+    has_old_id: bool,
+    /// The remaining ticks in which the leader may still have a lease from before a pause of its clock.
+    after_pause: u8,
     /// The remaining ticks of each node's current copy.
     given: u8,
     held: u8,
@@ -53,11 +86,11 @@ struct State {
 impl State {
     fn is_safe(self) -> bool {
         let is_bound = matches!(self.bond, Some((_, true))) && self.given > 0;
-        !(self.counts && self.held > 0) || is_bound || self.silence > 0
+        !(self.counts && self.held > 0) || is_bound || self.silence > 0 || self.after_pause > 0
     }
 
-    fn successors(self, omitted: Option<Omission>) -> Vec<State> {
-        let has = |condition| omitted != Some(condition);
+    fn successors(self, model: Model) -> Vec<State> {
+        let has = |condition| model.has(condition);
         let lease = PLEDGE + u8::from(!has(Omission::DriftMargin));
         let mut all = Vec::new();
         let mut step = |change: &dyn Fn(&mut State)| {
@@ -68,16 +101,29 @@ impl State {
         step(&|it| it.tick(lease));
         step(&|it| it.requests |= 1);
         step(&|it| it.is_withdrawn = true);
-        step(&|it| it.restart(has(Omission::SilenceAfterStart)));
+        if model.has_pauses {
+            step(&State::tick_while_paused);
+        } else {
+            step(&|it| it.restart(has(Omission::SilenceAfterStart)));
+        }
         // A very old request still extends the follower's copy.
-        step(&|it| it.give(0));
+        step(&|it| it.give(0, model.has_ids()));
         for age in 0..lease {
-            step(&|it| it.give(self.requests & 1 << age));
+            step(&|it| it.give(self.requests & 1 << age, model.has_ids()));
             if self.responses & 1 << age != 0 {
-                step(&|it| it.receive(lease - age, has(Omission::NewCopyAfterExpiry)));
+                step(&|it| {
+                    it.compare_id(false);
+                    it.receive(lease - age, has(Omission::NewCopyAfterExpiry));
+                });
+            }
+            if self.old_responses & 1 << age != 0 {
+                step(&|it| {
+                    it.compare_id(true);
+                    it.receive(lease - age, has(Omission::NewCopyAfterExpiry));
+                });
             }
         }
-        if self.round < ROUNDS {
+        if self.round < model.rounds() {
             step(&|it| it.send_round(has(Omission::DropBeforeRound)));
         }
         for round in 1..=self.round {
@@ -92,12 +138,23 @@ impl State {
     }
 
     fn tick(&mut self, lease: u8) {
-        for ages in [&mut self.requests, &mut self.responses] {
+        for ages in [&mut self.requests, &mut self.responses, &mut self.old_responses] {
             *ages = (*ages << 1) & ((1 << lease) - 1);
         }
-        for ticks in [&mut self.given, &mut self.held, &mut self.silence] {
+        for ticks in [
+            &mut self.given,
+            &mut self.held,
+            &mut self.silence,
+            &mut self.after_pause,
+        ] {
             *ticks = ticks.saturating_sub(1);
         }
+    }
+
+    /// Lets a tick pass that the leader's clock does not show.
+    fn tick_while_paused(&mut self) {
+        self.given = self.given.saturating_sub(1);
+        self.after_pause = PLEDGE;
     }
 
     fn restart(&mut self, is_silent: bool) {
@@ -107,15 +164,28 @@ impl State {
         self.is_withdrawn = is_silent;
     }
 
-    fn give(&mut self, request: u8) {
+    fn give(&mut self, request: u8, has_ids: bool) {
         if self.given == 0 {
             self.bond = self.bond.map(|(round, _)| (round, false));
             self.is_withdrawn = false;
+            if has_ids {
+                self.old_responses |= std::mem::take(&mut self.responses);
+                self.has_old_id = true;
+            }
         }
         if !self.is_withdrawn {
             self.given = PLEDGE;
             self.responses |= request;
         }
+    }
+
+    /// Ends the leader's copy if a response has another ID. The model takes all earlier IDs for equal, which can only
+    /// extend more copies than the protocol does.
+    fn compare_id(&mut self, is_old: bool) {
+        if self.has_old_id != is_old {
+            self.held = 0;
+        }
+        self.has_old_id = is_old;
     }
 
     fn receive(&mut self, ticks: u8, starts_new_copy: bool) {
@@ -143,7 +213,7 @@ impl State {
 }
 
 /// Returns all reachable states, or one that is not safe.
-fn explore(omitted: Option<Omission>) -> Result<BTreeSet<State>, State> {
+fn explore(model: Model) -> Result<BTreeSet<State>, State> {
     let mut seen = BTreeSet::new();
     let mut pending = vec![State::default()];
     while let Some(state) = pending.pop() {
@@ -152,7 +222,7 @@ fn explore(omitted: Option<Omission>) -> Result<BTreeSet<State>, State> {
         }
         pending.extend(
             state
-                .successors(omitted)
+                .successors(model)
                 .into_iter()
                 .filter(|next| seen.insert(*next)),
         );
@@ -160,15 +230,26 @@ fn explore(omitted: Option<Omission>) -> Result<BTreeSet<State>, State> {
     Ok(seen)
 }
 
+/// Explores the complete protocol, and checks that the leader comes to count on its follower in the last round.
+fn check_safety(has_pauses: bool) {
+    let model = Model {
+        has_pauses,
+        omitted: None,
+    };
+    let states = explore(model).expect("every state is safe");
+    println!("{} states", states.len());
+    let has_lease = |state: &State| state.counts && state.held > 0 && state.round == model.rounds();
+    assert!(states.iter().any(has_lease));
+}
+
 #[test]
 fn a_follower_may_not_vote_while_its_leader_counts_on_it() {
-    let states = explore(None).expect("every state is safe");
-    println!("{} states", states.len());
-    assert!(
-        states
-            .iter()
-            .any(|state| state.counts && state.held > 0 && state.round == ROUNDS)
-    );
+    check_safety(false);
+}
+
+#[test]
+fn a_paused_clock_endangers_only_the_lease_that_the_leader_had() {
+    check_safety(true);
 }
 
 #[test]
@@ -176,11 +257,16 @@ fn each_condition_is_necessary() {
     for omitted in [
         Omission::DriftMargin,
         Omission::NewCopyAfterExpiry,
+        Omission::NewCopyForOtherId,
         Omission::SilenceAfterStart,
         Omission::CopyOlderThanRound,
         Omission::DropBeforeRound,
         Omission::OnlyLaterRoundReleases,
     ] {
-        assert!(explore(Some(omitted)).is_err(), "{omitted:?}");
+        let model = Model {
+            has_pauses: omitted == Omission::NewCopyForOtherId,
+            omitted: Some(omitted),
+        };
+        assert!(explore(model).is_err(), "{omitted:?}");
     }
 }

@@ -4,7 +4,7 @@ use crate::bugs::{ExtraBug, with_extra};
 use crate::rng::Rng;
 use crate::{
     Envelope, Ignored, Index, Instant, LogWrite, Membership, Message, NodeId, Options, PledgeGiver,
-    PledgeHolder, Replica, ReplicaId, Restored, Round, Stamp, Term,
+    PledgeHolder, PledgeResponse, Replica, ReplicaId, Restored, Round, Stamp, Term,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -141,10 +141,15 @@ impl Nodes {
                     self.post(to, from, Packet::Response(asked, length));
                 }
             }
-            Packet::Response(asked, length) if are_patient => {
-                holder.receive_patient(now, asked, length, &options)
+            Packet::Response(asked, length) => {
+                let response = PledgeResponse {
+                    asked,
+                    length,
+                    id: 0,
+                    is_patient: are_patient,
+                };
+                holder.receive_response(now, response, &options);
             }
-            Packet::Response(asked, length) => holder.receive(now, asked, length, &options),
         }
     }
 

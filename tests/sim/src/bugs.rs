@@ -279,11 +279,13 @@ pub enum Bug {
     LateWriteWakesLeader,
     /// A quiescent follower never applies the entries that it has deferred.
     RestingFollowerKeepsBacklog,
+    /// A node whose clock was paused takes a new pledge for the one that it had before.
+    NodePledgeIdIgnored,
 }
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 131] = [
+    pub const ALL: [Bug; 132] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -415,6 +417,7 @@ impl Bug {
         Bug::BundleRepeatsSlowRequests,
         Bug::LateWriteWakesLeader,
         Bug::RestingFollowerKeepsBacklog,
+        Bug::NodePledgeIdIgnored,
     ];
 
     /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
@@ -605,6 +608,7 @@ impl Bug {
                 | Bug::RestingLeaderIgnoresDisk
                 | Bug::LateWriteWakesLeader
                 | Bug::RestingFollowerKeepsBacklog
+                | Bug::NodePledgeIdIgnored
         )
     }
 
@@ -648,6 +652,7 @@ impl Bug {
             Bug::RestingLeaderIgnoresDisk => Some(ExtraBug::RestingLeaderIgnoresDisk),
             Bug::LateWriteWakesLeader => Some(ExtraBug::LateWriteWakesLeader),
             Bug::RestingFollowerKeepsBacklog => Some(ExtraBug::RestingFollowerKeepsBacklog),
+            Bug::NodePledgeIdIgnored => Some(ExtraBug::NodePledgeIdIgnored),
             _ => None,
         }
     }

@@ -38,6 +38,18 @@ pub(super) enum Stall {
     Disk,
     /// All disks pause for longer than two heartbeat intervals, but not for the longest election timeout.
     AllDisks,
+    /// The machine of a leader is paused until the leader has been replaced, and its clock shows no gap.
+    Machine,
+}
+
+/// The effects of a [`Stall`] on the network and on the check of leases.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StalledNode {
+    node: NodeId,
+    /// The time until which the messages of groups to and from the node are lost. Beats and pledges still arrive.
+    muted_until: Nanos,
+    /// The time by which every lease ends that the node had before a pause of its clock, or 0 without a pause.
+    old_leases_end: Nanos,
 }
 
 impl Options {
@@ -129,6 +141,10 @@ impl Options {
                 self.workers = 1;
             }
             Bug::RestingFollowerKeepsBacklog => {}
+            Bug::NodePledgeIdIgnored => {
+                self.stall = Some(Stall::Machine);
+                self.load.reads = 0; // A read under the lease from before the pause may be stale.
+            }
             _ => self.stall = Some(Stall::Disk),
         }
     }
@@ -141,7 +157,7 @@ impl World {
         }
     }
 
-    /// Makes the worker or the disk of a group's leader hang, or pauses all disks.
+    /// Makes a part of the node of a group's leader hang, or pauses all disks.
     pub(super) fn stall(&mut self, stall: Stall) {
         let group = self.rng.pick(&self.members.groups());
         let Some(node) = self.leader(group) else { return };
@@ -152,12 +168,43 @@ impl World {
             Stall::Worker => process.seats[worker].hung_until = until,
             Stall::Disk => process.hung_until = until,
             Stall::AllDisks => return self.pause_disks(),
+            Stall::Machine => return self.pause_machine(node),
         }
         self.transcript.note(self.now, "stall", &[node.0, group.0], || {
             format!("{node} {group}: {stall:?} hangs")
         });
         let due = self.now + STALL_TIMEOUTS * self.options.election_max();
         self.schedule.push(due, WorldEvent::Replaced { node, group });
+    }
+
+    /// Pauses the process and the clock of `node`. Its groups stay muted for a while afterwards, as if its replicas had
+    /// been removed, so that only the pledges can show its leaders that they were deposed.
+    fn pause_machine(&mut self, node: NodeId) {
+        let now = self.now;
+        let timeout = self.options.election_max();
+        let resumed = now + 4 * timeout;
+        let drift = self.options.raft.clock_drift_percent;
+        let lease = self.options.raft.election_timeout_min * (100 - drift) / (100 + drift);
+        let process = self.node(node);
+        let paused_at = process.clock.read(now);
+        process.clock.halt(now, resumed);
+        process.paused_until = resumed;
+        let old_leases_end = process.clock.when(paused_at + lease);
+        self.stalled = Some(StalledNode {
+            node,
+            muted_until: resumed + 2 * timeout,
+            old_leases_end,
+        });
+        self.totals.halts += 1;
+        self.transcript.note(now, "pause machine", &[node.0], || {
+            format!("{node} pauses, and its clock stands still")
+        });
+    }
+
+    /// Returns `true` if a stall drops the messages of groups between these nodes.
+    pub(super) fn is_muted(&self, from: NodeId, to: NodeId) -> bool {
+        self.stalled
+            .is_some_and(|stalled| [from, to].contains(&stalled.node) && self.now < stalled.muted_until)
     }
 
     /// Pauses all disks, unless a group is awake or lacks its lease, because it then has another reason for heartbeats.
@@ -225,7 +272,8 @@ impl World {
         }
     }
 
-    /// Returns the true time at which the lease of `node` ends, if a majority could vote before that.
+    /// Returns the true time at which the lease of `node` ends, if a majority could vote before that. A lease
+    /// from before a pause of the node's clock is exempt, but its extension is not.
     fn unpledged_lease(&self, node: NodeId, group: GroupId) -> Option<Nanos> {
         let worker = |node: NodeId| {
             let process = &self.nodes[at(node)];
@@ -233,6 +281,12 @@ impl World {
         };
         let (leader, clock) = worker(node)?;
         let end = Some(clock.when(leader.lease(group)?.end())).filter(|end| *end > self.now)?;
+        if self
+            .stalled
+            .is_some_and(|stalled| stalled.node == node && end <= stalled.old_leases_end)
+        {
+            return None;
+        }
         let status = leader.status(group)?;
         // A replica that is not running does not vote.
         let free_at = |id: &ReplicaId| {

@@ -14,6 +14,7 @@ use super::machine::Step;
 use super::members::Members;
 use super::network::{self, Network};
 use super::node::{Node, founders};
+use super::node_leases::StalledNode;
 use super::options::Options;
 use super::past::DiskHistories;
 use super::placing::PlacementState;
@@ -79,6 +80,8 @@ pub(super) struct World {
     pub(super) spoken: Nanos,
     /// The time at which any leader last sent a round of heartbeats.
     pub(super) last_round: Nanos,
+    /// The node of a stall that also loses messages.
+    pub(super) stalled: Option<StalledNode>,
     /// The progress of the recovery.
     pub(super) progress: Progress,
     /// Whether ranges merge in this run.
@@ -132,6 +135,7 @@ impl World {
             core: Core::default(),
             spoken: 0,
             last_round: 0,
+            stalled: None,
             progress: Progress::default(),
             merges: options.merges.is_some(),
             is_placed: options.placement.is_some(),
@@ -528,10 +532,13 @@ impl World {
         self.record_peer_position(to, from);
         let Contents {
             notices,
-            messages,
+            mut messages,
             beat,
             ..
         } = contents;
+        if self.is_muted(from, to) {
+            messages.retain(|message| message.group == GroupId::NODE_LEASES);
+        }
         if let (Some(beat), Some(neighbours)) = (beat, &self.node(to).neighbours) {
             neighbours.on_beat(from, *beat);
         }

@@ -277,3 +277,25 @@ fn bound_followers_replace_a_leader_whose_node_keeps_asking_for_pledges() {
         trio.await_leader(1..3);
     }
 }
+
+#[test]
+fn beats_do_not_renew_the_lease_of_a_leader_whose_clock_was_paused() {
+    let mut trio = Trio::with_node_leases(1, 0..3);
+    assert!(trio.holds_lease(GROUP));
+    // The nodes share the test's clock, so the test carries one request by hand, and gives each side its own time.
+    let options = trio.options.replica.clone();
+    let now = trio.clock.now();
+    let leader = Arc::clone(&trio.nodes[0].neighbours);
+    let end = |trio: &Trio| trio.nodes[0].worker.lease(GROUP).map(raft_core::Lease::end);
+    let before = end(&trio);
+    let request = leader.pledge_request(now + STEP).expect("the worker takes turns");
+    for follower in 1..NODES {
+        let neighbours = &trio.nodes[follower].neighbours;
+        let later = now + 10 * options.election_timeout_max;
+        let response = neighbours
+            .on_pledge_message(later, NodeId(1), &request)
+            .expect("a new pledge");
+        leader.on_pledge_message(now + STEP, NodeId(follower as u64 + 1), &response);
+    }
+    assert_eq!(end(&trio), before);
+}
