@@ -94,6 +94,8 @@ pub enum ExtraBug {
     RestingFollowerKeepsBacklog,
     /// A response extends a node pledge although it belongs to another promise.
     NodePledgeIdIgnored,
+    /// A former leader with a hung disk never wakes the followers that missed its last messages.
+    HungReplicaWakesNobody,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

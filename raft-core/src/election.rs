@@ -129,7 +129,7 @@ impl Replica {
             return if self.is_fit_to_lead() {
                 self.become_pre_candidate()
             } else {
-                self.become_follower(self.hard.term, None)
+                self.skip_campaign()
             };
         }
         let until = self.doubt_bond().unwrap_or(self.election.pledged_until);

@@ -10,7 +10,8 @@
 //!   wait for the disk.
 //! * A follower does not respond to heartbeats, and supports no candidate. Its votes and acknowledgements
 //!   wait for the disk anyway.
-//! * The replica does not campaign.
+//! * The replica does not campaign. It still sends requests for pre-votes while it has no leader, because they
+//!   wake any quiescent replica that takes it for the leader. Such a replica would ignore all other candidates.
 //!
 //! The next completed write restores normal behaviour. Exiting the process instead would also take down the
 //! groups that have no other possible leader.
@@ -83,6 +84,18 @@ impl Replica {
         self.name_successor();
         self.become_follower(self.hard.term, None);
         true
+    }
+
+    /// Restarts the election timeout of a replica that is not fit to lead.
+    ///
+    /// A replica with a hung disk may have led the group, and its last messages may have been lost. Its node keeps
+    /// sending beats, so only a message of this replica can wake its former followers. It ignores their responses.
+    pub(crate) fn skip_campaign(&mut self) {
+        self.become_follower(self.hard.term, None);
+        let wakes_followers = self.options.rests && self.is_disk_hanging();
+        if wakes_followers && !bugs::is_extra_on(ExtraBug::HungReplicaWakesNobody) {
+            self.request_pre_votes();
+        }
     }
 
     /// Advances the clock for a new request. Rejects the request if this leader steps down because of a hung

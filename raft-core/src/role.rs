@@ -205,12 +205,17 @@ impl Replica {
         self.refuse_asked(None);
         let campaign = self.new_campaign(vec![(self.id, true)]);
         self.role = Role::PreCandidate(campaign);
+        self.request_pre_votes();
+        self.conclude_campaign();
+    }
+
+    /// Asks the other voters whether they would vote for this replica in the next term.
+    pub(crate) fn request_pre_votes(&mut self) {
         let last = self.log.last();
         let term = self.hard.term.next();
         for voter in self.other_voters() {
             self.send_as(term, voter, Message::PreVote { last });
         }
-        self.conclude_campaign();
     }
 
     /// Starts an election in the next term. The vote requests are not sent, and this replica's own vote does

@@ -281,11 +281,13 @@ pub enum Bug {
     RestingFollowerKeepsBacklog,
     /// A node whose clock was paused takes a new pledge for the one that it had before.
     NodePledgeIdIgnored,
+    /// A former leader with a hung disk never wakes the followers that missed its last messages.
+    HungReplicaWakesNobody,
 }
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 132] = [
+    pub const ALL: [Bug; 133] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -418,6 +420,7 @@ impl Bug {
         Bug::LateWriteWakesLeader,
         Bug::RestingFollowerKeepsBacklog,
         Bug::NodePledgeIdIgnored,
+        Bug::HungReplicaWakesNobody,
     ];
 
     /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
@@ -609,6 +612,7 @@ impl Bug {
                 | Bug::LateWriteWakesLeader
                 | Bug::RestingFollowerKeepsBacklog
                 | Bug::NodePledgeIdIgnored
+                | Bug::HungReplicaWakesNobody
         )
     }
 
@@ -653,6 +657,7 @@ impl Bug {
             Bug::LateWriteWakesLeader => Some(ExtraBug::LateWriteWakesLeader),
             Bug::RestingFollowerKeepsBacklog => Some(ExtraBug::RestingFollowerKeepsBacklog),
             Bug::NodePledgeIdIgnored => Some(ExtraBug::NodePledgeIdIgnored),
+            Bug::HungReplicaWakesNobody => Some(ExtraBug::HungReplicaWakesNobody),
             _ => None,
         }
     }

@@ -28,6 +28,8 @@ const SPARSE_FACTOR: u64 = 8;
 const STALL_AT: Nanos = 3 * SECOND;
 /// The number of election timeouts within which a hung leader must be replaced. A disk counts as hung after five.
 const STALL_TIMEOUTS: u64 = 10;
+/// The number of election timeouts for which `Stall::DiskAndMessages` loses messages, before `STALL_TIMEOUTS` begin.
+const MUTED_TIMEOUTS: u64 = 8;
 
 /// The part of the cluster that stops working.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +38,8 @@ pub(super) enum Stall {
     Worker,
     /// The disk of a leader hangs until the faults end.
     Disk,
+    /// The disk of a leader hangs, and the messages of its groups are lost until it has stepped down.
+    DiskAndMessages,
     /// All disks pause for longer than two heartbeat intervals, but not for the longest election timeout.
     AllDisks,
     /// The machine of a leader is paused until the leader has been replaced, and its clock shows no gap.
@@ -145,6 +149,12 @@ impl Options {
                 self.stall = Some(Stall::Machine);
                 self.load.reads = 0; // A read under the lease from before the pause may be stale.
             }
+            Bug::HungReplicaWakesNobody => {
+                self.stall = Some(Stall::DiskAndMessages);
+                self.safety += MUTED_TIMEOUTS * self.election_max();
+                // A follower that awaits a commit notices the failure by its own timer, so writes must be rare.
+                self.load.think = 2 * self.election_max();
+            }
             _ => self.stall = Some(Stall::Disk),
         }
     }
@@ -166,14 +176,23 @@ impl World {
         let process = self.node(node);
         match stall {
             Stall::Worker => process.seats[worker].hung_until = until,
-            Stall::Disk => process.hung_until = until,
+            Stall::Disk | Stall::DiskAndMessages => process.hung_until = until,
             Stall::AllDisks => return self.pause_disks(),
             Stall::Machine => return self.pause_machine(node),
         }
         self.transcript.note(self.now, "stall", &[node.0, group.0], || {
             format!("{node} {group}: {stall:?} hangs")
         });
-        let due = self.now + STALL_TIMEOUTS * self.options.election_max();
+        let mut due = self.now + STALL_TIMEOUTS * self.options.election_max();
+        if matches!(stall, Stall::DiskAndMessages) {
+            let muted = MUTED_TIMEOUTS * self.options.election_max();
+            self.stalled = Some(StalledNode {
+                node,
+                muted_until: self.now + muted,
+                old_leases_end: 0,
+            });
+            due += muted;
+        }
         self.schedule.push(due, WorldEvent::Replaced { node, group });
     }
 

@@ -112,3 +112,21 @@ fn quiescent_groups_hand_over_at_their_first_request() {
     trio.pass(SECOND);
     assert!(matches!(trio.leaders(2)[1], Some(1 | 2)));
 }
+
+#[test]
+fn quiescent_followers_replace_a_hung_leader_although_its_last_messages_are_lost() {
+    let mut options = WorkerOptions::default();
+    options.replica.rests = true;
+    let mut trio = Trio::with_options(2, options);
+    trio.lead(0, 2);
+    trio.pass(SECOND);
+    trio.hanging = vec![0];
+    trio.propose(0, GROUP, Tally::add(1));
+    trio.pass(SECOND * 4);
+    trio.propose(0, GroupId(2), Tally::add(1));
+    trio.turn(0);
+    trio.nodes[0].wire.frames.lock().unwrap().clear();
+    assert_eq!(trio.leaders(2)[1], None);
+    trio.pass(SECOND * 3);
+    assert!(matches!(trio.leaders(2)[1], Some(1 | 2)));
+}

@@ -215,6 +215,7 @@ finds! {
     a_leader_that_wakes_for_a_late_write_sends_heartbeats: LateWriteWakesLeader, "slow disks wake no group", 10;
     a_follower_that_keeps_its_backlog_breaks_liveness: RestingFollowerKeepsBacklog, "does not catch up", 10;
     a_new_pledge_that_renews_an_old_lease_after_a_pause_breaks_it: NodePledgeIdIgnored, "a majority is pledged", 10;
+    a_silent_former_leader_leaves_its_followers_at_rest: HungReplicaWakesNobody, "a hung leader is replaced", 10;
 }
 
 macro_rules! history_finds {
