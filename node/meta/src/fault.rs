@@ -17,14 +17,20 @@ pub enum Fault {
     Stopping = 8,
     /// The node rejects writes, because its log or its memtables are full and no checkpoint completes.
     Backlog = 16,
+    /// Reads from the node's disk take seconds, or do not finish.
+    StalledReads = 32,
+    /// A replica on the node has left a committed entry unapplied for seconds.
+    SlowApply = 64,
 }
 
-const TEXTS: [(Fault, &str); 5] = [
+const TEXTS: [(Fault, &str); 7] = [
     (Fault::FullDisk, "its disk is nearly full"),
     (Fault::SlowDisk, "its disk is slow"),
     (Fault::Clock, "its clock is wrong"),
     (Fault::Stopping, "it is stopping"),
     (Fault::Backlog, "its checkpoints fall behind the writes"),
+    (Fault::StalledReads, "reads from its disk stall"),
+    (Fault::SlowApply, "it is slow to apply its log"),
 ];
 
 /// Returns the text for the fault bits `faults`. The text is empty if no bit is set.
@@ -46,7 +52,8 @@ mod tests {
     #[test]
     fn the_texts_that_other_releases_match_never_change() {
         let all = "its disk is nearly full, its disk is slow, its clock is wrong, it is stopping, its \
-                   checkpoints fall behind the writes";
+                   checkpoints fall behind the writes, reads from its disk stall, it is slow to apply its \
+                   log";
         assert_eq!(described(u8::MAX), all);
         assert_eq!(parse(all).count(), TEXTS.len());
         assert!(parse("it is stopping").eq([Fault::Stopping]));

@@ -4,8 +4,11 @@
 //! reports them to the meta group. Other tasks transfer leadership away from an unhealthy node, remove expired
 //! keys, and truncate logs when disk space is short.
 
+mod apply_lag;
 pub(crate) mod audit;
 mod backlog;
+pub(crate) mod campaign_delays;
+mod debounce;
 pub(crate) mod expiry;
 pub(crate) mod kept_log;
 pub mod local;
@@ -19,5 +22,6 @@ pub(crate) mod split;
 pub(crate) mod split_auto;
 pub(crate) mod split_journal;
 mod split_pace;
+pub(crate) mod statuses;
 pub(crate) mod step_aside;
 pub(crate) mod upkeep;

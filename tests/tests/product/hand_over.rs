@@ -1,6 +1,6 @@
-//! Tests leadership transfers to a real process that stores its log but cannot apply it.
+//! Tests leadership and readiness with a real process that stores its log but cannot apply it.
 
-use flotilla_tests::cluster::{Cluster, InjectedFault, Node, Preload, ask, wait_until};
+use flotilla_tests::cluster::{Cluster, InjectedFault, Node, Preload, ask, get, wait_until};
 use serde_json::Value;
 use std::process::Output;
 
@@ -41,9 +41,13 @@ fn transfer(cluster: &Cluster) -> Output {
     )
 }
 
-/// Starts three nodes, of which node 1 follows and has stored a write that it cannot apply, because its
-/// background reads hang.
-fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
+/// Returns all that a command has printed.
+fn text(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
+}
+
+/// Starts three nodes, of which node 1 needs a background read for the next write of the large value.
+fn cluster_with_a_cold_value(disks: &Preload) -> Cluster {
     let mut cluster = Cluster::start_prepared(3, 1, |node| {
         disks.equip(node);
         // Long timeouts keep a busy machine from causing an election, which node 1 could win.
@@ -63,6 +67,13 @@ fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
     assert!(cluster.nodes[0].stop().success());
     cluster.nodes[0].spawn();
     cluster.nodes[0].wait_ready();
+    cluster
+}
+
+/// Starts three nodes, of which node 1 follows and has stored a write that it cannot apply, because its
+/// background reads hang.
+fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
+    let cluster = cluster_with_a_cold_value(disks);
     let behind = &cluster.nodes[0];
     // The transfer at a stop can fail, and node 1 can then win the election after its restart.
     wait_until("node 1 follows node 2", || {
@@ -88,7 +99,8 @@ fn leadership_goes_to_a_replica_only_after_it_has_applied_its_log() {
     wait_until("the transfer fails", || {
         let output = transfer(&cluster);
         assert_ne!(leader(&cluster), Some(1), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).contains("did not apply its log")
+        // The transfer times out, unless node 1 reports first that it is slow to apply its log.
+        String::from_utf8_lossy(&output.stderr).contains("apply its log")
     });
     wait_until("the range accepts writes", || append(&cluster.nodes[2], 1));
 
@@ -111,13 +123,57 @@ fn a_drain_prefers_a_replica_that_has_applied_its_log() {
         let drained = leader(&cluster).expect("the range has just accepted a write");
         let mut successor = None;
         wait_until("the drained node gives up the range", || {
-            run(&cluster, &format!("node drain {drained}"));
+            let output = run(&cluster, &format!("node drain {drained}"));
+            // After a few seconds, node 1 reports the stall, and the drain is rejected for lack of a
+            // majority.
+            let is_rejected = !output.status.success() && text(&output).contains("(node 1 ");
             successor = leader(&cluster).filter(|leader| *leader != drained);
-            successor.is_some()
+            successor.is_some() || is_rejected
         });
         if successor != Some(1) {
             return wait_until("the range accepts writes", || append(&cluster.nodes[2], 1));
         }
     }
     panic!("each drain gave the range to the replica that cannot apply its log");
+}
+
+#[test]
+fn long_run_a_leader_whose_reads_stall_gives_up_its_range_and_status_reports_it() {
+    let disks = Preload::compile();
+    let cluster = cluster_with_a_cold_value(&disks);
+    wait_until("node 1 leads", || {
+        transfer(&cluster);
+        leader(&cluster) == Some(1)
+    });
+    disks.set(&cluster.nodes[0], InjectedFault::Loads, 1);
+    wait_until("another node accepts writes", || append(&cluster.nodes[2], 1));
+    assert_ne!(leader(&cluster), Some(1));
+    wait_until("status reports the stall", || {
+        let output = run(&cluster, "status");
+        !output.status.success() && text(&output).contains("it is slow to apply its log")
+    });
+
+    disks.set(&cluster.nodes[0], InjectedFault::Loads, 0);
+    wait_until("the node has recovered", || {
+        run(&cluster, "status").status.success()
+    });
+}
+
+#[test]
+fn long_run_a_restarted_node_is_not_ready_or_relied_on_until_it_has_applied_its_log() {
+    let disks = Preload::compile();
+    let mut cluster = cluster_with_a_stalled_follower(&disks);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].spawn();
+    wait_until("/readyz reports the replay", || {
+        let (code, checks) = get(cluster.nodes[0].http_port, "/readyz").unwrap_or_default();
+        assert_ne!(code, 200);
+        checks.contains("this node is applying its log")
+    });
+    assert!(!run(&cluster, "node safe-to-stop 2").status.success());
+    assert_ne!(leader(&cluster), Some(1));
+
+    disks.set(&cluster.nodes[0], InjectedFault::Loads, 0);
+    cluster.nodes[0].wait_ready();
+    assert!(run(&cluster, "node safe-to-stop 2 --wait=60s").status.success());
 }

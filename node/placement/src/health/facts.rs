@@ -115,7 +115,7 @@ pub struct NodeReport {
     pub transfers: Vec<(u64, u64, String)>,
 }
 
-/// A condition under which a node still votes, but may accept no more writes.
+/// A condition under which a node still votes, but may accept no more writes, or could not serve as a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Impairment {
@@ -126,6 +126,12 @@ pub enum Impairment {
     StuckDisk,
     /// The node's log writes take so long that clients would time out if a range depended on it.
     SlowDisk,
+    /// Reads from the node's disk take seconds, or do not finish.
+    StalledReads,
+    /// The node leaves committed entries unapplied for seconds.
+    SlowApply,
+    /// The node has restarted, and has not yet applied its log and the entries that it missed.
+    Restarting,
     /// The node's process is about to exit.
     Stopping,
     /// A worker did not respond, so the report may lack ranges that the node leads.
@@ -259,6 +265,7 @@ pub fn impairment(unfit: &str) -> Option<Impairment> {
         (Fault::FullDisk, Impairment::FullDisk),
         (Fault::Stopping, Impairment::Stopping),
         (Fault::Backlog, Impairment::StuckDisk),
+        (Fault::StalledReads, Impairment::StalledReads),
     ];
     let mut found = known
         .into_iter()

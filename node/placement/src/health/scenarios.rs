@@ -81,6 +81,26 @@ fn a_replica_that_waits_for_a_snapshot_is_not_relied_on() {
 }
 
 #[test]
+fn a_node_that_has_stored_its_log_but_cannot_serve_it_is_not_relied_on() {
+    for (impairment, problem) in [
+        (Impairment::StalledReads, "node 3 has a disk whose reads stall"),
+        (Impairment::SlowApply, "node 3 is slow to apply its log"),
+        (Impairment::Restarting, "node 3 has not caught up since its start"),
+    ] {
+        let mut facts = three().asking(3).facts();
+        report(&mut facts, 3).impairment = Some(impairment);
+        let verdict = judge(facts);
+        assert_eq!(verdict.problems, [problem]);
+        assert_eq!(may_stop(&verdict), [3]);
+        assert!(verdict.stop_blockers(1)[0].contains(problem));
+        assert!(
+            Readiness::of(&verdict, Stage::Starting).is_ready(),
+            "a restart ends only after these checks have passed"
+        );
+    }
+}
+
+#[test]
 fn orders_and_explanations_follow_the_survey() {
     use crate::orders::{AdminRequest, Change, NodeAction, weigh};
     use crate::testing::cluster;

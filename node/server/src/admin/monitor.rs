@@ -1,5 +1,7 @@
 //! Keeps a recent verdict on the cluster's health for `/readyz`, the metrics and the page, which must answer without delay.
 
+mod replay;
+
 use super::Overview;
 use flotilla_meta::NodeState;
 use flotilla_placement::health::readiness::{Readiness, Stage};
@@ -55,6 +57,10 @@ struct LatestSurvey {
     surveyed: Option<(Instant, Instant)>,
     verdict: Arc<Verdict>,
     readiness: Readiness,
+    /// Whether a survey has passed all readiness checks apart from `replay`.
+    has_stored_log: bool,
+    /// The result of checking that the node has applied its log since its start, which `replay.rs` maintains.
+    replay: Result<(), String>,
     has_been_ready: bool,
     /// The result of the check `settled`. Once it has passed, it is not evaluated again.
     settled: Result<(), String>,
@@ -72,14 +78,22 @@ impl LatestSurvey {
     }
 }
 
-impl Default for Monitor {
-    fn default() -> Monitor {
+impl Monitor {
+    /// Creates the monitor of a node that has just started. `is_restart` is set if it has restored replicas.
+    pub(crate) fn new(is_restart: bool) -> Monitor {
         let verdict = judge(Facts::default());
+        let replay = if is_restart {
+            Err(replay::NOT_APPLIED.to_owned())
+        } else {
+            Ok(())
+        };
         Monitor {
             latest: watch::Sender::new(LatestSurvey {
                 surveyed: None,
                 readiness: Readiness::of(&verdict, Stage::Connecting),
                 verdict: Arc::new(verdict),
+                has_stored_log: false,
+                replay,
                 has_been_ready: false,
                 settled: Err(NOT_READY.to_owned()),
             }),
@@ -88,9 +102,16 @@ impl Default for Monitor {
             standing: watch::Sender::new(Standing::Reserve),
         }
     }
-}
 
-impl Monitor {
+    /// Returns `true` until a restarted node has applied its log and the entries that it missed.
+    pub(super) fn is_restarting(&self) -> bool {
+        self.latest.borrow().replay.is_err()
+    }
+
+    fn set_replay(&self, result: Result<(), String>) {
+        self.latest.send_modify(|latest| latest.replay = result);
+    }
+
     /// Returns the latest verdict.
     pub(super) fn verdict(&self) -> Arc<Verdict> {
         self.latest.borrow().verdict.clone()
@@ -142,13 +163,17 @@ impl Monitor {
         } else {
             Stage::Starting
         };
-        let readiness = Readiness::of(verdict, stage);
+        let mut readiness = Readiness::of(verdict, stage);
         let circumstances = Circumstances {
             is_connecting: uptime < CONNECTING,
             excluded,
         };
         self.latest.send_modify(|latest| {
             if latest.surveyed.is_none_or(|(other, _)| other < begun) {
+                latest.has_stored_log |= readiness.is_ready();
+                if readiness.caught_up.is_ok() {
+                    readiness.caught_up.clone_from(&latest.replay);
+                }
                 latest.has_been_ready |= readiness.is_ready();
                 if latest.settled.is_err() {
                     latest.settled = if readiness.is_ready() {
@@ -213,8 +238,13 @@ impl Monitor {
 }
 
 impl Overview {
-    /// Surveys the cluster periodically, and when a recent verdict is wanted. Runs until it is dropped.
+    /// Keeps the verdict and the readiness of this node up to date. Runs until it is dropped.
     pub(crate) async fn monitor_health(self: Arc<Self>) {
+        tokio::join!(self.keep_surveying(), self.await_replay());
+    }
+
+    /// Surveys the cluster periodically, and when a recent verdict is wanted. Never returns.
+    async fn keep_surveying(self: &Arc<Self>) {
         let is_ready = || self.monitor.latest.borrow().readiness.is_ready();
         loop {
             let verdict = if is_ready() {
@@ -275,10 +305,30 @@ impl Overview {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use flotilla_placement::testing::Cluster;
+
+    #[test]
+    fn a_restarted_node_is_ready_only_after_it_has_applied_the_log_that_it_has_stored() {
+        let verdict = Arc::new(Cluster::new(3, &[&[1, 2, 3]]).verdict());
+        let start = Instant::now();
+        let survey = |monitor: &Monitor, number: u32| {
+            monitor.publish(start + number * RECENT, &verdict, Duration::ZERO, BTreeSet::new());
+            monitor.readiness().caught_up
+        };
+        assert_eq!(survey(&Monitor::new(false), 1), Ok(()));
+
+        let restarted = Monitor::new(true);
+        assert_eq!(survey(&restarted, 1), Err(replay::NOT_APPLIED.to_owned()));
+        assert!(restarted.is_restarting() && restarted.latest.borrow().has_stored_log);
+        assert!(restarted.latest.borrow().settled.is_err());
+        restarted.set_replay(Ok(()));
+        assert_eq!(survey(&restarted, 2), Ok(()));
+        assert!(!restarted.is_restarting());
+    }
 
     #[tokio::test]
     async fn an_unfinished_report_is_shared_unless_a_fresh_one_is_wanted() {
-        let monitor = Monitor::default();
+        let monitor = Monitor::new(false);
         let make = |number: u64| async move {
             tokio::task::yield_now().await;
             NodeReport {

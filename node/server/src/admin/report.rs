@@ -3,7 +3,8 @@
 
 use super::Overview;
 use crate::cluster::{ANSWER_TIMEOUT, gossip, live_peers};
-use flotilla_meta::fault::described;
+use crate::ranges::statuses::statuses;
+use flotilla_meta::fault::{Fault, described};
 use flotilla_placement::health;
 use flotilla_placement::health::{Impairment, LedRanges, NodeReport, Progress};
 use multiraft::{GroupId, Status};
@@ -11,7 +12,6 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::JoinSet;
 
 /// A replica lags if it does not store the leader's log within this time.
 const CATCH_UP: Duration = Duration::from_millis(900);
@@ -23,8 +23,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(7);
 /// The minimum pause between two samples of follower progress, per range that still lags. With thousands of
 /// lagging ranges, the pause is so long that each is sampled only twice.
 const PAUSE_PER_RANGE: Duration = Duration::from_millis(1);
-/// The number of statuses that are requested from the workers at a time, so that no turn takes long.
-const BATCH: usize = 256;
 
 impl Overview {
     /// Returns a report that was begun at most `max_age` ago.
@@ -34,21 +32,11 @@ impl Overview {
 
     async fn make_report(&self) -> NodeReport {
         let (links, (led, is_stalled)) = tokio::join!(self.probe_links(), self.sample_leaders());
-        let condition = self.gatherer.fitness.condition();
-        let faults = described(condition.faults);
-        let log_wait = self.store.upgrade().and_then(|store| store.log_wait());
-        let is_stuck = log_wait.is_some_and(|wait| wait >= LOG_WAIT_MAX);
         let loads = LazyCell::new(|| self.loads.rates());
         NodeReport {
             links,
             transfers: self.transfers.described(|group| loads.get(&group)?.bytes),
-            impairment: is_stalled
-                .then_some(Impairment::Stalled)
-                .or(health::impairment(&faults))
-                .or(is_stuck.then_some(Impairment::StuckDisk))
-                .or(condition
-                    .is_disk_slower_than(CATCH_UP)
-                    .then_some(Impairment::SlowDisk)),
+            impairment: is_stalled.then_some(Impairment::Stalled).or(self.impairment()),
             has_lost_files: !self.history().failed_checks.is_empty(),
             barred: self.audits.barred().keys().map(|group| group.0).collect(),
             frozen: self.frozen_seconds(&led),
@@ -63,6 +51,20 @@ impl Overview {
                     .map(|(group, it)| ((group.0, it.term()), it.replicas())),
             ),
         }
+    }
+
+    /// Returns the condition that keeps other nodes from relying on this one. A cause takes precedence over
+    /// its effect, which is that entries stay unapplied.
+    fn impairment(&self) -> Option<Impairment> {
+        let condition = self.gatherer.fitness.condition();
+        let log_wait = self.store.upgrade().and_then(|store| store.log_wait());
+        let is_stuck = log_wait.is_some_and(|wait| wait >= LOG_WAIT_MAX);
+        let is_slow = condition.is_disk_slower_than(CATCH_UP);
+        health::impairment(&described(condition.faults))
+            .or(is_stuck.then_some(Impairment::StuckDisk))
+            .or(is_slow.then_some(Impairment::SlowDisk))
+            .or(self.monitor.is_restarting().then_some(Impairment::Restarting))
+            .or(condition.has(Fault::SlowApply).then_some(Impairment::SlowApply))
     }
 
     /// Returns the seconds for which each frozen range among `led` has been frozen. A range that was merged away is listed with 0.
@@ -89,10 +91,10 @@ impl Overview {
         // Always request the status of the meta group too, so that a node that leads no range still notices a
         // stalled worker.
         let groups: BTreeSet<GroupId> = self.view.led_here().into_iter().chain([GroupId::META]).collect();
-        let (statuses, is_stalled) = self.statuses(groups.into_iter().collect()).await;
+        let (sampled, is_stalled) = statuses(&self.rafts, groups.into_iter().collect()).await;
         let start =
             |(group, status): (GroupId, Status)| Some((group, Progress::start(&status, silence_max)?));
-        let mut led: BTreeMap<GroupId, Progress> = statuses.into_iter().filter_map(start).collect();
+        let mut led: BTreeMap<GroupId, Progress> = sampled.into_iter().filter_map(start).collect();
         let begun = Instant::now();
         let mut pause = FIRST_PAUSE;
         let peers = self.transport.upgrade().map(|transport| live_peers(&transport));
@@ -115,26 +117,10 @@ impl Overview {
             // pace: The followers need time to store the leader's log before their progress is sampled again.
             tokio::time::sleep(pause.min(left)).await;
             pause *= 2;
-            for (group, status) in self.statuses(pending).await.0 {
+            for (group, status) in statuses(&self.rafts, pending).await.0 {
                 let progress = led.remove(&group).and_then(|it| it.update(&status));
                 led.extend(progress.map(|progress| (group, progress)));
             }
         }
-    }
-
-    /// Returns the statuses of the groups that have a replica here, and whether a worker failed to respond.
-    async fn statuses(&self, groups: Vec<GroupId>) -> (Vec<(GroupId, Status)>, bool) {
-        let mut statuses = Vec::with_capacity(groups.len());
-        for batch in groups.chunks(BATCH) {
-            let asked = batch.iter().map(|&group| {
-                let raft = self.rafts.of(group);
-                async move { Some((group, raft.status().await?)) }
-            });
-            match tokio::time::timeout(ANSWER_TIMEOUT, asked.collect::<JoinSet<_>>().join_all()).await {
-                Ok(answers) => statuses.extend(answers.into_iter().flatten()),
-                Err(_) => return (statuses, true),
-            }
-        }
-        (statuses, false)
     }
 }

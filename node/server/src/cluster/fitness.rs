@@ -25,9 +25,14 @@ pub(crate) struct Condition {
 }
 
 impl Condition {
+    /// Returns `true` if the node has `fault`.
+    pub(crate) fn has(self, fault: Fault) -> bool {
+        self.faults & fault as u8 != 0
+    }
+
     /// Returns `true` if the disk has been slow for a while, and a log write takes longer than `limit`.
     pub(crate) fn is_disk_slower_than(self, limit: Duration) -> bool {
-        self.faults & Fault::SlowDisk as u8 != 0 && Duration::from_micros(self.log_write_us.into()) > limit
+        self.has(Fault::SlowDisk) && Duration::from_micros(self.log_write_us.into()) > limit
     }
 }
 
@@ -45,7 +50,7 @@ impl Fitness {
 
     /// Returns `true` once this node has begun to stop.
     pub(crate) fn is_stopping(&self) -> bool {
-        self.condition().faults & Fault::Stopping as u8 != 0
+        self.condition().has(Fault::Stopping)
     }
 
     /// Records the recent duration of a log write.

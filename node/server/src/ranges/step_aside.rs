@@ -1,15 +1,21 @@
 //! Transfers leadership away from this node while it should not lead.
 //!
-//! That is the case while its disk is nearly full or slow, its checkpoints fall behind, its clock is wrong,
-//! or an operator drains or decommissions it. The node remains a follower, and keeps leading the ranges that
-//! no other node can take over.
+//! That is the case while its disk is nearly full, is slow or stalls, its checkpoints fall behind, it is slow
+//! to apply its log, its clock is wrong, or an operator drains or decommissions it. The node remains a
+//! follower, and keeps leading the ranges that no other node can take over.
+//!
+//! A single replica that has not applied its log, as after a crash, lets the others campaign first.
 
 use crate::cluster::catch_up;
 use crate::cluster::fitness::{Condition, Fitness};
 use crate::cluster::heartbeats::Heartbeats;
+use crate::ranges::apply_lag::{ApplyLag, Samples};
 use crate::ranges::backlog::Backlog;
+use crate::ranges::campaign_delays::CampaignDelays;
+use crate::ranges::debounce::Debounce;
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status, successors};
 use crate::ranges::slow_disk::SlowDisk;
+use crate::ranges::statuses::statuses;
 use dashmap::DashSet;
 use flotilla_engine::turns::Turns;
 use flotilla_meta::fault::{Fault, described};
@@ -17,7 +23,7 @@ use flotilla_meta::{NodeList, NodeState};
 use flotilla_request::view::View;
 use flotilla_telemetry::metrics::Metrics;
 use multiraft::host::{Raft, Rafts};
-use multiraft::{NodeId, ReplicaId, Space};
+use multiraft::{GroupId, NodeId, ReplicaId, Space};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -31,9 +37,19 @@ use transport_quic::Transport;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A node is considered for leadership only if its last heartbeat is more recent than this.
 const FRESH: Duration = Duration::from_secs(5);
-/// The number of checks after which `StepAside::delay` is applied to the local replicas again, so that newly
-/// created replicas also delay their campaigns.
-const REMIND: u32 = 10;
+/// The time from the start to the first check. A short replay has ended by then, but no election timeout has.
+const FIRST_CHECK: Duration = Duration::from_millis(100);
+/// A check finds a stall if a read from the disk has been in flight for this long.
+const READ_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The number of checks for which a read or an entry may stall. The transfers must begin well before the
+/// requests time out, which takes five seconds by default.
+const STALL_CHECKS: u32 = 3;
+/// The number of checks without a stall after which the node leads again. A disk that stalls tends to do so
+/// repeatedly.
+const RECOVERY_CHECKS: u32 = 10;
+/// The faults with which a node still serves most of its ranges, and which other nodes may have too without
+/// having noticed yet. For these, a leadership goes only to a replica that has applied its log.
+const MILD_FAULTS: u8 = Fault::SlowApply as u8;
 /// The maximum number of leadership transfers in flight.
 const AT_ONCE: usize = 64;
 
@@ -49,39 +65,74 @@ pub(crate) struct StepAside {
     pub(crate) turns: Arc<Turns>,
     pub(crate) node_list: watch::Receiver<NodeList>,
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
-    /// The extra time that local replicas wait before they campaign, while this node should not lead.
-    pub(crate) delay: Duration,
+    pub(crate) delays: CampaignDelays,
+}
+
+/// The state that the checks keep from one interval to the next.
+#[derive(Default)]
+struct Detectors {
+    backlog: Backlog,
+    disk: SlowDisk,
+    stalled_reads: Debounce<STALL_CHECKS, RECOVERY_CHECKS>,
+    lag: ApplyLag,
+    slow_apply: Debounce<1, RECOVERY_CHECKS>,
 }
 
 impl StepAside {
     /// Checks this node's condition once per interval, until the future is dropped.
-    pub(crate) async fn run(&self) {
-        let mut interval = tokio::time::interval(INTERVAL);
+    pub(crate) async fn run(mut self) {
+        let mut interval = tokio::time::interval_at((Instant::now() + FIRST_CHECK).into(), INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut detectors = Detectors::default();
         let mut before = None;
-        let mut looks = 0;
-        let mut disk = SlowDisk::default();
-        let mut backlog = Backlog::default();
+        // The first check cannot know for how long an entry has been unapplied, so any such entry counts.
+        let mut lag_checks = 0;
         loop {
             interval.tick().await;
-            self.check_backlog(&mut backlog);
-            self.check_disk(&mut disk);
+            let local: Vec<GroupId> = self.view.led().into_keys().collect();
+            self.check_backlog(&mut detectors.backlog);
+            self.check_disk(&mut detectors.disk);
+            self.check_reads(&mut detectors);
+            self.check_applying(&mut detectors, &local).await;
             let why = self.reason();
             if why != before {
                 self.log_status(why.as_deref());
-                looks = 0;
             }
             if why.is_some() {
-                if looks % REMIND == 0 {
-                    self.delay_campaigns(self.delay);
-                }
+                self.delays.update(&local);
                 self.hand_over().await;
-                looks += 1;
-            } else if before.is_some() {
-                self.delay_campaigns(Duration::ZERO);
+            } else {
+                let lagging: Vec<GroupId> = detectors.lag.lagging(lag_checks).collect();
+                self.delays.update(&lagging);
             }
             before = why;
+            lag_checks = 1;
         }
+    }
+
+    /// Checks for stalled reads, which leave no entry unapplied if the clients only read.
+    fn check_reads(&self, detectors: &mut Detectors) {
+        let wait = self.store.upgrade().and_then(|store| store.read_wait());
+        let is_stalled = wait.is_some_and(|wait| wait >= READ_WAIT_MAX);
+        self.fitness
+            .set(Fault::StalledReads, detectors.stalled_reads.check(is_stalled));
+    }
+
+    async fn check_applying(&self, detectors: &mut Detectors, local: &[GroupId]) {
+        let (sampled, is_worker_stalled) = statuses(&self.rafts, detectors.lag.due(local)).await;
+        if is_worker_stalled {
+            // The samples are incomplete. A stalled worker sends no heartbeats, so it loses its groups
+            // anyway.
+            return;
+        }
+        let samples: Samples = sampled
+            .into_iter()
+            .map(|(group, status)| (group, (status.applied, status.commit)))
+            .collect();
+        detectors.lag.update(&samples);
+        let is_slow = detectors.lag.lagging(STALL_CHECKS).next().is_some();
+        self.fitness
+            .set(Fault::SlowApply, detectors.slow_apply.check(is_slow));
     }
 
     fn check_backlog(&self, backlog: &mut Backlog) {
@@ -139,7 +190,7 @@ impl StepAside {
         let node = self.node.0;
         match why {
             // A check can coincide with a shutdown, which is logged elsewhere and is no fault.
-            Some(_) if self.fitness.condition().faults & Fault::Stopping as u8 != 0 => {}
+            Some(_) if self.fitness.is_stopping() => {}
             Some(why) => tracing::warn!(
                 node,
                 why,
@@ -162,8 +213,10 @@ impl StepAside {
     /// Tries to transfer each group that this node leads to a healthy node. If a transfer fails, this node
     /// keeps leading and retries at the next check.
     async fn hand_over(&self) {
+        let has_only_mild_faults = self.fitness.condition().faults & !MILD_FAULTS == 0;
         let others = Arc::new(Successors {
             nodes: self.others(),
+            must_have_applied: has_only_mild_faults && self.state_of(self.node) == Some(NodeState::Joined),
             behind: DashSet::new(),
             transport: self.transport.clone(),
         });
@@ -182,17 +235,13 @@ impl StepAside {
         }
         while asked.join_next().await.is_some() {}
     }
-
-    fn delay_campaigns(&self, delay: Duration) {
-        for group in self.view.led().into_keys() {
-            self.rafts.of(group).delay_campaigns(delay);
-        }
-    }
 }
 
 /// The nodes that can take over groups during one round of leadership transfers.
 struct Successors {
     nodes: BTreeSet<NodeId>,
+    /// Whether this node keeps a group if no other replica has applied its log.
+    must_have_applied: bool,
     /// The nodes that have not confirmed that a replica is current. They are not asked again in this round,
     /// because each question to such a node takes at least 300 ms.
     behind: DashSet<NodeId>,
@@ -201,14 +250,14 @@ struct Successors {
 
 impl Successors {
     /// Chooses the next leader of a group. It prefers a replica that has applied the committed entries,
-    /// because any other would serve no request until it has. If none confirms that, it still chooses one,
-    /// because this node may be unable to serve the group itself.
+    /// because any other would serve no request until it has. If none confirms that, it still chooses one
+    /// unless `must_have_applied` is set, because this node may be unable to serve the group itself.
     async fn choose(&self, raft: &Raft) -> Option<ReplicaId> {
         let status = await_status(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await?;
         let group = raft.group();
         let index = status.commit;
         let candidates = successors(group, &status, &self.nodes);
-        if candidates.len() > 1 {
+        if candidates.len() > 1 || self.must_have_applied {
             let request = catch_up::Request { group, index };
             let transport = self.transport.upgrade()?;
             for &(replica, node) in &candidates {
@@ -218,7 +267,8 @@ impl Successors {
                 self.behind.insert(node);
             }
         }
-        candidates.first().map(|(replica, _)| *replica)
+        let fallback = candidates.first().filter(|_| !self.must_have_applied);
+        fallback.map(|(replica, _)| *replica)
     }
 }
 
@@ -227,7 +277,7 @@ impl Successors {
 /// Only one node at a time gives up its leaderships for a slow disk, because some nodes must lead. The IDs
 /// break the tie. Otherwise two nodes could give up and resume leading together forever.
 fn yields(node: NodeId, mut heard: impl Iterator<Item = (NodeId, Condition)>) -> bool {
-    heard.any(|(other, condition)| other < node && condition.faults & Fault::SlowDisk as u8 != 0)
+    heard.any(|(other, condition)| other < node && condition.has(Fault::SlowDisk))
 }
 
 #[cfg(test)]

@@ -5,54 +5,39 @@ use crate::start::wiring::Core;
 use multiraft::{GroupId, NodeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use transport_quic::Transport;
 
-/// The extra delay before this node campaigns in a group that another node should lead. It applies for
-/// `ELECTED` after the node starts.
-const LATER: Duration = Duration::from_millis(300);
-const ELECTED: Duration = Duration::from_secs(2);
-
 impl Core {
-    /// Arranges for each group to elect its preferred first leader.
-    ///
-    /// In a newly created group, the preferred node campaigns as soon as it is connected to a majority. After
-    /// a restart, the group may already have a leader. Normal election timeouts apply then, but the other
-    /// nodes wait longer than the preferred one.
+    /// Lets this node campaign in each newly created group that it should lead first, as soon as it is
+    /// connected to a majority.
     pub(super) fn campaign(&self, id: NodeId) {
-        let born = self
-            .bootstrap
-            .born
-            .iter()
-            .flatten()
-            .copied()
-            .collect::<BTreeSet<GroupId>>();
-        let mut later = Vec::new();
+        let born = self.born();
         for range in &self.bootstrap.here {
-            let raft = self.host.raft(range.group);
-            match (born.contains(&range.group), first_candidate(range) == id) {
-                (true, true) => {
-                    let others = range.replicas.values().copied().filter(|&node| node != id);
-                    let transport = self.transport.clone();
-                    let others = others.collect();
-                    self.network.handle().spawn(async move {
-                        most_up(transport, others).await;
-                        raft.campaign();
-                    });
-                }
-                (false, false) => {
-                    raft.delay_campaigns(LATER);
-                    later.push(raft);
-                }
-                _ => {}
+            if born.contains(&range.group) && first_candidate(range) == id {
+                let raft = self.host.raft(range.group);
+                let others = range.replicas.values().copied().filter(|&node| node != id);
+                let transport = self.transport.clone();
+                let others = others.collect();
+                self.network.handle().spawn(async move {
+                    most_up(transport, others).await;
+                    raft.campaign();
+                });
             }
         }
-        self.network.handle().spawn(async move {
-            // pace: Every group normally has a leader after this time, so the campaign delays can then be
-            // removed.
-            tokio::time::sleep(ELECTED).await;
-            later.iter().for_each(|raft| raft.delay_campaigns(Duration::ZERO));
-        });
+    }
+
+    /// Returns the restored groups that another node should lead first. Such a group may already have a
+    /// leader, so normal election timeouts apply, but this node waits longer than the preferred one.
+    pub(super) fn staggered(&self, id: NodeId) -> Vec<GroupId> {
+        let born = self.born();
+        let here = self.bootstrap.here.iter();
+        let staggered = here.filter(|range| !born.contains(&range.group) && first_candidate(range) != id);
+        staggered.map(|range| range.group).collect()
+    }
+
+    /// Returns the groups whose replicas this start creates.
+    pub(super) fn born(&self) -> BTreeSet<GroupId> {
+        self.bootstrap.born.iter().flatten().copied().collect()
     }
 }
 

@@ -10,6 +10,7 @@ use crate::cluster::clocks::Clocks;
 use crate::cluster::{bootstrap, departure};
 use crate::meta_client::MetaClient;
 use crate::ranges::audit::Auditor;
+use crate::ranges::campaign_delays::CampaignDelays;
 use crate::ranges::expiry::Cleaner;
 use crate::ranges::kept_log::LogTrimmer;
 use crate::ranges::local::Process;
@@ -306,7 +307,11 @@ impl Core {
             turns: self.turns.clone(),
             node_list: self.cluster_info.node_list.subscribe(),
             heartbeats: self.cluster_info.heartbeats.subscribe(),
-            delay: options.raft.election_timeout_max,
+            delays: CampaignDelays::start(
+                self.host.rafts(),
+                options.raft.election_timeout_max,
+                self.staggered(options.node_id),
+            ),
         }
     }
 

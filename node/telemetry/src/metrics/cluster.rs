@@ -15,12 +15,14 @@ const OPERATIONS: [&str; 6] = [
     "merge-range",
 ];
 const STATES: [NodeState; 3] = [NodeState::Joined, NodeState::Draining, NodeState::Leaving];
-const FAULTS: [(Fault, &str); 5] = [
+const FAULTS: [(Fault, &str); 7] = [
     (Fault::FullDisk, "full_disk"),
     (Fault::SlowDisk, "slow_disk"),
     (Fault::Clock, "clock"),
     (Fault::Stopping, "stopping"),
     (Fault::Backlog, "checkpoints"),
+    (Fault::StalledReads, "stalled_reads"),
+    (Fault::SlowApply, "slow_apply"),
 ];
 const RANKS: [&str; 5] = ["1", "2", "3", "4", "5"];
 

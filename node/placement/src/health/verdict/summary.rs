@@ -155,6 +155,9 @@ fn impaired(id: u64, impairment: Impairment) -> String {
         Impairment::FullDisk => format!("node {id} is short of disk space"),
         Impairment::StuckDisk => format!("node {id} has a disk that does not finish its writes"),
         Impairment::SlowDisk => format!("node {id} has a disk that is too slow to be relied on"),
+        Impairment::StalledReads => format!("node {id} has a disk whose reads stall"),
+        Impairment::SlowApply => format!("node {id} is slow to apply its log"),
+        Impairment::Restarting => format!("node {id} has not caught up since its start"),
         Impairment::Stopping => format!("node {id} is stopping"),
         Impairment::Stalled => format!("node {id} has a worker that does not respond"),
     }
@@ -163,7 +166,10 @@ fn impaired(id: u64, impairment: Impairment) -> String {
 fn remedy_for(impairment: Impairment) -> &'static str {
     match impairment {
         Impairment::FullDisk => "free up disk space",
-        Impairment::StuckDisk | Impairment::SlowDisk => "repair or replace the disk",
+        Impairment::StuckDisk | Impairment::SlowDisk | Impairment::StalledReads => {
+            "repair or replace the disk"
+        }
+        Impairment::SlowApply | Impairment::Restarting => AWAIT_CATCH_UP,
         Impairment::Stopping => START_AGAIN,
         Impairment::Stalled => "check the log of the node that does not respond",
     }
