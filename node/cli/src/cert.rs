@@ -55,10 +55,10 @@ pub(super) enum CertCommand {
         #[command(flatten)]
         place: Place,
     },
-    /// Make all nodes refuse the key of a client certificate, and close its connections.
+    /// Make all nodes refuse the key of a client or a node, and close its connections.
     ///
-    /// A new certificate with the same name still works. Exits with code 4 for the certificate of a node or a CA: if
-    /// one of those keys was stolen, replace the CA.
+    /// A certificate with the same name and a new key still works. A node that uses the key is cut off. Exits with
+    /// code 4 if the cluster cannot do without that node, if several nodes use the key, or if it is the key of a CA.
     Revoke(RevokeArguments),
 }
 

@@ -104,7 +104,7 @@ enum Command {
     /// Run this once, on a node that does not belong to a cluster yet. The other nodes then join with
     /// `flotilla start --join`.
     Init(init::InitArguments),
-    /// Create certificates for a cluster, its nodes and its clients, and revoke those of clients.
+    /// Create certificates for a cluster, its nodes and its clients, and revoke them.
     #[command(subcommand)]
     Cert(cert::CertCommand),
     /// Add, change, import and remove users.

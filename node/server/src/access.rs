@@ -6,16 +6,19 @@
 //!
 //! Every node also polls the meta group, or its peers while the meta group does not respond (`sync.rs`), and
 //! keeps its copy in `access.json` (`file.rs`). Logins therefore need no quorum. A table is only ever replaced
-//! with one of a higher version, so the order in which copies arrive does not matter.
+//! with one of a higher version, so the order in which copies arrive does not matter. `revocation.rs` keeps
+//! the holders of revoked keys from linking as nodes.
 //!
 //! The crate `flotilla-access` defines the table and the checks.
 
 mod editor;
 pub(crate) mod exchange;
 mod file;
+mod revocation;
 mod sync;
 
 pub(crate) use file::LocalTable;
+pub(crate) use revocation::{check_node_certificate, node_keys};
 pub(crate) use sync::Synchronizer;
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 
 use super::LocalTable;
 use super::exchange::ExchangeResult;
+use super::revocation::enforce_revocations;
 use crate::meta_client::MetaClient;
 use flotilla_access::Table;
 use flotilla_meta::descriptor::RangeDescriptor;
@@ -57,7 +58,8 @@ impl Synchronizer {
         tokio::join!(
             self.poll_meta(&meta_responded),
             self.poll_peers(&meta_responded),
-            self.keep_stored()
+            self.keep_stored(),
+            enforce_revocations(&self.local.guard, &self.transport)
         );
     }
 

@@ -5,6 +5,7 @@
 //! know.
 
 use super::Overview;
+use crate::access::node_keys;
 use crate::cluster::ANSWER_TIMEOUT;
 use bytes::Bytes;
 use flotilla_access::{Right, protocol};
@@ -64,6 +65,8 @@ pub enum Question {
     Access { request: protocol::Request },
     /// Requests the version of the node's users as `NodeAccess`.
     NodeAccess,
+    /// Requests the keys of the node and of the nodes that are linked to it, as `BTreeMap<u64, Fingerprint>`.
+    NodeKeys,
 }
 
 impl Question {
@@ -91,6 +94,7 @@ impl Question {
             | Question::Stuck
             | Question::Transactions { .. }
             | Question::LogLevel { filter: None, .. }
+            | Question::NodeKeys
             | Question::NodeAccess => (Right::Inspect, "inspect the cluster"),
         }
     }
@@ -201,6 +205,7 @@ impl Overview {
             // instead.
             Question::Health { .. } | Question::Report { .. } | Question::Access { .. } => Bytes::new(),
             Question::NodeAccess => encode(&self.node_access()),
+            Question::NodeKeys => encode(&node_keys(&self.transport)),
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),
             Question::Top => encode(&self.top.hottest(Instant::now())),

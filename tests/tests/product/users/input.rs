@@ -61,7 +61,7 @@ fn bad_input_changes_nothing_and_shows_no_password() {
         ("user import {}/clash.acl", 4, "line 2: the user app exists"),
         ("user import {}/empty.acl", 2, "no line"),
         ("user import {}/many.acl", 2, "would take more than"),
-        ("cert revoke {}/node-1.crt", 4, "replace the CA"),
+        ("cert revoke {}/node-1.crt", 4, "a new certificate"),
         ("cert revoke {}/ca.crt", 4, "replace the CA"),
         ("cert revoke {}/client.key", 2, "no certificate"),
         ("cert revoke {}/client.crt", 4, "uses the key"),
