@@ -29,8 +29,10 @@ pub(crate) struct StateFile {
     length: AtomicU64,
     /// A copy of redb's header as it was last written.
     head: Mutex<RedbHeader>,
-    /// The number of bytes of pages that committing threads have written.
+    /// The number of bytes of pages that have been written.
     written: AtomicU64,
+    /// The part of `written` that followed the last flush of a window.
+    window: AtomicU64,
     is_cut_off: AtomicBool,
     /// The writes that a commit holds back. The lock is held until a removed write has reached the disk.
     held: Mutex<HeldWrites>,
@@ -41,8 +43,9 @@ pub(crate) struct StateFile {
 }
 
 thread_local! {
-    /// Whether this thread commits to redb. Other threads also write pages, when redb evicts dirty pages
-    /// during their reads.
+    /// Whether this thread holds the write access to the state file. Other threads also write pages, when redb
+    /// evicts dirty pages during their reads, but they must not sync. Linux reports a failed write to only one
+    /// of two concurrent syncs, so a commit could succeed before the other thread has recorded the failure.
     pub(crate) static COMMITS: Cell<bool> = const { Cell::new(false) };
     /// Whether this thread looks up single keys, and therefore reads without read-ahead. A block that spans
     /// two pages would otherwise trigger the kernel's read-ahead.
@@ -68,6 +71,7 @@ impl StateFile {
             head: Mutex::default(),
             held: Mutex::default(),
             written: AtomicU64::new(0),
+            window: AtomicU64::new(0),
             is_cut_off: AtomicBool::new(false),
             holes: Mutex::default(),
             punching: RwLock::default(),
@@ -230,15 +234,13 @@ impl StateFile {
     /// Counts written `bytes`, and flushes the file after every `WINDOW_BYTES`. A single sync of a whole
     /// checkpoint would fill the device's queue, and delay the next log write by up to a second.
     fn flush_window(&self, bytes: u64) -> io::Result<()> {
-        if !COMMITS.get() {
-            return Ok(()); // This thread only reads, so it must not wait for the file to be flushed.
+        self.written.fetch_add(bytes, Ordering::Relaxed);
+        let window = self.window.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if window < WINDOW_BYTES || !COMMITS.get() {
+            return Ok(());
         }
-        let before = self.written.fetch_add(bytes, Ordering::Relaxed);
-        if before / WINDOW_BYTES == (before + bytes) / WINDOW_BYTES {
-            Ok(())
-        } else {
-            self.disk.write_out()
-        }
+        self.window.store(0, Ordering::Relaxed);
+        self.disk.write_out()
     }
 
     fn change_head(&self, bytes: Option<[u8; pages::HEADER_BYTES]>) {

@@ -63,6 +63,12 @@ pub(crate) struct Writer<'e> {
     _guard: MutexGuard<'e, ()>,
 }
 
+impl Drop for Writer<'_> {
+    fn drop(&mut self) {
+        COMMITS.set(false);
+    }
+}
+
 /// The changes that one commit publishes.
 pub(crate) struct Publication {
     pub(crate) transaction: WriteTransaction,
@@ -73,9 +79,11 @@ pub(crate) struct Publication {
 impl Engine {
     /// Acquires write access to the state file. Blocks while another thread has it.
     pub(crate) fn writer(&self) -> Writer<'_> {
+        let guard = lock(&self.state_writer);
+        COMMITS.set(true);
         Writer {
             engine: self,
-            _guard: lock(&self.state_writer),
+            _guard: guard,
         }
     }
 
@@ -153,7 +161,6 @@ impl Writer<'_> {
     /// Begins a write transaction that commits durably. It uses redb's quick repair, so that a restart after
     /// a crash need not scan the file.
     pub(crate) fn begin(&self) -> Result<WriteTransaction, StorageFailure> {
-        COMMITS.set(true);
         let database = self
             .engine
             .database
@@ -261,5 +268,22 @@ impl Writer<'_> {
         engine.read_holds.renew();
         engine.space.unsynced.store(0, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{IDENTITY, options};
+    use crate::{SimDisk, Store};
+
+    #[test]
+    fn a_thread_flushes_the_state_file_only_while_it_has_write_access() {
+        let opened = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, options(1)).unwrap();
+        let writer = opened.store.engine().writer();
+        writer.sync().unwrap();
+        assert!(COMMITS.get());
+        drop(writer);
+        assert!(!COMMITS.get());
     }
 }
