@@ -283,11 +283,13 @@ pub enum Bug {
     NodePledgeIdIgnored,
     /// A former leader with a hung disk never wakes the followers that missed its last messages.
     HungReplicaWakesNobody,
+    /// A node that was down rejects the nodes that joined meanwhile.
+    ReturningNodeRefusesNewcomers,
 }
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 133] = [
+    pub const ALL: [Bug; 134] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -421,6 +423,7 @@ impl Bug {
         Bug::RestingFollowerKeepsBacklog,
         Bug::NodePledgeIdIgnored,
         Bug::HungReplicaWakesNobody,
+        Bug::ReturningNodeRefusesNewcomers,
     ];
 
     /// Returns a random bug for half of all seeds. A search gives such a seed the faults of that bug, because
@@ -443,6 +446,7 @@ impl Bug {
             | Bug::IdsUsedAgain
             | Bug::ResumedSnapshotDiffers
             | Bug::InstallMergesRows
+            | Bug::ReturningNodeRefusesNewcomers
             | Bug::DiskReportsInstallsEarly => Some(DiskKind::Model),
             Bug::FileForgetsVotes
             | Bug::FileLosesRows

@@ -61,6 +61,7 @@ mod traffic;
 mod transactions;
 mod transcript;
 mod trouble;
+mod turnover;
 mod verdicts;
 mod world;
 mod wrong_clocks;
@@ -171,6 +172,7 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
             options.network.broken_streams = 200;
             options.raft.kept_bytes_max = 0;
         }
+        Some(Bug::ReturningNodeRefusesNewcomers) => options.provoke_turnover(),
         Some(Bug::BundleRepeatsSlowRequests) => options.provoke_bundles(),
         Some(Bug::SnapshotCrawls) => options.draw_transactions(seed, Some(true)),
         // Unrelated bugs are found sooner without transactions.

@@ -7,6 +7,7 @@ use super::faults::Fault;
 use super::node_leases::Stall;
 use super::routing::CallInTransit;
 use super::transactions::ClientEvent;
+use super::turnover::Turnover;
 use multiraft::wire::Contents;
 use multiraft::{GroupId, NodeId, Outcome};
 use slab::Slab;
@@ -56,6 +57,8 @@ pub(super) enum WorldEvent {
     Replaced { node: NodeId, group: GroupId },
     /// No group may have sent a heartbeat since the disks became slow.
     StayedAtRest { since: Nanos },
+    /// The scenario in which the members change during a long absence takes its next step.
+    Turnover(Turnover),
     /// A process starts again.
     Restart { node: NodeId },
     /// A node that runs on an old disk gets its current one back.

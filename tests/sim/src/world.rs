@@ -158,6 +158,7 @@ impl World {
         self.plan_faults();
         self.plan_cut_link();
         self.plan_stall();
+        self.plan_turnover();
         self.plan_wrong_clocks();
     }
 
@@ -201,6 +202,7 @@ impl World {
             WorldEvent::Stall(stall) => self.stall(stall),
             WorldEvent::Replaced { node, group } => self.check_replaced(node, group),
             WorldEvent::StayedAtRest { since } => self.check_stayed_at_rest(since),
+            WorldEvent::Turnover(turnover) => self.advance_turnover(turnover),
             WorldEvent::Restart { node } => self.restart(node),
             WorldEvent::PutBack { node } => self.put_back(node),
             WorldEvent::Clocks => self.run_clock_step(),

@@ -326,6 +326,11 @@ fn leased_reads_in_the_middle_of_turns_are_linearizable() {
 }
 
 #[test]
+fn a_returning_node_and_a_newcomer_elect_a_leader() {
+    passes_with_faults_of(Bug::ReturningNodeRefusesNewcomers, |sum| [sum.absences]);
+}
+
+#[test]
 fn node_leases_are_safe_and_keep_no_hung_leader() {
     for bug in Bug::ALL.into_iter().filter(|bug| bug.needs_node_leases()) {
         passes_with_faults_of(bug, |sum| [sum.commit_reports]);

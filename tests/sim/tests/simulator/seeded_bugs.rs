@@ -216,6 +216,7 @@ finds! {
     a_follower_that_keeps_its_backlog_breaks_liveness: RestingFollowerKeepsBacklog, "does not catch up", 10;
     a_new_pledge_that_renews_an_old_lease_after_a_pause_breaks_it: NodePledgeIdIgnored, "a majority is pledged", 10;
     a_silent_former_leader_leaves_its_followers_at_rest: HungReplicaWakesNobody, "a hung leader is replaced", 10;
+    a_node_that_rejects_newcomers_leaves_a_majority_without_a_leader: ReturningNodeRefusesNewcomers, "a connected majority has a leader", 5;
 }
 
 macro_rules! history_finds {
