@@ -333,6 +333,14 @@ pub trait StateMachine {
     fn loaded(&mut self) -> LoadId {
         LoadId(u64::MAX)
     }
+    /// Returns the loads that have completed before an older one, so that a slow load delays only the requests that
+    /// need it. Called after each call of [`loaded`](Self::loaded). The default returns none.
+    ///
+    /// A machine that implements this must also wake the worker for such a load. If a read or a batch needs several
+    /// loads, the ID that the machine reports for it must not be returned before all of them have completed.
+    fn take_loaded(&mut self) -> Vec<LoadId> {
+        Vec::new()
+    }
     /// Returns the group's clock, which is the largest stamp among its applied entries.
     fn clock(&self, group: GroupId) -> Stamp;
     /// Receives the host's monotonic time. Called at the start of each turn, before any other method.

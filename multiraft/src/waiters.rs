@@ -35,8 +35,10 @@ pub(crate) struct Waiters {
     give_up_at: Option<Instant>,
     asked: BTreeMap<ReadId, Vec<Query>>,
     granted: Vec<GrantedReads>,
-    /// Granted reads that wait for a load from the disk, oldest first.
-    loading: VecDeque<(LoadId, GrantedReads)>,
+    /// Granted reads that wait for a load from the disk.
+    loading: BTreeMap<LoadId, Vec<GrantedReads>>,
+    /// The loads in `loading` that the worker has not taken yet.
+    new_loads: Vec<LoadId>,
     reads: usize,
     /// The payload bytes of the proposals that were accepted and not answered yet.
     bytes: usize,
@@ -514,8 +516,9 @@ impl Waiters {
                     Ok(None) => held.push(query),
                     Err(load) => {
                         let queries = vec![query];
-                        self.loading
-                            .push_back((load, GrantedReads { queries, ..granted }));
+                        let waiting = self.loading.entry(load).or_default();
+                        waiting.push(GrantedReads { queries, ..granted });
+                        self.new_loads.push(load);
                     }
                 }
                 if is_late() {
@@ -567,20 +570,19 @@ impl Waiters {
         }
     }
 
-    /// Returns the load that the oldest waiting read needs.
-    pub(crate) fn awaited_load(&self) -> Option<LoadId> {
-        self.loading.front().map(|(load, _)| *load)
+    /// Returns the loads for which reads have begun to wait since the last call.
+    pub(crate) fn take_new_loads(&mut self) -> Vec<LoadId> {
+        std::mem::take(&mut self.new_loads)
     }
 
-    /// Queues the reads whose loads have completed ahead of the others, so that they find their rows still
+    /// Queues the reads that wait for the completed `loads` ahead of the others, so that they find their rows still
     /// cached.
-    pub(crate) fn on_loaded(&mut self, loaded: LoadId) {
-        let ended = self
-            .loading
+    pub(crate) fn on_loaded(&mut self, loads: RangeInclusive<LoadId>) {
+        let ended = Vec::from_iter(self.loading.range(loads).map(|(load, _)| *load));
+        let resumed = ended
             .iter()
-            .take_while(|(load, _)| *load <= loaded)
-            .count();
-        let resumed = self.loading.drain(..ended).map(|(_, granted)| granted);
+            .filter_map(|load| self.loading.remove(load))
+            .flatten();
         self.granted.splice(..0, resumed);
     }
 
@@ -626,7 +628,7 @@ impl Waiters {
     pub(crate) fn fail_pending(&mut self, refused: &Outcome, answers: &mut Answers) {
         let all = std::mem::take(self);
         let arriving = all.arriving.tickets.into_iter().map(|(ticket, _)| ticket);
-        let loading = all.loading.into_iter().map(|(_, granted)| granted);
+        let loading = all.loading.into_values().flatten();
         let granted = loading.chain(all.granted).flat_map(|granted| granted.queries);
         let reads = all.arriving.reads.into_iter().map(|(_, query)| query);
         let reads = reads.chain(all.asked.into_values().flatten()).chain(granted);

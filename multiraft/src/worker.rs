@@ -567,8 +567,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             // because the steps of this turn that send and write are already over.
             touch(&mut self.busy, id, group);
         }
-        self.applying
-            .wait(id, group.waiters.in_use().and_then(Waiters::awaited_load));
+        if let Some(waiters) = group.waiters.in_use_mut() {
+            for load in waiters.take_new_loads() {
+                self.applying.wait(id, load);
+            }
+        }
         let due = group.deadline();
         self.timers.arm(id, &mut group.armed, due);
         group.check(id);

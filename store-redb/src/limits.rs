@@ -97,8 +97,12 @@ pub(crate) const LONG_CALL_FACTOR: u64 = 10;
 /// for several batches.
 pub(crate) const REDB_CACHE_BYTES: usize = 32 << 20;
 
-/// The number of threads that read stored rows in the background for the workers.
-pub(crate) const LOAD_THREADS: usize = 32;
+/// The largest number of threads that read stored rows in the background for the workers. A disk with 3,000 reads
+/// a second, of which a tenth take 100 ms, keeps about 30 of them waiting for the slow reads alone.
+pub(crate) const LOAD_THREADS: usize = 128;
+
+/// The number of queued background reads from which a fork runs them itself.
+pub(crate) const FORK_LOADS_MAX: usize = 32;
 
 /// The minimum number of bytes of rows that a background read loads for a scan.
 pub(crate) const LOAD_BYTES_MIN: u64 = 64 << 10;

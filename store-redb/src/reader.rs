@@ -1,6 +1,7 @@
 //! Lets other threads look up single rows of a worker's groups, without waiting for the worker or the disk.
 
 use crate::engine::Engine;
+use crate::engine::lookups::LookupError;
 use crate::runs::{Access, Depth};
 use crate::state::memtable::{MemtableLookup, WorkerMemtables};
 use crate::store::Store;
@@ -45,7 +46,7 @@ impl Store {
 
 impl RowReader {
     /// Returns the value of a key, or `None` if the key does not exist. Reads only the memtables, the cache
-    /// and the page cache, and queues no load.
+    /// and the page cache. If the row is not cached, this may start the load that the worker's read will need.
     ///
     /// # Errors
     ///
@@ -67,13 +68,24 @@ impl RowReader {
             // A read of a row in an older format may wait for the disk.
             return Err(RowUnavailable);
         }
-        let read = |depth| self.engine.runs.get(&version, &stored, depth, Access::CacheOnly);
+        let read = |depth| {
+            self.engine
+                .look_up(self.worker, &version, &stored, depth, Access::CacheOnly)
+        };
         let found = match read(Depth::Head) {
             Ok(Some(head)) if head.length > bytes_max => return Err(RowUnavailable),
             Ok(Some(head)) if head.length > head.bytes.len() => read(Depth::Whole),
             found => found,
         };
-        Ok(found.or(Err(RowUnavailable))?.map(|value| value.bytes))
+        match found {
+            Ok(value) => Ok(value.map(|value| value.bytes)),
+            // No limit on pending requests applies to this read, so it must not lengthen a long queue.
+            Err(LookupError::Miss(load)) if self.engine.may_read_ahead() => {
+                self.engine.request_key(self.worker, load);
+                Err(RowUnavailable)
+            }
+            Err(_) => Err(RowUnavailable),
+        }
     }
 
     /// Locks the memtables unless they stay locked.

@@ -48,6 +48,10 @@ pub enum RunBug {
     LoadEndsAtFirstRow,
     /// A memtable is frozen without the newest values of its deferred rows.
     FreezeDropsDeferredRows,
+    /// The row that a load has found answers a read of a later version.
+    LoadedRowOutlivesVersion,
+    /// A deletion also gives redb a stand-in for the first page of the next object, which may be in use.
+    SkipsLiveLeaves,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -274,6 +274,18 @@ impl Store {
         self.engine.load_once()
     }
 
+    /// Runs the newest queued background read, so that it completes before the older ones. Returns `false` if there
+    /// is none.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn load_newest_once(&self) -> bool {
+        let mut loads = lock(&self.engine.loads);
+        if let Some(newest) = loads.waiting.pop_back() {
+            loads.waiting.push_front(newest);
+        }
+        drop(loads);
+        self.engine.load_once()
+    }
+
     /// Returns the number of background reads that are queued and have not started.
     pub fn loads_waiting(&self) -> usize {
         lock(&self.engine.loads).waiting()

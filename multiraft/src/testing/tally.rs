@@ -51,6 +51,8 @@ pub(crate) struct Cache {
     pub(crate) queued: u64,
     /// The ID of the last load that has completed.
     pub(crate) loaded: u64,
+    /// The loads that `take_loaded` returns next.
+    pub(crate) ahead: Vec<crate::LoadId>,
     /// The number of entries in each call of `prepare`.
     pub(crate) prepared: Vec<usize>,
     /// The number of unapplied entries in each call of `try_query_ahead`.
@@ -227,6 +229,11 @@ impl StateMachine for Tally {
     #[cfg(test)]
     fn loaded(&mut self) -> crate::LoadId {
         crate::LoadId(self.cache.loaded)
+    }
+
+    #[cfg(test)]
+    fn take_loaded(&mut self) -> Vec<crate::LoadId> {
+        std::mem::take(&mut self.cache.ahead)
     }
 
     fn split_off(&mut self) -> Vec<SplitChild> {

@@ -8,7 +8,8 @@
 //! * **Loads.** [`StateMachine::prepare`] starts the reads that the rest of the batch needs. If it reports a
 //!   load, that rest goes back to its replica until the load has completed, and other groups continue. The
 //!   next round covers only that same batch, so newer entries cannot starve it. A read that needs a load
-//!   waits in its group's `Waiters` in the same way.
+//!   waits in its group's `Waiters` in the same way. Loads may complete in any order
+//!   ([`StateMachine::take_loaded`]), so a slow one delays only the batch or the reads that need it.
 //! * **A cache that is too small.** After [`LOAD_ROUNDS_MAX`] rounds, the batch is applied without further
 //!   loads, one entry at a time and within the time limit of each turn. A batch that needed many rounds also
 //!   makes the group's next batches smaller.
@@ -27,7 +28,7 @@
 //! * **Catching up.** After a restart or a lost link, many groups can have a backlog, and one round through
 //!   them can take seconds. Followers that have not caught up therefore have a separate queue with its own
 //!   time limit. The requests of a leader do not wait for that round, and busy leaders cannot starve the
-//!   followers. Both queues still share the loads, which are awaited in the order of their IDs.
+//!   followers. Both queues still share the loads, which start in the order of their IDs.
 //!
 //! A worker checks its time only between batches. A state machine whose entries can hold much work therefore
 //! ends a batch early, in [`StateMachine::apply_prefix`].
@@ -44,6 +45,7 @@ use bytes::Bytes;
 use raft_core::Replica;
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 
 /// The most committed entries that a replica passes to the worker at once, after the worker has returned
 /// unapplied entries to it. This covers the batch that waited for a disk load and the next batch, whose loads
@@ -113,11 +115,17 @@ impl ApplyState {
         self.queues[queue].postponed.get_or_insert(group);
     }
 
-    /// Schedules a visit to `group` for when `load` completes. Does nothing if `load` is `None`.
-    pub(super) fn wait(&mut self, group: GroupId, load: Option<LoadId>) {
-        if let Some(load) = load {
-            self.waiting.insert((load, group));
-        }
+    /// Schedules a visit to `group` for when `load` completes.
+    pub(super) fn wait(&mut self, group: GroupId, load: LoadId) {
+        self.waiting.insert((load, group));
+    }
+
+    /// Removes one scheduled visit for any of `loads`, and returns its group.
+    fn take_waiting(&mut self, loads: &RangeInclusive<LoadId>) -> Option<GroupId> {
+        let first = self.waiting.range((*loads.start(), GroupId(0))..).next();
+        let (load, group) = *first.filter(|(load, _)| loads.contains(load))?;
+        self.waiting.remove(&(load, group));
+        Some(group)
     }
 
     /// Notes the entries of a log write for prefetching, if their group has needed loads recently.
@@ -139,7 +147,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         self.applying.queues = queues; // Put the empty vectors back to reuse their allocations.
         self.start_children(born);
-        // Prefetch last, because disk loads run in order, and those for uncommitted entries are the least
+        // Prefetch last, because disk loads start in order, and those for uncommitted entries are the least
         // urgent.
         self.prefetch();
     }
@@ -210,7 +218,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 let group = &mut self.groups[&id];
                 group.upkeep.loads.defer(batch, load);
                 take_back(touch(&mut self.busy, id, group));
-                return self.applying.wait(id, Some(load));
+                return self.applying.wait(id, load);
             }
             if entries.len() < batch.len() {
                 self.groups[&id].upkeep.loads.end_batch();
@@ -286,23 +294,25 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Marks the groups whose disk loads have completed as having work.
     fn resume_loaded(&mut self) {
-        let waiting = &mut self.applying.waiting;
-        if waiting.is_empty() {
+        if self.applying.waiting.is_empty() {
             return;
         }
         let loaded = self.machine.loaded();
-        while let Some(&(_, id)) = waiting.first().filter(|(load, _)| *load <= loaded) {
-            waiting.pop_first();
+        for load in self.machine.take_loaded() {
+            self.resume_waiting(load..=load);
+        }
+        self.resume_waiting(LoadId(0)..=loaded);
+    }
+
+    /// Marks the groups that wait for the completed `loads` as having work.
+    fn resume_waiting(&mut self, loads: RangeInclusive<LoadId>) {
+        while let Some(id) = self.applying.take_waiting(&loads) {
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
-            group.waiters.on_loaded(loaded);
-            let may_apply = group
-                .upkeep
-                .loads
-                .awaited
-                .take_if(|load| *load <= loaded)
-                .is_some();
+            group.waiters.on_loaded(loads.clone());
+            let awaited = &mut group.upkeep.loads.awaited;
+            let may_apply = awaited.take_if(|load| loads.contains(&*load)).is_some();
             let replica = touch(&mut self.busy, id, group);
             if may_apply {
                 replica.resume_committed();

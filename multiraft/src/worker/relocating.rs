@@ -211,7 +211,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         // a new row.
         group.dirty = false;
         self.checkpoints.mark_dirty(id, &mut group);
-        group.waiters.on_loaded(LoadId(u64::MAX));
+        group.waiters.on_loaded(LoadId(0)..=LoadId(u64::MAX));
         group.upkeep.loads.awaited = None;
         let replica = touch(&mut self.busy, id, &mut group);
         replica.resume_committed();

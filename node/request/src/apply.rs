@@ -548,6 +548,10 @@ impl StateMachine for Machine {
         self.state.loaded()
     }
 
+    fn take_loaded(&mut self) -> Vec<LoadId> {
+        self.state.take_loaded()
+    }
+
     fn clock(&self, group: GroupId) -> Stamp {
         let local = self.groups.get(&group);
         local.map_or(Stamp(0), |local| local.repairs.stamp(local.clock))

@@ -11,7 +11,7 @@
 //! * `merge_thread.rs` schedules background work: merges (`merge.rs`, `merge_batch.rs`), incoming snapshots
 //!   (`staging.rs`), and the return of free pages to the file system (`sweep.rs`).
 //! * `transaction.rs` serializes the write transactions on the state file.
-//! * `read_pool.rs` reads from disk for the workers.
+//! * `read_pool.rs` reads from disk for the workers, and `lookups.rs` passes the lookups of keys to it.
 //! * `readers.rs` aborts outgoing snapshots and pins.
 //! * `backpressure.rs` slows or rejects writes, and `disk_space.rs` keeps the disk from filling up.
 //! * `scrubber.rs` verifies checksums in the background.
@@ -28,6 +28,7 @@ mod fetcher;
 mod flush;
 mod lazy_checkpoint;
 mod lifecycle;
+pub(crate) mod lookups;
 mod merge;
 mod merge_batch;
 mod merge_thread;
@@ -54,6 +55,7 @@ use crate::runs::Runs;
 use crate::scrub::Scrub;
 use crate::state::Snapshots;
 use crate::state::checkpoints::Checkpoints;
+use crate::state::cold_keys::ColdKeys;
 use crate::state::loads::Loads;
 use crate::state::memtable::totals::Memtables;
 use crate::state::memtable::{Size, WorkerMemtables};
@@ -74,7 +76,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, RwLock};
 /// 1. one of `scrub`, `state_writer`, `snapshots.readers`, `checkpoints.cuts` and `space.reported`
 /// 2. the locks in `log`, in the order of its fields
 /// 3. the memtables of one worker, and never those of two workers at once
-/// 4. `database`
+/// 4. `database`, or the `cold_keys` of one worker
 /// 5. `snapshots.stagings`, `merge_work`, `loads`, `remembered`, `space.hurry`, `scrub_sleep`,
 ///    `scrub_bookmark`, and the locks in `runs`, `read_holds` and `snapshots.pins`
 ///
@@ -106,6 +108,8 @@ pub(crate) struct Engine {
     pub(crate) merge_work: Mutex<MergeWork>,
     /// Signalled when the merge thread may have work, or the store stops.
     pub(crate) merge_wake: Condvar,
+    /// The keys that each worker is loading or has just loaded.
+    cold_keys: Vec<Mutex<ColdKeys>>,
     pub(crate) loads: Mutex<Loads>,
     /// Signalled when the read pool needs another thread, or the store stops.
     pub(crate) load_work: Condvar,
@@ -164,6 +168,7 @@ impl Engine {
             read_holds: parts.read_holds,
             merge_work: Mutex::new(parts.merge_work),
             merge_wake: Condvar::new(),
+            cold_keys: (0..workers).map(|_| Mutex::default()).collect(),
             loads: Mutex::new(Loads::new(workers)),
             load_work: Condvar::new(),
             database: RwLock::new(Some(parts.database)),

@@ -1,41 +1,73 @@
 //! Runs disk reads for the workers on a pool of threads, so that a worker never waits for the disk.
 //!
-//! Such a read is called a *load*. A load only fills the cache, and the worker then repeats its read. No
-//! result depends on the pool.
+//! Such a read is called a *load*. The worker repeats its read once the load has completed, and then finds the rows
+//! in memory. No result depends on the pool.
 //!
-//! The number of active threads follows the average duration of a load. Pages that the system has cached cost
-//! only CPU time, which more threads would take from the workers. A slow disk needs many reads in flight.
+//! The number of active threads follows the duration of the loads. Pages that the system has cached cost only CPU
+//! time, which more threads would take from the workers. A slow disk needs many reads in flight.
 
 use super::Engine;
 use crate::database::file::READS_SCATTERED;
 use crate::database::tables::StorageFailure;
-use crate::limits::LOAD_THREADS;
+use crate::limits::READS_AHEAD_MAX;
 use crate::locks::lock;
-use crate::runs::{Access, Cursor, Depth};
+use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, ReadError, Value, Version};
 use crate::seeded::{self, RunBug};
 use crate::state::loads::{Load, Loads};
 use multiraft::{Completion, LoadId};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
-use std::time::Instant;
-
-/// The smoothing factor for the average duration of a load. A new measurement has a weight of
-/// `1 / AVERAGE_OVER`.
-const AVERAGE_OVER: u32 = 16;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::thread::Scope;
 
 impl Engine {
     /// Queues a background read (a load) for `worker`, and returns its ID at once.
     pub(crate) fn request_load(&self, worker: usize, load: Load) -> LoadId {
         let mut loads = lock(&self.loads);
-        loads.last.0 += 1;
-        let id = loads.last;
-        loads.waiting.push_back((id, load));
-        loads.workers[worker].last = id;
+        let id = loads.push(worker, load);
         self.wake_loader(loads);
         id
     }
 
-    fn wake_loader(&self, mut loads: std::sync::MutexGuard<'_, Loads>) {
+    /// Returns `true` if the queue is short enough for a load that no request waits for yet.
+    pub(crate) fn may_read_ahead(&self) -> bool {
+        lock(&self.loads).waiting() < READS_AHEAD_MAX
+    }
+
+    /// Queues a load for each run in which the first row of a scan is not cached, because the scan's own load would
+    /// seek the runs one after the other.
+    pub(crate) fn request_seeks(
+        &self,
+        worker: usize,
+        version: &Version,
+        range: &KeyRange,
+        direction: Direction,
+    ) {
+        if !self.may_read_ahead() {
+            return;
+        }
+        let mut missed = Vec::new();
+        let cursors = Cursor::for_each_run(version, range, direction, Access::CacheOnly);
+        for (run, mut cursor) in cursors.enumerate() {
+            if matches!(cursor.advance(&self.runs), Err(ReadError::Miss)) {
+                missed.push(run);
+            }
+        }
+        // The scan's own load begins with the oldest run.
+        missed.pop();
+        for run in missed {
+            let range = range.clone();
+            self.request_load(
+                worker,
+                Load::Seek {
+                    range,
+                    direction,
+                    run,
+                },
+            );
+        }
+    }
+
+    fn wake_loader(&self, mut loads: MutexGuard<'_, Loads>) {
         let wakes = loads.add_thread();
         drop(loads);
         if wakes {
@@ -43,108 +75,101 @@ impl Engine {
         }
     }
 
-    /// Returns the highest ID up to which all background reads (loads) have completed, and records that
-    /// `worker` has seen it. See [`WorkerState::loaded`](crate::WorkerState::loaded).
-    pub(crate) fn loaded(&self, worker: usize) -> LoadId {
-        let mut loads = lock(&self.loads);
-        let ended = loads.ended();
-        loads.workers[worker].seen = ended;
-        loads.workers[worker].is_woken = false;
-        ended
-    }
-
     /// Runs the oldest queued background read (load). Returns `false` if there is none.
     pub(crate) fn load_once(&self) -> bool {
         let mut loads = lock(&self.loads);
-        let Some((id, load)) = loads.waiting.pop_front() else {
+        let Some((id, worker, load)) = loads.start() else {
             return false;
         };
-        loads.running.insert(id);
         self.wake_loader(loads);
-        let began = Instant::now();
-        READS_SCATTERED.set(matches!(load, Load::Key { .. }));
+        READS_SCATTERED.set(matches!(load, Load::Key(_)));
         // Ignore errors, because the worker repeats the read and reports any damage then.
-        let _ = self.load(load);
+        let _ = self.load(worker, load);
         READS_SCATTERED.set(false);
         self.counters.loads.fetch_add(1, Ordering::Relaxed);
-        let mut loads = lock(&self.loads);
-        loads.running.remove(&id);
-        loads.average = (loads.average * (AVERAGE_OVER - 1) + began.elapsed()) / AVERAGE_OVER;
-        let ended = loads.ended();
-        let mut woken = Vec::new();
-        for (worker, client) in loads.workers.iter_mut().enumerate() {
-            if client.seen < client.last.min(ended) && !client.is_woken {
-                client.is_woken = true;
-                woken.push(worker);
-            }
-        }
-        drop(loads);
+        let woken = lock(&self.loads).finish(id);
         for worker in woken {
             self.complete(worker, Completion::Checkpointed { rows: Vec::new() });
         }
         true
     }
 
-    fn load(&self, load: Load) -> Result<(), StorageFailure> {
-        let version = Arc::clone(&self.runs.view()?.version);
+    fn load(&self, worker: usize, load: Load) -> Result<(), StorageFailure> {
         match load {
-            Load::Key { key, depth } => drop(self.runs.get(&version, &key, depth, Access::Blocking)?),
+            Load::Key(load) => self.load_key(worker, load),
             Load::Scan {
                 range,
                 direction,
                 depth,
                 bytes,
             } => {
-                let mut cursor = Cursor::new(&version, range, direction, Access::Blocking);
-                let mut large = 0;
-                let mut is_first = true;
-                while cursor.advance(&self.runs)? && !self.is_stopping() {
-                    // The load ends after a step, because the scan may have missed the step past a large value that a
-                    // memtable hides. It does not read the next value, which could evict the one that the scan needs.
-                    if !is_first && cursor.passed_bytes + large >= bytes {
-                        break;
-                    }
-                    if depth == Depth::Whole && matches!(cursor.value(), crate::runs::Value::Large(_)) {
-                        large += cursor
-                            .read(&self.runs, depth)?
-                            .map_or(0, |value| value.length as u64);
-                    }
-                    if seeded::is_on(RunBug::LoadEndsAtFirstRow) && large >= bytes {
-                        break;
-                    }
-                    is_first = false;
-                }
+                let version = Arc::clone(&self.runs.view()?.version);
+                self.load_rows(
+                    Cursor::new(&version, range, direction, Access::Blocking),
+                    depth,
+                    bytes,
+                )
             }
+            Load::Seek {
+                range,
+                direction,
+                run,
+            } => {
+                let version = Arc::clone(&self.runs.view()?.version);
+                let cursor = Cursor::for_each_run(&version, &range, direction, Access::Blocking).nth(run);
+                // A merge may have removed the run since the load was queued.
+                if let Some(mut cursor) = cursor {
+                    cursor.advance(&self.runs)?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Reads about `bytes` of the rows of `cursor` into the cache.
+    fn load_rows(&self, mut cursor: Cursor, depth: Depth, bytes: u64) -> Result<(), StorageFailure> {
+        let mut large = 0;
+        let mut is_first = true;
+        while cursor.advance(&self.runs)? && !self.is_stopping() {
+            // The load ends after a step, because the scan may have missed the step past a large value that a
+            // memtable hides. It does not read the next value, which could evict the one that the scan needs.
+            if !is_first && cursor.passed_bytes + large >= bytes {
+                break;
+            }
+            if depth == Depth::Whole && matches!(cursor.value(), Value::Large(_)) {
+                large += cursor
+                    .read(&self.runs, depth)?
+                    .map_or(0, |value| value.length as u64);
+            }
+            if seeded::is_on(RunBug::LoadEndsAtFirstRow) && large >= bytes {
+                break;
+            }
+            is_first = false;
         }
         Ok(())
     }
 
-    /// Runs the first thread of the read pool. This thread starts the others when the first read is queued.
+    /// Runs the first thread of the read pool. The pool starts further threads as it needs them.
     pub(crate) fn load_until_stopped(&self) {
-        if !self.wait_for_load() {
-            return;
-        }
-        std::thread::scope(|scope| {
-            for _ in 1..LOAD_THREADS {
-                let thread = std::thread::Builder::new().name("read".to_owned());
-                let started = thread.spawn_scoped(scope, || self.contain(|| self.serve_loads()));
-                // Ignore a failure to start a thread. With fewer threads, reads from a slow disk only take
-                // longer.
-                drop(started);
-            }
-            // Each thread contains its own panic, because the scope would pass it on only after all the other
-            // threads have exited.
-            self.contain(|| {
-                self.work_off_loads();
-                self.serve_loads();
-            });
-        });
+        std::thread::scope(|scope| self.serve_loads(scope));
     }
 
-    fn serve_loads(&self) {
-        while self.wait_for_load() {
-            self.work_off_loads();
-        }
+    /// Runs one thread of the read pool until the store stops.
+    fn serve_loads<'s>(&'s self, scope: &'s Scope<'s, '_>) {
+        // Each thread contains its own panic, because the scope would pass it on only after all the other threads
+        // have exited.
+        self.contain(|| {
+            while self.wait_for_load() {
+                let needs_thread = lock(&self.loads).add_spare_thread();
+                if needs_thread {
+                    let thread = std::thread::Builder::new().name("read".to_owned());
+                    // Ignore a failure to start a thread. With fewer threads, reads from a slow disk only take
+                    // longer.
+                    drop(thread.spawn_scoped(scope, move || self.serve_loads(scope)));
+                }
+                self.work_off_loads();
+            }
+        });
     }
 
     /// Sleeps until the pool needs this thread. Returns `false` if the store is stopping.

@@ -147,6 +147,26 @@ impl Cursor {
         }
     }
 
+    /// Returns a separate cursor for each run of the partition in which a walk over `range` begins, newest first.
+    pub(crate) fn for_each_run(
+        version: &Version,
+        range: &KeyRange,
+        direction: Direction,
+        access: Access,
+    ) -> impl Iterator<Item = Cursor> {
+        let first = direction.next(&mut version.partitions_in(range));
+        let runs = first.map_or(&[][..], |position| &version.partitions[position].runs[..]);
+        runs.iter().map(move |run| {
+            let mut cursor = Cursor::empty(Walk {
+                range: range.clone(),
+                direction,
+                access,
+            });
+            cursor.open(std::slice::from_ref(run), None, range);
+            cursor
+        })
+    }
+
     /// Returns a bulk reader of some runs of one partition, and of the rows of format 2 if they are given.
     pub(crate) fn over(runs: &[Arc<Run>], legacy: Option<&Arc<Legacy>>, range: &KeyRange) -> Cursor {
         let direction = Direction::Forward;

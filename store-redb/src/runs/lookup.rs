@@ -34,17 +34,29 @@ impl Runs {
         depth: Depth,
         access: Access,
     ) -> Result<Option<Head>, ReadError> {
+        self.get_from(version, key, depth, access, &mut 0)
+    }
+
+    /// Returns the value of a stored key, which no run before position `next_run` of its partition may have. After
+    /// a miss of the cache, `next_run` is the position at which a later call can continue.
+    pub(crate) fn get_from(
+        &self,
+        version: &Version,
+        key: &[u8],
+        depth: Depth,
+        access: Access,
+        next_run: &mut usize,
+    ) -> Result<Option<Head>, ReadError> {
         let hash = hash_of(key);
-        let may_have = |run: &&Arc<Run>| {
-            !run.guide
-                .extent_of(key)
-                .is_some_and(|id| self.is_filtered_out(id, hash))
-        };
-        let runs = version.partition_of(key).runs.iter().filter(may_have);
-        for part in runs.filter_map(|run| run.part_of(key)) {
-            if let Some((block, row)) = self.find(&part.extent, key, hash, access)? {
+        for run in version.partition_of(key).runs.iter().skip(*next_run) {
+            let extent = run.guide.extent_of(key);
+            if !extent.is_some_and(|id| self.is_filtered_out(id, hash))
+                && let Some(part) = run.part_of(key)
+                && let Some((block, row)) = self.find(&part.extent, key, hash, access)?
+            {
                 return self.resolve(Some(&part.extent), block.value(row), depth, access);
             }
+            *next_run += 1;
         }
         match version.legacy_of(key) {
             Some(legacy) => self.read_legacy(hash, access, || legacy.get(key, depth)),

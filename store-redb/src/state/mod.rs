@@ -8,13 +8,14 @@
 //! * `assignment.rs` assigns groups to workers.
 //! * `checkpoints.rs` tracks the checkpoint in progress.
 //! * `merge_work.rs` holds pending work for the merge thread.
-//! * `loads.rs` queues the reads that a worker must not wait for.
+//! * `loads.rs` queues the reads that a worker must not wait for, and `cold_keys.rs` holds the keys that they look up.
 //! * `readers.rs` and `stagings.rs` track outgoing and incoming snapshots.
 //! * `pins.rs` holds the rows that pins have captured.
 //! * `space_ledger.rs` holds the figures about disk space.
 
 pub(crate) mod assignment;
 pub(crate) mod checkpoints;
+pub(crate) mod cold_keys;
 pub(crate) mod loads;
 pub(crate) mod memtable;
 pub(crate) mod merge_work;

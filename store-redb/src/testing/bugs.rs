@@ -202,6 +202,7 @@ impl AnyBug {
                 | RunBug::JoinKeepsGaps
                 | RunBug::FreezeDropsDeferredRows
                 | RunBug::LoadEndsAtFirstRow
+                | RunBug::LoadedRowOutlivesVersion
                 | RunBug::KeyOrderSkipsTombstones,
             ) => &["[state]"],
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],
@@ -213,6 +214,7 @@ impl AnyBug {
             AnyBug::Runs(RunBug::LazyCheckpointFreesRing) => &["[logs]", "the store is damaged"],
             AnyBug::Runs(RunBug::LazyCheckpointSettlesSplits) => &["[state]", "[logs]"],
             AnyBug::Runs(RunBug::PunchesReusedPages) => &["[integrity]", "Invalid page type byte 0"],
+            AnyBug::Runs(RunBug::SkipsLiveLeaves) => &["the checksum of a large value"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }
     }

@@ -16,6 +16,7 @@ mod format;
 mod halts;
 mod hangs;
 mod lifecycle;
+mod loads;
 mod lone;
 mod members;
 mod memtable;

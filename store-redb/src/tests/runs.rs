@@ -113,8 +113,8 @@ impl Subject {
                 Ok(found) => return found,
                 Err(load) => load,
             };
-            assert!(state.loaded() < load && store.loads_waiting() == 1);
-            assert!(store.load_once());
+            assert!(state.loaded() < load);
+            while store.load_once() {}
             assert_eq!(state.loaded(), load);
             // Wait for any commit of new runs that is in progress. Background reads see the new runs just
             // before the workers do, so until the commit completes they cache blocks that the worker does not

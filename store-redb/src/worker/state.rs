@@ -9,12 +9,13 @@
 use super::scan::{Scan, Visit, VisitHeads};
 use crate::database::tables::Head;
 use crate::engine::Engine;
+use crate::engine::lookups::LookupError;
 use crate::format::slot::Slot;
 use crate::format::span::Span;
-use crate::limits::{LOAD_THREADS, READS_AHEAD_MAX, SHARED_VALUE_COPY_BYTES_MAX};
+use crate::limits::{FORK_LOADS_MAX, SHARED_VALUE_COPY_BYTES_MAX};
 use crate::locks::lock;
 use crate::log::index::lifecycle::SplitOutcome;
-use crate::runs::{Access, Depth, Direction, KeyRange, ReadError};
+use crate::runs::{Access, Depth, Direction, KeyRange, Version};
 use crate::seeded::{self, RunBug};
 use crate::snapshot::pin::Pin;
 use crate::state::loads::Load;
@@ -112,11 +113,20 @@ impl WorkerState {
         }
     }
 
-    fn request_load(&self, load: Load) -> LoadId {
-        // Loads run in order, so thousands of a fork's loads would delay every cold read of the node.
-        while self.forked.is_some() && lock(&self.engine.loads).waiting() >= LOAD_THREADS {
+    /// Makes a fork run queued loads itself while there are many. Loads start in order, so thousands of a fork's
+    /// loads would delay every cold read of the node.
+    fn limit_loads_of_fork(&self) {
+        while self.forked.is_some() && lock(&self.engine.loads).waiting() >= FORK_LOADS_MAX {
             self.engine.load_once();
         }
+    }
+
+    /// Queues the `load` of a scan that has missed the cache in `version`, and returns its ID.
+    fn request_scan(&self, version: &Version, load: Load) -> LoadId {
+        if let Load::Scan { range, direction, .. } = &load {
+            self.engine.request_seeks(self.worker, version, range, *direction);
+        }
+        self.limit_loads_of_fork();
         self.engine.request_load(self.worker, load)
     }
 
@@ -152,8 +162,9 @@ impl WorkerState {
     /// # Errors
     ///
     /// If the value is not cached, queues a background read (a load) and returns its ID. Repeat the read once
-    /// [`loaded`](Self::loaded) has reached that ID. The cache may have evicted the value again by then, so a
-    /// caller should eventually fall back to [`get`](Self::get).
+    /// [`loaded`](Self::loaded) has reached that ID, or [`take_loaded`](Self::take_loaded) has returned it. Reads
+    /// of one key share a load. The value may have left the memory again by the time of the retry, so a caller
+    /// should eventually fall back to [`get`](Self::get).
     pub fn try_get(&self, group: GroupId, key: &[u8]) -> Result<Option<Bytes>, LoadId> {
         Ok(self
             .read(group, key, Depth::Whole, Access::CacheOnly)?
@@ -171,10 +182,26 @@ impl WorkerState {
 
     /// Returns the ID of the newest load that has completed together with all older ones.
     ///
-    /// If this worker has later loads, the store wakes it once when the value advances, by sending a
-    /// `Completion::Checkpointed` without rows.
+    /// If this worker has later loads, the store wakes it once when one of them completes or the value advances,
+    /// by sending a `Completion::Checkpointed` without rows.
     pub fn loaded(&self) -> LoadId {
-        self.engine.loaded(self.worker)
+        lock(&self.engine.loads).check(self.worker)
+    }
+
+    /// Returns this worker's loads that have completed before an older one. Each is returned at most once. Call it
+    /// after [`loaded`](Self::loaded), so that a slow load does not delay the reads that wait for later ones.
+    pub fn take_loaded(&self) -> Vec<LoadId> {
+        lock(&self.engine.loads).take_ahead(self.worker)
+    }
+
+    /// Returns one ID that completes when all of this worker's `loads` have completed, or `None` if the list is
+    /// empty. A caller of [`take_loaded`](Self::take_loaded) needs it to wait for several rows.
+    pub fn join_loads(&self, loads: &[LoadId]) -> Option<LoadId> {
+        match loads {
+            [] => None,
+            [load] => Some(*load),
+            _ => Some(lock(&self.engine.loads).join(self.worker, loads)),
+        }
     }
 
     /// Returns `true` if a `try_` read can miss the cache. That is impossible while no rows are stored on
@@ -208,13 +235,13 @@ impl WorkerState {
         let version = Arc::clone(memory.version());
         let key = slot.lookup_key(key);
         drop(memory);
-        let found = self.engine.runs.get(&version, &key, depth, access);
+        let found = self.engine.look_up(self.worker, &version, &key, depth, access);
         found.map_err(|error| match error {
-            ReadError::Miss => {
-                let key = key.into_vec();
-                self.request_load(Load::Key { key, depth })
+            LookupError::Miss(load) => {
+                self.limit_loads_of_fork();
+                self.engine.request_key(self.worker, load)
             }
-            ReadError::Broken(broken) => self.engine.broken("read the state", broken),
+            LookupError::Broken(broken) => self.engine.broken("read the state", broken),
         })
     }
 
@@ -437,7 +464,10 @@ impl WorkerState {
         };
         while let Some(piece) = direction.next(&mut pieces) {
             let flow = scan.piece(&mut memory, &piece);
-            if flow.map_err(|load| self.request_load(load))?.is_break() {
+            if flow
+                .map_err(|load| self.request_scan(memory.version(), load))?
+                .is_break()
+            {
                 break;
             }
         }
@@ -469,17 +499,18 @@ impl WorkerState {
         };
         let places = self.unsettled_memory().places.get(&group).cloned();
         let pieces = places.map(|places| places.within(&span)).unwrap_or_default();
-        let has_room = lock(&self.engine.loads).waiting() < READS_AHEAD_MAX;
-        if let Some(piece) = pieces.first().filter(|_| has_room) {
+        if let Some(piece) = pieces.first().filter(|_| self.engine.may_read_ahead()) {
             let range = KeyRange::of(piece);
             let direction = Direction::Forward;
             let depth = Depth::Whole;
-            self.request_load(Load::Scan {
+            let load = Load::Scan {
                 range,
                 direction,
                 depth,
                 bytes: bytes as u64,
-            });
+            };
+            self.limit_loads_of_fork();
+            self.engine.request_load(self.worker, load);
         }
     }
 

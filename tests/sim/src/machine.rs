@@ -341,6 +341,10 @@ impl StateMachine for Machine {
         self.lock().loaded()
     }
 
+    fn take_loaded(&mut self) -> Vec<LoadId> {
+        self.lock().take_loaded()
+    }
+
     fn split_off(&mut self) -> Vec<SplitChild> {
         self.lock().split_off()
     }

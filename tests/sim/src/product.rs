@@ -563,6 +563,10 @@ impl StateMachine for Product {
         self.machine.loaded()
     }
 
+    fn take_loaded(&mut self) -> Vec<LoadId> {
+        self.machine.take_loaded()
+    }
+
     fn clock(&self, group: GroupId) -> Stamp {
         self.machine.clock(group)
     }

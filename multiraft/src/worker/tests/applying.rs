@@ -180,6 +180,32 @@ fn a_cold_read_delays_no_other_request_and_is_refused_when_the_worker_stops() {
 }
 
 #[test]
+fn a_slow_load_delays_only_the_read_that_needs_it() {
+    let mut trio = Trio::led_by_first(2);
+    trio.set_cold(0, &["slow".into(), "fast".into(), Tally::add(1)]);
+    let [slow, fast] = [b"slow", b"fast"].map(|query| trio.read(0, GROUP, query));
+    trio.settle();
+    let write = trio.propose(0, GroupId(2), Tally::add(1));
+    trio.settle();
+    assert_eq!(
+        [slow, fast, write].map(|ticket| trio.outcome(ticket)),
+        [None, None, None]
+    );
+    trio.set_cold(0, &[]);
+    let later = (2..=trio.loads_queued(0)).map(crate::LoadId).collect();
+    trio.nodes[0].worker.machine.cache.ahead = later;
+    let wake = Completion::Checkpointed { rows: Vec::new() };
+    trio.nodes[0].sender.push(Event::Storage(wake));
+    trio.settle();
+    assert_eq!(
+        [slow, fast, write].map(|ticket| trio.outcome(ticket)),
+        [None, answered(0), answered(1)]
+    );
+    trio.end_loads(0);
+    assert_eq!(trio.outcome(slow), answered(0));
+}
+
+#[test]
 fn a_load_that_ends_within_its_turn_needs_no_wake_up() {
     let mut trio = Trio::led_by_first(1);
     trio.set_cold(0, &["cold".into()]);

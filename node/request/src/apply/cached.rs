@@ -15,7 +15,7 @@ use flotilla_kv::prefetch::Prefetch;
 use flotilla_kv::state::{Visit, VisitHeads};
 use flotilla_kv::trial::CachedState;
 use multiraft::{Entry, GroupId, LoadId, Payload, Queried, Stamp, Unapplied};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 use store_redb::WorkerState;
@@ -40,9 +40,8 @@ const READ_ONLY: &str = "cached rows are only read";
 pub(super) struct CachedRows<'s> {
     state: &'s WorkerState,
     group: GroupId,
-    /// The last background load that was queued for a row that is not in memory, or `None` if no row was
-    /// missing.
-    missed: Cell<Option<LoadId>>,
+    /// The background loads of the rows that were not in memory.
+    missed: RefCell<Vec<LoadId>>,
     /// The bytes of large values that were requested since the first cache miss.
     large_bytes: Cell<usize>,
     accessed_rows: Cell<usize>,
@@ -53,16 +52,21 @@ impl<'s> CachedRows<'s> {
         CachedRows {
             state,
             group,
-            missed: Cell::new(None),
+            missed: RefCell::default(),
             large_bytes: Cell::new(0),
             accessed_rows: Cell::new(0),
         }
     }
 
-    /// Finishes this pass over the cached rows. If any row was not in memory, returns the ID of the last
-    /// queued load as the error.
+    /// Finishes this pass over the cached rows. If any row was not in memory, returns the ID that completes
+    /// with the loads of all such rows as the error.
     pub(super) fn finish(self) -> Result<(), LoadId> {
-        self.missed.get().map_or(Ok(()), Err)
+        let missed = self.missed.into_inner();
+        self.state.join_loads(&missed).map_or(Ok(()), Err)
+    }
+
+    fn has_missed(&self) -> bool {
+        !self.missed.borrow().is_empty()
     }
 
     fn count_access(&self) {
@@ -72,7 +76,7 @@ impl<'s> CachedRows<'s> {
     fn or_absent<T: Default>(&self, read: Result<T, LoadId>) -> T {
         self.count_access();
         read.unwrap_or_else(|load| {
-            self.missed.set(self.missed.get().max(Some(load)));
+            self.missed.borrow_mut().push(load);
             T::default()
         })
     }
@@ -92,7 +96,7 @@ impl<'s> CachedRows<'s> {
 
 impl State for CachedRows<'_> {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
-        if self.missed.get().is_some() {
+        if self.has_missed() {
             // Read only the first bytes of the row, which show how large its value is without loading it.
             let (head, length) = self.head(key)?;
             if head.len() == length {
@@ -160,7 +164,7 @@ impl CachedState for Rows<'_> {
     fn read_cached<T>(&self, read: impl FnOnce(&dyn State) -> T) -> Option<T> {
         let rows = CachedRows::new(self.state, self.group);
         let found = read(&rows);
-        rows.finish().is_ok().then_some(found)
+        (!rows.has_missed()).then_some(found)
     }
 
     fn try_replace_head(&mut self, key: &[u8], value: Bytes) -> Option<Option<(Bytes, usize)>> {

@@ -343,8 +343,13 @@ impl Medium for NodeFile {
             Work::Fetch => self.store().fetch_once(),
             Work::Load => {
                 self.loading -= 1;
+                // A disk completes its reads in any order.
+                let was_waiting = if self.loading.is_multiple_of(2) {
+                    self.store().load_once()
+                } else {
+                    self.store().load_newest_once()
+                };
                 // Only a long entry may have run the load already.
-                let was_waiting = self.store().load_once();
                 assert!(was_waiting || self.side_jobs.has_run_any(), "a load was waiting");
                 true
             }
