@@ -26,6 +26,7 @@ pub(crate) mod plan;
 pub(crate) mod pop;
 pub(crate) mod pubsub;
 pub(crate) mod script;
+mod security;
 pub(crate) mod sentinel;
 pub(crate) mod server;
 pub(crate) mod set;

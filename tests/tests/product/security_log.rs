@@ -154,3 +154,40 @@ fn orders_name_their_user_in_the_operations_the_journal_and_the_log() {
         has("order", "alice") && has("access_change", "client-laptop")
     });
 }
+
+#[test]
+fn the_administrative_commands_of_redis_are_logged_without_secrets() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("log");
+    let mut cluster = Cluster::start(1, 1, &[&format!("--security-log-file={}", file.display())]);
+    let node = &mut cluster.nodes[0];
+    for line in [
+        "CONFIG SET notify-keyspace-events KEA",
+        "config set requirepass planted",
+        "CLIENT KILL ID 999",
+        "client kill planted yes",
+        "slowlog reset",
+        "config get save",
+    ] {
+        let mut cli = Command::new("redis-cli");
+        cli.args(["-p", &node.resp_port.to_string()])
+            .args(line.split(' '));
+        cli.output().unwrap();
+    }
+    assert!(node.stop().success());
+    let actions = |kind: &str| -> Vec<Value> {
+        let mut events = events(&file, kind);
+        events.retain(|event| event["port"] == "redis" && event["user"] == "default");
+        events.iter().map(|event| event["action"].clone()).collect()
+    };
+    assert_eq!(
+        actions("order"),
+        [
+            "config set notify-keyspace-events KEA",
+            "client kill ID 999",
+            "slowlog reset"
+        ]
+    );
+    assert_eq!(actions("denied"), ["config set"]);
+    assert!(!read(&file).contains("planted"));
+}

@@ -8,6 +8,7 @@ pub(crate) mod delegated;
 mod host;
 
 use super::call::{Call, Outcome, QueuedCommand, SessionState, Work};
+use super::security;
 use crate::database::user_key;
 use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_KILL_AGE_MIN};
 use crate::node::Node;
@@ -224,6 +225,7 @@ pub(crate) fn script(call: &mut Call<'_>) -> Outcome {
         }
         "flush" => {
             check_flush_mode(call)?;
+            security::record_order(call);
             return chore(call, |node| {
                 node.scripts.flush();
                 Value::Status(b"OK".to_vec())

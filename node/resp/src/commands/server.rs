@@ -2,6 +2,7 @@
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use super::info::info;
+use super::security;
 use super::tracking::reply_when_settled;
 use crate::fanout::counts::Count;
 use crate::fanout::flush::Flush;
@@ -50,10 +51,7 @@ fn flush(call: &Call<'_>, ranges: Vec<RangeRoute>) -> Outcome {
             "flushdb" => format!("flushdb {}", call.database().0),
             name => name.to_owned(),
         };
-        call.node
-            .options
-            .guard
-            .record(kind, call.session.login.actor(), action, result);
+        security::record(call, kind, action, result);
     };
     if !call.node.options.allow_flush {
         record(EventKind::Denied, "resp.allow_flush is not set");
@@ -133,8 +131,25 @@ fn asked_settings<'n>(call: &Call<'_>, settings: &[(&'n str, String)]) -> Option
 /// The only parameter that CONFIG SET changes.
 const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 
-/// Executes CONFIG SET. Every parameter except `KEYSPACE_EVENTS` must already have the given value.
+/// Executes CONFIG SET, and records it in the security log.
 fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
+    let events = check_config_set(call, settings).inspect_err(|_| {
+        // The arguments are left out, because `CONFIG SET requirepass` has a password among them.
+        let result = "the parameter is unknown, or cannot have this value";
+        security::record(call, EventKind::Denied, "config set".to_owned(), result);
+    })?;
+    security::record_order(call);
+    if let Some(letters) = events {
+        call.node.notifier.set(letters);
+        return Ok(reply_when_settled(call));
+    }
+    call.reply().ok();
+    Ok(None)
+}
+
+/// Checks the arguments of CONFIG SET, and returns the new value of `KEYSPACE_EVENTS` if they set it. Every other
+/// parameter must already have the given value.
+fn check_config_set(call: &Call<'_>, settings: &[(&str, String)]) -> Result<Option<String>, Refused> {
     if !call.arguments.len().is_multiple_of(2) {
         return Err(SYNTAX.into());
     }
@@ -165,12 +180,7 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
         }
         seen.push(*name);
     }
-    if let Some(letters) = events {
-        call.node.notifier.set(letters);
-        return Ok(reply_when_settled(call));
-    }
-    call.reply().ok();
-    Ok(None)
+    Ok(events)
 }
 
 /// Returns the Redis parameters that CONFIG GET supports, with values that describe this node.

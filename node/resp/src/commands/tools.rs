@@ -3,6 +3,7 @@
 //! If Flotilla lacks a feature, the reply is the one that Redis gives when the feature is unused or disabled.
 
 use super::call::{Call, Handler, Outcome, commands, wrong_arity};
+use super::security;
 use crate::protocol::reply::Reply;
 use flotilla_kv::number;
 use flotilla_service::slow::Slow;
@@ -70,6 +71,7 @@ fn slowlog(call: &mut Call<'_>) -> Outcome {
         "len" => call.reply().integer(log.requests().len() as i64),
         "reset" => {
             log.take();
+            security::record_order(call);
             call.reply().ok();
         }
         other => unreachable!("{other} is in the table"),

@@ -2,6 +2,7 @@
 
 use super::call::{Call, Outcome, PendingEdit};
 use super::listed::check_count;
+use super::security;
 use crate::denials::Entry;
 use crate::limits::{LISTED_ACTIONS_MAX, LISTED_NAMES_MAX};
 use crate::protocol::codec::Arguments;
@@ -196,6 +197,7 @@ fn log(call: &mut Call<'_>) -> Result<(), Refused> {
         2 => 10,
         3 if call.is(2, "reset") => {
             call.node.denials.clear();
+            security::record_order(call);
             call.reply().ok();
             return Ok(());
         }
