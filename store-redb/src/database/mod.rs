@@ -10,8 +10,10 @@
 //! * `reading.rs` tracks the open read transactions.
 //! * `order.rs` checks that keys ascend, so that a walk over a damaged table terminates.
 //! * `pages.rs` parses redb's own file format, and `free_pages.rs` its allocator state.
+//! * `dead_leaves.rs` keeps redb from reading the leaves that it deletes.
 //! * `holes.rs` tracks which pages the sweep may punch, in the sets of `page_set.rs`.
 
+pub(crate) mod dead_leaves;
 pub(crate) mod file;
 pub(crate) mod free_pages;
 mod held;

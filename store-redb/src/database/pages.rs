@@ -1,8 +1,8 @@
 //! Parses redb's file format: the file header, the page checksums, and the children and rows of a page.
 //!
-//! Only this module and `free_pages.rs` depend on version 3 of that format. This one parses enough to verify
-//! pages, and to locate a row in the file. The version of redb is pinned, and a test compares this parser
-//! with redb. The module does no I/O itself.
+//! Only this module, `free_pages.rs` and `dead_leaves.rs` depend on version 3 of that format. This one parses
+//! enough to verify pages, and to locate a row in the file. The version of redb is pinned, and a test compares
+//! this parser with redb. The module does no I/O itself.
 
 use crate::format::codec::Malformed;
 use crate::limits::PAGE_BYTES;
@@ -30,7 +30,7 @@ const ROOT_BYTES: usize = 32;
 /// The flag bit that selects which of redb's two commit slots is current.
 const PRIMARY: u8 = 1;
 
-const LEAF: u8 = 1;
+pub(super) const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 const LEAF_FIXED: usize = 4;
 const BRANCH_FIXED: usize = 8;
@@ -178,7 +178,7 @@ pub(crate) type ReadAt<'a, E> = dyn Fn(u64, &mut [u8]) -> Result<(), E> + 'a;
 
 impl Commit {
     /// Reads and verifies a page.
-    fn node<E: From<Malformed>>(
+    pub(super) fn node<E: From<Malformed>>(
         &self,
         page: PageRef,
         widths: Widths,

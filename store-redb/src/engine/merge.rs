@@ -7,7 +7,6 @@
 use super::Engine;
 use super::transaction::{Publication, WriteError};
 use crate::database::tables::StorageFailure;
-use crate::locks::lock;
 use crate::runs::{Choice, Cursor, Legacy, NewExtent, RunWriter, Value, Version, hash_of, key_after};
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
@@ -45,7 +44,7 @@ impl Engine {
         if seeded::is_on(RunBug::DeletesPinned) {
             let runs = outputs.iter().flat_map(|output| output.choice.inputs());
             let inputs = runs.flat_map(|run| &run.parts);
-            lock(&self.runs.ledger.trash).extend(inputs.map(|part| (part.extent.object.id, 0)));
+            inputs.for_each(|part| part.extent.object.schedule_deletion());
         }
         // The pages of format 2 were about half full, so each converted byte frees two.
         self.space.note_freed(2 * converted);
@@ -56,8 +55,8 @@ impl Engine {
     }
 
     /// Writes the runs of `version` that `choice` names as one run, and stops after about `budget` bytes. If
-    /// `stages` is set, it pauses regularly to stage incoming snapshots and to sweep, which only the merge
-    /// thread may do.
+    /// `stages` is set, it pauses regularly for [`Engine::tidy_beside_merge`], which only the merge thread may
+    /// call.
     pub(super) fn write_merged(
         &self,
         version: &Version,
@@ -100,8 +99,7 @@ impl Engine {
                     return Err(WriteError::Stopping);
                 }
                 if stages {
-                    self.stage_once(); // An incoming snapshot must not wait for the whole merge.
-                    self.continue_sweep()?;
+                    self.tidy_beside_merge()?;
                 }
             }
         }

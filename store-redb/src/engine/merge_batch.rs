@@ -128,10 +128,9 @@ impl Engine {
             };
             let threads: Vec<_> = (0..extra_threads).filter_map(spawn).collect();
             let mut outputs = write_all(true);
-            // Incoming snapshots and the sweep must not wait for the slowest merge.
+            // The other work of the merge thread must not wait for the slowest merge.
             while running.load(Ordering::SeqCst) > 0 && !self.is_stopping() {
-                let has_swept = self.outcome("return disk space", self.continue_sweep()) == Some(true);
-                if !self.stage_once() && !has_swept {
+                if self.outcome("return disk space", self.tidy_beside_merge()) != Some(true) {
                     self.wait_for_upkeep();
                 }
             }

@@ -2,7 +2,8 @@
 //!
 //! The thread takes one step at a time, the most urgent first. It stages incoming snapshots, deletes dropped
 //! objects, removes rows that belong to no group, returns free pages to the file system, and splits, joins
-//! and merges partitions.
+//! and merges partitions. Staging, deleting and returning pages proceed in slices between and during the merges,
+//! so that none of them waits for another to end.
 //!
 //! Only this thread narrows parts and changes the boundaries of partitions, so neither changes during a
 //! merge. Checkpoints only add parts. One step may merge several partitions (see `merge_batch.rs`).
@@ -10,9 +11,9 @@
 use super::Engine;
 use super::transaction::{Publication, WriteError};
 use crate::database::tables::StorageFailure;
-use crate::limits::{DELETED_BYTES_MAX, IDLE_AFTER, SPACE_INTERVAL};
+use crate::limits::{IDLE_AFTER, SPACE_INTERVAL};
 use crate::locks::lock;
-use crate::runs::{Access, Choice, Cursor, Direction, GarbageThreshold, KeyRange, Version, delete_objects};
+use crate::runs::{Access, Choice, Cursor, Direction, GarbageThreshold, KeyRange, Version};
 use crate::state::merge_work::MergeWork;
 use bytes::Bytes;
 use multiraft::Space;
@@ -76,10 +77,17 @@ impl Engine {
         if self.is_near_limit() && self.continue_sweep()? {
             return Ok(true);
         }
-        if self.read_free_space() < self.commit_reserve() / 2 {
+        if !self.may_commit() {
             return Err(WriteError::NoSpace);
         }
-        if self.delete_trash()? || self.remove_unmapped()? || self.is_sweep_due(is_idle) && self.sweep()? {
+        let has_deleted = self.delete_trash()?;
+        // While objects are being deleted, an idle store sweeps as rarely as a busy one, because each sweep
+        // starts with a durable commit.
+        if self.remove_unmapped()? || self.is_sweep_due(is_idle && !has_deleted) && self.sweep()? {
+            return Ok(true);
+        }
+        // Near the limit, merges wait for the deletions, because they need that space.
+        if has_deleted && self.is_near_limit() {
             return Ok(true);
         }
         // A store without background threads must not depend on the clock, so it syncs when it is idle.
@@ -87,7 +95,20 @@ impl Engine {
         Ok(has_clock && self.sync_after(self.sync_delay())?
             || self.reshape(is_idle)?
             || self.continue_sweep()?
+            || has_deleted
             || !has_clock && is_idle && self.sync_after(Duration::ZERO)?)
+    }
+
+    /// Runs one slice of each task that must not wait for the end of a merge. Returns `false` if there is none.
+    pub(super) fn tidy_beside_merge(&self) -> Result<bool, StorageFailure> {
+        let has_staged = self.stage_once();
+        let has_deleted = self.may_commit() && self.delete_trash()?;
+        Ok(self.continue_sweep()? || has_staged || has_deleted)
+    }
+
+    /// Returns `true` if the disk has space for a commit that adds no data.
+    fn may_commit(&self) -> bool {
+        self.read_free_space() >= self.commit_reserve() / 2
     }
 
     /// Splits, joins or merges partitions. Returns `false` if none of that is due.
@@ -153,26 +174,16 @@ impl Engine {
     /// Deletes some of the extents and large values that are no longer referenced. Returns `false` if there
     /// are none.
     fn delete_trash(&self) -> Result<bool, StorageFailure> {
-        let mut ids = Vec::new();
-        let mut bytes = 0;
-        {
-            let mut trash = lock(&self.runs.ledger.trash);
-            trash.sort_unstable();
-            while bytes < DELETED_BYTES_MAX
-                && let Some((id, length)) = trash.pop()
-            {
-                ids.push(id);
-                bytes += length;
-            }
-        }
-        if ids.is_empty() {
+        let dead = self.runs.take_trash();
+        if dead.is_empty() {
             return Ok(false);
         }
-        ids.reverse();
+        let ids = Vec::from_iter(dead.iter().map(|object| object.id));
         self.runs.forget_summaries(&ids);
         self.writer()
-            .commit_lazily(|transaction| delete_objects(transaction, &ids))?;
-        self.space.note_freed(bytes);
+            .commit_lazily(|transaction| self.runs.delete_objects(transaction, &dead))?;
+        self.space
+            .note_freed(dead.iter().map(|object| object.bytes).sum());
         Ok(true)
     }
 

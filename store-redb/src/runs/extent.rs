@@ -8,7 +8,7 @@
 use super::range::KeyRange;
 use crate::format::codec::{Malformed, Reader, put_bytes, put_varint};
 use crate::locks::lock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,12 +25,20 @@ const EXTENT_MEMORY_BYTES: usize = 276;
 /// created and dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// The ID and length of each object that was dropped and is not deleted yet.
-    pub(crate) trash: Mutex<Vec<(u64, u64)>>,
+    /// The objects that were dropped and are not deleted yet.
+    pub(crate) trash: Mutex<BinaryHeap<DeadObject>>,
     /// The length of all objects that are in use.
     pub(crate) object_bytes: AtomicU64,
     /// The memory that the descriptions of all objects take.
     pub(super) catalogue_bytes: AtomicUsize,
+}
+
+/// The description of an object that waits for its deletion. Such objects are ordered by their IDs.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DeadObject {
+    pub(crate) id: u64,
+    pub(crate) bytes: u64,
+    pub(super) page_bytes: usize,
 }
 
 /// An immutable byte string in the table `pages`. Dropping it schedules its deletion.
@@ -54,6 +62,15 @@ impl Object {
             page_bytes,
             ledger: Arc::clone(ledger),
         }
+    }
+
+    /// Queues the object for its deletion, which is safe only once nothing references it.
+    pub(crate) fn schedule_deletion(&self) {
+        lock(&self.ledger.trash).push(DeadObject {
+            id: self.id,
+            bytes: self.bytes,
+            page_bytes: self.page_bytes,
+        });
     }
 
     pub(super) fn pages(&self) -> usize {
@@ -102,7 +119,7 @@ impl Drop for Object {
         self.ledger
             .catalogue_bytes
             .fetch_sub(OBJECT_MEMORY_BYTES, Ordering::Relaxed);
-        lock(&self.ledger.trash).push((self.id, self.bytes));
+        self.schedule_deletion();
     }
 }
 

@@ -3,9 +3,10 @@
 //! The sizes scale with the memtables and the stored data. A small store therefore needs only a small reserve
 //! of disk space, and tests reach every case with a few kilobytes.
 
-/// The size of an object's page. A value of this size exactly fills a redb leaf of 16 KiB, together with the
-/// leaf's header and a key of 8 bytes.
-const PAGE_BYTES: usize = (16 << 10) - 16;
+use crate::database::dead_leaves::FULL_VALUE_BYTES;
+
+/// The size of an object's page, which exactly fills a leaf of redb.
+const PAGE_BYTES: usize = FULL_VALUE_BYTES;
 /// The size of an object's page in a store whose extents are smaller than [`PAGE_BYTES`].
 const SMALL_PAGE_BYTES: usize = 1000;
 

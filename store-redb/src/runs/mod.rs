@@ -28,6 +28,7 @@
 //!   `access.rs` have their arguments.
 //! * `objects.rs` reads objects through redb and `cache.rs`. `by_address.rs` reads blocks directly from the
 //!   file, at the offsets in `addresses.rs`. `summaries.rs` caches filters and indexes.
+//! * `deletion.rs` deletes the objects that were dropped.
 //! * `legacy.rs` and `recent.rs` read the rows of formats 1 and 2.
 //! * `fuzzing.rs` exposes the decoders to fuzzers.
 
@@ -37,6 +38,7 @@ mod block;
 mod by_address;
 mod cache;
 mod cursor;
+mod deletion;
 mod edit;
 mod extent;
 mod filter;
@@ -64,7 +66,6 @@ pub(crate) use filter::hash_of;
 pub(crate) use geometry::Geometry;
 pub(crate) use legacy::Legacy;
 pub(crate) use manifest::write_partitions;
-pub(crate) use objects::delete_objects;
 pub(crate) use policy::{Choice, GarbageThreshold};
 pub(crate) use range::{Direction, KeyRange, key_after, shared_bytes};
 pub(crate) use version::Version;

@@ -1,4 +1,4 @@
-//! Reads and deletes the bytes of objects.
+//! Reads the bytes of objects.
 //!
 //! Pages are read through redb's newest published transaction, so a reader that holds an old version pins
 //! only its own objects. A read of a single block first tries to bypass redb (see `by_address.rs`).
@@ -11,12 +11,11 @@ use super::index::BlockIndex;
 use super::version::Shape;
 use super::{Runs, View};
 use crate::database::file::StateFile;
-use crate::database::tables::{OBJECTS, PAGES, StorageFailure};
+use crate::database::tables::StorageFailure;
 use crate::format::codec::Malformed;
 use crate::locks::lock;
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
-use redb::WriteTransaction;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -203,18 +202,4 @@ impl Runs {
         }
         Ok(())
     }
-}
-
-/// Deletes the pages and rows of the objects with these IDs, which must ascend.
-pub(crate) fn delete_objects(transaction: &WriteTransaction, ids: &[u64]) -> Result<(), StorageFailure> {
-    let mut objects = transaction.open_table(OBJECTS)?;
-    let mut pages = transaction.open_table(PAGES)?;
-    for neighbours in ids.chunk_by(|one, two| one + 1 == *two) {
-        let first = neighbours[0];
-        let end = neighbours[neighbours.len() - 1] + 1;
-        // Use `retain_in`, because `remove` would rewrite a branch for each page.
-        pages.retain_in::<&[u8; 8], _>(&page_key(first, 0)..&page_key(end, 0), |_, _| false)?;
-        objects.retain_in::<&[u8; 8], _>(&first.to_be_bytes()..&end.to_be_bytes(), |_, _| false)?;
-    }
-    Ok(())
 }

@@ -57,9 +57,12 @@ impl Node {
     }
 
     pub(super) fn open_with(options: Options) -> Node {
-        let store = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, options)
-            .unwrap()
-            .store;
+        Node::open_on(Arc::new(SimDisk::new()), options)
+    }
+
+    /// Creates a store on the empty `disk`.
+    pub(super) fn open_on(disk: Arc<SimDisk>, options: Options) -> Node {
+        let store = Store::open_on(disk, IDENTITY, options).unwrap().store;
         store.connect(vec![Arc::new(Sink::default())]);
         let mut storage = store.storage(0);
         storage.submit(LogBatch {

@@ -2,13 +2,16 @@
 
 use super::node::{self as worker, put, replica, rows, split};
 use super::reads::{GROUPS, Node};
-use super::world::{IDENTITY, Model, Random, World, options};
+use super::world::{IDENTITY, Model, Random, World, options, run};
+use crate::inspect::offline::check_pages;
 use crate::locks::lock;
-use crate::testing::{RunBug, Task, simulate_large_file, tidy_step, with_run_bug};
+use crate::recovery::one_disk;
+use crate::testing::{RunBug, Task, assert_no_leaked_pages, simulate_large_file, tidy_step, with_run_bug};
 use crate::{Options, SimDisk, Store};
 use bytes::{BufMut, Bytes};
 use multiraft::{GroupId, RaftStorage};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 const GROUP: GroupId = GROUPS[0];
 
@@ -208,6 +211,80 @@ fn a_sweep_reads_no_page_of_the_data() {
         assert!(store.engine().sweep().unwrap());
     }
     assert!(disk.reads() - before < 16, "{} reads", disk.reads() - before);
+}
+
+/// Stores 40 values of six full pages each, deletes one in `step` of them, and checks the others. Returns the
+/// number of disk reads that freeing the space took.
+fn reads_to_free_one_in(step: usize) -> u64 {
+    let disk = Arc::new(SimDisk::new());
+    let options = Options {
+        memtable_bytes: 128 << 20,
+        ..options(1)
+    };
+    let mut node = Node::open_on(Arc::clone(&disk), options.clone());
+    let mut random = Random::new(1);
+    let mut values = Vec::from_iter((0..40).map(|_| Some(random_bytes(&mut random, 100_000))));
+    for (key, value) in (0_u8..).zip(values.iter().flatten()) {
+        node.state.put(GROUP, &[key], value.clone());
+    }
+    checkpoint(&mut node);
+    for (key, value) in (0_u8..).zip(&mut values).step_by(step) {
+        node.state.delete(GROUP, &[key]);
+        *value = None;
+    }
+    checkpoint(&mut node);
+    let before = disk.reads();
+    while node.store.tidy_once() {}
+    let reads = disk.reads() - before;
+    for (key, value) in (0_u8..).zip(values) {
+        assert!(node.state.get(GROUP, &[key]) == value, "key {key}");
+    }
+    assert!(node.store.run_stats().stored_bytes < 2_100_000);
+    assert_no_leaked_pages(&node.store);
+    let crashed = one_disk::split(Arc::new(disk.crash(1))).unwrap();
+    assert!(
+        check_pages(crashed.state, &options).unwrap(),
+        "redb had to repair the file"
+    );
+    reads
+}
+
+#[test]
+fn freeing_space_does_not_read_the_dead_pages() {
+    let reads = reads_to_free_one_in(1);
+    assert!(reads < 80, "{reads} reads for 240 pages");
+}
+
+#[test]
+fn the_neighbours_of_pages_that_are_freed_unread_stay_intact() {
+    reads_to_free_one_in(2);
+    let ended = run(|| with_run_bug(RunBug::SkipsLiveLeaves, || reads_to_free_one_in(2))).unwrap_err();
+    assert!(
+        ended.message.contains("checksum of a large value"),
+        "{}",
+        ended.message
+    );
+}
+
+#[test]
+fn merges_and_sweeps_do_not_wait_until_all_dead_objects_are_deleted() {
+    let mut node = node_with_memtables(128 << 20);
+    let value = Bytes::from(vec![7; 4 << 20]);
+    (0..20).for_each(|key| node.state.put(GROUP, &[key], value.clone()));
+    checkpoint(&mut node);
+    (0..20).for_each(|key| node.state.delete(GROUP, &[key]));
+    checkpoint(&mut node);
+    assert_eq!(tidy_step(&node.store, false), Some(Task::Merge));
+    let mut random = Random::new(1);
+    (0..4).for_each(|_| fill(&mut node, &mut random, 100));
+    assert_eq!(tidy_step(&node.store, false), Some(Task::Merge));
+    let engine = node.store.engine();
+    engine.space.wants_sweep.store(true, Ordering::Relaxed);
+    assert_eq!(tidy_step(&node.store, false), Some(Task::Sweep));
+    assert!(
+        !lock(&engine.runs.ledger.trash).is_empty(),
+        "INVALID: too little was dead"
+    );
 }
 
 #[test]
