@@ -3,8 +3,11 @@
 
 use super::Engine;
 use super::transaction::WriteError;
+use crate::format::header::FORMAT;
 use crate::format::slot::Slot;
-use crate::runs::{NewExtent, RunWriter, Value, Version, hash_of};
+use crate::locks::lock;
+use crate::runs::{NewExtent, RunWriter, Value, Version, hash_of, is_cold};
+use crate::seeded::{self, RunBug};
 use crate::state::memtable::FrozenMemtable;
 use crate::state::stagings::StagedRows;
 use std::collections::BTreeMap;
@@ -20,7 +23,31 @@ const TOMBSTONE_BYTES: usize = 6;
 /// A row in memory: its slot, user key and value. A value of `None` is a tombstone.
 type Row<'a> = (Slot, &'a [u8], Option<&'a [u8]>);
 
+/// The source of the rows that are written.
+#[derive(Clone, Copy)]
+enum Origin {
+    /// The frozen memtables of a checkpoint, which have this size in bytes.
+    Memtables(u64),
+    Snapshots,
+}
+
 impl Engine {
+    /// Returns `true` if a flush or a merge that starts now may write format 4. The caller must not hold the
+    /// [writer](Engine::writer).
+    ///
+    /// The format rises in memory first. Every publication writes the identity row, so no version can reference
+    /// an extent of format 4 in a file that declares format 3.
+    pub(super) fn may_use_zstd(&self) -> bool {
+        let has_format = lock(&self.remembered).format == FORMAT;
+        let may_upgrade = lock(&self.merge_work).may_upgrade_format;
+        if may_upgrade && !has_format && !seeded::is_on(RunBug::HidesNewFormat) {
+            // A publication in progress would overwrite the change with its own copy of the row.
+            let _writer = self.writer();
+            lock(&self.remembered).format = FORMAT;
+        }
+        has_format || may_upgrade
+    }
+
     /// Writes the frozen memtables of all workers.
     pub(crate) fn flush(&self, frozen: &[Arc<FrozenMemtable>]) -> Result<Vec<NewExtent>, WriteError> {
         let mut slots = Vec::from_iter(frozen.iter().flat_map(|frozen| &frozen.table.slots));
@@ -33,7 +60,8 @@ impl Engine {
             // Two workers can share a slot, but never a key.
             rows.sort_by_key(|(slot, key, _)| (*slot, *key));
         }
-        let (extents, bytes) = self.write_rows(rows, self.commit_reserve(), false)?;
+        let origin = Origin::Memtables(frozen.iter().map(|frozen| frozen.table.size.bytes).sum());
+        let (extents, bytes) = self.write_rows(rows, self.commit_reserve(), origin)?;
         self.counters.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(extents)
     }
@@ -58,29 +86,34 @@ impl Engine {
         let rows = sorted
             .into_iter()
             .map(|((slot, key), value)| (slot, key, Some(value)));
-        let (extents, bytes) = self.write_rows(rows, keep_free, true)?;
+        let (extents, bytes) = self.write_rows(rows, keep_free, Origin::Snapshots)?;
         self.counters.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(extents)
     }
 
     /// Writes rows that are in key order. Returns their extents, and the number of bytes that were written.
     ///
-    /// If `separates_slots` is set, each slot's rows get extents of their own. Incoming snapshots need this.
-    /// An extent with rows of two snapshots would overlap the next pieces of both, so each commit would add a
-    /// run. Checkpoints do not set it, because one checkpoint may hold thousands of slots.
+    /// Each snapshot's rows get extents of their own. An extent with rows of two snapshots would overlap the
+    /// next pieces of both, so each commit would add a run. The slots of a checkpoint share extents, because
+    /// there may be thousands of them.
     fn write_rows<'a>(
         &self,
         rows: impl IntoIterator<Item = Row<'a>>,
         keep_free: u64,
-        separates_slots: bool,
+        origin: Origin,
     ) -> Result<(Vec<NewExtent>, u64), WriteError> {
         let version: Arc<Version> = Arc::clone(&self.runs.view()?.version);
-        let mut writer = RunWriter::new(&self.runs, self.geometry());
+        let mut writer = RunWriter::new(&self.runs, self.geometry(), self.may_use_zstd());
+        let is_all_cold = match origin {
+            // Rows that compress take at most half as much space in a run as in a memtable.
+            Origin::Memtables(bytes) => is_cold(bytes / 2, self.runs.shape().bytes),
+            Origin::Snapshots => true,
+        };
         let mut partition = &version.partitions[0];
         let mut key = Vec::new();
         let mut last_slot = None;
         for (slot, user_key, value) in rows {
-            if last_slot != Some(slot) && separates_slots {
+            if last_slot != Some(slot) && matches!(origin, Origin::Snapshots) {
                 writer.end_extent();
             }
             last_slot = Some(slot);
@@ -102,6 +135,8 @@ impl Engine {
             } else if hash.is_multiple_of(SAMPLE_ONE_IN) {
                 garbage = self.runs.hidden_by(&partition.runs, &key, hash)?.bytes * SAMPLE_ONE_IN as i64;
             }
+            // Keys that arrive in order overlap no part, so they join the oldest run and may never be merged.
+            writer.choose_codec(|| is_all_cold || !partition.covers(&key));
             writer.push(&key, value.map_or(Value::Tombstone, Value::Inline), None)?;
             writer.add_garbage(garbage);
             if let Some(batch) = writer.take_full_batch() {

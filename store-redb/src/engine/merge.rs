@@ -7,7 +7,9 @@
 use super::Engine;
 use super::transaction::{Publication, WriteError};
 use crate::database::tables::StorageFailure;
-use crate::runs::{Choice, Cursor, Legacy, NewExtent, RunWriter, Value, Version, hash_of, key_after};
+use crate::runs::{
+    Choice, Cursor, Legacy, NewExtent, RunWriter, Value, Version, hash_of, is_cold, key_after,
+};
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
 use redb::Durability;
@@ -68,7 +70,8 @@ impl Engine {
         let mut end = choice.partition.keys.end.clone();
         let legacy = version.legacy.as_ref().filter(|_| choice.converts);
         let mut cursor = Cursor::over(choice.inputs(), legacy, &choice.partition.keys);
-        let mut writer = RunWriter::new(&self.runs, geometry);
+        let mut writer = RunWriter::new(&self.runs, geometry, self.may_use_zstd());
+        writer.choose_codec(|| is_cold(choice.bytes(), choice.partition.bytes()));
         let mut next_pause = 0;
         while cursor.advance(&self.runs)? {
             let key = cursor.key();

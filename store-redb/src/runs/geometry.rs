@@ -12,6 +12,9 @@ const SMALL_PAGE_BYTES: usize = 1000;
 
 /// The largest size at which a block is closed.
 pub(super) const BLOCK_BYTES_MAX: usize = 4096;
+/// The largest size at which a block for zstd is closed. Such a block takes about one read of 4 KiB after
+/// compression, and a smaller one would compress much worse.
+pub(super) const ZSTD_BLOCK_BYTES_MAX: usize = 16 << 10;
 
 /// A large value keeps at least this many bytes in its row, as [`Head`](crate::Head) guarantees.
 pub(super) const HEAD_BYTES_MIN: usize = 1024;
@@ -52,7 +55,12 @@ impl Geometry {
         (self.extent_bytes as usize / 4).min(BLOCK_BYTES_MAX)
     }
 
-    /// Returns how many bytes of a value of this `length` stay in its row. The rest fills whole pages.
+    pub(super) fn zstd_block_bytes(self) -> usize {
+        (self.extent_bytes as usize / 2).min(ZSTD_BLOCK_BYTES_MAX)
+    }
+
+    /// Returns how many bytes of an uncompressed value of this `length` stay in its row. The rest fills whole
+    /// pages.
     pub(super) fn inline_bytes(self, length: usize) -> usize {
         match length.checked_sub(HEAD_BYTES_MIN) {
             Some(rest) if rest >= 2 * self.page_bytes() => HEAD_BYTES_MIN + rest % self.page_bytes(),

@@ -5,6 +5,8 @@
 //!   runs of one size therefore become one, and a row is rewritten once for each fourfold growth of the data.
 //! * All runs of a partition are merged when too much of it is garbage, or when it consists of many small
 //!   extents.
+//! * A run that is a large share of its partition is **cold**, which means that it will not be merged again soon.
+//!   Such runs hold most of the data, so they are written with zstd.
 
 use super::geometry::Geometry;
 use super::version::{Partition, Run, Version};
@@ -20,6 +22,13 @@ const RUNS_MAX: usize = 14;
 const SHORTCUT_FACTOR: u64 = 16;
 /// A conversion of format 2 yields to the merge of a partition with this many runs.
 const URGENT_RUNS: usize = 8;
+/// A new run is cold if the stored data is at most this many times as large.
+const COLD_SHARE: u64 = 8;
+
+/// Returns `true` if a new run of this many `bytes` is cold, among the `stored` bytes in its range of keys.
+pub(crate) fn is_cold(bytes: u64, stored: u64) -> bool {
+    bytes >= stored / COLD_SHARE
+}
 
 /// The amount of garbage that is worth a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -87,6 +87,11 @@ impl Partition {
     pub(crate) fn bytes(&self) -> u64 {
         self.runs.iter().map(|run| run.bytes).sum()
     }
+
+    /// Returns `true` if `key` lies within a part of any run.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.runs.iter().any(|run| run.part_of(key).is_some())
+    }
 }
 
 /// All rows of the store as of one publication.

@@ -4,11 +4,12 @@
 //! transaction.
 
 use super::Runs;
-use super::block::{BlockBuilder, LargeValue, Value, checksum};
+use super::block::{BlockBuilder, Value, checksum};
 use super::extent::{Extent, Object};
 use super::filter::{Filter, hash_of};
 use super::geometry::Geometry;
 use super::index::{BlockIndex, Summary};
+use super::large::{DividedValue, LargeValue};
 use super::objects::page_key;
 use super::range::{KeyRange, key_after, shared_bytes};
 use crate::database::tables::{OBJECTS, PAGES, StorageFailure, seal};
@@ -17,6 +18,9 @@ use crate::limits::PAGE_BYTES;
 use redb::WriteTransaction;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// The bytes that a row of the table `objects` takes for its key, its offset and its checksum.
+const ROW_OVERHEAD_BYTES: u64 = 16;
 
 /// A finished extent that is not part of any version yet.
 #[derive(Debug)]
@@ -58,10 +62,14 @@ impl Batch {
     /// Returns an upper bound of the disk space that the batch takes. redb rounds a leaf up to a power of
     /// two.
     pub(crate) fn space_bound(&self) -> u64 {
-        let padding = self
-            .objects
-            .iter()
-            .map(|object| 2 * object.row.len() as u64 + 3 * PAGE_BYTES);
+        let padding = self.objects.iter().map(|object| {
+            let pages = if object.content.is_empty() {
+                0
+            } else {
+                3 * PAGE_BYTES
+            };
+            2 * (object.row.len() as u64 + ROW_OVERHEAD_BYTES) + pages
+        });
         self.bytes + self.bytes / 32 + padding.sum::<u64>()
     }
 
@@ -96,6 +104,8 @@ struct OpenExtent {
 pub(crate) struct RunWriter<'r> {
     runs: &'r Runs,
     geometry: Geometry,
+    /// Whether the store has format 4.
+    may_use_zstd: bool,
     block: BlockBuilder,
     open: OpenExtent,
     batch: Batch,
@@ -104,15 +114,24 @@ pub(crate) struct RunWriter<'r> {
 }
 
 impl<'r> RunWriter<'r> {
-    pub(crate) fn new(runs: &'r Runs, geometry: Geometry) -> RunWriter<'r> {
+    pub(crate) fn new(runs: &'r Runs, geometry: Geometry, may_use_zstd: bool) -> RunWriter<'r> {
         RunWriter {
             runs,
             geometry,
+            may_use_zstd,
             block: BlockBuilder::default(),
             open: OpenExtent::default(),
             batch: Batch::default(),
             finished: Vec::new(),
             written_bytes: 0,
+        }
+    }
+
+    /// Chooses the codec from the next block on: zstd if `is_cold` returns `true` and the format allows it, and
+    /// otherwise lz4. Does nothing within a block, so a caller may ask for every row.
+    pub(crate) fn choose_codec(&mut self, is_cold: impl FnOnce() -> bool) {
+        if self.block.decoded_bytes() == 0 {
+            self.block.may_use_zstd = self.may_use_zstd && is_cold();
         }
     }
 
@@ -124,9 +143,15 @@ impl<'r> RunWriter<'r> {
         value: Value<'_>,
         source: Option<&Extent>,
     ) -> Result<(), Malformed> {
+        let divided = match value {
+            Value::Inline(bytes) => DividedValue::new(bytes, self.geometry, self.may_use_zstd),
+            _ => None,
+        };
         // A huge value gets an extent to itself, so that its neighbours cannot keep it from being deleted.
-        let length = value.length() as usize;
-        let apart = (length - self.geometry.inline_bytes(length)) as u64;
+        let apart = match &divided {
+            Some(divided) => divided.object().len() as u64,
+            None => value.object_bytes(),
+        };
         if self.open_bytes() + apart >= self.geometry.extent_bytes {
             self.end_extent();
         }
@@ -145,20 +170,22 @@ impl<'r> RunWriter<'r> {
             };
             self.open.blocks.push((key[..length].to_vec(), 0));
         }
-        let value = match value {
-            Value::Inline(bytes) if self.geometry.inline_bytes(bytes.len()) < bytes.len() => {
-                self.set_apart(bytes)
-            }
-            Value::Large(large) => {
-                let source = source.expect("only extents name large values");
-                self.hold(Arc::clone(source.large_value(large.id)?));
-                value
-            }
-            _ => value,
+        if let Value::Large(large) = value {
+            let source = source.expect("only extents name large values");
+            self.hold(Arc::clone(source.large_value(large.id)?));
+        }
+        let value = match &divided {
+            Some(divided) => Value::Large(self.set_apart(divided)),
+            None => value,
         };
         self.open.hashes.push(hash_of(key));
         self.block.push(key, value);
-        if self.block.decoded_bytes() >= self.geometry.block_bytes() {
+        let block_bytes = if self.block.expects_zstd() {
+            self.geometry.zstd_block_bytes()
+        } else {
+            self.geometry.block_bytes()
+        };
+        if self.block.decoded_bytes() >= block_bytes {
             self.end_block();
         }
         Ok(())
@@ -228,18 +255,14 @@ impl<'r> RunWriter<'r> {
         }
     }
 
-    fn set_apart<'v>(&mut self, value: &'v [u8]) -> Value<'v> {
-        let (head, rest) = value.split_at(self.geometry.inline_bytes(value.len()));
+    /// Creates the object of a large value, and returns the content of its row.
+    fn set_apart<'v>(&mut self, value: &'v DividedValue<'_>) -> LargeValue<'v> {
+        let content = value.object();
         let id = self.new_id();
-        let object = self.new_object(id, rest);
-        self.batch.push(&object, object.encode(), rest.to_vec());
+        let object = self.new_object(id, content);
+        self.batch.push(&object, object.encode(), content.to_vec());
         self.hold(Arc::new(object));
-        Value::Large(LargeValue {
-            id,
-            bytes: rest.len() as u64,
-            checksum: checksum(id, 0, rest),
-            head,
-        })
+        value.row(id, checksum(id, 0, content))
     }
 
     fn hold(&mut self, value: Arc<Object>) {

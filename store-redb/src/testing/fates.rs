@@ -8,7 +8,7 @@ use super::history::{
 };
 use super::model::Batch;
 use super::random::Random;
-use super::tasks::{assert_no_leaked_pages, stored_rows};
+use super::tasks::{assert_format_is_declared, assert_no_leaked_pages, stored_rows};
 use super::world::{GroupActivity, RunningGroup, WORKERS, World};
 use crate::locks::lock;
 use crate::state::assignment::worker_of;
@@ -451,6 +451,7 @@ impl World {
             "[rows] stored, but not of any group"
         );
         assert_no_leaked_pages(&self.store);
+        assert_format_is_declared(&self.store);
     }
 }
 

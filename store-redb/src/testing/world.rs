@@ -39,6 +39,9 @@ pub const IDENTITY: Identity = Identity {
 /// The number of workers in a scripted node.
 pub const WORKERS: usize = 2;
 
+/// The length above which a command has a large value for `World::has_random_values`.
+const RANDOM_VALUE_BYTES_MIN: usize = 4096;
+
 /// A size limit for fetches that is large enough for any whole log.
 const FETCH_BYTES: usize = 1 << 30;
 
@@ -399,6 +402,8 @@ pub struct World {
     batches: Vec<u64>,
     /// One command in this many is a delete, in addition to the deletes that the script generates by chance.
     pub(super) delete_one_in: Option<u64>,
+    /// Whether the second half of each large value is random. Such a value needs pages even if it is compressed.
+    pub(super) has_random_values: bool,
     /// Counts of the groups' lifecycle events.
     pub lived: Lived,
 }
@@ -486,6 +491,7 @@ impl World {
             leaving: Vec::new(),
             batches: vec![0; WORKERS],
             delete_one_in: None,
+            has_random_values: false,
             lived: Lived::default(),
         }
     }
@@ -841,6 +847,14 @@ impl World {
         };
         let is_delete = self.delete_one_in.is_some_and(|one_in| random.one_in(one_in));
         let mut entry = command(term, index, key, if is_delete { 0 } else { length });
+        if let Payload::Command(_, bytes) = &mut entry.payload
+            && self.has_random_values
+            && bytes.len() > RANDOM_VALUE_BYTES_MIN
+        {
+            let mut changed = bytes.to_vec();
+            changed[bytes.len() / 2..].fill_with(|| random.any() as u8);
+            *bytes = changed.into();
+        }
         if script.members_one_in > 0 && random.one_in(script.members_one_in) {
             entry.payload = Payload::Membership(Box::new(membership(group, random.below(3))));
         }
