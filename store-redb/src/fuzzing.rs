@@ -10,7 +10,9 @@
 use crate::database::free_pages::{decode_list, decode_stretch};
 use crate::database::tables::{seal, unseal};
 use crate::format::codec::{put_bytes, put_entry, put_membership, read_entry, seal_entry};
-use crate::format::header::{Header, IdentityRow, Position, Slot as HeaderSlot, seal_header};
+use crate::format::header::{
+    BASE_FORMAT, FORMAT, Header, IdentityRow, Position, Slot as HeaderSlot, seal_header,
+};
 use crate::format::slot::Slot;
 use crate::format::span::Places;
 use crate::limits::BLOCK_BYTES;
@@ -288,9 +290,10 @@ pub fn header_seeds() -> Vec<Vec<u8>> {
     vec![header.encode()[..256].to_vec()]
 }
 
-/// Returns a seed input for [`identity`].
+/// Returns seed inputs for [`identity`], one in each format that is still written.
 pub fn identity_seeds() -> Vec<Vec<u8>> {
-    let remembered = IdentityRow {
+    let remembered = |format| IdentityRow {
+        format,
         identity: owner(),
         file_uuid: [9; 16],
         salt: SALT,
@@ -303,7 +306,7 @@ pub fn identity_seeds() -> Vec<Vec<u8>> {
         commits: 5,
         stopped_at: 60,
     };
-    vec![remembered.encode()]
+    vec![remembered(BASE_FORMAT).encode(), remembered(FORMAT).encode()]
 }
 
 /// Returns a seed input for [`group_row`].

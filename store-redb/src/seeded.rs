@@ -52,6 +52,8 @@ pub enum RunBug {
     LoadedRowOutlivesVersion,
     /// A deletion also gives redb a stand-in for the first page of the next object, which may be in use.
     SkipsLiveLeaves,
+    /// Runs of format 4 are written to a state file that still declares format 3.
+    HidesNewFormat,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -21,7 +21,7 @@
 //! runs.
 //!
 //! * `block.rs`, `index.rs`, `filter.rs` and `extent.rs` define the format of an extent, and `writer.rs`
-//!   encodes one.
+//!   encodes one. `large.rs` divides large values, and `compression.rs` wraps zstd.
 //! * `version.rs` describes the runs, `edit.rs` derives the next version, and `manifest.rs` stores it.
 //! * `policy.rs` chooses merges, and `geometry.rs` chooses sizes.
 //! * `lookup.rs` finds one key with the help of `guide.rs`, and `cursor.rs` walks a range. `range.rs` and
@@ -37,6 +37,7 @@ mod addresses;
 mod block;
 mod by_address;
 mod cache;
+mod compression;
 mod cursor;
 mod deletion;
 mod edit;
@@ -47,6 +48,7 @@ pub(crate) mod fuzzing;
 mod geometry;
 mod guide;
 mod index;
+mod large;
 mod legacy;
 mod lookup;
 mod manifest;
@@ -66,7 +68,7 @@ pub(crate) use filter::hash_of;
 pub(crate) use geometry::Geometry;
 pub(crate) use legacy::Legacy;
 pub(crate) use manifest::write_partitions;
-pub(crate) use policy::{Choice, GarbageThreshold};
+pub(crate) use policy::{Choice, GarbageThreshold, is_cold};
 pub(crate) use range::{Direction, KeyRange, key_after, shared_bytes};
 pub(crate) use version::Version;
 pub(crate) use writer::{Batch, NewExtent, RunWriter};

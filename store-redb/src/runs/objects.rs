@@ -4,10 +4,11 @@
 //! only its own objects. A read of a single block first tries to bypass redb (see `by_address.rs`).
 
 use super::access::{Access, ReadError};
-use super::block::{Block, LargeValue, checksum};
+use super::block::{Block, checksum};
 use super::cache::Cache;
 use super::extent::{Extent, Object, PAGE_NUMBER_BITS};
 use super::index::BlockIndex;
+use super::large::LargeValue;
 use super::version::Shape;
 use super::{Runs, View};
 use crate::database::file::StateFile;
@@ -162,7 +163,7 @@ impl Runs {
         if object.bytes != large.bytes || checksum(large.id, 0, &rest) != large.checksum {
             return Err(Malformed("the checksum of a large value does not match").into());
         }
-        let value = Bytes::from([large.head, &rest].concat());
+        let value = Bytes::from(large.assemble(&rest)?);
         if access != Access::Bulk {
             let capacity = self.large_value_capacity();
             self.large_values

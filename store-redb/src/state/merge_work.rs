@@ -27,6 +27,8 @@ pub(crate) struct MergeWork {
     pub(crate) sweep: Option<Sweep>,
     /// The number of threads that may merge beside the merge thread.
     pub(crate) extra_threads: usize,
+    /// Set once the program has allowed the newest format.
+    pub(crate) may_upgrade_format: bool,
 }
 
 /// The progress of a sweep, and the figures about disk space from its start.

@@ -181,6 +181,7 @@ impl AnyBug {
             RunBug::InstallsUnsynced,
             RunBug::LazyCheckpointFreesRing,
             RunBug::PunchesReusedPages,
+            RunBug::HidesNewFormat,
         ];
         Bug::ALL
             .map(AnyBug::Store)
@@ -214,6 +215,7 @@ impl AnyBug {
             AnyBug::Runs(RunBug::LazyCheckpointFreesRing) => &["[logs]", "the store is damaged"],
             AnyBug::Runs(RunBug::LazyCheckpointSettlesSplits) => &["[state]", "[logs]"],
             AnyBug::Runs(RunBug::PunchesReusedPages) => &["[integrity]", "Invalid page type byte 0"],
+            AnyBug::Runs(RunBug::HidesNewFormat) => &["[format]"],
             AnyBug::Runs(RunBug::SkipsLiveLeaves) => &["the checksum of a large value"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }

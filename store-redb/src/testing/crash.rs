@@ -14,7 +14,7 @@ use super::fates::Lived;
 use super::history::Said;
 use super::model::Model;
 use super::random::Random;
-use super::tasks::{Background, RunCounts, Task, simulate_large_file};
+use super::tasks::{Background, RunCounts, Task, is_upgraded, simulate_large_file};
 use super::world::{Phase, Progress, Script, Setting, WORKERS, World, options, told};
 use crate::error::OpenError;
 use crate::inspect::offline::check_pages;
@@ -55,6 +55,9 @@ const CHECK_ONE_IN: u64 = 8;
 
 /// One run of the node in this many begins with its rows in the tables of format 2.
 const DOWNGRADE_ONE_IN: u64 = 4;
+
+/// One step of the node in this many allows format 4. About half of the chains reach it, at any point of a run.
+const UPGRADE_ONE_IN: u64 = 300;
 
 /// The number of times, for each run of the node, that the test opens the state file from one moment together
 /// with the log from another.
@@ -658,12 +661,16 @@ impl Chain {
             watch(disk, opened, &progress, cuts);
         }
         world.delete_one_in = [None, Some(3), Some(8)][self.random.index(3)];
+        world.has_random_values = true;
         let mut background = Background::new(self.random.fork());
         if self.random.one_in(2) {
             simulate_large_file(world.store());
         }
         world.store().set_merge_threads(background.merge_threads);
         for _ in 0..self.random.below(if script_is_long { STEPS } else { STEPS / 8 }) {
+            if self.random.one_in(UPGRADE_ONE_IN) {
+                world.store().upgrade_format();
+            }
             world.step();
             background.step(&mut world);
         }
@@ -799,6 +806,7 @@ impl Chain {
         }
         self.counts.recovered(&world);
         self.runs.converting += u64::from(world.store().run_stats().is_converting);
+        self.runs.upgraded += u64::from(is_upgraded(world.store()));
         let found = world.model.clone();
         end(second, &again);
         if random.one_in(CLEAN_ONE_IN) {

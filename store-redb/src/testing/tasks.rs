@@ -8,6 +8,7 @@ use super::pinning::PinReaders;
 use super::random::Random;
 use super::world::{Phase, World};
 use crate::database::tables::PAGES;
+use crate::format::header::FORMAT;
 use crate::locks::lock;
 use crate::runs::{Access, Cursor, Direction, KeyRange, Value};
 use crate::{Snapshot, Store};
@@ -74,6 +75,8 @@ pub struct RunCounts {
     pub pinned: u64,
     /// The number of pins that were read completely after a merge.
     pub pins: u64,
+    /// The number of crash images that had format 4.
+    pub upgraded: u64,
 }
 
 impl RunCounts {
@@ -88,6 +91,7 @@ impl RunCounts {
             ("partly converted", self.converting),
             ("checked after a sweep", self.checked),
             ("pins across merges", self.pins),
+            ("in format 4", self.upgraded),
         ];
         let all = tasks
             .into_iter()
@@ -115,6 +119,7 @@ impl AddAssign<&RunCounts> for RunCounts {
         self.checked += other.checked;
         self.pinned += other.pinned;
         self.pins += other.pins;
+        self.upgraded += other.upgraded;
     }
 }
 
@@ -126,9 +131,9 @@ impl fmt::Display for RunCounts {
         }
         write!(
             f,
-            "; {} images partly converted, {} checked by redb after a sweep; {} snapshots and {} pins read across \
-             merges",
-            self.converting, self.checked, self.pinned, self.pins
+            "; {} images partly converted, {} in format 4, {} checked by redb after a sweep; {} snapshots and {} \
+             pins read across merges",
+            self.converting, self.upgraded, self.checked, self.pinned, self.pins
         )
     }
 }
@@ -189,6 +194,25 @@ pub(crate) fn stored_rows(store: &Store) -> usize {
         rows += usize::from(cursor.value() != Value::Tombstone);
     }
     rows
+}
+
+/// Returns `true` if the state file declares format 4.
+pub(crate) fn is_upgraded(store: &Store) -> bool {
+    lock(&store.engine.remembered).format == FORMAT
+}
+
+/// Asserts that a state file which an older release would open holds no compressed large value.
+pub(crate) fn assert_format_is_declared(store: &Store) {
+    if is_upgraded(store) {
+        return;
+    }
+    let runs = &store.engine.runs;
+    let version = Arc::clone(&runs.view().expect("the store is open").version);
+    let mut cursor = Cursor::new(&version, KeyRange::all(), Direction::Forward, Access::Bulk);
+    while cursor.advance(runs).expect("the disk works") {
+        let is_new = matches!(cursor.value(), Value::Large(large) if large.compressed.is_some());
+        assert!(!is_new, "[format] a file of format 3 has a row of format 4");
+    }
 }
 
 /// Asserts that redb holds the pages of the objects that are in use, and no others. The merge thread must

@@ -208,7 +208,7 @@ fn a_newer_format_is_refused() {
     }
     let error = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(2)).unwrap_err();
     assert!(
-        matches!(error, OpenError::NewerFormat { found: 9, known: 3 }),
+        matches!(error, OpenError::NewerFormat { found: 9, known: 4 }),
         "{error}"
     );
     assert_eq!(error.code(), 73);

@@ -13,6 +13,7 @@ use crate::format::codec::{Reader, put_varint};
 use crate::inspect::offline::Medium;
 use crate::limits::BLOCK_BYTES;
 use crate::limits::{LOG_AT, LOG_RING_AT};
+use crate::recovery::one_disk;
 use crate::recovery::pair::{identity_row, open_redb};
 use crate::testing::{Random, assert_no_leaked_pages, tidy_step};
 use crate::{Cell, Disk, Disks, Offline, Section, SimDisk, Store};
@@ -38,10 +39,13 @@ pub(super) fn fixture(name: &str) -> PathBuf {
 }
 
 /// Returns the disk of a killed node that has a row in every table, and an operation of every kind in the log
-/// after its last checkpoint.
-fn one_of_everything() -> Arc<SimDisk> {
+/// after its last checkpoint. The `format` is 3 or 4.
+fn one_of_everything(format: u32) -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let mut node = Node::open(&disk);
+    if format == 4 {
+        node.store.upgrade_format();
+    }
     for group in [PARENT, INSTALLED, REMOVED_LATE, REMOVED] {
         node.found(group, replica(group));
     }
@@ -218,9 +222,9 @@ fn text_of(bytes: &Bytes) -> String {
     String::from_utf8_lossy(&bytes[..bytes.len().min(40)]).into_owned()
 }
 
-fn make_if_missing(name: &str) {
+fn make_if_missing(name: &str, format: u32) {
     if !fixture(name).exists() && std::env::var_os("MAKE_FIXTURE").is_some() {
-        std::fs::write(fixture(name), pack(&one_of_everything())).unwrap();
+        std::fs::write(fixture(name), pack(&one_of_everything(format))).unwrap();
     }
 }
 
@@ -230,8 +234,8 @@ fn expected() -> String {
 
 #[test]
 fn files_of_every_format_open_with_exactly_their_content() {
-    make_if_missing("format-3.pack");
-    for name in ["format-1.pack", "format-2.pack", "format-3.pack"] {
+    make_if_missing("format-4.pack", 4);
+    for name in ["format-1.pack", "format-2.pack", "format-3.pack", "format-4.pack"] {
         let packed = std::fs::read(fixture(name)).unwrap();
         assert_eq!(content(&unpack(&packed)), expected(), "{name}");
         let offline = Offline::open_on(unpack(&packed)).unwrap();
@@ -359,19 +363,34 @@ fn a_conversion_may_be_cut_short_at_any_call() {
 
 #[test]
 fn files_of_this_version_have_the_contents_of_the_fixture() {
-    assert_eq!(content(&unpack(&pack(&one_of_everything()))), expected());
+    for format in [3, 4] {
+        assert_eq!(content(&unpack(&pack(&one_of_everything(format)))), expected());
+    }
+}
+
+#[test]
+fn the_format_rises_only_when_the_program_allows_it_and_then_stays() {
+    for format in [3, 4] {
+        let disk = one_of_everything(format);
+        let mut node = Node::open(&disk);
+        node.checkpoint();
+        node.tidy();
+        let state = one_disk::split(kill(node, &disk)).unwrap().state;
+        let (_, database) = open_redb(Guard::new().over(state), &options(1)).unwrap();
+        assert_eq!(identity_row(&database).unwrap()[..4], format.to_le_bytes());
+    }
 }
 
 #[test]
 fn a_file_of_a_newer_format_is_refused_by_name_and_left_alone() {
     let disk = unpack(&std::fs::read(fixture("format-1.pack")).unwrap());
     for slot in [LOG_AT, LOG_AT + BLOCK_BYTES] {
-        disk.write_durable(slot + 8, &4_u32.to_le_bytes()).unwrap();
+        disk.write_durable(slot + 8, &5_u32.to_le_bytes()).unwrap();
     }
     let before = pack(&disk);
     let error = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(1)).unwrap_err();
     assert_eq!(error.code(), 73);
-    assert!(error.to_string().contains("format 4"), "{error}");
+    assert!(error.to_string().contains("format 5"), "{error}");
     assert_eq!(Offline::open_on(Arc::clone(&disk) as _).unwrap_err().code(), 73);
     assert!(pack(&disk) == before);
 }

@@ -74,7 +74,9 @@ impl Subject {
             _ => self.random.index(200),
         };
         let words = (0..length.div_ceil(8)).flat_map(|_| self.random.any().to_le_bytes());
-        let value: Bytes = words.take(length).collect();
+        // The values have one, four or eight random bits in each byte, so that every codec is used.
+        let mask = [0x01, 0x0f, 0xff][key.len() % 3];
+        let value: Bytes = words.take(length).map(|byte| byte & mask).collect();
         let state = &mut self.node.state;
         let old = self.maps[at].insert(key.clone(), value.clone());
         match self.random.below(4) {
@@ -263,6 +265,8 @@ fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
                 tasks.extend(tidy_step(&subject.node.store, subject.random.one_in(4)));
             } else if subject.random.one_in(2 * PHASE_OPERATIONS) {
                 downgrade(&subject.node.store);
+            } else if subject.random.one_in(3 * PHASE_OPERATIONS) {
+                subject.node.store.upgrade_format();
             }
         }
         subject.finish();
