@@ -208,7 +208,7 @@ impl OpenStorage for Open {
         if self.store.engine.has_handler() {
             self.store.shut_down();
         } else {
-            self.store.close_soon();
+            self.store.close();
         }
     }
 }

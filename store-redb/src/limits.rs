@@ -12,15 +12,12 @@ pub(crate) const RING_AT: u64 = 2 * BLOCK_BYTES;
 /// The maximum length of a redb file that holds only an identity row.
 pub(crate) const NEW_STATE_BYTES_MAX: u64 = 4 << 20;
 
-/// The maximum number of rows in a checkpoint that `Store::close_soon` still starts. `BRIEF_BYTES` limits its
-/// size in the same way.
-pub(crate) const BRIEF_ROWS: u64 = 4096;
-pub(crate) const BRIEF_BYTES: u64 = 4 << 20;
+/// The interval at which a stop polls for a condition that cannot be awaited with a deadline.
+pub(crate) const STOP_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The time for which `Store::close_soon` waits for the checkpoint and merge threads to exit. It polls them
-/// at intervals of `GRACE_LOOK`.
-pub(crate) const GRACE: Duration = Duration::from_millis(250);
-pub(crate) const GRACE_LOOK: Duration = Duration::from_millis(2);
+/// The number of rows in the memtables from which `Store::prepare_close` requests a checkpoint. A start applies
+/// fewer rows in a fraction of a second.
+pub(crate) const PREPARED_ROWS_MIN: u64 = 512;
 
 /// The time for which closing a store with a fatal handler waits for a worker's memtables to be released.
 pub(crate) const MEMTABLE_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);

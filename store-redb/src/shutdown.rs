@@ -1,15 +1,16 @@
-//! Closes a store that has a fatal handler, in a process that continues afterwards.
+//! Prepares a clean stop, and closes a store that has a fatal handler, in a process that continues afterwards.
 //!
-//! Any other thread may hang in a disk call or be parked forever, so the caller joins none and makes no disk
-//! call. The clean stop runs on a thread of its own, while the caller acts as the watchdog. A halted store
-//! gets no clean stop, and its next start recovers as after a crash.
+//! In such a process, any other thread may hang in a disk call or be parked forever, so the caller joins none
+//! and makes no disk call. The clean stop runs on a thread of its own, while the caller acts as the watchdog.
+//! A halted store gets no clean stop, and its next start recovers as after a crash.
 //!
 //! A parked thread keeps the files open, so they are unlocked explicitly. That is safe only when no write is
 //! in flight, because a late write would damage a store that was opened in the meantime.
 
 use crate::disk::Disk;
 use crate::engine::Engine;
-use crate::limits::{GRACE_LOOK, LAST_WRITE_TIMEOUT, MEMTABLE_RELEASE_TIMEOUT};
+use crate::limits::{LAST_WRITE_TIMEOUT, MEMTABLE_RELEASE_TIMEOUT, PREPARED_ROWS_MIN, STOP_POLL_INTERVAL};
+use crate::locks::lock;
 use crate::store::Store;
 use multiraft::parts::{FatalError, FatalKind};
 use std::sync::Arc;
@@ -17,7 +18,22 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 impl Store {
-    /// Stops the store as [`Store::close_soon`] does if that is still possible, and unlocks its files. The
+    /// Writes a regular checkpoint unless the memtables hold only a few rows, and waits for it for at most
+    /// `timeout`. Call it shortly before the workers stop.
+    ///
+    /// Only the workers know the descriptors of their groups, so [`Store::close`] cannot write its checkpoint if a
+    /// split or a change of members has followed the last regular one.
+    pub fn prepare_close(&self, timeout: Duration) {
+        let engine = &self.engine;
+        // A checkpoint that does not fit on the disk would keep the caller waiting.
+        if engine.memtable_size().entries < PREPARED_ROWS_MIN || !engine.is_space_ample() {
+            return;
+        }
+        let cut = engine.request_cut();
+        wait_until(timeout, || lock(&engine.checkpoints.cuts).has_finished(cut));
+    }
+
+    /// Stops the store as [`Store::close`] does if that is still possible, and unlocks its files. The
     /// store must have a fatal handler, and its workers must have exited or be parked.
     pub(crate) fn shut_down(self) {
         let engine = Arc::clone(&self.engine);
@@ -40,13 +56,13 @@ impl Store {
         }
     }
 
-    /// Runs [`Store::close_soon`] on another thread, and returns when it has ended or the store has halted.
+    /// Runs [`Store::close`] on another thread, and returns when it has ended or the store has halted.
     fn stop_cleanly(self) {
         let engine = Arc::clone(&self.engine);
         engine.guard.end_watch();
         let (running, ended) = channel::<()>();
         let close = move || {
-            Arc::clone(&self.engine).contain(|| self.close_soon());
+            Arc::clone(&self.engine).contain(|| self.close());
             drop(running);
         };
         // If the thread cannot be started, the store is dropped, which stops it without a last checkpoint.
@@ -91,7 +107,7 @@ pub(crate) fn wait_until(timeout: Duration, mut is_done: impl FnMut() -> bool) -
             return false;
         }
         // pace: This loop polls, because a lock cannot be awaited with a deadline.
-        std::thread::sleep(GRACE_LOOK);
+        std::thread::sleep(STOP_POLL_INTERVAL);
     }
     true
 }

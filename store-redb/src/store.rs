@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::engine::committer::CommitStep;
 use crate::engine::statistics::RunStats;
 use crate::error::OpenError;
-use crate::limits::{GRACE, GRACE_LOOK, MARKER_AT, MERGE_THREADS_MAX};
+use crate::limits::{MARKER_AT, MERGE_THREADS_MAX};
 use crate::locks::lock;
 use crate::log::file::length_of;
 use crate::options::{Identity, Options};
@@ -31,7 +31,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// An open store, which holds the logs and the applied state of all groups on a node.
 #[derive(Debug)]
@@ -209,8 +209,6 @@ impl Store {
             self.spawn("fill", Engine::fill_until_stopped),
             self.spawn("scrub", Engine::scrub_until_stopped),
             self.spawn("read", Engine::load_until_stopped),
-            // The merge thread and the checkpoint thread write to redb. They must be last in this list,
-            // because `stop_threads` joins the last two separately.
             self.spawn("merge", Engine::tidy_until_stopped),
             self.spawn("checkpoint", Engine::checkpoint_until_stopped),
         ];
@@ -377,10 +375,9 @@ impl Store {
         }
     }
 
-    /// Stops the store as [`Store::close`] does, but returns quickly. A checkpoint that would take long is
-    /// skipped, or abandoned if it is already running.
+    /// Stops the store as [`Store::close`] does.
+    #[deprecated(note = "use close: skipping the last checkpoint made the next start slow")]
     pub fn close_soon(self) -> Closed {
-        self.engine.is_hurried.store(true, Ordering::Relaxed);
         self.close()
     }
 
@@ -457,22 +454,8 @@ impl Store {
     /// already printed its message.
     fn stop_threads(&self) {
         self.engine.stop();
-        let mut threads = std::mem::take(&mut *lock(&self.threads));
-        let writers = threads.split_off(threads.len().saturating_sub(2));
-        let until = Instant::now() + GRACE;
+        let threads = std::mem::take(&mut *lock(&self.threads));
         threads.into_iter().for_each(|thread| drop(thread.join()));
-        // In a fast shutdown, interrupt the merge and checkpoint threads after `GRACE` by making all of
-        // redb's file accesses fail. The other threads must have exited by then, because they would mistake
-        // those errors for a disk failure.
-        while self.engine.is_hurried.load(Ordering::Relaxed) && !writers.iter().all(JoinHandle::is_finished) {
-            if Instant::now() >= until {
-                self.engine.state.cut_off();
-                break;
-            }
-            // pace: This loop polls the threads, because a thread cannot be joined with a deadline.
-            std::thread::sleep(GRACE_LOOK);
-        }
-        writers.into_iter().for_each(|thread| drop(thread.join()));
     }
 }
 
@@ -519,8 +502,8 @@ impl Engine {
             self.guard.end_watch();
         }
         let closed = match database.map_or(Ok(()), Database::close) {
-            Err(error) if !self.state.is_cut_off() => Err(open_error(error)),
-            _ => remember_stop(&self.state, self.last_record() + 1, &self.options),
+            Err(error) => Err(open_error(error)),
+            Ok(()) => remember_stop(&self.state, self.last_record() + 1, &self.options),
         };
         match closed {
             Ok(()) => {}

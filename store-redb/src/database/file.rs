@@ -16,7 +16,7 @@ use redb::StorageBackend;
 use std::cell::Cell;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 /// The bytes that a commit may hold back in addition to the allocator state, for redb's other tables.
@@ -33,7 +33,6 @@ pub(crate) struct StateFile {
     written: AtomicU64,
     /// The part of `written` that followed the last flush of a window.
     window: AtomicU64,
-    is_cut_off: AtomicBool,
     /// The writes that a commit holds back. The lock is held until a removed write has reached the disk.
     held: Mutex<HeldWrites>,
     /// The state of the sweep. The lock is held while a hole is punched.
@@ -72,30 +71,9 @@ impl StateFile {
             held: Mutex::default(),
             written: AtomicU64::new(0),
             window: AtomicU64::new(0),
-            is_cut_off: AtomicBool::new(false),
             holes: Mutex::default(),
             punching: RwLock::default(),
         })
-    }
-
-    /// Makes all further calls from redb fail, which leaves the file as after a crash.
-    ///
-    /// This is the only way to interrupt a commit, which reads and rewrites all pages of its transaction.
-    pub(crate) fn cut_off(&self) {
-        self.is_cut_off.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.is_cut_off.load(Ordering::Relaxed)
-    }
-
-    /// Returns an error if [`StateFile::cut_off`] has been called.
-    pub(crate) fn check(&self) -> io::Result<()> {
-        if self.is_cut_off() {
-            Err(io::Error::other("the store is shutting down"))
-        } else {
-            Ok(())
-        }
     }
 
     /// Returns the underlying disk, so that the caller can reopen the database.
@@ -175,7 +153,6 @@ impl StateFile {
     /// Punches the first scheduled pages at or after the offset `from`, and returns them. Returns `None` if
     /// there are none.
     pub(crate) fn punch_next(&self, from: u64) -> io::Result<Option<Range<u64>>> {
-        self.check()?;
         let mut holes = lock(&self.holes);
         let length = self.bytes();
         let Some(mut range) = holes.next_due(from).filter(|range| range.start < length) else {
@@ -214,7 +191,6 @@ impl StateFile {
     fn write_held(&self, range: Range<u64>) -> io::Result<()> {
         loop {
             let mut held = lock(&self.held);
-            self.check()?;
             let Some((offset, page)) = held.take_within(&range) else {
                 return Ok(());
             };
@@ -256,7 +232,6 @@ pub(crate) struct Backend(pub(crate) Arc<StateFile>);
 
 impl Backend {
     fn check(&self, offset: u64, length: usize) -> io::Result<()> {
-        self.0.check()?;
         match offset.checked_add(length as u64) {
             Some(end) if end <= self.0.bytes() => Ok(()),
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -285,7 +260,6 @@ impl StorageBackend for Backend {
     /// Resizes the file without a sync. redb syncs after it grows the file, before it writes the new length
     /// to its header.
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.check()?;
         self.0.write_held(0..u64::MAX)?;
         self.0.disk.set_len(len)?;
         self.0.length.store(len, Ordering::Release);
@@ -293,7 +267,6 @@ impl StorageBackend for Backend {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.check()?;
         if !seeded::is_on(RunBug::SyncsBeforeHeldWrites) {
             self.0.write_held(0..u64::MAX)?;
         }

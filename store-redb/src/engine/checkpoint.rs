@@ -19,7 +19,7 @@ use super::transaction::Publication;
 use crate::database::tables::{COLD, GROUPS, StorageFailure, TOMBSTONES, cold_key, group_key, seal};
 use crate::format::codec::put_varint;
 use crate::format::span::Places;
-use crate::limits::{BRIEF_BYTES, BRIEF_ROWS, CUT_SHARE, PAGE_BYTES, SPACE_INTERVAL};
+use crate::limits::{CUT_SHARE, PAGE_BYTES, SPACE_INTERVAL};
 use crate::locks::lock;
 use crate::log::index::LogIndex;
 use crate::log::index::plan::CheckpointPlan;
@@ -55,10 +55,19 @@ impl Engine {
     /// Starts a checkpoint, and wakes the workers so that they freeze their memtables. If a checkpoint is
     /// already being written, the new one starts after it.
     pub(crate) fn want_cut(&self) {
-        let begun = lock(&self.checkpoints.cuts).want(self.options.workers);
+        self.request_cut();
+    }
+
+    /// Starts a checkpoint as `want_cut` does, and returns the ID of its cut.
+    pub(crate) fn request_cut(&self) -> CutId {
+        let mut cuts = lock(&self.checkpoints.cuts);
+        let begun = cuts.want(self.options.workers);
+        let cut = CutId(cuts.id.0 + u64::from(cuts.again));
+        drop(cuts);
         if begun {
             self.wake_workers(None);
         }
+        cut
     }
 
     /// Schedules two checkpoints in a row, starting with the workers' next turns. Together they move the
@@ -139,7 +148,7 @@ impl Engine {
     }
 
     /// Writes the pending checkpoint, once all workers have frozen their memtables. Returns `false` if no
-    /// checkpoint is ready, if it does not fit on the disk, or if a shutdown interrupted it.
+    /// checkpoint is ready, or if it does not fit on the disk.
     pub(crate) fn checkpoint_once(&self) -> bool {
         if !lock(&self.checkpoints.cuts).is_ready() {
             return false;
@@ -155,9 +164,7 @@ impl Engine {
         self.check_rows(&rows);
         let bytes = frozen.iter().map(|frozen| frozen.table.size.bytes).sum();
         let plan = self.plan_checkpoint(&frozen, &mut rows, self.may_be_lazy(bytes));
-        if !self.store(&plan, &extents) {
-            return false;
-        }
+        self.store(&plan, &extents);
         self.space.is_settled.store(false, Ordering::Relaxed);
         self.advance_tail(&plan);
         if plan.is_lazy {
@@ -236,8 +243,7 @@ impl Engine {
             .collect()
     }
 
-    /// Writes the frozen memtables as extents. Returns `None` if there is not enough disk space, or if a
-    /// shutdown interrupted the flush.
+    /// Writes the frozen memtables as extents. Returns `None` if there is not enough disk space.
     fn flush_if_it_fits(&self, frozen: &[Arc<FrozenMemtable>]) -> Option<Vec<NewExtent>> {
         let mut size = Size::default();
         frozen.iter().for_each(|frozen| size += frozen.table.size);
@@ -251,11 +257,10 @@ impl Engine {
         extents
     }
 
-    /// Commits the checkpoint's `plan` and `extents`, and makes them visible to reads. Returns `false` if a
-    /// shutdown interrupted the commit.
+    /// Commits the checkpoint's `plan` and `extents`, and makes them visible to reads.
     ///
     /// The caller keeps a reference to the frozen memtables, so that no worker spends time on freeing them.
-    fn store(&self, plan: &CheckpointPlan, extents: &[NewExtent]) -> bool {
+    fn store(&self, plan: &CheckpointPlan, extents: &[NewExtent]) {
         let change = |next: &mut Publication| {
             next.version.add(extents);
             next.remembered.tail = plan.bound;
@@ -276,18 +281,12 @@ impl Engine {
         let published = self
             .writer()
             .publish_and_switch(durability, change, forget_frozen);
-        let is_stored = self.outcome("write a checkpoint", published).is_some();
+        if let Err(broken) = published {
+            self.broken("write a checkpoint", broken);
+        }
         // Every checkpoint frees at least the page with the old group rows, so count that page for the sweep.
         self.space.note_freed(PAGE_BYTES);
-        self.counters
-            .checkpoints
-            .fetch_add(u64::from(is_stored), Ordering::Relaxed);
-        is_stored
-    }
-
-    /// Returns `true` if a fast shutdown (`Store::close_soon`) must skip a final checkpoint of this size.
-    fn is_too_long(&self, size: Size) -> bool {
-        self.is_hurried.load(Ordering::Relaxed) && (size.entries > BRIEF_ROWS || size.bytes > BRIEF_BYTES)
+        self.counters.checkpoints.fetch_add(1, Ordering::Relaxed);
     }
 
     fn write_cold(
@@ -368,12 +367,9 @@ impl Engine {
     ///
     /// * a state machine wrote rows without marking its applied index,
     /// * a split or a membership change is newer than the group's row, or a split was not replayed yet, or
-    /// * there is not enough disk space or time.
+    /// * there is not enough disk space.
     pub(crate) fn final_checkpoint(&self) -> bool {
-        if self.state.is_cut_off()
-            || self.is_too_long(self.memtable_size())
-            || !self.may_flush(self.memtable_size())
-        {
+        if !self.may_flush(self.memtable_size()) {
             return false;
         }
         let cut = self.begin_final_cut();
@@ -401,10 +397,11 @@ impl Engine {
             }
             index.plan(Some(tail))
         };
-        !self.is_too_long(plan.size())
-            && self
-                .flush_if_it_fits(&frozen)
-                .is_some_and(|extents| self.store(&plan, &extents))
+        let Some(extents) = self.flush_if_it_fits(&frozen) else {
+            return false;
+        };
+        self.store(&plan, &extents);
+        true
     }
 
     fn begin_final_cut(&self) -> CutId {
@@ -467,19 +464,6 @@ fn write_tombstones(transaction: &WriteTransaction, plan: &CheckpointPlan) -> Re
         table.insert(&key, seal(&key, &row).as_slice())?;
     }
     Ok(())
-}
-
-impl CheckpointPlan {
-    /// Returns the number of entries that this plan adds to or removes from the cold table, and the bytes
-    /// that it adds.
-    fn size(&self) -> Size {
-        let removed = self.remove.iter().map(|(_, indexes)| indexes.end - indexes.start);
-        Size {
-            entries: self.spill.len() as u64 + removed.sum::<u64>(),
-            bytes: self.spill.iter().map(|(.., placed)| placed.length() as u64).sum(),
-            ..Size::default()
-        }
-    }
 }
 
 impl LogIndex {

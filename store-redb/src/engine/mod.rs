@@ -116,8 +116,6 @@ pub(crate) struct Engine {
     /// The identity row, as last committed.
     pub(crate) remembered: Mutex<IdentityRow>,
     pub(crate) stopping: AtomicBool,
-    /// Set during a fast shutdown (`Store::close_soon`), which does not wait for a long checkpoint.
-    pub(crate) is_hurried: AtomicBool,
     /// Whether the background threads run. If not, a caller that waits for background work runs the steps
     /// itself.
     pub(crate) has_threads: AtomicBool,
@@ -176,7 +174,6 @@ impl Engine {
             snapshots: Snapshots::default(),
             memtables: Memtables::new(parts.memories),
             stopping: AtomicBool::new(false),
-            is_hurried: AtomicBool::new(false),
             has_threads: AtomicBool::new(false),
             sinks: OnceLock::new(),
             handler: OnceLock::new(),

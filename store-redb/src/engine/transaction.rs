@@ -149,7 +149,6 @@ impl Engine {
     /// return if the disk failed or is corrupt.
     pub(crate) fn outcome<T>(&self, action: &str, result: Result<T, impl Into<WriteError>>) -> Option<T> {
         match result.map_err(Into::into) {
-            _ if self.state.is_cut_off() => None,
             Ok(done) => Some(done),
             Err(WriteError::NoSpace | WriteError::Stopping) => None,
             Err(WriteError::Broken(broken)) => self.broken(action, broken),

@@ -84,8 +84,7 @@ impl Pair {
 /// Records the end of the log in the state file at shutdown, so that a log that ends before `record` is
 /// rejected.
 ///
-/// The database must not be open. This function opens it and closes it cleanly, even if a fast shutdown cut
-/// off its writes.
+/// The database must not be open. This function opens it and closes it cleanly.
 pub(crate) fn remember_stop(file: &StateFile, record: u64, options: &Options) -> Result<(), OpenError> {
     let mut state = State::open(file.disk(), options)?;
     if has_space(file) {

@@ -106,6 +106,11 @@ impl Cuts {
         true
     }
 
+    /// Returns `true` if the checkpoint of `cut` has been written.
+    pub(crate) fn has_finished(&self, cut: CutId) -> bool {
+        self.id.0 > cut.0 || self.id == cut && matches!(self.state, CutState::Idle)
+    }
+
     pub(crate) fn is_ready(&self) -> bool {
         matches!(&self.state, CutState::Wanted(rows) if rows.iter().all(Option::is_some))
     }
@@ -144,11 +149,13 @@ mod tests {
         assert!(!cuts.want(1), "running");
         assert!(cuts.finish(1), "the wish was kept");
         assert_eq!(cuts.id, CutId(2));
+        assert!(cuts.has_finished(CutId(1)) && !cuts.has_finished(CutId(2)));
         let CutState::Wanted(rows) = &mut cuts.state else {
             panic!("a cut is wanted")
         };
         rows[0] = Some(Vec::new());
         assert!(cuts.take_ready().is_some());
         assert!(!cuts.finish(1), "and granted once");
+        assert!(cuts.has_finished(CutId(2)));
     }
 }

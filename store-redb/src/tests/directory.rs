@@ -4,14 +4,14 @@
 use super::format::{fixture, unpack};
 use super::node::{Node, put, replica};
 use super::world::{IDENTITY, options};
-use crate::limits::{BRIEF_ROWS, RING_AT};
-use crate::{Closed, Disk, Files, Identity, Offline, OpenError, Options, SimDisk, Store, system_entropy};
+use crate::limits::RING_AT;
+use crate::{Closed, Disk, Files, Identity, Offline, OpenError, Options, Store, system_entropy};
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, RaftStorage};
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::sync::Arc;
+use std::time::Duration;
 
 const GROUP: GroupId = GroupId(2);
 
@@ -202,14 +202,13 @@ fn an_old_file_beside_a_new_one_is_refused() {
 
 #[test]
 fn a_log_from_before_a_clean_stop_is_refused_though_no_checkpoint_came_between() {
-    let (directory, node) = founded();
+    let (directory, mut node) = founded();
     let log = directory.path().join("log");
     let copy = directory.path().join("copy");
     fs::copy(&log, &copy).unwrap();
-    assert_eq!(
-        holding(node, BRIEF_ROWS + 1).into_store().close_soon(),
-        Closed::WithLog
-    );
+    write(&mut node, 0..3);
+    node.state.note_new_descriptor(GROUP);
+    assert_eq!(node.into_store().close(), Closed::WithLog);
     fs::rename(copy, log).unwrap();
     assert!(refusal(directory.path()).contains("when the node stopped"));
 }
@@ -347,17 +346,33 @@ fn holding(mut node: Node, rows: u64) -> Node {
 }
 
 #[test]
-fn a_fast_stop_begins_no_long_checkpoint() {
-    for (rows, expected, written) in [(10, Closed::Plain, 10), (BRIEF_ROWS + 1, Closed::WithLog, 0)] {
-        let (directory, node) = founded();
-        assert_eq!(holding(node, rows).into_store().close_soon(), expected);
-        let files = Files::in_directory(directory.path());
-        drop(redb::ReadOnlyDatabase::open(&files.state).expect("it needs no repair"));
-        assert_eq!(
-            open(directory.path(), sizes()).unwrap().group(GROUP).len(),
-            3 + written
-        );
-    }
+fn a_clean_stop_stores_all_rows() {
+    let (directory, node) = founded();
+    assert_eq!(holding(node, 5000).into_store().close(), Closed::Plain);
+    let files = Files::in_directory(directory.path());
+    drop(redb::ReadOnlyDatabase::open(&files.state).expect("it needs no repair"));
+    assert_eq!(open(directory.path(), sizes()).unwrap().group(GROUP).len(), 5003);
+}
+
+#[test]
+fn a_prepared_stop_stores_all_rows_although_a_descriptor_has_changed() {
+    let directory = tempfile::tempdir().unwrap();
+    let large = Options {
+        memtable_bytes: 1 << 20,
+        ..sizes()
+    };
+    let mut node = open(directory.path(), large).unwrap();
+    node.found(GROUP, replica(GROUP));
+    node.commit();
+    node.store.prepare_close(Duration::ZERO);
+    let mut node = holding(node, 1000);
+    node.state.note_new_descriptor(GROUP);
+    assert_eq!(node.storage.cut_wanted(), None);
+    node.store.prepare_close(Duration::ZERO);
+    assert!(node.storage.cut_wanted().is_some());
+    node.checkpoint();
+    assert_eq!(node.into_store().close(), Closed::Plain);
+    assert_eq!(open(directory.path(), sizes()).unwrap().group(GROUP).len(), 1003);
 }
 
 #[test]
@@ -366,39 +381,6 @@ fn a_snapshot_that_is_read_while_the_store_stops_is_aborted() {
     let mut node = holding(node, 1000);
     node.checkpoint();
     let mut snapshot = node.store.snapshot(GROUP).unwrap();
-    node.store.engine().state.cut_off();
-    node.into_store().close_soon();
+    node.into_store().close();
     assert!(snapshot.next_rows(1 << 20).is_err());
-}
-
-#[test]
-fn a_fast_stop_aborts_a_checkpoint_at_any_call() {
-    for call in 0.. {
-        let disk = Arc::new(SimDisk::new());
-        let mut node = Node::open(&disk);
-        node.found(GROUP, replica(GROUP));
-        node.commit();
-        let mut node = holding(node, 1000);
-        node.freeze();
-        let state = Arc::clone(&node.store.engine().state);
-        let at = disk.operations() + call;
-        disk.watch(move |moment| {
-            if moment.number == at {
-                state.cut_off();
-            }
-        });
-        let is_written = node.store.checkpoint_once();
-        disk.unwatch();
-        if is_written {
-            return assert!(call > 10, "{call}");
-        }
-        assert_eq!(node.into_store().close_soon(), Closed::WithLog);
-        let disk = Arc::new(disk.crash(call));
-        let offline = Offline::open_on(Arc::clone(&disk) as _).unwrap();
-        assert!(offline.was_closed() && offline.check().unwrap().1.is_empty());
-        assert!(
-            [3, 1003].contains(&Node::open(&disk).group(GROUP).len()),
-            "call {call}"
-        );
-    }
 }

@@ -41,6 +41,9 @@ const DRAIN: Duration = Duration::from_secs(3);
 /// A shutdown step stops waiting if it makes no progress for this long, because writes can be blocked for
 /// many seconds by a checkpoint.
 const STUCK: Duration = Duration::from_secs(1);
+/// The longest time for which a shutdown keeps the workers running for a checkpoint. Closing the store then waits
+/// for the rest of it.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The polling interval while waiting during a shutdown.
 const LOOK: Duration = Duration::from_millis(5);
 
@@ -291,6 +294,8 @@ impl Node {
     }
 
     fn end(self, progress: &Progress) {
+        progress.step("writing a checkpoint");
+        self.store.prepare_close(CHECKPOINT_TIMEOUT);
         progress.step("stopping the workers and closing connections");
         self.requests.stop();
         self.host.stop();
@@ -305,7 +310,7 @@ impl Node {
             Some(store) => {
                 let started = Instant::now();
                 let before = store.stats();
-                let closed = store.close_soon();
+                let closed = store.close();
                 let took = started.elapsed();
                 let log_bytes = before.ring_used_bytes;
                 tracing::info!(
