@@ -173,6 +173,11 @@ pub(crate) const RESERVE_SHARE: u64 = 8;
 /// records that arrive during a checkpoint.
 pub(crate) const CUT_SHARE: u64 = 4;
 
+/// A checkpoint starts when a start after a crash would repeat this many reads of the disk, and they have taken at
+/// least `REPLAY_TIME`. A disk with 3,000 reads a second reaches both limits together.
+pub(crate) const REPLAY_READS_MAX: u64 = 30_000;
+pub(crate) const REPLAY_TIME: Duration = Duration::from_secs(10);
+
 /// A checkpoint reads the entries that start within this many bytes of the ring together, when it copies them
 /// to the `cold` table.
 pub(crate) const SPILL_READ_BYTES: u64 = 1 << 20;

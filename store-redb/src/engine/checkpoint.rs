@@ -19,12 +19,12 @@ use super::transaction::Publication;
 use crate::database::tables::{COLD, GROUPS, StorageFailure, TOMBSTONES, cold_key, group_key, seal};
 use crate::format::codec::put_varint;
 use crate::format::span::Places;
-use crate::limits::{CUT_SHARE, PAGE_BYTES, SPACE_INTERVAL};
+use crate::limits::{CUT_SHARE, PAGE_BYTES, REPLAY_READS_MAX, REPLAY_TIME, SPACE_INTERVAL};
 use crate::locks::lock;
 use crate::log::index::LogIndex;
 use crate::log::index::plan::CheckpointPlan;
 use crate::runs::NewExtent;
-use crate::state::checkpoints::{CutState, Cuts};
+use crate::state::checkpoints::{CutMoment, CutState, Cuts};
 use crate::state::memtable::{FrozenMemtable, Size, WorkerMemtables};
 use multiraft::{Completion, CutId, EntryId, GroupId, GroupRow, Index};
 use redb::{Durability, WriteTransaction};
@@ -32,6 +32,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once, PoisonError};
+use std::time::Instant;
 
 impl Engine {
     /// Returns the ID of the cut for which `worker` still has to freeze its memtable, if any. A cut is the
@@ -94,6 +95,19 @@ impl Engine {
             || self.is_ring_crowded()
     }
 
+    /// Requests a checkpoint if a start after a crash would have to read the disk for too long.
+    ///
+    /// Such a start applies the entries since the last checkpoint again, and repeats their loads. Those are at most
+    /// all loads since the cut, and about one for each row in the memtables. The disk has served them since the cut,
+    /// so a disk that was fast enough needs no checkpoint yet.
+    pub(crate) fn limit_replay(&self, now: Instant) {
+        let cut = *lock(&self.checkpoints.last_cut);
+        let loads = self.counters.loads.load(Ordering::Relaxed) - cut.loads;
+        if loads.min(self.active_size().entries) >= REPLAY_READS_MAX && now >= cut.at + REPLAY_TIME {
+            self.want_cut();
+        }
+    }
+
     /// Records the group rows (applied index, descriptor and other metadata) that `worker` submits for the
     /// checkpoint `cut`. The worker must already have frozen its memtable.
     pub(crate) fn freeze(&self, worker: usize, cut: CutId, rows: Vec<GroupRow>) {
@@ -112,6 +126,7 @@ impl Engine {
         let mut cuts = lock(&self.checkpoints.cuts);
         if is_first {
             cuts.log_bytes = self.checkpoints.log_bytes_since_cut.swap(0, Ordering::Relaxed);
+            *lock(&self.checkpoints.last_cut) = CutMoment::now(self.counters.loads.load(Ordering::Relaxed));
         }
         assert_eq!(
             cuts.id, cut,
@@ -353,6 +368,7 @@ impl Engine {
                 drop(cuts);
                 if waited.timed_out() {
                     self.start_early_checkpoint();
+                    self.limit_replay(Instant::now());
                     self.finish_lazy_checkpoints();
                 }
             }

@@ -18,6 +18,22 @@ pub(crate) struct Checkpoints {
     /// The number of bytes written to the log since the last cut. The cut of a lazy checkpoint counts only
     /// while that checkpoint runs.
     pub(crate) log_bytes_since_cut: AtomicU64,
+    /// The moment of the last cut, or of the start of the store. No other lock is taken while this one is held.
+    pub(crate) last_cut: Mutex<CutMoment>,
+}
+
+/// A time, and the number of loads that had completed by then.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CutMoment {
+    pub(crate) at: Instant,
+    pub(crate) loads: u64,
+}
+
+impl CutMoment {
+    pub(crate) fn now(loads: u64) -> CutMoment {
+        let at = Instant::now();
+        CutMoment { at, loads }
+    }
 }
 
 impl Checkpoints {
@@ -27,6 +43,7 @@ impl Checkpoints {
             cuts: Mutex::new(Cuts::default()),
             cut_ready: Condvar::new(),
             log_bytes_since_cut: AtomicU64::new(log_bytes),
+            last_cut: Mutex::new(CutMoment::now(0)),
         }
     }
 }

@@ -1,10 +1,15 @@
 //! Tests the background reads (loads): the order in which they complete, and the work that they share.
 
 use super::reads::{GROUPS, Node};
+use super::world::options;
+use crate::Options;
+use crate::limits::{REPLAY_READS_MAX, REPLAY_TIME};
 use crate::testing::{RunBug, with_run_bug};
 use bytes::Bytes;
-use multiraft::{GroupId, LoadId};
+use multiraft::{GroupId, LoadId, RaftStorage};
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 const GROUP: GroupId = GROUPS[0];
 
@@ -118,4 +123,27 @@ fn a_scan_seeks_its_runs_together() {
     let misses = node.store.run_stats().cache_misses - before;
     assert_eq!(misses, 1, "the scan's own load reads only the oldest run");
     assert_eq!(scan(), Ok(Vec::from_iter(0..2 * RUNS)));
+}
+
+#[test]
+fn a_checkpoint_starts_once_many_writes_have_waited_long_for_the_disk() {
+    let opened = Instant::now();
+    let mut node = Node::open_with(Options {
+        memtable_bytes: 16 << 20,
+        ..options(1)
+    });
+    let late = Instant::now() + REPLAY_TIME;
+    let is_due = |node: &Node, loads, now| {
+        let engine = node.store.engine();
+        engine.counters.loads.store(loads, Ordering::Relaxed);
+        engine.limit_replay(now);
+        node.store.storage(0).cut_wanted().is_some()
+    };
+    assert!(!is_due(&node, REPLAY_READS_MAX, late), "only reads have waited");
+    for key in 0..REPLAY_READS_MAX {
+        node.state.put(GROUP, &key.to_be_bytes(), Bytes::new());
+    }
+    assert!(!is_due(&node, REPLAY_READS_MAX - 1, late), "the rows were cached");
+    assert!(!is_due(&node, REPLAY_READS_MAX, opened), "the disk is fast");
+    assert!(is_due(&node, REPLAY_READS_MAX, late));
 }
