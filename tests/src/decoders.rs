@@ -163,6 +163,15 @@ pub const TARGETS: &[Target] = &[
         flotilla_kv::fuzzing::transaction,
         flotilla_kv::fuzzing::transaction_seeds,
     ),
+    // For a list, serde reserves the length that the input claims, up to 1 MiB.
+    Target {
+        bounded: false,
+        ..target(
+            "heartbeat",
+            flotilla_server::fuzzing::heartbeat,
+            flotilla_server::fuzzing::heartbeat_seeds,
+        )
+    },
     target(
         "catch_up",
         flotilla_server::fuzzing::catch_up,

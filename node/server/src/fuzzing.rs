@@ -5,10 +5,12 @@
 
 mod access;
 mod catch_up;
+mod heartbeat;
 mod http;
 mod spans;
 
 pub use access::{access_exchange, access_exchange_seeds, access_request, access_request_seeds};
 pub use catch_up::{catch_up, catch_up_seeds};
+pub use heartbeat::{heartbeat, heartbeat_seeds};
 pub use http::{http_login, http_login_seeds};
 pub use spans::{span, span_seeds};

@@ -7,11 +7,12 @@
 //!
 //! In the server, `requests::Requests` implements the trait, and does the routing, forwarding and retries.
 //! Gateway tests use a single in-memory group instead. The crate also holds two diagnostics that all gateways
-//! share: the slow log ([`slow`]), and the sampling of the busiest keys and clients ([`top`]).
-//! [`interests`] wakes the gateways whose clients wait for a key, [`journal`] tells them about all changes,
-//! [`once`] makes their writes safe to repeat, and [`memory`] limits what their clients can make the node hold.
+//! share: the slow log ([`slow`]), and the sampling of the busiest keys and clients ([`top`]). [`interests`]
+//! wakes the gateways whose clients wait for a key, [`journal`] tells them about all changes, [`once`] makes
+//! their writes safe to repeat, and [`memory`] limits what their clients can make the node hold.
 //! [`range_counts`] counts the Redis commands of each range, so that leaders can follow their clients.
-//! [`delegation`] lets a leader's gateway run the scripts of another node.
+//! [`delegation`] lets a leader's gateway run the scripts of another node. [`peers`] records which nodes
+//! respond.
 
 pub mod delegation;
 mod described;
@@ -19,6 +20,7 @@ pub mod interests;
 pub mod journal;
 pub mod memory;
 pub mod once;
+pub mod peers;
 pub mod range_counts;
 mod slots;
 pub mod slow;

@@ -6,6 +6,7 @@ use flotilla_tests::cluster::{Cluster, ask, get, wait_until};
 use flotilla_tests::proxy::Faults;
 use redis::Commands;
 use serde_json::Value;
+use std::time::{Duration, Instant};
 
 /// Runs a command against the node with ID `node`, and returns its exit code and all that it printed.
 fn run(cluster: &Cluster, node: usize, line: &str) -> (i32, String) {
@@ -151,4 +152,27 @@ fn drains_and_pauses_are_shown_and_ranges_that_are_down_leave_the_other_nodes_re
         wait_until("the node sees that ranges are down", || lost() > 0.0);
         wait_until("the node is ready nevertheless", || readyz(&cluster, id).0 == 200);
     }
+}
+
+#[test]
+fn probes_and_scrapes_do_not_wait_for_a_dead_node() {
+    let mut cluster = Cluster::start(3, 1, &[]);
+    cluster.nodes[2].kill();
+    // A request that waits for a survey takes 400 ms, and several in a row would do so until the link times
+    // out.
+    let mut slow = 0;
+    let mut timed = |path: &str| {
+        let begun = Instant::now();
+        let (_, text) = get(cluster.nodes[0].http_port, path).unwrap_or_default();
+        slow += u32::from(begun.elapsed() >= Duration::from_millis(400));
+        text
+    };
+    wait_until("the metrics show the failure", || {
+        timed("/readyz");
+        let metrics = timed("/metrics");
+        metrics
+            .lines()
+            .any(|line| line == "flotilla_nodes{state=\"live\"} 2")
+    });
+    assert!(slow <= 1, "{slow} requests took 400 ms or more");
 }

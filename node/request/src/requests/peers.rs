@@ -6,6 +6,7 @@ use bytes::Bytes;
 use flotilla_service::{Listener, Respond};
 use multiraft::{GroupId, NodeId, Outcome};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use wire::CallResult;
 
 /// A function that returns the other nodes of the cluster.
@@ -22,6 +23,12 @@ impl Requests {
     /// Installs the source of `Service::peers`. Later calls have no effect.
     pub fn set_peer_list(&self, list: PeerList) {
         self.shared.peers.list.get_or_init(|| list);
+    }
+
+    /// Returns `true` if `node` has responded to a request of this router within the last `period`.
+    pub fn has_responded(&self, node: NodeId, period: Duration) -> bool {
+        let now = (self.shared.now)();
+        self.shared.reach().has_responded(node, period, now)
     }
 }
 

@@ -94,8 +94,13 @@ impl Reach {
 
     /// Returns `true` if `path` has carried no response lately, so that its end may have failed unnoticed.
     pub(super) fn is_idle(&self, path: Path, now: Instant) -> bool {
-        let heard = self.peers.get(&path.to).and_then(|peer| peer.heard);
-        path.via.is_none() && is_older(heard, IDLE_AFTER, now)
+        path.via.is_none() && !self.has_responded(path.to, IDLE_AFTER, now)
+    }
+
+    /// Returns `true` if a response has arrived over the direct link to `node` within the last `period`.
+    pub(super) fn has_responded(&self, node: NodeId, period: Duration, now: Instant) -> bool {
+        let heard = self.peers.get(&node).and_then(|peer| peer.heard);
+        !is_older(heard, period, now)
     }
 
     /// Returns the paths over which to ping `to` now. If `to` is silent, the candidates for a relay are the `replicas` of the

@@ -9,6 +9,7 @@ use flotilla_placement::health::settling::{self, Circumstances};
 use flotilla_placement::health::{Facts, NodeReport, Service, Verdict, judge};
 use flotilla_placement::pace::survey_pause;
 use flotilla_resp::Standing;
+use flotilla_service::peers::PeerTable;
 use flotilla_telemetry::checks::{Check, Kind};
 use multiraft::GroupId;
 use std::collections::BTreeSet;
@@ -28,7 +29,8 @@ const STARTING_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_PER_RANGE: Duration = Duration::from_micros(500);
 /// Surveys are postponed while more than this many groups have no leader.
 const MANY_ELECTIONS: usize = 200;
-/// The time for which an HTTP request waits for a recent verdict before it uses the previous one.
+/// The time for which the page or an admin request waits for a recent verdict before it uses the previous
+/// one.
 const WAIT: Duration = Duration::from_millis(400);
 /// How long after its start a node stays in [`Stage::Connecting`], in which other nodes may still be
 /// starting.
@@ -44,6 +46,7 @@ pub(crate) struct Monitor {
     wanted: Notify,
     /// The fitness of this node for Redis clients, which `standing.rs` maintains.
     pub(crate) standing: watch::Sender<Standing>,
+    pub(crate) peers: Arc<PeerTable>,
 }
 
 /// A report that is finished or still being made.
@@ -76,11 +79,18 @@ impl LatestSurvey {
             Duration::ZERO
         }
     }
+
+    /// Returns `true` if the verdict is about a second old at most, or as old as the [`survey_pause`] of a
+    /// large cluster.
+    fn is_recent(&self) -> bool {
+        let max_age = RECENT.max(self.least_pause());
+        self.surveyed.is_some_and(|(_, ended)| ended.elapsed() < max_age)
+    }
 }
 
 impl Monitor {
     /// Creates the monitor of a node that has just started. `is_restart` is set if it has restored replicas.
-    pub(crate) fn new(is_restart: bool) -> Monitor {
+    pub(crate) fn new(is_restart: bool, peers: Arc<PeerTable>) -> Monitor {
         let verdict = judge(Facts::default());
         let replay = if is_restart {
             Err(replay::NOT_APPLIED.to_owned())
@@ -100,6 +110,7 @@ impl Monitor {
             report: Mutex::default(),
             wanted: Notify::new(),
             standing: watch::Sender::new(Standing::Reserve),
+            peers,
         }
     }
 
@@ -189,19 +200,24 @@ impl Monitor {
         });
     }
 
-    /// Returns a verdict that is about a second old at most, or as old as the [`survey_pause`] of a large cluster. If a survey takes long
-    /// because a node hangs, it returns the previous one.
-    pub(crate) async fn recent(&self) -> Arc<Verdict> {
-        let is_recent = |latest: &LatestSurvey| {
-            let max_age = RECENT.max(latest.least_pause());
-            latest
-                .surveyed
-                .is_some_and(|(_, ended)| ended.elapsed() < max_age)
-        };
-        if !is_recent(&self.latest.borrow()) {
-            self.wanted.notify_one();
-            let _ = tokio::time::timeout(WAIT, self.latest.subscribe().wait_for(is_recent)).await;
+    /// Requests a survey, without waiting for it.
+    pub(super) fn want_survey(&self) {
+        self.wanted.notify_one();
+    }
+
+    /// Requests a survey unless the verdict is recent. Probes and scrapes call this and then use the verdict
+    /// as it is, because a survey may have to wait for a node that has just failed.
+    pub(super) fn refresh(&self) {
+        if !self.latest.borrow().is_recent() {
+            self.want_survey();
         }
+    }
+
+    /// Returns a recent verdict. If a survey takes long because a node hangs, it returns the previous one.
+    pub(crate) async fn recent(&self) -> Arc<Verdict> {
+        self.refresh();
+        let mut latest = self.latest.subscribe();
+        let _ = tokio::time::timeout(WAIT, latest.wait_for(LatestSurvey::is_recent)).await;
         self.verdict()
     }
 
@@ -315,9 +331,9 @@ mod tests {
             monitor.publish(start + number * RECENT, &verdict, Duration::ZERO, BTreeSet::new());
             monitor.readiness().caught_up
         };
-        assert_eq!(survey(&Monitor::new(false), 1), Ok(()));
+        assert_eq!(survey(&Monitor::new(false, Arc::default()), 1), Ok(()));
 
-        let restarted = Monitor::new(true);
+        let restarted = Monitor::new(true, Arc::default());
         assert_eq!(survey(&restarted, 1), Err(replay::NOT_APPLIED.to_owned()));
         assert!(restarted.is_restarting() && restarted.latest.borrow().has_stored_log);
         assert!(restarted.latest.borrow().settled.is_err());
@@ -328,7 +344,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_unfinished_report_is_shared_unless_a_fresh_one_is_wanted() {
-        let monitor = Monitor::new(false);
+        let monitor = Monitor::new(false, Arc::default());
         let make = |number: u64| async move {
             tokio::task::yield_now().await;
             NodeReport {

@@ -2,7 +2,7 @@
 //! reach, and the replication progress of the ranges that it leads.
 
 use super::Overview;
-use crate::cluster::{ANSWER_TIMEOUT, gossip, live_peers};
+use crate::cluster::{ANSWER_TIMEOUT, live_peers};
 use crate::ranges::statuses::statuses;
 use flotilla_meta::fault::{Fault, described};
 use flotilla_placement::health;
@@ -31,7 +31,7 @@ impl Overview {
     }
 
     async fn make_report(&self) -> NodeReport {
-        let (links, (led, is_stalled)) = tokio::join!(self.probe_links(), self.sample_leaders());
+        let (links, (led, is_stalled)) = tokio::join!(self.responding_nodes(), self.sample_leaders());
         let loads = LazyCell::new(|| self.loads.rates());
         NodeReport {
             links,
@@ -76,13 +76,13 @@ impl Overview {
         frozen.map(|group| (group.0, 0)).chain(timed).collect()
     }
 
-    /// Returns the nodes that answer a call now. A link stays up for seconds after its peer has died or was cut off.
-    async fn probe_links(&self) -> BTreeSet<u64> {
-        let Some(transport) = self.transport.upgrade() else {
-            return BTreeSet::new();
-        };
-        let responses = gossip::ask_all(&transport).await;
-        responses.into_iter().map(|(peer, _)| peer.0).collect()
+    /// Returns the nodes that respond to a heartbeat now. An earlier response is not enough, because a node
+    /// must not be stopped just after a link was cut.
+    async fn responding_nodes(&self) -> BTreeSet<u64> {
+        let responses = self.heartbeater.exchange().await.into_iter();
+        responses
+            .filter_map(|(node, response)| response.map(|_| node.0))
+            .collect()
     }
 
     /// Returns the progress of the ranges that this node leads, and whether a worker failed to respond.
@@ -101,6 +101,7 @@ impl Overview {
         let linked: BTreeSet<u64> = peers
             .into_iter()
             .flatten()
+            .filter(|node| !self.monitor.peers.peers().is_silent(*node))
             .chain([self.node])
             .map(|node| node.0)
             .collect();

@@ -1,87 +1,62 @@
 //! Decides whether Redis clients should use this node, and when it must close their connections.
 //!
 //! The node is *cut off* if it has no contact with a majority of the nodes, and the check `leaders` of
-//! `/readyz` fails. Contact is judged by packets, which still arrive if a node or a link is merely
-//! overloaded. The check keeps the clients if a relay reaches the leaders, or if only a few ranges are
+//! `/readyz` fails. The check keeps the clients if a relay reaches the leaders, or if only a few ranges are
 //! unavailable. Periodic surveys are too rare to precede the timeout of a request, so a loss of contact
-//! starts one at once.
+//! starts one at once. The table of peers notices the loss after about two seconds, and the survey then takes
+//! another round of heartbeats.
 
 use super::Overview;
 use flotilla_meta::NodeState;
 use flotilla_resp::Standing;
+use flotilla_service::peers::ROUND;
 use multiraft::NodeId;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const TICK: Duration = Duration::from_millis(200);
-
-/// The number of ticks without a packet after which a peer is out of contact. An idle link has one each
-/// second.
-const SILENT_TICKS: u32 = 6;
-
-/// The number of ticks without a response to a heartbeat after which a peer is out of contact. It detects a
-/// link that works in only one direction.
-const UNANSWERED_TICKS: u32 = 15;
+/// The time for which the response to a forwarded request counts as contact. On an overloaded link,
+/// heartbeats queue behind such requests.
+const CONTACT: Duration = Duration::from_secs(2);
 
 /// The time after its start for which a node lets requests wait for its first links.
 const CONNECTING: Duration = Duration::from_secs(3);
 
-/// A value, and the number of ticks for which it has not changed. Ticks do not count a pause of this process.
-#[derive(Default)]
-struct TrackedValue<T>(T, u32);
-
-impl<T: PartialEq> TrackedValue<T> {
-    /// Takes the value of this tick, and returns the number of ticks since it has changed.
-    fn ticks(&mut self, value: T) -> u32 {
-        let ticks = if value == self.0 {
-            self.1.saturating_add(1)
-        } else {
-            0
-        };
-        *self = TrackedValue(value, ticks);
-        ticks
-    }
-}
-
-/// The bytes received from each peer, and the time of the last heartbeat that it has answered.
-type Contacts = BTreeMap<NodeId, (TrackedValue<u64>, TrackedValue<Option<Instant>>)>;
-
 impl Overview {
-    /// Keeps the node's standing up to date. Runs until it is dropped.
+    /// Updates the node's standing after each round of heartbeats. Runs until it is dropped.
     pub(crate) async fn keep_standing(self: Arc<Self>) {
-        let mut contacts = Contacts::new();
+        let mut rounds = self.monitor.peers.subscribe();
         let mut had_majority = true;
-        loop {
-            // pace: The transport reports no event for a link that has become silent, so its counters are
-            // polled.
-            tokio::time::sleep(TICK).await;
-            let has_majority = self.has_majority(&mut contacts) || self.started.elapsed() < CONNECTING;
+        let mut were_silent = Vec::new();
+        while rounds.changed().await.is_ok() {
+            let (silent, _) = self.silent_peers();
+            let has_majority = self.has_majority();
             if had_majority && !has_majority {
-                let this = self.clone();
-                tokio::spawn(async move { this.survey(TICK, false).await });
+                self.survey(ROUND, false).await;
+            } else if silent != were_silent {
+                // Probes and scrapes do not wait for a survey, so update the verdict before they ask for it.
+                self.monitor.want_survey();
             }
-            had_majority = has_majority;
-            self.publish_standing(self.standing(has_majority));
+            were_silent = silent;
+            // Contact may have returned during the survey.
+            had_majority = has_majority || self.has_majority();
+            self.publish_standing(self.standing(had_majority));
         }
+    }
+
+    /// Returns the peers with which this node has no contact, and the number of all peers.
+    fn silent_peers(&self) -> (Vec<NodeId>, usize) {
+        let peers = self.monitor.peers.peers();
+        let mut silent: Vec<NodeId> = peers.nodes().filter(|node| peers.is_silent(*node)).collect();
+        let count = peers.nodes().count();
+        drop(peers);
+        silent.retain(|node| !self.requests.has_responded(*node, CONTACT));
+        (silent, count)
     }
 
     /// Returns `true` if this node and the peers with which it has contact are a majority.
-    fn has_majority(&self, contacts: &mut Contacts) -> bool {
-        let links = self
-            .transport
-            .upgrade()
-            .map(|transport| transport.links())
-            .unwrap_or_default();
-        let heartbeats = self.gatherer.heartbeats.borrow();
-        let mut reached = 1;
-        for link in &links {
-            let (packets, answers) = contacts.entry(link.peer).or_default();
-            let silent = packets.ticks(link.received_bytes);
-            let unanswered = answers.ticks(heartbeats.get(&link.peer).map(|heartbeat| heartbeat.asked));
-            reached += usize::from(silent < SILENT_TICKS && unanswered < UNANSWERED_TICKS);
-        }
-        2 * reached > links.len() + 1
+    fn has_majority(&self) -> bool {
+        let (silent, peers) = self.silent_peers();
+        2 * silent.len() <= peers || self.started.elapsed() < CONNECTING
     }
 
     fn standing(&self, has_majority: bool) -> Standing {

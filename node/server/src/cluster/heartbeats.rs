@@ -1,7 +1,12 @@
-//! Exchanges heartbeats between linked nodes about once a second.
+//! Exchanges heartbeats between linked nodes four times a second.
 //!
 //! A heartbeat carries the node's time, its durable log position, its feature level and its faults. The
 //! exchange runs in the background and each heartbeat is independent, so a reader must check its age.
+//!
+//! The responses also feed the [`PeerTable`], from which the rest of the server learns which nodes are alive.
+//! The heartbeats never wait for the disk, because a node whose disk hangs needs them to find its successors.
+
+pub(crate) mod message;
 
 use super::{ANSWER_TIMEOUT, live_peers};
 use crate::cluster::cluster_file::ClusterFile;
@@ -10,8 +15,9 @@ use crate::cluster::levels::{LevelReport, LevelStep, next_step};
 use bytes::Bytes;
 use flotilla_kv::feature_level::{BASE_LEVEL, CURRENT_LEVEL};
 use flotilla_request::apply::Expiries;
-use flotilla_request::call_kind::CallKind;
-use flotilla_request::time::wall_clock;
+use flotilla_request::time::{every, wall_clock};
+use flotilla_service::peers::{PeerTable, ROUND};
+use message::{Appendix, Message};
 use multiraft::NodeId;
 use multiraft::host::HostClock;
 use serde::{Deserialize, Serialize};
@@ -21,11 +27,10 @@ use std::time::{Duration, Instant};
 use store_redb::Store;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
 use transport_quic::{LinkState, Transport};
 
-/// The interval between two rounds of heartbeats.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between two checks of the feature levels.
+const LEVEL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while a node that has just started does not use the newest feature level, which takes two rounds.
 const EARLY_INTERVAL: Duration = Duration::from_millis(100);
 /// The time after the start for which that interval applies.
@@ -54,23 +59,6 @@ pub(crate) struct Heartbeat {
     pub time: u64,
 }
 
-impl Heartbeat {
-    /// Encodes the heartbeat. The sender's `condition` follows the fields that all versions know.
-    fn encode(&self, condition: Condition) -> Bytes {
-        let said = postcard::to_extend(&(self, condition), vec![CallKind::Heartbeat.tag()]);
-        said.expect("plain data always has a byte form").into()
-    }
-
-    /// Decodes a heartbeat and the sender's condition. Returns `None` if the bytes are not a heartbeat.
-    fn decode(bytes: &[u8]) -> Option<(Heartbeat, Condition)> {
-        let said = bytes.strip_prefix(&[CallKind::Heartbeat.tag()])?;
-        let (heartbeat, appended) = postcard::take_from_bytes(said).ok()?;
-        let condition = postcard::take_from_bytes(appended);
-        let (condition, _later_fields) = condition.unwrap_or_default();
-        Some((heartbeat, condition))
-    }
-}
-
 /// A peer's response to a heartbeat. The peer produced it between `asked` and `asked + took`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeartbeatResponse {
@@ -87,6 +75,7 @@ pub(crate) type Heartbeats = BTreeMap<NodeId, HeartbeatResponse>;
 /// Sends heartbeats to the linked nodes and responds to theirs.
 pub(crate) struct Heartbeater {
     pub heard: watch::Sender<Heartbeats>,
+    pub(crate) peers: Arc<PeerTable>,
     pub cluster_file: Arc<ClusterFile>,
     pub(crate) transport: Weak<Transport>,
     pub store: Weak<Store>,
@@ -96,16 +85,29 @@ pub(crate) struct Heartbeater {
 }
 
 impl Heartbeater {
-    fn own_heartbeat(&self) -> Bytes {
+    fn own_request(&self) -> Bytes {
+        let missing = self.peers.peers().missing();
+        self.own_heartbeat(Appendix {
+            missing,
+            ..Appendix::default()
+        })
+    }
+
+    fn own_heartbeat(&self, appendix: Appendix) -> Bytes {
         let LevelReport { ready, required } = self.own_levels();
-        let ours = Heartbeat {
+        let heartbeat = Heartbeat {
             clock: wall_clock(),
             record: self.store.upgrade().map_or(0, |store| store.last_record()),
             rules: ready,
             needed: required,
             time: self.expiries.time(self.host_clock),
         };
-        ours.encode(self.fitness.condition())
+        let message = Message {
+            heartbeat,
+            condition: self.fitness.condition(),
+            appendix,
+        };
+        message.encode()
     }
 
     fn own_levels(&self) -> LevelReport {
@@ -150,8 +152,14 @@ impl Heartbeater {
     /// Records a peer's heartbeat and returns the encoded response. Returns `None` if `call` is not a
     /// heartbeat.
     pub(crate) fn answer(&self, from: NodeId, call: &[u8]) -> Option<Bytes> {
-        self.note(from, &Heartbeat::decode(call)?.0);
-        Some(self.own_heartbeat())
+        let theirs = Message::decode(call)?;
+        self.note(from, &theirs.heartbeat);
+        let relayed = self.peers.peers().relay(&theirs.appendix.missing);
+        Some(self.own_heartbeat(Appendix {
+            note: self.peers.own_note().map(|note| note.to_vec()),
+            relayed,
+            ..Appendix::default()
+        }))
     }
 
     fn note(&self, from: NodeId, theirs: &Heartbeat) {
@@ -177,52 +185,130 @@ impl Heartbeater {
         }
     }
 
-    /// Sends a heartbeat to every linked node once per `INTERVAL`. Runs until the future is dropped.
+    /// Exchanges heartbeats, and acts on the responses. Runs until the future is dropped.
     pub(crate) async fn run(self: &Arc<Self>) {
         let mut greetings = JoinSet::new();
         for node in self.cluster_file.nodes().into_keys() {
             greetings.spawn(self.clone().send_first_heartbeat(node));
         }
-        let mut interval = tokio::time::interval(INTERVAL);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let started = Instant::now();
-        let mut kept = started;
+        tokio::join!(self.run_rounds(), self.follow_levels(), self.keep_records());
+    }
+
+    /// Begins a round once per [`ROUND`], without waiting for the responses of the earlier ones.
+    async fn run_rounds(self: &Arc<Self>) {
+        let mut interval = every(ROUND);
+        let mut rounds = JoinSet::new();
         loop {
             interval.tick().await;
-            if kept.elapsed() >= KEEP_INTERVAL {
-                kept = Instant::now();
-                let cluster_file = self.cluster_file.clone();
-                // `keep_records` cannot fail. It runs on a blocking thread, because the other tasks must not
-                // wait for the disk.
-                let _ = tokio::task::spawn_blocking(move || cluster_file.keep_records()).await;
-            }
-            let Some(transport) = self.transport.upgrade() else {
+            let Some(links) = self.transport.upgrade().map(|transport| transport.links()) else {
                 return;
             };
-            let mut asked = JoinSet::new();
-            let linked = live_peers(&transport);
-            for &node in &linked {
-                let answer = ask(&transport, node, self.own_heartbeat(), ANSWER_TIMEOUT);
-                asked.spawn(async move { Some((node, answer.await?)) });
-            }
-            self.part_from_outdated(&transport);
-            drop(transport);
-            let mut reports = Vec::new();
-            while let Some(answered) = asked.join_next().await {
-                reports.push(answered.ok().flatten().map(|(node, heard)| {
-                    self.record(node, heard);
-                    let ready = heard.heartbeat.rules;
-                    let required = heard.heartbeat.needed;
-                    LevelReport { ready, required }
-                }));
+            let members: Vec<NodeId> = links.iter().map(|link| link.peer).collect();
+            self.peers.begin_round(&members);
+            while rounds.try_join_next().is_some() {}
+            let this = self.clone();
+            rounds.spawn(async move { this.exchange().await });
+        }
+    }
+
+    /// Raises the feature level when all nodes support it, and then keeps older nodes out.
+    async fn follow_levels(&self) {
+        let mut interval = every(LEVEL_INTERVAL);
+        let started = Instant::now();
+        loop {
+            interval.tick().await;
+            if let Some(transport) = self.transport.upgrade() {
+                self.part_from_outdated(&transport);
             }
             if !self.cluster_file.uses_level(CURRENT_LEVEL) {
+                let responses = self.exchange().await;
+                let linked: BTreeSet<NodeId> = responses.keys().copied().collect();
+                let mut reports = Vec::new();
+                for response in responses.into_values() {
+                    reports.push(response.map(|heard| {
+                        let ready = heard.heartbeat.rules;
+                        let required = heard.heartbeat.needed;
+                        LevelReport { ready, required }
+                    }));
+                }
                 self.raise_level(&linked, reports).await;
                 if started.elapsed() < EARLY_PERIOD {
                     interval.reset_after(EARLY_INTERVAL);
                 }
             }
         }
+    }
+
+    /// Writes the log positions of the peers to `cluster.json` once per `KEEP_INTERVAL`.
+    async fn keep_records(&self) {
+        loop {
+            // pace: Each write syncs the file, so the positions are collected for a while.
+            tokio::time::sleep(KEEP_INTERVAL).await;
+            let cluster_file = self.cluster_file.clone();
+            // `keep_records` cannot fail. It runs on a blocking thread, because the other tasks must not wait
+            // for the disk.
+            let _ = tokio::task::spawn_blocking(move || cluster_file.keep_records()).await;
+        }
+    }
+
+    /// Sends a heartbeat to every linked node now. Returns each one's response, or `None` if that did not
+    /// arrive in time.
+    pub(crate) async fn exchange(&self) -> BTreeMap<NodeId, Option<HeartbeatResponse>> {
+        let mut responses = BTreeMap::new();
+        let mut asked = JoinSet::new();
+        if let Some(transport) = self.transport.upgrade() {
+            let request = self.own_request();
+            for node in live_peers(&transport) {
+                responses.insert(node, None);
+                let response = self.send(&transport, node, request.clone());
+                let peers = self.peers.clone();
+                asked.spawn(async move {
+                    let heard = peers.await_response(node, ANSWER_TIMEOUT, response).await?;
+                    Some((node, heard.ok()?))
+                });
+            }
+        }
+        while let Some(ended) = asked.join_next().await {
+            if let Ok(Some((node, heard))) = ended {
+                self.record(node, heard);
+                responses.insert(node, Some(heard));
+            }
+        }
+        responses
+    }
+
+    /// Sends `request` to `node`. Returns a receiver of the response, which fails if there is no valid one.
+    ///
+    /// A response counts for the table of peers however late it is, because a node behind an overloaded link
+    /// is alive.
+    fn send(
+        &self,
+        transport: &Transport,
+        node: NodeId,
+        request: Bytes,
+    ) -> oneshot::Receiver<HeartbeatResponse> {
+        let (waiter, response) = oneshot::channel();
+        let peers = self.peers.clone();
+        let asked = Instant::now();
+        transport.call(node, request, move |answered| {
+            // Measure the round trip here on the network thread, because the waiting task may wake up late.
+            let took = asked.elapsed();
+            let Some(message) = answered.ok().and_then(|bytes| Message::decode(&bytes)) else {
+                return;
+            };
+            peers.on_response(node, message.appendix.note.map(Bytes::from));
+            for note in message.appendix.relayed {
+                peers.on_relayed(note);
+            }
+            // The waiting task may have timed out.
+            let _ = waiter.send(HeartbeatResponse {
+                heartbeat: message.heartbeat,
+                condition: message.condition,
+                asked,
+                took,
+            });
+        });
+        response
     }
 
     /// Sends a first heartbeat to `node` as soon as its link is up, because requests wait after a start until
@@ -239,12 +325,11 @@ impl Heartbeater {
                 .await
                 .is_ok();
             let transport = self.transport.upgrade().filter(|_| is_up);
-            let Some(answer) =
-                transport.map(|transport| ask(&transport, node, self.own_heartbeat(), GREETING_TIMEOUT))
+            let Some(answer) = transport.map(|transport| self.send(&transport, node, self.own_request()))
             else {
                 return;
             };
-            if let Some(heard) = answer.await {
+            if let Ok(Ok(heard)) = tokio::time::timeout(GREETING_TIMEOUT, answer).await {
                 // Stop greeting only if the response was prompt. On a slower link, the regular heartbeats
                 // would time out.
                 let is_prompt = heard.took < ANSWER_TIMEOUT;
@@ -264,35 +349,12 @@ impl Heartbeater {
         tracing::trace!(node = node.0, clock, rules, took = ?heard.took, ?age, "received a heartbeat");
         self.note(node, &heard.heartbeat);
         self.heard.send_modify(|heartbeats| {
-            heartbeats.insert(node, heard);
+            // Rounds overlap, so an older response may be recorded after a newer one.
+            let known = heartbeats.entry(node).or_insert(heard);
+            if known.asked < heard.asked {
+                *known = heard;
+            }
         });
-    }
-}
-
-/// Sends the heartbeat `ours` to `node`. The future yields `None` if no valid response arrives within
-/// `timeout`.
-fn ask(
-    transport: &Transport,
-    node: NodeId,
-    ours: Bytes,
-    timeout: Duration,
-) -> impl Future<Output = Option<HeartbeatResponse>> + use<> {
-    let (waiter, answer) = oneshot::channel();
-    let asked = Instant::now();
-    transport.call(node, ours, move |answered| {
-        // Measure the round trip here on the network thread, because the waiting task may wake up late. A
-        // failed send is ignored, because that task may have timed out.
-        let _ = waiter.send(answered.map(|answer| (answer, asked.elapsed())));
-    });
-    async move {
-        let (answer, took) = tokio::time::timeout(timeout, answer).await.ok()?.ok()?.ok()?;
-        let (heartbeat, condition) = Heartbeat::decode(&answer)?;
-        Some(HeartbeatResponse {
-            heartbeat,
-            condition,
-            asked,
-            took,
-        })
     }
 }
 
@@ -300,12 +362,14 @@ fn ask(
 mod tests {
     use super::*;
     use crate::cluster::cluster_file::KnownPeer;
+    use flotilla_request::call_kind::CallKind;
 
     #[test]
     fn only_a_valid_heartbeat_is_answered_with_a_heartbeat() {
         let directory = tempfile::tempdir().unwrap();
         let heartbeater = Heartbeater {
             heard: watch::Sender::default(),
+            peers: Arc::default(),
             cluster_file: Arc::new(ClusterFile::open(directory.path(), NodeId(1)).unwrap()),
             transport: Weak::new(),
             store: Weak::new(),
@@ -327,12 +391,26 @@ mod tests {
             faults: 5,
             log_write_us: 300,
         };
-        let question = theirs.encode(condition);
+        heartbeater.peers.set_note(Bytes::from_static(b"own"));
+        heartbeater.peers.begin_round(&[2, 3].map(NodeId));
+        heartbeater
+            .peers
+            .on_response(NodeId(3), Some(Bytes::from_static(b"third")));
+        let request = Message {
+            heartbeat: theirs,
+            condition,
+            appendix: Appendix {
+                missing: vec![3, 4],
+                ..Appendix::default()
+            },
+        };
+        let question = request.encode();
         let answer = heartbeater.answer(NodeId(2), &question).expect("a heartbeat");
-        assert_eq!(
-            Heartbeat::decode(&answer).map(|(ours, _)| ours.rules),
-            Some(CURRENT_LEVEL)
-        );
+        let answer = Message::decode(&answer).expect("a heartbeat");
+        assert_eq!(answer.heartbeat.rules, CURRENT_LEVEL);
+        assert_eq!(answer.appendix.note, Some(b"own".to_vec()));
+        let relayed = answer.appendix.relayed.iter();
+        assert!(relayed.map(|it| (it.node, &it.note[..])).eq([(3, &b"third"[..])]));
         let met = heartbeater.cluster_file.met(NodeId(2)).expect("it was met");
         assert_eq!(met.record, 2, "an older copy of its disk is known by that");
         assert_eq!(
@@ -341,13 +419,11 @@ mod tests {
             "older nodes are kept out here, too"
         );
         let longer = [&question[..], b"a field of tomorrow"].concat();
-        assert_eq!(Heartbeat::decode(&longer), Some((theirs, condition)));
-        let shorter = &question[..question.len() - 3];
-        assert_eq!(
-            Heartbeat::decode(shorter),
-            Some((theirs, Condition::default())),
-            "of a version that says less"
-        );
+        assert_eq!(Message::decode(&longer), Some(request));
+        let released = postcard::to_extend(&(theirs, condition), vec![CallKind::Heartbeat.tag()]).unwrap();
+        assert!(question.starts_with(&released), "nodes of 0.1.3 read this part");
+        let old = Message::decode(&released).expect("a heartbeat of 0.1.3");
+        assert_eq!((old.condition, old.appendix), (condition, Appendix::default()));
         let refusal = flotilla_request::requests::refusal(multiraft::Refusal::NotLeader(None));
         for other in [&b""[..], &[CallKind::Heartbeat.tag()], &[2; 9], &refusal] {
             assert_eq!(heartbeater.answer(NodeId(2), other), None, "{other:?}");

@@ -96,7 +96,7 @@ async fn readyz(
     Extension(detail): Extension<Detail>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    update_verdict(&pages).await;
+    refresh_verdict(&pages);
     let kind = if has_parameter(query.as_deref(), "settled") {
         Kind::Settled
     } else {
@@ -105,9 +105,9 @@ async fn readyz(
     health(pages, kind, detail, query).await
 }
 
-async fn update_verdict(pages: &Pages) {
+fn refresh_verdict(pages: &Pages) {
     if let Some(source) = &pages.page.source {
-        source.clone().refresh_verdict().await;
+        source.refresh_verdict();
     }
 }
 
@@ -150,7 +150,7 @@ fn show(report: Report, verbose: bool) -> Response {
 }
 
 async fn metrics(State(pages): State<Pages>) -> Response {
-    update_verdict(&pages).await;
+    refresh_verdict(&pages);
     let rendered = tokio::task::spawn_blocking(move || {
         (pages.refresh)();
         for kind in [Kind::Live, Kind::Ready] {

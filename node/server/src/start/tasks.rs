@@ -186,6 +186,7 @@ impl Core {
             view: self.view.clone(),
             transport: Arc::downgrade(&self.transport),
             health: health.clone(),
+            heartbeater: self.heartbeater.clone(),
             monitor,
             store: Arc::downgrade(&self.store),
             metrics: auto_split.metrics.clone(),

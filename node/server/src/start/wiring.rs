@@ -154,6 +154,7 @@ impl ClusterInfo {
     ) -> Arc<Heartbeater> {
         Arc::new(Heartbeater {
             heard: self.heartbeats.clone(),
+            peers: Arc::default(),
             cluster_file: cluster_file.clone(),
             transport: Arc::downgrade(transport),
             store: Arc::downgrade(store),

@@ -45,7 +45,7 @@ impl Overview {
             pause = PAUSE_MAX.min(2 * pause);
         }
         self.monitor.set_replay(Ok(()));
-        self.monitor.wanted.notify_one();
+        self.monitor.want_survey();
     }
 
     /// Samples the replicas in `targets`, and removes those that have applied their target. The first sample

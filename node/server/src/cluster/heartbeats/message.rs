@@ -1,0 +1,54 @@
+//! The encoding of a heartbeat and of its response, which have the same form.
+//!
+//! ```text
+//! 3 | Heartbeat | Condition | Appendix
+//! ```
+//!
+//! The parts are encoded with postcard. A node ignores the parts that it does not know, and uses defaults for
+//! those that the sender does not know. Nodes of 0.1.3 send no appendix.
+
+use super::Heartbeat;
+use crate::cluster::fitness::Condition;
+use bytes::Bytes;
+use flotilla_request::call_kind::CallKind;
+use flotilla_service::peers::RelayedNote;
+use serde::{Deserialize, Serialize};
+
+/// A heartbeat or its response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Message {
+    pub(crate) heartbeat: Heartbeat,
+    pub(crate) condition: Condition,
+    pub(crate) appendix: Appendix,
+}
+
+/// The part of a heartbeat that feeds the table of peers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Appendix {
+    /// In a request, the nodes that do not respond to the sender.
+    pub(crate) missing: Vec<u64>,
+    /// In a response, the note of the sender's gateway.
+    pub(crate) note: Option<Vec<u8>>,
+    /// In a response, the notes of the missing nodes that do respond to the sender.
+    pub(crate) relayed: Vec<RelayedNote>,
+}
+
+impl Message {
+    pub(crate) fn encode(&self) -> Bytes {
+        let encoded = postcard::to_extend(self, vec![CallKind::Heartbeat.tag()]);
+        encoded.expect("plain data always has a byte form").into()
+    }
+
+    /// Returns `None` if the bytes are not a heartbeat.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Message> {
+        let rest = bytes.strip_prefix(&[CallKind::Heartbeat.tag()])?;
+        let (heartbeat, rest) = postcard::take_from_bytes(rest).ok()?;
+        let (condition, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        let (appendix, _later_parts) = postcard::take_from_bytes(rest).unwrap_or_default();
+        Some(Message {
+            heartbeat,
+            condition,
+            appendix,
+        })
+    }
+}
