@@ -14,8 +14,20 @@ pub enum Error {
         /// A description of the problem.
         problem: &'static str,
     },
+    /// The input shows no sign of damage, but has a type of record that the reader does not know. Release
+    /// candidates and Redis Enterprise write such records.
+    #[error("it has a record of the unknown type {record} at byte {offset}")]
+    UnknownRecord {
+        /// The number of bytes that had been read when the record was found.
+        offset: u64,
+        /// The first byte of the record.
+        record: u8,
+    },
+    /// The file is the start of an append-only log, so it lacks the writes in the rest of that log.
+    #[error("it is the base of an append-only log, which lacks the writes since the log's last rewrite")]
+    LogBase,
     /// The input has this version, which the reader does not know.
-    #[error("it has RDB version {0}, but only versions 6 to 14 and Valkey's version 80 can be read")]
+    #[error("it has RDB version {0}, but only versions 1 to 14 and Valkey's version 80 can be read")]
     Version(u16),
     /// The caller's function has returned `false`.
     #[error("the caller has stopped the reader")]

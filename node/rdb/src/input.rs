@@ -50,8 +50,28 @@ impl<'r> Input<'r> {
 
     /// Returns the error for `problem` at the current position.
     pub(crate) fn damaged(&self, problem: &'static str) -> Error {
-        let offset = self.passed.0 + self.unread.start as u64;
+        let offset = self.offset();
         Error::Damaged { offset, problem }
+    }
+
+    /// Returns the number of bytes that have been read.
+    pub(crate) fn offset(&self) -> u64 {
+        self.passed.0 + self.unread.start as u64
+    }
+
+    /// Reads the rest of the input. Returns its last `kept` bytes, and the checksum of all bytes before them.
+    pub(crate) fn tail(&mut self, kept: usize) -> Result<(Vec<u8>, Digest), Error> {
+        let mut digest = self.passed.1;
+        let mut tail = Vec::new();
+        digest.update(&self.buffer[..self.unread.start]);
+        while self.has_more()? {
+            tail.extend_from_slice(&self.buffer[self.unread.clone()]);
+            self.unread.start = self.unread.end;
+            let passed = tail.len().saturating_sub(kept);
+            digest.update(&tail[..passed]);
+            tail.drain(..passed);
+        }
+        Ok((tail, digest))
     }
 
     /// Returns the checksum of all bytes that have been read.

@@ -3,6 +3,9 @@
 /// The version that Valkey 9 writes.
 pub(crate) const VALKEY_VERSION: u16 = 80;
 
+/// The first version whose files end with a checksum.
+pub(crate) const CHECKSUM_VERSION: u16 = 5;
+
 // The first byte of a key, which names the type and the encoding of its value.
 pub(crate) const STRING: u8 = 0;
 pub(crate) const LIST: u8 = 1;
@@ -11,6 +14,7 @@ pub(crate) const SORTED_SET_TEXT: u8 = 3;
 pub(crate) const HASH: u8 = 4;
 pub(crate) const SORTED_SET: u8 = 5;
 pub(crate) const MODULE: u8 = 7;
+pub(crate) const HASH_ZIPMAP: u8 = 9;
 pub(crate) const LIST_ZIPLIST: u8 = 10;
 pub(crate) const SET_INTEGERS: u8 = 11;
 pub(crate) const SORTED_SET_ZIPLIST: u8 = 12;

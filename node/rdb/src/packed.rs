@@ -1,9 +1,9 @@
-//! The compact lists in which Redis keeps small collections: listpacks, the older ziplists, and sets of
-//! integers.
+//! The compact lists in which Redis keeps small collections: listpacks, the older ziplists and zipmaps, and
+//! sets of integers.
 
 use bytes::{Buf, BufMut, Bytes};
 
-/// The last byte of a listpack or a ziplist.
+/// The last byte of a listpack, a ziplist or a zipmap.
 const END: u8 = 0xff;
 
 /// The format of a compact list.
@@ -11,6 +11,7 @@ const END: u8 = 0xff;
 pub(crate) enum Packing {
     Listpack,
     Ziplist,
+    Zipmap,
     Integers,
 }
 
@@ -26,29 +27,32 @@ pub(crate) struct PackedList {
     rest: Bytes,
     /// The size of each item in a set of integers.
     width: usize,
+    /// Whether the next item of a zipmap is a value, and not the name of a field.
+    is_at_value: bool,
 }
 
 impl PackedList {
     /// Checks the header and the end of `list`.
     pub(crate) fn open(packing: Packing, mut list: Bytes) -> Option<PackedList> {
+        let new = |rest, width| PackedList {
+            packing,
+            rest,
+            width,
+            is_at_value: false,
+        };
+        if packing == Packing::Zipmap {
+            return Some(new(list.slice_ref(list.get(1..)?.strip_suffix(&[END])?), 0));
+        }
         let length = list.len();
         let first = list.try_get_u32_le().ok()? as usize;
         if packing == Packing::Integers {
             let count = list.try_get_u32_le().ok()? as usize;
             let is_valid = matches!(first, 2 | 4 | 8) && list.len() == count * first;
-            return is_valid.then_some(PackedList {
-                packing,
-                rest: list,
-                width: first,
-            });
+            return is_valid.then_some(new(list, first));
         }
         let header = if packing == Packing::Listpack { 2 } else { 6 };
         let rest = list.slice_ref(list.get(header..)?.strip_suffix(&[END])?);
-        (first == length).then_some(PackedList {
-            packing,
-            rest,
-            width: 0,
-        })
+        (first == length).then_some(new(rest, 0))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -73,6 +77,7 @@ impl PackedList {
         match self.packing {
             Packing::Listpack => self.listpack_item(),
             Packing::Ziplist => self.ziplist_item(),
+            Packing::Zipmap => self.zipmap_item(),
             Packing::Integers => self.signed(self.width),
         }
     }
@@ -116,6 +121,20 @@ impl PackedList {
         self.rest
             .try_get_uint(padding + length.ilog2() as usize / 7 + 1)
             .ok()?;
+        Some(item)
+    }
+
+    fn zipmap_item(&mut self) -> Option<Item> {
+        let length = match self.byte()? {
+            0xfe => self.rest.try_get_u32_le().ok()?,
+            END => return None,
+            length => length.into(),
+        };
+        // A value states the number of unused bytes that follow it.
+        let unused = if self.is_at_value { self.byte()? } else { 0 };
+        self.is_at_value = !self.is_at_value;
+        let item = self.take(length as usize)?;
+        self.take(unused.into())?;
         Some(item)
     }
 

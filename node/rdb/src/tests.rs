@@ -1,7 +1,8 @@
 //! Tests of the reader and the writer. The tests of the product compare both with real servers.
 
 use crate::fuzzing::{rdb_seeds, sample_file, samples};
-use crate::{Element, Error, Event, read_file};
+use crate::{Element, Error, Event, Kind, PayloadFile, Writer, read_file};
+use crc_fast::{CrcAlgorithm, checksum};
 
 fn events(mut file: &[u8]) -> Result<Vec<Event>, Error> {
     let mut events = Vec::new();
@@ -64,4 +65,83 @@ fn compact_encodings_are_expanded_and_other_types_are_reported() {
         "aaaaaaaaaaaaaaaaaaaa, -1, 7, 2, a, b, -1, until 1, keys of modules, arrays, \
          libraries of functions"
     );
+}
+
+/// Returns a file of version 11 with these `records` and the right checksum.
+fn file_of(records: &[u8]) -> Vec<u8> {
+    let mut file = [&b"REDIS0011"[..], records, b"\xff"].concat();
+    file.extend(checksum(CrcAlgorithm::Crc64Redis, &file).to_le_bytes());
+    file
+}
+
+#[test]
+fn only_the_mark_of_a_transfer_may_follow_a_file() {
+    for (byte, length, is_valid) in [
+        (b'e', 40, true),
+        (b'e', 39, false),
+        (b'e', 41, false),
+        (b'x', 40, false),
+    ] {
+        let file = [sample_file(1), vec![byte; length]].concat();
+        assert_eq!(events(&file).is_ok(), is_valid, "{byte} {length}");
+    }
+}
+
+#[test]
+fn an_old_file_has_zipmaps_and_no_checksum() {
+    // The first value is followed by two unused bytes, and the second has a length of five bytes.
+    let zipmap = b"\x02\x01a\x01\x02b??\x01c\xfe\x01\0\0\0\x00d\xff";
+    let file = [
+        &b"REDIS0002\xfe\x00\xfd\x02\0\0\0\x09\x01k\x12"[..],
+        zipmap,
+        b"\xff",
+    ]
+    .concat();
+    let events = events(&file).expect("a valid file");
+    assert!(matches!(&events[0], Event::Begin(key) if key.kind == Kind::Hash && key.deadline == Some(2000)));
+    let field = |name: &'static str, value: &'static str| {
+        Event::Element(Element::Field(name.into(), value.into(), None))
+    };
+    assert_eq!(events[1..], [field("a", "b"), field("c", "d"), Event::End]);
+}
+
+#[test]
+fn an_unknown_record_is_damage_only_if_the_checksum_is_wrong() {
+    let mut file = file_of(&[0x6b; 100_000]);
+    for file in [file.clone(), [file.clone(), vec![b'0'; 40]].concat()] {
+        assert!(matches!(
+            events(&file),
+            Err(Error::UnknownRecord {
+                offset: 10,
+                record: 0x6b
+            })
+        ));
+    }
+    file[50_000] ^= 1;
+    assert!(matches!(events(&file), Err(Error::Damaged { offset: 10, .. })));
+}
+
+#[test]
+fn the_base_of_an_append_only_log_is_rejected() {
+    assert!(events(&file_of(b"\xfa\x08aof-base\xc0\x00")).is_ok());
+    for property in [&b"\xfa\x08aof-base\xc0\x01"[..], b"\xfa\x0caof-preamble\xc0\x01"] {
+        assert!(matches!(events(&file_of(property)), Err(Error::LogBase)));
+    }
+}
+
+#[test]
+fn joined_payloads_are_a_file_with_the_same_keys() {
+    let mut bytes = Vec::new();
+    let mut file = PayloadFile::new(&mut bytes);
+    for (key, elements) in samples(3) {
+        let mut writer = Writer::of_payload();
+        let length = if key.kind == Kind::String { 1 } else { 3 };
+        writer.begin(&key, length, key.kind == Kind::Hash);
+        elements.into_iter().for_each(|element| writer.add(element));
+        assert!(writer.end());
+        file.add(key.database, &key.name, key.deadline, &writer.finish())
+            .expect("a valid payload");
+    }
+    file.finish().expect("a vector accepts all bytes");
+    assert_eq!(events(&bytes).unwrap(), events(&sample_file(3)).unwrap());
 }

@@ -7,23 +7,16 @@ use crate::numbers::{self as n, VALKEY_VERSION};
 use crate::packed::{PackedList, Packing};
 use crate::stream;
 
-/// Reads the value of `key`, which has this `encoding` in a file of this `version`, and passes both to
-/// `visit`.
-pub(crate) fn read(
-    input: &mut Input<'_>,
-    (version, encoding): (u16, u8),
-    key: Key,
-    visit: Visit<'_>,
-) -> Result<(), Error> {
-    let kind = kind_of(version, encoding).ok_or_else(|| input.damaged("a key has an unknown type"))?;
+/// Reads the value of `key`, which has this `encoding`, and passes both to `visit`.
+pub(crate) fn read(input: &mut Input<'_>, encoding: u8, key: Key, visit: Visit<'_>) -> Result<(), Error> {
     let mut reader = ValueReader {
         visit,
-        kind,
+        kind: key.kind,
         encoding,
         unsupported: None,
         first_deadline: 0,
     };
-    reader.emit(Event::Begin(Key { kind, ..key }))?;
+    reader.emit(Event::Begin(key))?;
     reader.read(input)?;
     let too_long = input
         .has_skipped
@@ -36,7 +29,8 @@ pub(crate) fn read(
     )
 }
 
-fn kind_of(version: u16, encoding: u8) -> Option<Kind> {
+/// Returns the data type that `encoding` stands for in a file of this `version`, if it is known.
+pub(crate) fn kind_of(version: u16, encoding: u8) -> Option<Kind> {
     Some(match encoding {
         n::VALKEY_HASH_EXPIRING if version == VALKEY_VERSION => Kind::Hash,
         n::VALKEY_HASH_EXPIRING.. if version == VALKEY_VERSION => return None,
@@ -46,9 +40,12 @@ fn kind_of(version: u16, encoding: u8) -> Option<Kind> {
         n::SORTED_SET | n::SORTED_SET_TEXT | n::SORTED_SET_ZIPLIST | n::SORTED_SET_LISTPACK => {
             Kind::SortedSet
         }
-        n::HASH | n::HASH_ZIPLIST | n::HASH_LISTPACK | n::HASH_EXPIRING | n::HASH_EXPIRING_LISTPACK => {
-            Kind::Hash
-        }
+        n::HASH
+        | n::HASH_ZIPMAP
+        | n::HASH_ZIPLIST
+        | n::HASH_LISTPACK
+        | n::HASH_EXPIRING
+        | n::HASH_EXPIRING_LISTPACK => Kind::Hash,
         n::STREAM
         | n::STREAM_WITH_COUNTERS
         | n::STREAM_WITH_ACTIVITY
@@ -83,6 +80,7 @@ impl ValueReader<'_> {
                 self.emit(Event::Element(element))
             }),
             n::STRING => self.plain(input),
+            n::HASH_ZIPMAP => self.packed(input, Packing::Zipmap),
             n::SET_INTEGERS => self.packed(input, Packing::Integers),
             n::LIST_ZIPLIST | n::SORTED_SET_ZIPLIST | n::HASH_ZIPLIST => self.packed(input, Packing::Ziplist),
             n::SET_LISTPACK | n::SORTED_SET_LISTPACK | n::HASH_LISTPACK | n::HASH_EXPIRING_LISTPACK => {
