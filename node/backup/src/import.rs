@@ -16,6 +16,8 @@ mod key_fence;
 mod large;
 mod open;
 mod staging;
+#[cfg(test)]
+mod tests;
 mod unsupported;
 mod window;
 

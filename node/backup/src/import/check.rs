@@ -2,14 +2,14 @@
 
 use super::input::{Input, Settings};
 use super::unsupported::{UnsupportedKey, UnsupportedKeys};
-use crate::lines::{Ending, Entry, Item, Place};
+use crate::lines::{Entry, Item, Place};
 use crate::target::{Limits, now_ms};
 use crate::{Error, ErrorKind, Progress, Result, pieces};
 use bytes::Bytes;
 use flotilla_client::protocol::DATABASE_PREFIX;
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::stored_key;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A database and a key.
 type Name = (u16, Bytes);
@@ -38,6 +38,8 @@ pub struct Import {
     pub summary: Summary,
     /// The keys that are left out.
     pub skipped: UnsupportedKeys,
+    /// The number of keys in each database of Redis that is not imported.
+    pub left_behind: BTreeMap<u16, u64>,
     pub(super) inputs: Vec<Input>,
     pub(super) settings: Settings,
     pub(super) items: u64,
@@ -63,8 +65,8 @@ impl Import {
     ///
     /// # Errors
     ///
-    /// Fails if an input cannot be read or is malformed, or if it has unsupported keys that must not be
-    /// skipped.
+    /// Fails if an input cannot be read or is malformed, if it has unsupported keys that must not be
+    /// skipped, or if the target would be replaced with no keys.
     pub fn check(inputs: Vec<Input>, settings: Settings, progress: &Progress) -> Result<Import> {
         let mut import = Import {
             settings,
@@ -72,7 +74,7 @@ impl Import {
             ..Import::default()
         };
         for input in &inputs {
-            let ending = input.read(&settings, &mut |place, item| {
+            let report = input.read(&settings, &mut |place, item| {
                 import.items += 1;
                 match item {
                     Item::Unsupported(key, kind) => import.leave_out((key.database, key.name), kind),
@@ -84,19 +86,48 @@ impl Import {
                 }
                 Ok(())
             })?;
-            import.summary.is_limited |= ending == Ending::Limited;
+            import.summary.is_limited |= report.is_limited;
+            for (database, keys) in report.left_behind {
+                *import.left_behind.entry(database).or_default() += keys;
+            }
         }
-        match (!settings.skips_unsupported)
-            .then(|| import.skipped.error())
-            .flatten()
-        {
-            Some(error) => Err(error),
-            None => Ok(Import { inputs, ..import }),
+        match import.skipped.error() {
+            Some(error) if !settings.skips_unsupported => Err(error),
+            _ if settings.replaces && import.summary.entries == 0 => Err(import.empty_selection()),
+            _ => Ok(Import { inputs, ..import }),
         }
     }
 
-    /// Rejects a line that exceeds a limit, so that the error can name its place.
+    /// Returns the error for an import that would delete the keys of its target, and write none.
+    fn empty_selection(&self) -> Error {
+        let mut message = "there is no key to import".to_owned();
+        if let Some((database, _)) = self.settings.databases {
+            message += &format!(" from database {database}");
+        }
+        message += ", so --replace would only empty the target";
+        let others: Vec<String> = self.left_behind.keys().map(u16::to_string).collect();
+        let advice = if others.is_empty() {
+            "check the input and its database, or leave out --replace".to_owned()
+        } else {
+            format!("the input has keys in these databases: {}", others.join(", "))
+        };
+        Error::new(ErrorKind::Conflict, message).with_hint(format!("nothing was changed; {advice}"))
+    }
+
+    /// Rejects a line that names another database or exceeds a limit, so that the error can name its place.
     fn check_line(&self, file: &str, place: Place, entry: &Entry) -> Result<()> {
+        if let Some(target) = self.settings.target_database()
+            && target != entry.database
+            && !self.settings.skips_unsupported
+        {
+            let message = format!(
+                "{file}, {place}: the entry names database {}, but --database is {target}",
+                entry.database
+            );
+            let hint = "nothing was changed; to copy the keys into that database, remove their field with \
+                        `jq -c 'del(.database)'`, and to keep their databases, leave out --database";
+            return Err(Error::new(ErrorKind::Conflict, message).with_hint(hint));
+        }
         let shortfall = self.settings.limits.shortfall(needed_by(entry));
         shortfall
             .filter(|_| !self.settings.skips_unsupported && !self.has_expired(entry))
@@ -128,7 +159,7 @@ impl Import {
             self.totals.advance(piece);
         }
         let is_last = entry.collection.as_ref().is_none_or(|piece| piece.next.is_none());
-        match (self.obstacle(entry), is_first, is_last) {
+        match (obstacle(&self.settings, entry), is_first, is_last) {
             (Some(kind), _, true) => return self.leave_out(name, kind),
             (_, true, false) => self.open = Some((self.items, self.summary)),
             (_, false, true) => {
@@ -159,41 +190,6 @@ impl Import {
         );
     }
 
-    /// Returns the kind of unsupported key that `entry` belongs to, if the cluster does not accept it.
-    fn obstacle(&self, entry: &Entry) -> Option<&'static str> {
-        let needed = needed_by(entry);
-        let Settings { limits, replaces, .. } = self.settings;
-        let is_elsewhere = self
-            .settings
-            .target_database()
-            .is_some_and(|target| target != entry.database);
-        let obstacles = [
-            (
-                needed.databases > limits.databases,
-                "keys in databases beyond resp.databases",
-            ),
-            (
-                needed.key_bytes > limits.key_bytes,
-                "keys with a name above limits.key_bytes_max",
-            ),
-            (
-                needed.value_bytes > limits.value_bytes,
-                "strings above limits.value_bytes_max",
-            ),
-            (
-                entry.database == 0 && entry.key.starts_with(DATABASE_PREFIX),
-                "keys with the reserved prefix",
-            ),
-            (
-                replaces && is_elsewhere,
-                "keys outside the database that is replaced",
-            ),
-        ];
-        obstacles
-            .into_iter()
-            .find_map(|(applies, kind)| applies.then_some(kind))
-    }
-
     fn has_expired(&self, entry: &Entry) -> bool {
         !self.settings.follows && entry.deadline.is_some_and(|deadline| deadline <= self.checked_ms)
     }
@@ -205,8 +201,39 @@ impl Import {
                 .cancelled
                 .get(&(entry.database, entry.key.clone()))
                 .is_some_and(|by| *by > number);
-        !is_cancelled && !self.has_expired(entry) && self.obstacle(entry).is_none()
+        !is_cancelled && !self.has_expired(entry) && obstacle(&self.settings, entry).is_none()
     }
+}
+
+/// Returns the kind of unsupported key that `entry` belongs to, if the import cannot write it.
+pub(super) fn obstacle(settings: &Settings, entry: &Entry) -> Option<&'static str> {
+    let needed = needed_by(entry);
+    let limits = settings.limits;
+    let is_elsewhere = settings
+        .target_database()
+        .is_some_and(|target| target != entry.database);
+    let obstacles = [
+        (
+            needed.databases > limits.databases,
+            "keys in databases beyond resp.databases",
+        ),
+        (
+            needed.key_bytes > limits.key_bytes,
+            "keys with a name above limits.key_bytes_max",
+        ),
+        (
+            needed.value_bytes > limits.value_bytes,
+            "strings above limits.value_bytes_max",
+        ),
+        (
+            entry.database == 0 && entry.key.starts_with(DATABASE_PREFIX),
+            "keys with the reserved prefix",
+        ),
+        (is_elsewhere, "keys outside the chosen database"),
+    ];
+    obstacles
+        .into_iter()
+        .find_map(|(applies, kind)| applies.then_some(kind))
 }
 
 fn needed_by(entry: &Entry) -> Limits {

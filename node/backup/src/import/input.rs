@@ -5,9 +5,14 @@ use crate::lines::{self, Assembler, Ending, Item, Place, ReadError};
 use crate::target::Limits;
 use crate::{Error, ErrorKind, Result, mirror};
 use flotilla_rdb::{self as rdb, Event};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Seek;
 use std::os::unix::fs::FileExt;
+
+/// The remedy for an input that belongs to an append-only log.
+const USE_A_SNAPSHOT: &str = "nothing was changed; import from the URL of the running Redis, or the file that \
+    `redis-cli --rdb FILE` gets from it; if it has stopped, first start a Redis with `--appendonly yes` on that log";
 
 /// The choices that apply to all inputs of an import.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,7 +20,7 @@ pub struct Settings {
     /// The limits of the cluster.
     pub limits: Limits,
     /// The only database of Redis to import and the database that receives it, or `None` for all databases.
-    /// The second is also the database of the JSON lines that name none.
+    /// The second is also the database of the JSON lines that name none, and no line may name another.
     pub databases: Option<(u16, u16)>,
     /// Whether keys and commands that cannot be imported are left out. Otherwise they are errors.
     pub skips_unsupported: bool,
@@ -34,6 +39,11 @@ impl Settings {
             .map_or(Some(source), |(only, target)| (source == only).then_some(target))
     }
 
+    /// Returns the database of Redis that the cluster's database `target` receives.
+    pub(crate) fn source_of(&self, target: u16) -> u16 {
+        self.databases.map_or(target, |(source, _)| source)
+    }
+
     pub(crate) fn target_database(&self) -> Option<u16> {
         self.databases.map(|(_, target)| target)
     }
@@ -47,6 +57,15 @@ impl Settings {
 /// The function that receives the items of an input. Only the items of JSON have a place.
 type TakeItem<'t> = &'t mut dyn FnMut(Option<Place>, Item) -> Result<()>;
 
+/// The facts about an input that its items do not show.
+#[derive(Debug, Default)]
+pub(crate) struct InputReport {
+    /// Whether the input is a document of `kv scan` that its `--limit` has cut short.
+    pub(crate) is_limited: bool,
+    /// The number of keys in each database that the settings leave out.
+    pub(crate) left_behind: BTreeMap<u16, u64>,
+}
+
 /// An RDB file, or a file with JSON lines.
 pub struct Input {
     /// The file, which is read twice from its start.
@@ -57,7 +76,14 @@ pub struct Input {
 
 impl Input {
     /// Passes each item to `take`, from the start of the file.
-    pub(crate) fn read(&self, settings: &Settings, take: TakeItem<'_>) -> Result<Ending> {
+    pub(crate) fn read(&self, settings: &Settings, take: TakeItem<'_>) -> Result<InputReport> {
+        if self.file.metadata().is_ok_and(|metadata| metadata.is_dir()) {
+            let message = format!(
+                "{} is a directory, but the import takes files, and no append-only log",
+                self.name
+            );
+            return Err(Error::new(ErrorKind::Usage, message).with_hint(USE_A_SNAPSHOT));
+        }
         let mut start = [0; 6];
         (&self.file)
             .rewind()
@@ -65,7 +91,15 @@ impl Input {
             .map_err(|error| self.unreadable(&error))?;
         // The name counts too, because a snapshot that is cut to nothing would be valid as JSON lines.
         if rdb::is_rdb(&start) || (self.name.ends_with(".rdb") && start[4..] == [0, 0]) {
-            return self.read_rdb(settings, take).map(|()| Ending::Complete);
+            return self.read_rdb(settings, take);
+        }
+        // A log begins with a command or a timestamp, and its manifest with the name of a file.
+        let log_starts: [&[u8]; 4] = [b"*1\r\n$", b"*2\r\n$", b"#TS:", b"file "];
+        if self.name.ends_with(".aof") && start == [0; 6]
+            || log_starts.iter().any(|log| start.starts_with(log))
+        {
+            let message = format!("cannot import {}: it is a part of an append-only log", self.name);
+            return Err(Error::new(ErrorKind::Usage, message).with_hint(USE_A_SNAPSHOT));
         }
         let database = settings.target_database().unwrap_or(0);
         let outcome = lines::read(
@@ -74,17 +108,22 @@ impl Input {
             settings.limits.value_bytes,
             |place, item| take(Some(place), item),
         );
-        outcome.map_err(|error| match error {
+        let ending = outcome.map_err(|error| match error {
             ReadError::Io(error) => self.unreadable(&error),
             ReadError::Malformed(place, problem) => {
                 Error::new(ErrorKind::Usage, format!("{}, {place}: {problem}", self.name))
                     .with_hint("nothing was changed; `flotilla import --help` describes the form of a line")
             }
             ReadError::Caller(error) => error,
+        })?;
+        Ok(InputReport {
+            is_limited: ending == Ending::Limited,
+            ..InputReport::default()
         })
     }
 
-    fn read_rdb(&self, settings: &Settings, take: TakeItem<'_>) -> Result<()> {
+    fn read_rdb(&self, settings: &Settings, take: TakeItem<'_>) -> Result<InputReport> {
+        let mut report = InputReport::default();
         let mut assembler = Assembler::new(settings.limits.value_bytes);
         let mut items = Vec::new();
         let mut is_wanted = true;
@@ -93,6 +132,9 @@ impl Input {
             if let Event::Begin(key) = &mut event {
                 let target = settings.target_of(key.database);
                 is_wanted = target.is_some();
+                if !is_wanted {
+                    *report.left_behind.entry(key.database).or_default() += 1;
+                }
                 key.database = target.unwrap_or(0);
             }
             if is_wanted {
@@ -104,9 +146,21 @@ impl Input {
             outcome.is_ok()
         });
         match read {
-            Ok(()) | Err(rdb::Error::Stopped) => outcome,
+            Ok(()) | Err(rdb::Error::Stopped) => outcome.map(|()| report),
             Err(rdb::Error::Io(error)) => Err(self.unreadable(&error)),
             Err(error @ rdb::Error::Damaged { .. }) => Err(self.damaged(&error.to_string())),
+            Err(error @ rdb::Error::LogBase) => {
+                let message = format!("cannot import {}: {error}", self.name);
+                Err(Error::new(ErrorKind::Conflict, message).with_hint(USE_A_SNAPSHOT))
+            }
+            Err(error @ rdb::Error::UnknownRecord { .. }) => Err(Error::new(
+                ErrorKind::NewerFormat,
+                format!("cannot read {}: {error}", self.name),
+            )
+            .with_hint(
+                "nothing was changed; Flotilla knows the types of the releases of Redis and Valkey, so load the \
+                 file into the server that has written it, and save it again without such keys",
+            )),
             Err(error @ rdb::Error::Version(_)) => Err(Error::new(
                 ErrorKind::NewerFormat,
                 format!("cannot read {}: {error}", self.name),

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use flotilla_client::protocol::collections::{Member, Piece};
 use flotilla_kv::types::elements::{BuiltRows, build};
 use flotilla_rdb::{Element, Event, Key, Kind};
+use std::collections::HashSet;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// The number and the size of the elements that are converted at once. They usually make one piece.
 const STEP_ITEMS: usize = pieces::LOAD_MEMBERS_MAX / 2;
@@ -13,6 +15,11 @@ const STEP_BYTES: usize = pieces::PIECE_BYTES_MAX * 3 / 4;
 
 /// The size of the largest element that fits into a request.
 const ELEMENT_BYTES_MAX: usize = 14 << 20;
+
+/// The size that the names in a stream's groups may have for each consumer and pending entry, and their further
+/// size in all. Each pending entry is stored with the name of its consumer, which a file has only once.
+const GROUP_ITEM_BYTES: usize = 256;
+const GROUP_EXCESS_BYTES_MAX: usize = 32 << 20;
 
 /// The bound between two assembled pieces. Their parts are not ordered, and a range only asks whether there
 /// is a bound.
@@ -40,6 +47,10 @@ pub(crate) struct Assembler {
     has_piece: bool,
     /// Whether a consumer group has arrived. All groups must be in the last step.
     has_group: bool,
+    /// The size of the groups beyond `GROUP_ITEM_BYTES` for each of their items.
+    group_excess: usize,
+    /// The hashes of the members' names. A step would not notice a name that an earlier step has added.
+    names: HashSet<u128>,
     unsupported: Option<&'static str>,
 }
 
@@ -78,9 +89,25 @@ impl Assembler {
 
     fn add(&mut self, element: Element, out: &mut Vec<Item>) -> Result<(), String> {
         let (bytes, longest) = element.sizes();
-        self.has_group |= matches!(element, Element::Group(_));
+        if let Element::Item(name) | Element::Scored(name, _) | Element::Field(name, ..) = &element
+            && self.key.kind != Kind::List
+            && !self.names.insert(xxh3_128(name))
+        {
+            return Err(format!(
+                "`{:.40}` occurs twice in the {} `{:.200}`",
+                name.escape_ascii().to_string(),
+                self.key.kind.name(),
+                self.key.name.escape_ascii().to_string()
+            ));
+        }
+        if matches!(element, Element::Group(_)) {
+            self.has_group = true;
+            self.group_excess += bytes.saturating_sub(element.items() * GROUP_ITEM_BYTES);
+        }
         if longest as u64 > self.value_bytes_max {
             self.unsupported = Some("collections with an element above limits.value_bytes_max");
+        } else if self.group_excess > GROUP_EXCESS_BYTES_MAX {
+            self.unsupported = Some("streams whose pending entries have over 32 MiB of long consumer names");
         } else if bytes > ELEMENT_BYTES_MAX && !self.has_group {
             self.unsupported = Some("collections with an entry of more than 14 MiB");
         } else if !self.has_group && (self.weight.0 >= STEP_ITEMS || self.weight.1 >= STEP_BYTES) {

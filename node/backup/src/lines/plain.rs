@@ -6,9 +6,7 @@
 use super::assembler::{Assembler, Item};
 use super::{elements, write_field};
 use flotilla_rdb::{Consumer, Element, Event, Group, Key, Kind};
-use std::collections::HashSet;
 use std::io::Write;
-use xxhash_rust::xxh3::xxh3_128;
 
 /// The number and the size of the elements at which a line is full.
 const LINE_ITEMS: usize = 4096;
@@ -112,8 +110,6 @@ pub(super) struct CollectionReader {
     assembler: Assembler,
     /// The collection whose next line is expected, and the number of its lines so far.
     pub(super) open: Option<(Key, u64)>,
-    /// The hashes of the names in the current collection. The assembler would count a repeated name twice.
-    names: HashSet<u128>,
 }
 
 impl CollectionReader {
@@ -121,7 +117,6 @@ impl CollectionReader {
         CollectionReader {
             assembler: Assembler::new(value_bytes_max),
             open: None,
-            names: HashSet::new(),
         }
     }
 
@@ -139,24 +134,11 @@ impl CollectionReader {
             None if earlier == 0 && !has_more && elements.is_empty() && key.kind != Kind::Stream => {
                 return Err(format!("a {} cannot be empty: remove the line", key.kind.name()));
             }
-            None if earlier == 0 => {
-                self.names = HashSet::new();
-                self.assembler.take(Event::Begin(key.clone()), &mut items)?;
-            }
+            None if earlier == 0 => self.assembler.take(Event::Begin(key.clone()), &mut items)?,
             Some((open, lines)) if open == key && lines == earlier => {}
             open => return Err(incomplete(&open.map_or(key, |(open, _)| open).name)),
         }
         for element in elements {
-            if let Element::Item(name) | Element::Scored(name, _) | Element::Field(name, ..) = &element
-                && key.kind != Kind::List
-                && !self.names.insert(xxh3_128(name))
-            {
-                return Err(format!(
-                    "`{:.40}` occurs twice in the {}",
-                    name.escape_ascii().to_string(),
-                    key.kind.name()
-                ));
-            }
             self.assembler.take(Event::Element(element), &mut items)?;
         }
         if has_more {
