@@ -15,6 +15,7 @@ mod batch;
 mod connection;
 mod control;
 mod dialect;
+mod fetched;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod parser;
