@@ -234,6 +234,7 @@ fn needs_fields_level(request: &SpanRequest) -> bool {
         SpanRequest::FenceFor { .. } | SpanRequest::ListFences(_) => true,
         SpanRequest::WriteRows(entry) => range::Write::decode(entry)
             .is_some_and(|write| matches!(write.action, range::Action::Stage(_) | range::Action::Adopt(_))),
+        SpanRequest::ReadRows(query) => matches!(range::Read::decode(query), Some(range::Read::Keys(_))),
         _ => false,
     }
 }

@@ -41,10 +41,12 @@ pub fn request(request: &SpanRequest) -> Option<(Bytes, Kind, Bytes)> {
             return Some((write.span.start.into(), Kind::Write, entry.clone()));
         }
         SpanRequest::ReadRows(query) => {
-            let Read::Rows(wanted) = Read::decode(query)? else {
-                return None;
+            let key = match Read::decode(query)? {
+                Read::Rows(wanted) => wanted.into_iter().next()?.key,
+                Read::Keys(span) => span.start,
+                _ => return None,
             };
-            return Some((wanted.into_iter().next()?.key.into(), Kind::Read, query.clone()));
+            return Some((key.into(), Kind::Read, query.clone()));
         }
         _ => write_of(request)?,
     };
@@ -185,7 +187,7 @@ pub fn response(reply: Reply<'_>) -> Option<SpanResponse> {
             is_current,
             events: events.into_iter().map(event).collect::<Option<_>>()?,
         }),
-        Body::Rows(_) | Body::Staged { .. } => SpanResponse::Rows(reply.encode()),
+        Body::Rows(_) | Body::Staged { .. } | Body::Keys(_) => SpanResponse::Rows(reply.encode()),
         Body::Fences(fences) => SpanResponse::Fences {
             end,
             fences: fences.into_iter().map(fenced_span).collect(),

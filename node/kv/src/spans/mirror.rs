@@ -15,12 +15,17 @@ use crate::encoding::Slice;
 use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::change::{Change, Content};
 use crate::keyspace::members;
+use crate::keyspace::rows::rows_of;
 use crate::keyspace::segments::{FenceState, Segment};
 use crate::keyspace::span::Span;
-use crate::keyspace::state::{State, user_row_key};
-use crate::limits::{FLUSH_KEYS_MAX, LOADED_KEYS_MAX, LOADED_MEMBERS_MAX, LOOKED_KEYS_MAX, SCAN_BYTES_MAX};
+use crate::keyspace::state::{State, user_key, user_row_key};
+use crate::limits::{
+    FLUSH_KEYS_MAX, LOADED_KEYS_MAX, LOADED_MEMBERS_MAX, LOOKED_KEYS_MAX, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX,
+};
 use crate::query::fetch::Members;
+use crate::record::Record;
 use bytes::Bytes;
+use std::ops::{Bound, ControlFlow};
 
 /// Returns `true` if one entry for `span` may hold these changes.
 pub(super) fn are_valid(changes: &[Change<'_>], span: Span<'_>) -> bool {
@@ -83,6 +88,32 @@ impl<S: State + ?Sized> Applier<'_, S> {
             .for_each(|found| self.remove(found));
         Body::Done.until(stored.get(FLUSH_KEYS_MAX).map(KeyLookup::key).or(span.end))
     }
+}
+
+/// Evaluates a `Read::Keys` for `span`, which lies within the range.
+pub(super) fn list_keys<S: State + ?Sized>(state: &S, span: Span<'_>) -> Bytes {
+    let [(start, end), _] = rows_of(span);
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    let mut next = None;
+    state.scan_heads(
+        Bound::Included(&start),
+        Bound::Excluded(&end),
+        &mut |row, head, _| {
+            let key = user_key(row)
+                .expect("only user rows lie between the bounds")
+                .to_vec();
+            if found.len() == SCAN_EXAMINED_MAX as usize || bytes >= SCAN_BYTES_MAX {
+                next = Some(key);
+                return ControlFlow::Break(());
+            }
+            bytes += key.len();
+            found.push((key, Record::deadline_in(head)));
+            ControlFlow::Continue(())
+        },
+    );
+    let keys = found.iter().map(|(key, deadline)| (Slice(key), *deadline));
+    Body::Keys(keys.collect()).until(next.as_deref().or(span.end))
 }
 
 /// Evaluates a `Read::Rows` in a range with these `bounds`.

@@ -153,6 +153,8 @@ pub enum Read {
     Rows(Vec<WantedRows>),
     /// Answers `Fences`. It needs `FIELDS_LEVEL`.
     Fences(KeySpan),
+    /// Lists keys even if they are fenced or have expired. Answers `Keys`. It needs `FIELDS_LEVEL`.
+    Keys(KeySpan),
 }
 
 /// The answer to a [`Write`] or a [`Read`].
@@ -217,6 +219,8 @@ pub enum Body<'a> {
         /// The time on the range's clock before which no piece of that generation is swept.
         kept_until: u64,
     },
+    /// The stored keys in ascending order, each with its deadline.
+    Keys(Vec<(Slice<'a>, Option<u64>)>),
 }
 
 /// A segment with all fields of its fence.

@@ -45,6 +45,7 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, bounds
         }
         .until(span.end),
         (Read::Fences(_), _) => Body::Fences(fenced_segments(&spans, span)).until(span.end),
+        (Read::Keys(_), _) => mirror::list_keys(state, span),
         (_, Some((_, fence))) => refused(Refusal::Fenced(fence.restore.clone())),
         _ if !spans.covers(span, |segment| !segment.feeds.is_empty()) => refused(Refusal::NoFeed),
         (Read::Position(_), _) => Body::Changes {
@@ -99,7 +100,11 @@ pub fn can_be_merged<S: State + ?Sized>(state: &S) -> bool {
 /// Returns all keys that `read` names, or `None` if it is invalid.
 fn extent(read: &Read) -> Option<Span<'_>> {
     let span = match read {
-        Read::Describe(span) | Read::Position(span) | Read::List(span) | Read::Fences(span) => span.as_span(),
+        Read::Describe(span)
+        | Read::Position(span)
+        | Read::List(span)
+        | Read::Fences(span)
+        | Read::Keys(span) => span.as_span(),
         Read::Rows(_) => return None,
         Read::Changes(after) => {
             let follows =

@@ -704,6 +704,30 @@ fn a_load_replaces_keys_in_steps_and_its_progress_survives_splits_and_merges() {
 }
 
 #[test]
+fn fenced_keys_are_listed_in_pages() {
+    let mut range = Range::default();
+    let page = crate::limits::SCAN_EXAMINED_MAX as usize;
+    let keys: Vec<String> = (0..=page).map(|number| format!("{number:05}")).collect();
+    for key in &keys {
+        let row = crate::record::Record::encode(1, Some(7), &[b"value"]);
+        range.rows.insert(crate::state::user_row(key.as_bytes()), row);
+    }
+    range.write(span("", ""), fence("one", true)).unwrap();
+    for (start, listed, end) in [
+        ("", &keys[..page], Some(&keys[page])),
+        (&keys[page][..], &keys[page..], None),
+    ] {
+        let answer = range.read(&Read::Keys(span(start, "")));
+        let listed = listed.iter().map(|key| (Slice(key.as_bytes()), Some(7)));
+        let expected = Reply {
+            end: end.map(|key| Slice(key.as_bytes())),
+            body: Body::Keys(listed.collect()),
+        };
+        assert_eq!(Reply::decode(&answer), Some(expected));
+    }
+}
+
+#[test]
 fn each_fenced_segment_keeps_its_purpose_through_loads_splits_and_merges() {
     let mut range = Range::default();
     range.write(span("a", "b"), fence("one", true)).unwrap();

@@ -88,6 +88,12 @@ impl Operate for HyperLogLogOperation<'_> {
     }
 }
 
+/// Returns the registers of `value` in the dense encoding, or `None` if it is not a HyperLogLog. Two strings with
+/// the same registers are the same HyperLogLog.
+pub fn registers(value: &[u8]) -> Option<Vec<u8>> {
+    Sketch::decode(value).ok().map(|sketch| sketch.0)
+}
+
 /// The registers in the dense encoding, in which each group of three bytes holds four of them.
 struct Sketch(Vec<u8>);
 
