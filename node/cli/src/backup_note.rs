@@ -32,8 +32,8 @@ async fn ask(client: &Client, query: &Query) -> Result<Answer, Failure> {
     Answer::decode(&answer).map_err(|_| meta::not_understood())
 }
 
-/// Returns `true` if the connected node can decode the query and the command for faults. A node that cannot would
-/// deny them to the role backup, and record that in its security log.
+/// Returns `true` if the connected node can decode the messages about faults and verifications. A node that
+/// cannot would deny them to the role backup, and record that in its security log.
 async fn knows_faults(client: &Client) -> Result<bool, Failure> {
     let version = client.status().await.map_err(failure)?.version;
     Ok(!matches!(version.as_str(), "0.1.0" | "0.1.2" | "0.1.3"))
@@ -59,6 +59,15 @@ pub(super) async fn update(client: &Client, old: &BackupState, new: &BackupState
         outcome = outcome.and(send(client, &command).await);
     }
     outcome
+}
+
+/// Records that all backups in `repository` have just been verified. Does nothing on a node of 0.1.3.
+pub(super) async fn note_verification(client: &Client, repository: &str) -> Result<(), Failure> {
+    if knows_faults(client).await? {
+        let repository = repository.to_owned();
+        order::send(client, &Command::NoteVerification { repository }).await?;
+    }
+    Ok(())
 }
 
 /// Deletes the record of a repository with its faults.

@@ -151,6 +151,7 @@ fn backups_json(all: &[BackupState], now: u64) -> Vec<serde_json::Value> {
             "timeMs": backup.time_ms,
             "ageMs": now.saturating_sub(backup.time_ms),
             "expectEveryMs": backup.expect_every_ms,
+            "verifiedMs": state.verified_ms,
             "late": backups::is_late(backup, now),
             "faults": faults.into_iter().map(BackupFault::name).collect::<Vec<_>>(),
         })
@@ -338,10 +339,12 @@ mod tests {
                     BackupState {
                         last: backup("/backups", 4, None),
                         faults: [BackupFault::Damaged].into(),
+                        verified_ms: None,
                     },
                     BackupState {
                         last: backup("s3://bucket/prod", 97, Some(24 * HOUR_MS)),
                         faults: BTreeSet::new(),
+                        verified_ms: None,
                     },
                 ]),
                 restores: ["backup 20261226T140200.000Z-full-5f3a9c01 into database 1".to_owned()].into(),

@@ -125,6 +125,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 fault,
                 is_present,
             } => self.set_backup_fault(&repository, fault, is_present),
+            Command::NoteVerification { repository } => self.note_verification(repository),
             Command::SetAccess {
                 previous,
                 access,

@@ -53,6 +53,9 @@ pub struct BackupState {
     pub last: LastBackup,
     /// The faults that the repository has.
     pub faults: BTreeSet<BackupFault>,
+    /// The time at which all backups were last verified, in milliseconds since 1970 by the group clock, or `None`
+    /// if no verification is recorded.
+    pub verified_ms: Option<u64>,
 }
 
 impl BackupState {
@@ -65,6 +68,7 @@ impl BackupState {
                 expect_every_ms: None,
             },
             faults: BTreeSet::new(),
+            verified_ms: None,
         }
     }
 

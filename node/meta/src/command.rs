@@ -186,6 +186,12 @@ pub enum Command {
         /// Whether the repository has the fault from now on.
         is_present: bool,
     },
+    /// Records that all backups in a repository have just been read and checked. Answers `Done`, and changes
+    /// nothing if the repository has no record of a backup.
+    NoteVerification {
+        /// The repository's name.
+        repository: String,
+    },
 }
 
 /// A range as its leader reports it.
@@ -202,7 +208,9 @@ impl Command {
     /// command must return the level of its release.
     pub fn feature_level(&self) -> u16 {
         match self {
-            Command::SetBackupFault { .. } | Command::Conditional { is_manual: true, .. } => FIELDS_LEVEL,
+            Command::SetBackupFault { .. }
+            | Command::NoteVerification { .. }
+            | Command::Conditional { is_manual: true, .. } => FIELDS_LEVEL,
             _ => BASE_LEVEL,
         }
     }
@@ -224,6 +232,7 @@ impl Command {
                 | Command::NoteBackup(_)
                 | Command::ForgetBackup { .. }
                 | Command::SetBackupFault { .. }
+                | Command::NoteVerification { .. }
         )
     }
 

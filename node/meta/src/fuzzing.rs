@@ -240,11 +240,12 @@ fn backup_state() -> crate::BackupState {
     crate::BackupState {
         last: last_backup(),
         faults: crate::BackupFault::ALL.into(),
+        verified_ms: Some(7_200_000),
     }
 }
 
 /// Returns the commands for backups and users.
-fn later_commands() -> [Command; 4] {
+fn later_commands() -> [Command; 5] {
     let repository = last_backup().repository;
     [
         Command::NoteBackup(last_backup()),
@@ -262,6 +263,9 @@ fn later_commands() -> [Command; 4] {
             repository: last_backup().repository,
             fault: crate::BackupFault::Damaged,
             is_present: true,
+        },
+        Command::NoteVerification {
+            repository: last_backup().repository,
         },
     ]
 }

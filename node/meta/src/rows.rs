@@ -21,6 +21,7 @@
 //! * `0x2e`: the table of users, in one row
 //! * `0x2f`: the faults of all backup repositories, in one row
 //! * `0x30`: a mark for each stored operation that is a manual transfer, by the operation's ID
+//! * `0x31`: the time of the last verification of each backup repository, in one row
 
 use crate::answer::KnownRange;
 use crate::record::{NodeRecord, Settings};
@@ -55,6 +56,7 @@ pub(crate) enum Table {
     Access,
     BackupFaults,
     Manual,
+    BackupVerifications,
 }
 
 /// The meta group's counters, which are stored together in one row.

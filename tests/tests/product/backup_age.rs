@@ -71,6 +71,34 @@ fn a_backup_is_reported_across_a_restart_until_it_is_forgotten() {
     wait_until("the metric is gone", || node.metric(SUCCESS).is_nan());
 }
 
+#[test]
+fn a_job_that_has_never_succeeded_is_late_and_a_verification_is_recorded() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    let obstacle = cluster.dir.path().join("mount");
+    std::fs::write(&obstacle, "a file, so no directory can be created below it").unwrap();
+    let repository = obstacle.join("daily").display().to_string();
+    let by_hand = ["backup", "create", &repository];
+    let scheduled = ["backup", "create", &repository, "--expect-every=24h"];
+
+    assert!(!ask(cluster.dir.path(), node, &by_hand).status.success());
+    assert_eq!(backups(&cluster), json!([]));
+    assert!(!ask(cluster.dir.path(), node, &scheduled).status.success());
+    let failed = backups(&cluster)[0].take();
+    assert!(failed["timeMs"] == 0 && failed["late"] == true, "{failed}");
+
+    std::fs::remove_file(&obstacle).unwrap();
+    succeed(&cluster, &scheduled);
+    let taken = backups(&cluster)[0].take();
+    assert!(taken["late"] == false && taken["faults"] == json!([]), "{taken}");
+    assert!(taken["verifiedMs"].is_null(), "{taken}");
+    succeed(&cluster, &["backup", "verify", &repository]);
+    let verified_ms = backups(&cluster)[0]["verifiedMs"].as_f64().unwrap();
+    wait_until("the metric has the time of the verification", || {
+        (node.metric("flotilla_backup_verified_timestamp_seconds") * 1000.0).round() == verified_ms
+    });
+}
+
 /// Returns the files of a repository whose names end with `suffix`, from the oldest backup to the newest.
 fn files(repository: &str, suffix: &str) -> Vec<std::path::PathBuf> {
     let entries = |path: &std::path::Path| {

@@ -81,7 +81,11 @@ pub(super) fn run(arguments: &FollowArguments, format: Format) -> Result<(), Fai
             )
             .0
         };
-        stopping_on_signal(&job.stop, work).await?;
+        if let Err(failure) = stopping_on_signal(&job.stop, work).await {
+            let reporter = arguments.job.reporter(&job);
+            reporter.report_outcome(&job, Err(&failure)).await;
+            return Err(failure);
+        }
         if format != Format::Json {
             let feed = &options.feed;
             output::remark(&format!(

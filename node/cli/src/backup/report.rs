@@ -30,6 +30,10 @@ const _: () = assert!(CLOCK_TOLERANCE_MS == flotilla_server::admin::backups::CLO
 pub(super) struct Observations {
     /// The time of the backup that the command has just completed, in milliseconds since 1970.
     pub(super) completed_ms: Option<u64>,
+    /// Whether the command has tried to take a backup, and has failed.
+    pub(super) has_failed: bool,
+    /// Whether the command has read and checked all backups, whatever it found.
+    pub(super) has_verified: bool,
     /// The results of the files that the command has read.
     pub(super) findings: Findings,
     /// The faults that the command can judge, each with `true` if it is present.
@@ -78,7 +82,7 @@ impl Reporter {
         }
     }
 
-    /// Reports the outcome of `create`, which is the time of its backup or its failure, and prints warnings.
+    /// Reports the time of a new full backup or the failure of a command, and prints warnings.
     pub(super) async fn report_outcome(mut self, job: &Job, outcome: Result<u64, &Failure>) {
         let client = job.cluster.client();
         match outcome {
@@ -88,7 +92,13 @@ impl Reporter {
             }
             Err(failure) if is_unrelated(failure) || backup_note::fetch_quickly(&client).await.is_none() => {}
             // The command prints its own failure, which explains more than the warnings.
-            Err(_) => drop(self.report(&client, &Observations::default()).await),
+            Err(_) => {
+                let seen = Observations {
+                    has_failed: true,
+                    ..Observations::default()
+                };
+                drop(self.report(&client, &seen).await);
+            }
         }
     }
 
@@ -109,6 +119,7 @@ impl Reporter {
                         }
                     }
                     other => {
+                        seen.has_failed |= matches!(other, FollowEvent::Failed(_));
                         breaks.extend(matches!(other, FollowEvent::ChainBroken(_)).then(Instant::now));
                         self.inspector.end_pause();
                     }
@@ -135,7 +146,7 @@ impl Reporter {
     }
 
     /// Updates the cluster's record of the repository, and returns the new warnings for the operator. Returns
-    /// `None` if the cluster does not track the repository, and the command has completed no backup.
+    /// `None` if the cluster does not track the repository, and the command gives it no reason to.
     pub(super) async fn report(
         &mut self,
         client: &Client,
@@ -143,8 +154,10 @@ impl Reporter {
     ) -> Result<Option<Vec<String>>, Failure> {
         // The record is read before the repository is listed, so a recorded backup that the listing lacks is lost.
         let mut all = backup_note::recorded(client).await?.into_iter();
+        // A scheduled job that fails from its first run on needs a record too, or no alert would fire.
+        let needs_record = seen.completed_ms.is_some() || (seen.has_failed && self.expect_every_ms.is_some());
         let old = match all.find(|state| state.last.repository == self.name) {
-            None if seen.completed_ms.is_none() => return Ok(None),
+            None if !needs_record => return Ok(None),
             recorded => recorded.unwrap_or_else(|| BackupState::empty(&self.name)),
         };
         let mut new = old.clone();
@@ -167,6 +180,9 @@ impl Reporter {
             }
         }
         backup_note::update(client, &old, &new).await?;
+        if seen.has_verified {
+            backup_note::note_verification(client, &self.name).await?;
+        }
         warnings.retain(|warning| self.warned.insert(warning.clone()));
         Ok(Some(warnings))
     }

@@ -60,6 +60,7 @@ fn observations(outcome: &Result<Verification, Failure>, is_whole: bool) -> Obse
             seen.findings = verification.findings.clone();
             let code = failure(verification).map(|failure| failure.code);
             let is_unverified = code == Some(Code::NewerFormat);
+            seen.has_verified = is_whole && !is_unverified;
             let faults = [
                 (Unverified, is_unverified),
                 (Damaged, code.is_some() && !is_unverified),

@@ -84,9 +84,12 @@ fn of_request<'r>(request: &Request<'_>) -> Need<'r> {
             Ok(_) => Need::Right(Right::Inspect, "inspect the cluster"),
         },
         Request::MetaOrder { command } => match Command::decode(command.0) {
-            Ok(Command::NoteBackup(_) | Command::ForgetBackup { .. } | Command::SetBackupFault { .. }) => {
-                Need::Right(Right::Snapshot, "record backups")
-            }
+            Ok(
+                Command::NoteBackup(_)
+                | Command::ForgetBackup { .. }
+                | Command::SetBackupFault { .. }
+                | Command::NoteVerification { .. },
+            ) => Need::Right(Right::Snapshot, "record backups"),
             _ => Need::Right(Right::Operate, "change the cluster"),
         },
         Request::RangeSplit(_) => Need::Right(Right::Operate, "split ranges"),

@@ -1,4 +1,5 @@
-//! Records the last successful backup and the faults of each repository, so that every node can report them.
+//! Records the last successful backup, the last verification and the faults of each repository, so that every
+//! node can report them.
 //!
 //! The records serve only for monitoring. Backups and restores never read them. They are not journaled,
 //! because a continuous backup would push all decisions out of the journal.
@@ -14,7 +15,7 @@ use crate::limits::{REPOSITORIES_MAX, TEXT_BYTES_MAX};
 use crate::record::LastBackup;
 use crate::rows::{self, Table};
 use flotilla_kv::State;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of recorded faults, which allows six for each repository.
 const FAULTS_MAX: u64 = 6 * REPOSITORIES_MAX as u64;
@@ -29,6 +30,11 @@ fn faults<S: State + ?Sized>(state: &S) -> BTreeSet<(String, BackupFault)> {
     rows::get(state, &rows::single(Table::BackupFaults)).unwrap_or_default()
 }
 
+/// Returns the time of the last verification, by repository.
+fn verifications<S: State + ?Sized>(state: &S) -> BTreeMap<String, u64> {
+    rows::get(state, &rows::single(Table::BackupVerifications)).unwrap_or_default()
+}
+
 /// Returns the state of each repository, ordered by name.
 pub(crate) fn states<S: State + ?Sized>(state: &S) -> Vec<BackupState> {
     let mut states = fault_records::states(&recorded(state));
@@ -41,6 +47,10 @@ pub(crate) fn states<S: State + ?Sized>(state: &S) -> Vec<BackupState> {
             states.insert(at, BackupState::empty(&repository));
         }
         states[at].set(fault, true);
+    }
+    let verified = verifications(state);
+    for backups in &mut states {
+        backups.verified_ms = verified.get(&backups.last.repository).copied();
     }
     states
 }
@@ -81,9 +91,25 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// Deletes the record of `repository`, if there is one.
     pub(crate) fn forget_backup(&mut self, repository: &str) -> Outcome {
         self.delete_backup_record(repository);
+        let mut verified = verifications(self.state);
+        // This command must not create the row, because a replica of 0.1.3 does not.
+        if verified.remove(repository).is_some() {
+            rows::put(self.state, rows::single(Table::BackupVerifications), &verified);
+        }
         if let Some((repository, fault)) = fault_records::parse(repository) {
             self.delete_backup_fault(repository, fault);
         }
+        Ok(Answer::Done)
+    }
+
+    /// Records that `repository` was verified now, if it has a record of a backup.
+    pub(crate) fn note_verification(&mut self, repository: String) -> Outcome {
+        let backups = recorded(self.state);
+        let mut verified = verifications(self.state);
+        verified.insert(repository, self.clock());
+        // This also drops the times of the repositories that a full list has displaced.
+        verified.retain(|name, _| backups.iter().any(|backup| backup.repository == *name));
+        rows::put(self.state, rows::single(Table::BackupVerifications), &verified);
         Ok(Answer::Done)
     }
 

@@ -148,6 +148,31 @@ fn the_commands_of_0_1_3_do_not_create_the_row_of_faults() {
     note(&mut rows, "a [fault: damaged]", 1, Some(1));
     apply(&mut rows, 20, &forget("a [fault: damaged]"));
     assert!(!rows.contains_key(&key[..]));
+    assert!(!rows.contains_key(&[Table::BackupVerifications as u8][..]));
+}
+
+#[test]
+fn a_verification_is_kept_as_long_as_the_record_of_its_repository() {
+    let verify = |repository: &str| Command::NoteVerification {
+        repository: repository.to_owned(),
+    };
+    let verified = |rows: &Rows| -> Vec<Option<u64>> {
+        match ask(rows, &Query::BackupStates) {
+            Answer::BackupStates(states) => states.iter().map(|state| state.verified_ms).collect(),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert!(verify("a").feature_level() > forget("a").feature_level());
+    let mut rows = founded();
+    note(&mut rows, "a", 100, None);
+    assert_eq!(apply(&mut rows, 9000, &verify("a")), Answer::Done);
+    assert_eq!(apply(&mut rows, 9000, &verify("b")), Answer::Done);
+    note(&mut rows, "a", 200, None);
+    note(&mut rows, "b", 200, None);
+    assert_eq!(verified(&rows), [Some(9000), None]);
+    apply(&mut rows, 9000, &forget("a"));
+    note(&mut rows, "a", 300, None);
+    assert_eq!(verified(&rows), [None, None]);
 }
 
 #[test]

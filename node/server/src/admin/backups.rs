@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 /// A backup is from the future if its time is this many milliseconds ahead. The alert `FlotillaBackupFault` uses
 /// the same value.
 pub const CLOCK_TOLERANCE_MS: u64 = 300_000;
+/// The age from which the last verification of scheduled backups is too old, which allows for a weekly job. The
+/// alert `FlotillaBackupUnverified` uses the same value.
+const VERIFICATION_AGE_MS_MAX: u64 = 8 * 24 * 3_600_000;
 
 /// Returns `true` if the repository has an expected interval, and its last backup is older than one and a half
 /// times that. The alert `FlotillaBackupLate` uses the same factor. `now` is in milliseconds since 1970.
@@ -39,14 +42,34 @@ pub fn summary(backup: &LastBackup, now: u64) -> String {
     phrase + &expected.unwrap_or_default()
 }
 
-/// Returns a warning for each fault, and for each repository whose backup is late.
+/// Returns a warning for each fault, and for each repository whose backup or verification is late.
 pub fn warnings(states: &[BackupState], now: u64) -> impl Iterator<Item = String> {
     states.iter().flat_map(move |state| {
         let repository = &state.last.repository;
         let late = is_late(&state.last, now).then(|| format!("the backup to {repository} is late"));
         let faults = faults(state, now).into_iter();
-        faults.map(|fault| describe(fault, repository)).chain(late)
+        let faults = faults.map(|fault| describe(fault, repository));
+        faults.chain(late).chain(late_verification(state, now))
     })
+}
+
+fn late_verification(state: &BackupState, now: u64) -> Option<String> {
+    let is_scheduled = state.last.expect_every_ms.is_some();
+    let is_late = |time: &u64| is_scheduled && now.saturating_sub(*time) > VERIFICATION_AGE_MS_MAX;
+    let time = state.verified_ms.filter(is_late)?;
+    Some(format!(
+        "the backups in {} were last verified {} ago: run `flotilla backup verify`",
+        state.last.repository,
+        age(time, now)
+    ))
+}
+
+/// Returns a phrase such as `verified 5h ago`.
+pub(super) fn verification(state: &BackupState, now: u64) -> String {
+    match state.verified_ms {
+        Some(time) => format!("verified {} ago", age(time, now)),
+        None => "never verified".to_owned(),
+    }
 }
 
 fn describe(fault: BackupFault, repository: &str) -> String {
@@ -115,6 +138,20 @@ mod tests {
         assert_eq!(summary(&state.last, 999), "dated 5m ahead in /backups");
         state.faults.extend(BackupFault::ALL);
         assert_eq!(warnings(&[state], 999).count(), BackupFault::ALL.len());
+    }
+
+    #[test]
+    fn only_scheduled_backups_need_a_recent_verification() {
+        let mut state = BackupState::empty("/backups");
+        state.verified_ms = Some(1000);
+        let limit = 1000 + VERIFICATION_AGE_MS_MAX;
+        assert_eq!(late_verification(&state, limit + 1), None);
+        state.last.expect_every_ms = Some(1);
+        assert_eq!(late_verification(&state, limit), None);
+        assert_eq!(
+            late_verification(&state, limit + 1).unwrap(),
+            "the backups in /backups were last verified 8d ago: run `flotilla backup verify`"
+        );
     }
 
     #[test]

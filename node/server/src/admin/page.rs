@@ -162,7 +162,13 @@ fn backup_notes(all: &[BackupState], now: u64) -> Vec<String> {
         [] => vec!["no backup is recorded".to_owned()],
         _ => all
             .iter()
-            .map(|backup| format!("last backup {}", backups::summary(&backup.last, now)))
+            .map(|backup| {
+                let verification = backups::verification(backup, now);
+                format!(
+                    "last backup {}, {verification}",
+                    backups::summary(&backup.last, now)
+                )
+            })
             .collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! Metrics of the last backup and the faults of each repository.
+//! Metrics of the last backup, the last verification and the faults of each repository.
 
 use super::Maker;
 use flotilla_meta::{BackupFault, BackupState};
@@ -10,6 +10,7 @@ use std::sync::{Mutex, PoisonError};
 pub struct Backups {
     success: GaugeVec,
     interval: GaugeVec,
+    verified: GaugeVec,
     faults: IntGaugeVec,
     /// The states that are currently exported.
     exported: Mutex<Vec<BackupState>>,
@@ -28,6 +29,7 @@ impl Backups {
             // An error only means that the series does not exist.
             if new.is_none() {
                 let _ = self.success.remove_label_values(&[&old.repository]);
+                let _ = self.verified.remove_label_values(&[&old.repository]);
                 for fault in BackupFault::ALL {
                     let _ = self
                         .faults
@@ -38,13 +40,19 @@ impl Backups {
                 let _ = self.interval.remove_label_values(&[&old.repository]);
             }
         }
-        for BackupState { last: backup, faults } in states {
+        for BackupState {
+            last: backup,
+            faults,
+            verified_ms,
+        } in states
+        {
             let set = |family: &GaugeVec, milliseconds: u64| {
                 family
                     .with_label_values(&[&backup.repository])
                     .set(milliseconds as f64 / 1000.0);
             };
             set(&self.success, backup.time_ms);
+            set(&self.verified, verified_ms.unwrap_or(0));
             if let Some(every) = backup.expect_every_ms {
                 set(&self.interval, every);
             }
@@ -72,6 +80,12 @@ impl Maker<'_> {
                 "flotilla_backup_expected_interval_seconds",
                 "Expected time between two backups to a repository, as set with `--expect-every`. Absent if \
                  none was set.",
+                "repository",
+            ),
+            verified: self.float_gauges(
+                "flotilla_backup_verified_timestamp_seconds",
+                "Time at which `flotilla backup verify` last checked all backups of a repository, in seconds \
+                 since 1970, or 0 if it has never reported that.",
                 "repository",
             ),
             faults: self.gauges(

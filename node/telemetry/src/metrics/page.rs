@@ -44,6 +44,7 @@ fn markdown() -> String {
             expect_every_ms: Some(1),
         },
         faults: [].into(),
+        verified_ms: None,
     }]);
     metrics.own.option("workers", "2");
     metrics.raft.workers.export(0, 1, 1);
