@@ -21,9 +21,11 @@ pub enum Fault {
     StalledReads = 32,
     /// A replica on the node has left a committed entry unapplied for seconds.
     SlowApply = 64,
+    /// The node's round trip to a majority is far longer than those of the other nodes.
+    SlowNetwork = 128,
 }
 
-const TEXTS: [(Fault, &str); 7] = [
+const TEXTS: [(Fault, &str); 8] = [
     (Fault::FullDisk, "its disk is nearly full"),
     (Fault::SlowDisk, "its disk is slow"),
     (Fault::Clock, "its clock is wrong"),
@@ -31,6 +33,7 @@ const TEXTS: [(Fault, &str); 7] = [
     (Fault::Backlog, "its checkpoints fall behind the writes"),
     (Fault::StalledReads, "reads from its disk stall"),
     (Fault::SlowApply, "it is slow to apply its log"),
+    (Fault::SlowNetwork, "its network is slow"),
 ];
 
 /// Returns the text for the fault bits `faults`. The text is empty if no bit is set.
@@ -53,7 +56,7 @@ mod tests {
     fn the_texts_that_other_releases_match_never_change() {
         let all = "its disk is nearly full, its disk is slow, its clock is wrong, it is stopping, its \
                    checkpoints fall behind the writes, reads from its disk stall, it is slow to apply its \
-                   log";
+                   log, its network is slow";
         assert_eq!(described(u8::MAX), all);
         assert_eq!(parse(all).count(), TEXTS.len());
         assert!(parse("it is stopping").eq([Fault::Stopping]));

@@ -141,6 +141,12 @@ impl Node {
     pub(crate) fn is_full(&self) -> bool {
         fault::parse(&self.unfit).any(|fault| fault == Fault::FullDisk)
     }
+
+    /// Returns `true` if no fault keeps new replicas off the node. A slow network does not, because a node in
+    /// a distant region has that fault for good, and its ranges would otherwise never be repaired.
+    pub(crate) fn is_fit_for_replicas(&self) -> bool {
+        self.unfit.is_empty() || self.unfit == fault::described(Fault::SlowNetwork as u8)
+    }
 }
 
 /// The liveness of a node.

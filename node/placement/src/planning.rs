@@ -379,8 +379,7 @@ impl<'a> Site<'a> {
                 place.set(at, *values.entry((at, value)).or_insert(next));
             }
         }
-        let is_ready =
-            node.state == NodeState::Joined && node.health == Health::Live && node.unfit.is_empty();
+        let is_ready = node.state == NodeState::Joined && node.health == Health::Live;
         let flaw = match node.state {
             _ if node.health == Health::Dead => Some(Flaw::Dead),
             state if !stays(state) => Some(Flaw::Leaving),
@@ -395,8 +394,8 @@ impl<'a> Site<'a> {
             place,
             flaw,
             is_live: node.health == Health::Live,
-            may_take: is_ready && flaw.is_none(),
-            may_lead: is_ready,
+            may_take: is_ready && node.is_fit_for_replicas() && flaw.is_none(),
+            may_lead: is_ready && node.unfit.is_empty(),
             replicas: Load::default(),
             leaders: Load::default(),
             coming: 0,

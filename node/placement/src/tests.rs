@@ -345,6 +345,20 @@ fn a_busy_leader_hands_over_to_a_node_that_may_lead() {
     assert_eq!(plan(&cluster_state).steps, []);
 }
 
+#[test]
+fn a_node_with_a_slow_network_gets_replicas_but_no_leaders() {
+    let mut busy = with_equal(cluster(&["a", "b", "c"]), 3);
+    busy.ranges.values_mut().for_each(|range| range.requests = 1000);
+    node(&mut busy, 2).unfit = described(Fault::SlowNetwork as u8);
+    assert_eq!(format_steps(&plan(&busy).steps), ["2: 3 leads"]);
+
+    let mut short = with(cluster(&["a", "b", "c"]), &[&[1, 3]]);
+    let repairs = format_steps(&plan(&short).steps);
+    assert!(!repairs.is_empty());
+    node(&mut short, 2).unfit = described(Fault::SlowNetwork as u8);
+    assert_eq!(format_steps(&plan(&short).steps), repairs);
+}
+
 /// Returns two nodes that lead `count` ranges each. Node 1's ranges get 20 % more requests, and it leads one
 /// additional range.
 fn busier(count: u64) -> ClusterState {

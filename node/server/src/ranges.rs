@@ -14,6 +14,7 @@ pub(crate) mod kept_log;
 pub mod local;
 pub mod merge;
 pub(crate) mod meta_sync;
+mod outlier;
 pub mod replicas;
 pub mod replicate;
 mod slow_disk;

@@ -176,3 +176,24 @@ fn probes_and_scrapes_do_not_wait_for_a_dead_node() {
     });
     assert!(slow <= 1, "{slow} requests took 400 ms or more");
 }
+
+#[test]
+fn long_run_a_node_with_a_slow_network_gives_up_its_leaders_until_it_recovers() {
+    let (cluster, links) = Cluster::start_behind_links(3, 6, |_| {}, 1);
+    let led = || cluster.nodes[2].metric("flotilla_raft_groups{role=\"leader\"}");
+    wait_until("node 3 leads a group", || led() > 0.0);
+    let late = Faults::delay(Duration::from_millis(80));
+    for other in [0, 1] {
+        links.set(other, 2, &late);
+        links.set(2, other, &late);
+    }
+    wait_for_status(&cluster, 1, "node 3: its network is slow");
+    wait_until("node 3 leads no group", || led() == 0.0);
+    assert_eq!(
+        cluster.nodes[0].metric("flotilla_node_unfit{reason=\"slow_network\"}"),
+        0.0
+    );
+
+    links.heal();
+    wait_until("node 3 leads again", || led() > 0.0);
+}

@@ -27,8 +27,9 @@ pub(crate) fn replicas(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     let average = planning.average(|node| node.may_take, load);
     let mut stuck = vec![false; planning.ranges.len()];
     // A node with a full disk is unfit to lead, but it must still be able to give replicas away.
-    let gives =
-        |site: &Site<'_>| site.may_lead || (site.is_live && site.flaw.is_none() && site.node.is_full());
+    let gives = |site: &Site<'_>| {
+        site.may_lead || site.may_take || (site.is_live && site.flaw.is_none() && site.node.is_full())
+    };
     let mut held = None;
     let mut done = planning.nodes.iter().map(|site| !gives(site)).collect::<Vec<_>>();
     while planning.moves < MOVES_MAX {

@@ -66,7 +66,8 @@ fn site_of(planning: &PlanningState<'_>, at: usize, origin: RangeOrigin) -> Resu
         .ok_or(Hindrance::NoVoter)?;
     // Unlike `may_lead`, `may_take` includes the placement rules. A node that knows no range yet attributes its
     // commands to the meta group.
-    if !planning.nodes[site].may_take || GroupId(placed.id) == GroupId::META {
+    let is_eligible = planning.nodes[site].may_take && planning.nodes[site].may_lead;
+    if !is_eligible || GroupId(placed.id) == GroupId::META {
         Err(Hindrance::Ineligible)
     } else if clients.saturated.contains(&origin.node) {
         Err(Hindrance::Saturated)

@@ -8,6 +8,7 @@
 
 use super::Overview;
 use flotilla_meta::NodeState;
+use flotilla_meta::fault::Fault;
 use flotilla_resp::Standing;
 use flotilla_service::peers::ROUND;
 use multiraft::NodeId;
@@ -68,10 +69,13 @@ impl Overview {
             .flat_map(|news| &news.nodes)
             .find(|record| record.member.node == self.node);
         let is_leaving = own.is_some_and(|own| matches!(own.state, NodeState::Draining | NodeState::Leaving));
+        let is_distant = self.gatherer.fitness.condition().has(Fault::SlowNetwork);
         match (&readiness.member, &readiness.leaders) {
             (Err(reason), _) => Standing::CutOff(reason.clone()),
             (_, Err(reason)) if !has_majority => Standing::CutOff(reason.clone()),
-            _ if is_leaving || self.health.is_stopping() || !readiness.is_ready() => Standing::Reserve,
+            _ if is_leaving || is_distant || self.health.is_stopping() || !readiness.is_ready() => {
+                Standing::Reserve
+            }
             _ => Standing::Ready,
         }
     }

@@ -8,14 +8,15 @@ use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::time::Duration;
 
-/// The current faults and log write latency of this node, shared between tasks through an `Arc`.
+/// The current faults and latencies of this node, shared between tasks through an `Arc`.
 #[derive(Debug, Default)]
 pub(crate) struct Fitness {
     faults: AtomicU8,
     log_write_us: AtomicU32,
+    round_trip_us: AtomicU32,
 }
 
-/// A snapshot of a node's [`Fitness`], as sent in heartbeats. Fields may only be appended.
+/// A snapshot of a node's [`Fitness`], as sent in heartbeats. New fields go into their appendix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Condition {
     /// The bits of the node's [`Fault`]s. The node may lead ranges if this is 0.
@@ -57,6 +58,17 @@ impl Fitness {
     pub(crate) fn set_log_write(&self, took: Duration) {
         let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
         self.log_write_us.store(micros, Ordering::Relaxed);
+    }
+
+    /// Records the time in which this node gets responses from a majority.
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        let micros = u32::try_from(round_trip.as_micros()).unwrap_or(u32::MAX);
+        self.round_trip_us.store(micros, Ordering::Relaxed);
+    }
+
+    /// Returns the round trip to a majority in microseconds, or 0 if it is unknown.
+    pub(crate) fn round_trip_us(&self) -> u32 {
+        self.round_trip_us.load(Ordering::Relaxed)
     }
 
     /// Returns a snapshot of the current faults and log write latency.

@@ -67,6 +67,8 @@ pub(crate) struct HeartbeatResponse {
     pub asked: Instant,
     /// The round-trip time of the heartbeat.
     pub(crate) took: Duration,
+    /// The peer's own round trip to a majority, or zero if it is unknown.
+    pub(crate) majority_round_trip: Duration,
 }
 
 /// The latest heartbeat response of every node that has ever responded.
@@ -158,6 +160,7 @@ impl Heartbeater {
         Some(self.own_heartbeat(Appendix {
             note: self.peers.own_note().map(|note| note.to_vec()),
             relayed,
+            round_trip_us: self.fitness.round_trip_us(),
             ..Appendix::default()
         }))
     }
@@ -306,6 +309,7 @@ impl Heartbeater {
                 condition: message.condition,
                 asked,
                 took,
+                majority_round_trip: Duration::from_micros(message.appendix.round_trip_us.into()),
             });
         });
         response

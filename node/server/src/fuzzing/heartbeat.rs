@@ -46,6 +46,7 @@ pub fn heartbeat_seeds() -> Vec<Vec<u8>> {
                 age: 1,
                 note: b"b".to_vec(),
             }],
+            round_trip_us: 90,
         },
     };
     vec![message.encode().to_vec()]

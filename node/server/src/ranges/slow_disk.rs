@@ -1,19 +1,9 @@
-//! Detects that this node's disk is slow compared with those of the other nodes.
-//!
-//! A leader with a slow disk delays every write to its ranges, whereas a slow follower delays hardly any. A
-//! disk counts as slow only if it is much slower than the others for a sustained time. A busy cluster is slow
-//! everywhere, and moving leaders would not help there. This module does no I/O.
+//! Measures the duration of this node's log writes, which `outlier.rs` compares with those of the other
+//! nodes. This module does no I/O.
 
+use super::outlier::{Outlier, SLOW};
 use std::time::Duration;
 
-/// A disk whose log writes are faster than this is never marked as slow, however fast the others are.
-const SLOW: Duration = Duration::from_millis(50);
-/// A disk becomes slow above this multiple of the other nodes' median write time. It recovers at
-/// `FAST_TIMES`.
-const SLOW_TIMES: u32 = 5;
-const FAST_TIMES: u32 = 2;
-/// The number of consecutive checks that must agree before the verdict changes.
-const LOOKS: u32 = 10;
 /// After this many checks without a write, a slow measurement is out of date. Otherwise an idle node would
 /// stay slow after its disk has recovered.
 const IDLE_LOOKS: u32 = 60;
@@ -21,9 +11,7 @@ const IDLE_LOOKS: u32 = 60;
 /// The measurements of this node's disk, and the verdict on whether it is slow.
 #[derive(Debug, Default)]
 pub(super) struct SlowDisk {
-    pub(super) is_slow: bool,
-    /// The number of consecutive checks that contradicted `is_slow`.
-    against: u32,
+    outlier: Outlier,
     /// The total duration in seconds and the count of all log writes, as of the previous check.
     seen: (f64, u64),
     /// The moving average of the duration of a log write.
@@ -52,35 +40,16 @@ impl SlowDisk {
         self.usual
     }
 
-    /// Compares this disk with the write times of the `others`, and returns `true` if it is slow. Keeps the
-    /// previous verdict if no other node has written.
-    pub(super) fn check(&mut self, mut others: Vec<Duration>) -> bool {
-        others.retain(|took| !took.is_zero());
-        others.sort_unstable();
-        let Some(middle) = others.get(others.len() / 2) else {
-            return self.is_slow;
-        };
-        let is_slow = if self.is_slow {
-            self.usual > SLOW / 2 && self.usual > *middle * FAST_TIMES
-        } else {
-            self.usual > SLOW && self.usual > *middle * SLOW_TIMES
-        };
-        self.against = if is_slow == self.is_slow {
-            0
-        } else {
-            self.against + 1
-        };
-        if self.against >= LOOKS {
-            self.is_slow = is_slow;
-            self.against = 0;
-        }
-        self.is_slow
+    /// Compares this disk with the write times of the `others`, and returns `true` if it is slow.
+    pub(super) fn check(&mut self, others: Vec<Duration>) -> bool {
+        self.outlier.check(self.usual, others)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ranges::outlier::LOOKS;
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
@@ -89,12 +58,13 @@ mod tests {
     /// Runs `looks` checks with one write of `took` milliseconds each, and returns whether the disk then
     /// counts as slow.
     fn after(disk: &mut SlowDisk, looks: u32, took: u64, others: [u64; 2]) -> bool {
+        let mut is_slow = false;
         for _ in 0..looks {
             let (seconds, writes) = disk.seen;
             disk.measure(seconds + ms(took).as_secs_f64(), writes + 1);
-            disk.check(others.map(ms).to_vec());
+            is_slow = disk.check(others.map(ms).to_vec());
         }
-        disk.is_slow
+        is_slow
     }
 
     #[test]
@@ -111,12 +81,13 @@ mod tests {
         let mut disk = SlowDisk::default();
         assert!(after(&mut disk, LOOKS, 3000, [5, 8]));
         let mut idle = |looks: u32| {
+            let mut is_slow = false;
             for _ in 0..looks {
                 let (seconds, writes) = disk.seen;
                 disk.measure(seconds, writes);
-                disk.check(vec![ms(5), ms(8)]);
+                is_slow = disk.check(vec![ms(5), ms(8)]);
             }
-            disk.is_slow
+            is_slow
         };
         assert!(idle(IDLE_LOOKS - 1));
         assert!(!idle(LOOKS));

@@ -1,8 +1,8 @@
 //! Transfers leadership away from this node while it should not lead.
 //!
 //! That is the case while its disk is nearly full, is slow or stalls, its checkpoints fall behind, it is slow
-//! to apply its log, its clock is wrong, or an operator drains or decommissions it. The node remains a
-//! follower, and keeps leading the ranges that no other node can take over.
+//! to apply its log, its network is slow, its clock is wrong, or an operator drains or decommissions it. The
+//! node remains a follower, and keeps leading the ranges that no other node can take over.
 //!
 //! A single replica that has not applied its log, as after a crash, lets the others campaign first.
 
@@ -13,6 +13,7 @@ use crate::ranges::apply_lag::{ApplyLag, Samples};
 use crate::ranges::backlog::Backlog;
 use crate::ranges::campaign_delays::CampaignDelays;
 use crate::ranges::debounce::Debounce;
+use crate::ranges::outlier::Outlier;
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status, successors};
 use crate::ranges::slow_disk::SlowDisk;
 use crate::ranges::statuses::statuses;
@@ -49,7 +50,7 @@ const STALL_CHECKS: u32 = 3;
 const RECOVERY_CHECKS: u32 = 10;
 /// The faults with which a node still serves most of its ranges, and which other nodes may have too without
 /// having noticed yet. For these, a leadership goes only to a replica that has applied its log.
-const MILD_FAULTS: u8 = Fault::SlowApply as u8;
+const MILD_FAULTS: u8 = Fault::SlowApply as u8 | Fault::SlowNetwork as u8;
 /// The maximum number of leadership transfers in flight.
 const AT_ONCE: usize = 64;
 
@@ -73,6 +74,7 @@ pub(crate) struct StepAside {
 struct Detectors {
     backlog: Backlog,
     disk: SlowDisk,
+    network: Outlier,
     stalled_reads: Debounce<STALL_CHECKS, RECOVERY_CHECKS>,
     lag: ApplyLag,
     slow_apply: Debounce<1, RECOVERY_CHECKS>,
@@ -92,6 +94,7 @@ impl StepAside {
             let local: Vec<GroupId> = self.view.led().into_keys().collect();
             self.check_backlog(&mut detectors.backlog);
             self.check_disk(&mut detectors.disk);
+            self.check_network(&mut detectors.network);
             self.check_reads(&mut detectors);
             self.check_applying(&mut detectors, &local).await;
             let why = self.reason();
@@ -157,6 +160,18 @@ impl StepAside {
             .map(|(_, other)| Duration::from_micros(other.log_write_us.into()));
         let is_slow = disk.check(others.collect());
         self.fitness.set(Fault::SlowDisk, is_slow && !is_other);
+    }
+
+    fn check_network(&self, network: &mut Outlier) {
+        let Some(transport) = self.transport.upgrade() else {
+            return;
+        };
+        let own = majority_round_trip(transport.links().iter().map(|link| link.rtt).collect());
+        self.fitness.set_round_trip(own);
+        let heartbeats = self.heartbeats.borrow();
+        let fresh = heartbeats.values().filter(|heard| heard.asked.elapsed() < FRESH);
+        let others = fresh.map(|heard| heard.majority_round_trip).collect();
+        self.fitness.set(Fault::SlowNetwork, network.check(own, others));
     }
 
     /// Returns the condition of each node with a recent heartbeat.
@@ -272,6 +287,16 @@ impl Successors {
     }
 }
 
+/// Returns the time in which a node with these round trips gets responses from a majority of the linked
+/// nodes, itself included. That time delays each of its writes, whereas a single slow link delays none. A
+/// link that is down has a round trip of zero, and the result is zero if all are down.
+fn majority_round_trip(mut round_trips: Vec<Duration>) -> Duration {
+    round_trips.retain(|round_trip| !round_trip.is_zero());
+    round_trips.sort_unstable();
+    let slowest_needed = round_trips.len().saturating_sub(1) / 2;
+    round_trips.get(slowest_needed).copied().unwrap_or_default()
+}
+
 /// Returns `true` if another node, whose ID is lower than `node`, already reports a slow disk.
 ///
 /// Only one node at a time gives up its leaderships for a slow disk, because some nodes must lead. The IDs
@@ -283,6 +308,19 @@ fn yields(node: NodeId, mut heard: impl Iterator<Item = (NodeId, Condition)>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_round_trip_to_a_majority_ignores_a_distant_minority_and_links_that_are_down() {
+        let of = |links: &[u64]| {
+            let round_trips = links.iter().copied().map(Duration::from_millis);
+            majority_round_trip(round_trips.collect()).as_millis()
+        };
+        assert_eq!(of(&[160, 1]), 1);
+        assert_eq!(of(&[160, 170]), 160);
+        assert_eq!(of(&[160, 1, 170, 180]), 160);
+        assert_eq!(of(&[0, 160]), 160);
+        assert_eq!(of(&[]), 0);
+    }
 
     #[test]
     fn of_two_slow_disks_always_the_same_one_steps_aside() {

@@ -15,7 +15,7 @@ const OPERATIONS: [&str; 6] = [
     "merge-range",
 ];
 const STATES: [NodeState; 3] = [NodeState::Joined, NodeState::Draining, NodeState::Leaving];
-const FAULTS: [(Fault, &str); 7] = [
+const FAULTS: [(Fault, &str); 8] = [
     (Fault::FullDisk, "full_disk"),
     (Fault::SlowDisk, "slow_disk"),
     (Fault::Clock, "clock"),
@@ -23,6 +23,7 @@ const FAULTS: [(Fault, &str); 7] = [
     (Fault::Backlog, "checkpoints"),
     (Fault::StalledReads, "stalled_reads"),
     (Fault::SlowApply, "slow_apply"),
+    (Fault::SlowNetwork, "slow_network"),
 ];
 const RANKS: [&str; 5] = ["1", "2", "3", "4", "5"];
 

@@ -22,7 +22,7 @@ pub(crate) struct Message {
     pub(crate) appendix: Appendix,
 }
 
-/// The part of a heartbeat that feeds the table of peers.
+/// The part of a heartbeat that describes the sender's links, and feeds the table of peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Appendix {
     /// In a request, the nodes that do not respond to the sender.
@@ -31,6 +31,8 @@ pub(crate) struct Appendix {
     pub(crate) note: Option<Vec<u8>>,
     /// In a response, the notes of the missing nodes that do respond to the sender.
     pub(crate) relayed: Vec<RelayedNote>,
+    /// In a response, the sender's round trip to a majority in microseconds, or 0 if it has no link.
+    pub(crate) round_trip_us: u32,
 }
 
 impl Message {
