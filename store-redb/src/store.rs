@@ -203,7 +203,11 @@ impl Store {
     pub fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
         self.connect(sinks);
         self.engine.has_threads.store(true, Ordering::Relaxed);
+        // Each extent has at least one part, so this is an upper bound until the extents are listed.
+        let parts = self.engine.runs.shape().parts;
+        self.engine.unread_filters.store(parts, Ordering::Relaxed);
         let threads = [
+            self.spawn("filters", Engine::read_filters),
             self.spawn("log", Engine::commit_until_stopped),
             self.spawn("fetch", Engine::fetch_until_stopped),
             self.spawn("fill", Engine::fill_until_stopped),
@@ -407,6 +411,12 @@ impl Store {
     /// Time in the queue of background reads does not count, so a disk that is only busy gives small values.
     pub fn read_wait(&self) -> Option<Duration> {
         self.engine.guard.read_wait()
+    }
+
+    /// Returns the number of Bloom filters that [`Store::start`] still has to read in the background. It only
+    /// falls. The store works meanwhile, but a lookup may need a read of the disk for each run.
+    pub fn unread_filters(&self) -> u64 {
+        self.engine.unread_filters.load(Ordering::Relaxed)
     }
 
     /// Returns the store's current statistics.

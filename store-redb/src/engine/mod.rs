@@ -12,6 +12,7 @@
 //!   (`staging.rs`), and the return of free pages to the file system (`sweep.rs`).
 //! * `transaction.rs` serializes the write transactions on the state file.
 //! * `read_pool.rs` reads from disk for the workers, and `lookups.rs` passes the lookups of keys to it.
+//! * `warm_up.rs` reads the filters when the store starts.
 //! * `readers.rs` aborts outgoing snapshots and pins.
 //! * `backpressure.rs` slows or rejects writes, and `disk_space.rs` keeps the disk from filling up.
 //! * `scrubber.rs` verifies checksums in the background.
@@ -39,6 +40,7 @@ mod staging;
 pub(crate) mod statistics;
 mod sweep;
 pub(crate) mod transaction;
+mod warm_up;
 
 use crate::database::file::StateFile;
 use crate::database::reading::ReadHolds;
@@ -66,7 +68,7 @@ use multiraft::parts::{FatalError, FatalHandler};
 use multiraft::{Completion, CompletionSink};
 use redb::Database;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, RwLock};
 
 /// The parts of an open store that all threads share.
@@ -113,6 +115,8 @@ pub(crate) struct Engine {
     pub(crate) loads: Mutex<Loads>,
     /// Signalled when the read pool needs another thread, or the store stops.
     pub(crate) load_work: Condvar,
+    /// The number of filters that the start still has to read.
+    pub(crate) unread_filters: AtomicU64,
     /// The identity row, as last committed.
     pub(crate) remembered: Mutex<IdentityRow>,
     pub(crate) stopping: AtomicBool,
@@ -169,6 +173,7 @@ impl Engine {
             cold_keys: (0..workers).map(|_| Mutex::default()).collect(),
             loads: Mutex::new(Loads::new(workers)),
             load_work: Condvar::new(),
+            unread_filters: AtomicU64::new(0),
             database: RwLock::new(Some(parts.database)),
             checkpoints: Checkpoints::new(used),
             snapshots: Snapshots::default(),

@@ -20,9 +20,13 @@ pub(crate) fn hash_of(key: &[u8]) -> u64 {
 pub(super) struct Filter(Box<[u8]>);
 
 impl Filter {
+    /// Returns the size of the filter for this many `keys`.
+    pub(super) fn bytes_for(keys: usize) -> usize {
+        keys.saturating_mul(BITS_PER_KEY).div_ceil(8 * LINE_BYTES).max(1) * LINE_BYTES
+    }
+
     pub(super) fn of(hashes: &[u64]) -> Filter {
-        let lines = (hashes.len() * BITS_PER_KEY).div_ceil(8 * LINE_BYTES).max(1);
-        let mut filter = Filter(vec![0; lines * LINE_BYTES].into());
+        let mut filter = Filter(vec![0; Filter::bytes_for(hashes.len())].into());
         for hash in hashes {
             for (byte, bit) in filter.probes(*hash) {
                 filter.0[byte] |= bit;

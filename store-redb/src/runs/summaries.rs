@@ -10,15 +10,54 @@ use super::cache::ENTRY_OVERHEAD;
 use super::extent::Extent;
 use super::filter::Filter;
 use super::index::{BlockIndex, Summary};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 /// The least memory for filters and indexes, which lets one lookup keep all that it needs.
 const SUMMARY_BYTES_MIN: usize = 2 << 20;
 /// Each user of the cache leaves one part in this many to the next one.
 const RESERVED_SHARE: usize = 8;
 
+impl Extent {
+    /// Returns the memory that the extent's filter takes in the cache.
+    pub(super) fn filter_bytes(&self) -> usize {
+        Filter::bytes_for(self.rows as usize) + ENTRY_OVERHEAD
+    }
+}
+
 impl Runs {
+    /// Returns the extents of the newest version, as far as their filters fit into the cache together. The newest
+    /// come first. The references are weak, so that merges can delete the extents meanwhile.
+    pub(crate) fn extents_whose_filters_fit(&self) -> Vec<Weak<Extent>> {
+        let Ok(view) = self.view() else {
+            return Vec::new();
+        };
+        let runs = view
+            .version
+            .partitions
+            .iter()
+            .flat_map(|partition| &partition.runs);
+        let parts = runs.flat_map(|run| &run.parts);
+        let extents = BTreeMap::from_iter(parts.map(|part| (part.extent.object.id, &part.extent)));
+        let mut room = self.filter_capacity();
+        let fitting = extents.into_values().rev().map_while(|extent| {
+            room = room.checked_sub(extent.filter_bytes())?;
+            Some(Arc::downgrade(extent))
+        });
+        fitting.collect()
+    }
+
+    /// Reads the filter and the index of `extent` into the cache, unless the filter is already there.
+    pub(crate) fn cache_summary(&self, extent: &Extent) -> Result<(), ReadError> {
+        if self.filters.with((extent.object.id, 0), |_| ()).is_none() {
+            let Summary { filter, index } = self.read_summary(extent, Access::Bulk)?;
+            self.keep_index(extent, index);
+            self.keep_filter(extent, filter);
+        }
+        Ok(())
+    }
+
     /// Returns `false` if `extent` has no key with this `hash`.
     pub(super) fn may_contain(&self, extent: &Extent, hash: u64, access: Access) -> Result<bool, ReadError> {
         if let Some(found) = self
@@ -106,6 +145,12 @@ impl Runs {
         let reserved = self.cache_bytes / RESERVED_SHARE;
         let left = (self.cache_bytes - reserved).saturating_sub(self.catalogue_bytes());
         left.max(reserved).max(SUMMARY_BYTES_MIN)
+    }
+
+    /// Returns the capacity that filters have, however many indexes are cached.
+    fn filter_capacity(&self) -> usize {
+        let capacity = self.summary_capacity();
+        capacity - capacity / RESERVED_SHARE
     }
 
     fn index_capacity(&self) -> usize {

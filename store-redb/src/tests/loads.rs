@@ -1,15 +1,18 @@
 //! Tests the background reads (loads): the order in which they complete, and the work that they share.
 
+use super::node::{self, put, replica};
 use super::reads::{GROUPS, Node};
-use super::world::options;
-use crate::Options;
+use super::world::{IDENTITY, Sink, options};
 use crate::limits::{REPLAY_READS_MAX, REPLAY_TIME};
+use crate::shutdown::wait_until;
 use crate::testing::{RunBug, with_run_bug};
+use crate::{Options, SimDisk, Store};
 use bytes::Bytes;
 use multiraft::{GroupId, LoadId, RaftStorage};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const GROUP: GroupId = GROUPS[0];
 
@@ -146,4 +149,21 @@ fn a_checkpoint_starts_once_many_writes_have_waited_long_for_the_disk() {
     assert!(!is_due(&node, REPLAY_READS_MAX - 1, late), "the rows were cached");
     assert!(!is_due(&node, REPLAY_READS_MAX, opened), "the disk is fast");
     assert!(is_due(&node, REPLAY_READS_MAX, late));
+}
+
+#[test]
+fn a_start_reads_the_filters_so_that_a_new_key_needs_no_load() {
+    let disk = Arc::new(SimDisk::new());
+    let mut first = node::Node::open(&disk);
+    first.found(GROUP, replica(GROUP));
+    first.write(GROUP, 1, &[put("a", "value"), put("c", "value")], 0);
+    first.commit();
+    first.checkpoint();
+    let disk = node::kill(first, &disk);
+    let store = Store::open_on(disk, IDENTITY, options(1)).unwrap().store;
+    assert_eq!(store.run_stats().summary_bytes, 0);
+    store.start(vec![Arc::new(Sink::default())]);
+    assert!(wait_until(Duration::from_secs(60), || store.unread_filters() == 0));
+    assert_eq!(store.state(0).try_get(GROUP, b"b"), Ok(None));
+    assert!(store.run_stats().summary_reads > 0);
 }
