@@ -235,7 +235,8 @@ async fn welcome_node(
         if let Some(why) = shared.sinks.gate.banned(id) {
             return Err(LinkRejection::NotAdmitted(format!("{why}; {MUST_END}")).into());
         }
-        shared.sinks.gate.stranger(id, &theirs.introduction);
+        let address = connection.remote_address();
+        shared.sinks.gate.stranger_at(id, address, &theirs.introduction);
         return Err(AcceptFailure::NotAMember(id.0, shared.us.node.0));
     };
     if theirs.purpose == Purpose::Bulk {

@@ -232,6 +232,14 @@ pub trait Gate: Send + Sync {
         self.unknown(node);
     }
 
+    /// Reports an unknown node as [`stranger`](Gate::stranger) does, with the `address` from which it has dialed. If the
+    /// node becomes a [peer](Transport::set_peer), its next attempt can succeed. The default implementation calls
+    /// [`stranger`](Gate::stranger).
+    fn stranger_at(&self, node: NodeId, address: SocketAddr, introduction: &[u8]) {
+        let _ = address;
+        self.stranger(node, introduction);
+    }
+
     /// Returns `true` if nodes and clients may present a shared certificate, which has the name
     /// [`SHARED_NODE_NAME`](crate::SHARED_NODE_NAME). The holder of such a certificate can act as any node, and
     /// states its ID in its hello. The default is `false`, and the transport asks only once, when it starts.

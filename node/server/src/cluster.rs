@@ -1,7 +1,7 @@
 //! Cluster membership from the point of view of one node.
 //!
 //! These modules found a cluster (`founder`, `bootstrap`), join one (`join`), and decide which process is
-//! accepted as which node (`admission`, `disk_history`). They also hold the exchanges between nodes that must
+//! accepted as which node (`admission`, `disk_history`, `unknown_nodes`). They also hold the exchanges between nodes that must
 //! work without the meta group (`heartbeats`, `gossip`, `catch_up`) and the comparison of wall
 //! clocks (`clocks`). `cluster_file` stores the results in `cluster.json`. `route_repair` corrects single
 //! routes, and `old_releases` keeps this node out of a cluster that runs a release before 0.1.3.
@@ -27,6 +27,7 @@ pub mod placement;
 pub mod range_clocks;
 pub mod recovery;
 pub(crate) mod route_repair;
+pub(crate) mod unknown_nodes;
 
 use multiraft::NodeId;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Tests founding and joining as automation does it, with real processes: `init` on every node, one name for all nodes,
 //! copied configuration, and secrets that end with a line break.
 
-use flotilla_tests::cluster::{Cluster, Node, ask, get, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, free_ports, get, wait_until};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -251,4 +251,65 @@ fn a_password_with_a_line_break_is_reported_from_every_source() {
         });
         assert!(!log(node).contains("hunter2"));
     }
+}
+
+/// Sends a Redis command through `node`, and returns its reply if it succeeds.
+fn command(node: &Node, words: &[&str]) -> Option<String> {
+    let client = redis::Client::open(format!("redis://127.0.0.1:{}/", node.resp_port)).ok()?;
+    let mut connection = client.get_connection().ok()?;
+    redis::cmd(words[0]).arg(&words[1..]).query(&mut connection).ok()
+}
+
+/// Returns a cluster in which node 4 has taken over the replica of node 2 while node 3 was down. Only node 4 runs.
+fn turned_over() -> Cluster {
+    let mut cluster = Cluster::unformed(4, 1);
+    cluster.nodes[..3].iter_mut().for_each(Node::spawn);
+    let succeeds = |cluster: &Cluster, line: &str| {
+        let words: Vec<&str> = line.split(' ').collect();
+        ask(cluster.dir.path(), &cluster.nodes[0], &words)
+            .status
+            .success()
+    };
+    wait_until("the cluster is founded", || succeeds(&cluster, "init --if-new"));
+    cluster.nodes[..3].iter().for_each(Node::wait_ready);
+    wait_until("the range has three voters", || {
+        succeeds(&cluster, "node safe-to-stop 1")
+    });
+    wait_until("the key is written", || {
+        command(&cluster.nodes[0], &["SET", "key", "value"]).is_some()
+    });
+    wait_until("balancing is paused", || succeeds(&cluster, "balance pause"));
+    assert!(cluster.nodes[2].stop().success());
+    cluster.nodes[3].spawn();
+    cluster.nodes[3].wait_ready();
+    wait_until("node 4 has the replica of node 2", || {
+        succeeds(&cluster, "range move-replica 2 --from 2 --to 4 --wait=30s")
+    });
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    cluster
+}
+
+#[test]
+fn long_run_a_returning_node_serves_with_a_member_that_it_has_never_met() {
+    let mut cluster = turned_over();
+    // After a restart, node 4 has no list of nodes that it could pass on.
+    cluster.nodes[3].kill();
+    cluster.nodes[2..].iter_mut().for_each(Node::spawn);
+    wait_until("nodes 3 and 4 serve the range", || {
+        command(&cluster.nodes[3], &["GET", "key"]).as_deref() == Some("value")
+    });
+}
+
+#[test]
+fn long_run_a_node_that_returns_at_a_new_address_finds_a_newer_member_through_join() {
+    let mut cluster = turned_over();
+    let newcomer = address(&cluster.nodes[3]);
+    let returning = &mut cluster.nodes[2];
+    returning.move_to(free_ports(1)[0]);
+    returning.forget("--join");
+    returning.add_flags(&["--join", &newcomer]);
+    returning.spawn();
+    wait_until("nodes 3 and 4 serve the range", || {
+        command(&cluster.nodes[3], &["GET", "key"]).as_deref() == Some("value")
+    });
 }

@@ -11,13 +11,14 @@
 use crate::cluster::cluster_file::{ClusterFile, Founding, KnownPeer};
 use crate::cluster::disk_history::{DiskMismatch, short};
 use crate::cluster::recovery;
+use crate::cluster::unknown_nodes::UnknownNodes;
 use flotilla_kv::feature_level::CURRENT_LEVEL;
 use flotilla_meta::Refused;
 use multiraft::NodeId;
 use multiraft::disk_history::{self, NOT_TOLD, Start};
 use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use tokio::sync::Notify;
 use transport_quic::{Gate, MUST_END};
 
 /// The identity that a node sends in every hello. Fields may only be appended, because older versions omit
@@ -94,8 +95,7 @@ pub(crate) fn origin(founding: &Founding) -> u32 {
 pub(crate) struct Admission {
     pub origin: u32,
     pub cluster_file: Arc<ClusterFile>,
-    /// Notified when an unknown node connects.
-    pub(crate) unknown_nodes: Arc<Notify>,
+    pub(crate) unknown_nodes: Arc<UnknownNodes>,
     /// The first unknown node that connected from a different cluster with the same CA. That cluster lists
     /// this node as a member.
     pub(crate) rival: Arc<OnceLock<NodeId>>,
@@ -117,15 +117,12 @@ impl Gate for Admission {
         has_left.then(|| Refused::Left { node: node.0 }.explanation())
     }
 
-    fn unknown(&self, _node: NodeId) {
-        self.unknown_nodes.notify_one();
-    }
-
-    fn stranger(&self, node: NodeId, introduction: &[u8]) {
-        if Introduction::decode(introduction).is_some_and(|theirs| theirs.origin != self.origin) {
-            self.rival.get_or_init(|| node);
+    fn stranger_at(&self, node: NodeId, address: SocketAddr, introduction: &[u8]) {
+        match Introduction::decode(introduction) {
+            Some(theirs) if theirs.origin == self.origin => self.unknown_nodes.record(node, address),
+            Some(_) => _ = self.rival.get_or_init(|| node),
+            None => {}
         }
-        self.unknown(node);
     }
 
     fn copied(&self, node: NodeId, incarnation: u64, process: u64, introduction: &[u8]) {

@@ -10,6 +10,7 @@ use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::disk_history::Rejection;
 use crate::cluster::messages::Welcome;
 use crate::cluster::old_releases;
+use crate::cluster::unknown_nodes::UnknownNodes;
 use crate::meta_client::MetaClient;
 use bytes::Bytes;
 use flotilla_client::protocol::Status;
@@ -207,9 +208,16 @@ impl Joins {
         Ok(())
     }
 
-    /// Searches the `--join` addresses for members whose link is down. If all nodes change their addresses at
-    /// once, the cluster has no other way to find them. Never returns unless `--join` names no other node.
-    pub(crate) async fn find_moved(&self, origin: u32, transport: &Weak<Transport>) {
+    /// Searches the `--join` addresses for members whose link is down, or that this node does not know. If nodes
+    /// have changed their addresses, the cluster may have no other way to find them.
+    ///
+    /// Never returns unless `--join` names no other node.
+    pub(crate) async fn find_moved(
+        &self,
+        origin: u32,
+        transport: &Weak<Transport>,
+        unknown_nodes: &UnknownNodes,
+    ) {
         let mut pause = SEARCH_PAUSE_MIN;
         while !self.others.is_empty() {
             // pace: This pause limits how often the `--join` addresses are searched.
@@ -224,7 +232,14 @@ impl Joins {
                 if let Ok(Some((endpoint, theirs))) = member
                     && theirs.origin == origin
                 {
-                    redirect(transport, NodeId(theirs.node), endpoint).await;
+                    let node = NodeId(theirs.node);
+                    if transport
+                        .upgrade()
+                        .is_some_and(|transport| transport.watch(node).is_none())
+                    {
+                        unknown_nodes.record(node, endpoint.address);
+                    }
+                    redirect(transport, node, endpoint).await;
                 }
             }
         }

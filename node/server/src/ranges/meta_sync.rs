@@ -10,6 +10,7 @@
 use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::disk_history::Rejection;
 use crate::cluster::route_repair::{self, RouteRepair};
+use crate::cluster::unknown_nodes::UnknownNodes;
 use crate::cluster::{gossip, live_peers, recovery};
 use crate::meta_client::{DueGroups, Ids, MetaClient};
 use flotilla_config::options::NodeOptions;
@@ -27,7 +28,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use store_redb::ExitReason;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use transport_quic::{By, LinkState, LinkStats, Refusal, Transport};
 
 /// The interval for polling the node list, and for retrying a failed request.
@@ -70,8 +71,7 @@ pub(crate) struct MetaSync {
     pub(crate) placement: watch::Sender<Option<Placement>>,
     /// Publishes the last backup and the faults of each repository.
     pub(crate) backups: watch::Sender<Option<Vec<BackupState>>>,
-    /// Notified when an unknown node tries to connect.
-    pub(crate) unknown_nodes: Arc<Notify>,
+    pub(crate) unknown_nodes: Arc<UnknownNodes>,
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) transport: Weak<Transport>,
     /// The nodes whose addresses are set in the options, and so are not taken from the node list.
@@ -161,7 +161,7 @@ impl MetaSync {
     /// cannot be used for this, because the unknown node may be its leader.
     async fn listen(&self) {
         loop {
-            self.unknown_nodes.notified().await;
+            self.unknown_nodes.refresh_requested().await;
             if let Some(transport) = self.transport.upgrade() {
                 for peer in live_peers(&transport) {
                     let known = self.node_list.borrow().version;
@@ -170,10 +170,24 @@ impl MetaSync {
                         .into_iter()
                         .for_each(|node_list| self.apply_update(node_list));
                 }
+                self.accept_unknown_nodes(&transport);
             }
             // pace: A rejected node keeps reconnecting, so limit how often it makes this node query its
             // peers.
             tokio::time::sleep(GATHER).await;
+        }
+    }
+
+    /// Connects to the nodes that are still unknown, if the meta group cannot confirm or deny their membership.
+    fn accept_unknown_nodes(&self, transport: &Transport) {
+        let accepted = self
+            .unknown_nodes
+            .take_accepted(self.member.node, &self.cluster_file);
+        for (node, address) in accepted {
+            if transport.watch(node).is_none() {
+                tracing::info!(node = node.0, %address, "accepting a member that joined while this node was away");
+                transport.set_peer(node, address.to_string());
+            }
         }
     }
 
@@ -192,7 +206,7 @@ impl MetaSync {
                     tracing::debug!(node = self.member.node.0, %why, "cannot synchronize with the meta group; will retry");
                     // The meta group may have moved off all nodes on which this node looks for it, so ask the
                     // peers where it is.
-                    self.unknown_nodes.notify_one();
+                    self.unknown_nodes.request_refresh();
                 }
                 Ok(()) => {}
             }
@@ -265,7 +279,9 @@ impl MetaSync {
 
     async fn visit(&self, done: &mut SyncProgress) -> Result<(), Failed> {
         let known = self.node_list.borrow().version;
-        let mut node_list = self.client.node_list(known).await?;
+        let response = self.client.node_list(known).await;
+        self.unknown_nodes.set_list_current(response.is_ok());
+        let mut node_list = response?;
         if node_list.version == 0 {
             self.found().await?;
         }
