@@ -1,36 +1,15 @@
-//! Helpers that read the status of local replicas, and transfer the leadership of the groups that this node
-//! leads.
+//! Helpers that read the status of local replicas, and choose the targets of leadership transfers.
 
-use flotilla_request::view::View;
-use flotilla_service::discarding_ticket;
-use multiraft::host::{self, Host, Raft};
-use multiraft::{Control, GroupId, NodeId, PeerStatus, ReplicaId, Sending, Status};
+pub(crate) mod stopping;
+
+use multiraft::host;
+use multiraft::{GroupId, NodeId, PeerStatus, ReplicaId, Sending, Status};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// The timeout for a worker to report the status of a replica.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The polling interval of [`status_of`], which polls `STATUS_LOOKS` times.
-const STATUS_LOOK: Duration = Duration::from_millis(1);
-const STATUS_LOOKS: usize = 20;
-
-/// Starts a leadership transfer for each group that this node leads. Prefers a voter on a `fit` node, and
-/// falls back to any `live` node.
-pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>, fit: &BTreeSet<NodeId>) {
-    for group in view.led_here_with(live) {
-        let status = status_of(&host.raft(group));
-        if let Some(target) = status
-            .and_then(|status| successor(group, &status, fit).or_else(|| successor(group, &status, live)))
-        {
-            host.intake().order(Control::Transfer {
-                group,
-                target,
-                ticket: discarding_ticket(),
-            });
-        }
-    }
-}
 
 /// Chooses a transfer target among the voters on `nodes` that are replicating normally. The choice depends on
 /// the group ID, so that one node does not receive all leaderships.
@@ -54,21 +33,6 @@ pub(crate) fn successors(
     let first = group.0.checked_rem(candidates.len() as u64).unwrap_or(0);
     candidates.rotate_left(first as usize);
     candidates
-}
-
-/// Returns the status of a local replica, blocking the thread briefly. Returns `None` if there is no replica
-/// or its worker does not respond in time.
-pub(crate) fn status_of(raft: &Raft) -> Option<Status> {
-    let state = raft.metrics();
-    for _ in 0..STATUS_LOOKS {
-        let status = state.borrow().clone();
-        if status.is_some() {
-            return status;
-        }
-        // pace: The worker publishes the status in its next turn, which normally takes less than this pause.
-        std::thread::sleep(STATUS_LOOK);
-    }
-    None
 }
 
 /// Waits for a replica's status. Returns `None` if there is no replica, or its worker has not responded by
