@@ -84,6 +84,11 @@ impl<'a> Group<'a> {
             || peer.is_some_and(|peer| peer.sending == Sending::Pipeline && peer.matched > Index(0))
     }
 
+    fn needs_snapshot(&self, id: ReplicaId) -> bool {
+        let peer = self.status.peers.iter().find(|peer| peer.id == id);
+        peer.is_some_and(|peer| peer.sending == Sending::Snapshot)
+    }
+
     fn is_lost(&self, id: ReplicaId) -> bool {
         let peer = self.status.peers.iter().find(|peer| peer.id == id);
         peer.is_some_and(|peer| peer.silent > LEARNER_TIMEOUT)
@@ -175,7 +180,9 @@ pub fn carry_out(planned: &Planned, status: &Status, nodes: &Nodes) -> Step {
                 failed("the target node is unreachable or draining")
             }
             Some(id) if !group.votes(id) => failed("the target replica is a learner"),
-            Some(id) if !group.follows(id) => failed("the target replica is lagging or unreachable"),
+            Some(id) if group.needs_snapshot(id) => failed("the target replica needs a snapshot first"),
+            // A target that has not acknowledged the log yet usually does so within a moment, as after an election or
+            // a split. The hand-over waits for that, and fails if it takes too long.
             Some(id) => Step::HandOver(id),
             None => failed("the target node no longer has a replica"),
         },
@@ -384,6 +391,19 @@ mod tests {
             sending: Sending::Pipeline,
             silent: Duration::ZERO,
         }
+    }
+
+    #[test]
+    fn a_transfer_waits_for_a_target_that_has_not_acknowledged_yet() {
+        let planned = crate::tests::running(OperationKind::TransferLeader, 7, 2).planned;
+        let step = |sending| {
+            let mut status = group(&[1, 2, 3], &[]);
+            status.peers[0].matched = Index(0);
+            status.peers[0].sending = sending;
+            carry_out(&planned, &status, &nodes(&[None; 3]))
+        };
+        assert_eq!(step(Sending::Probe), Step::HandOver(ReplicaId(2)));
+        assert!(matches!(step(Sending::Snapshot), Step::End(Ending::Failed, _)));
     }
 
     fn promoted(ids: &[u64]) -> Step {

@@ -8,7 +8,7 @@
 use super::{Replicator, Task};
 use crate::ranges::local::LocalNode;
 use flotilla_meta::{Operation, OperationKind};
-use multiraft::{GroupId, Index, NodeId, ReplicaId, Sending, Status};
+use multiraft::{GroupId, Index, NodeId, PeerStatus, ReplicaId, Sending, Status};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -58,13 +58,17 @@ impl HandOver {
     }
 }
 
+/// Returns `true` if `peer` has acknowledged entries, and receives further ones without delay.
+fn keeps_up(peer: &PeerStatus) -> bool {
+    peer.sending == Sending::Pipeline && peer.matched > Index(0)
+}
+
 /// Returns the replicas that may take over, with their nodes, in the order of preference. An operation that
 /// only transfers the leadership names its target. Any other can use each voter that keeps up with the log.
 fn targets(status: &Status, kind: Option<OperationKind>, successor: ReplicaId) -> Vec<(ReplicaId, NodeId)> {
     let others = status.peers.iter().filter(|peer| {
-        let keeps_up = peer.sending == Sending::Pipeline && peer.matched > Index(0);
         let is_other_voter = peer.id != successor && status.membership.voters.contains(&peer.id);
-        keeps_up && is_other_voter && kind != Some(OperationKind::TransferLeader)
+        keeps_up(peer) && is_other_voter && kind != Some(OperationKind::TransferLeader)
     });
     let replicas = std::iter::once(successor).chain(others.map(|peer| peer.id));
     replicas
@@ -94,7 +98,7 @@ impl<L: LocalNode> Replicator<L> {
             return Ok(());
         }
         let is_new_wait = task.hand_over.behind_since.is_none();
-        let target = match self.first_caught_up(group, status.commit, &targets).await {
+        let target = match self.first_caught_up(group, status, &targets).await {
             Some(target) => {
                 task.hand_over.behind_since = None;
                 target
@@ -120,15 +124,16 @@ impl<L: LocalNode> Replicator<L> {
         Ok(())
     }
 
-    /// Returns the first of `targets` that has applied the entry at `index`.
+    /// Returns the first of `targets` that keeps up with the log, and has applied the committed entries.
     async fn first_caught_up(
         &self,
         group: GroupId,
-        index: Index,
+        status: &Status,
         targets: &[(ReplicaId, NodeId)],
     ) -> Option<ReplicaId> {
         for &(replica, node) in targets {
-            if self.local.has_applied(node, group, index).await {
+            let peer = status.peers.iter().find(|peer| peer.id == replica);
+            if peer.is_some_and(keeps_up) && self.local.has_applied(node, group, status.commit).await {
                 return Some(replica);
             }
         }
@@ -140,7 +145,7 @@ impl<L: LocalNode> Replicator<L> {
 mod tests {
     use super::*;
     use crate::ranges::replicate::OPERATION_MAX;
-    use multiraft::{EntryId, HardState, Membership, PeerStatus, RoleKind};
+    use multiraft::{EntryId, HardState, Membership, RoleKind};
 
     #[test]
     fn each_hand_over_gets_its_time_and_each_operation_its_own_count_and_deadline() {
