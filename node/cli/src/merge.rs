@@ -16,11 +16,10 @@ use flotilla_meta::limits::MERGED_BYTES_MAX;
 use flotilla_meta::{Ending, OperationState};
 use flotilla_placement::orders::{AdminRequest, Change, weigh};
 use flotilla_placement::words::{counted, size};
+use flotilla_server::ranges::merge::PART_BYTES;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The size of the parts into which a range of more than twice this size is split.
-const PART_BYTES: u64 = 4 << 20;
 /// The timeout of a split, which reads its whole range.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time for which a step is retried. The meta group learns of a split late, and the scheduler may move a new part.

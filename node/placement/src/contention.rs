@@ -5,6 +5,8 @@
 //!
 //! Leaders report running counts of these waits. A border must exceed the limit in every period of a minute, so
 //! one burst causes no merge. Unlike `merge.rs`, this rule ignores the least number of ranges.
+//!
+//! A merge takes only the first part of a large range. If the new border is contended too, one period is enough.
 
 use crate::cluster_state::{ClusterState, Range, Rest};
 use crate::usage::BorderWaits;
@@ -37,6 +39,8 @@ pub(crate) struct Contention {
     counts: BTreeMap<u64, BorderWaits>,
     /// The borders at which transactions wait, by the IDs of the left and the right range.
     borders: BTreeMap<(u64, u64), Border>,
+    /// The border of the latest merge, and the time at which that merge became due.
+    last_merge: Option<((u64, u64), Instant)>,
 }
 
 #[derive(Debug)]
@@ -107,12 +111,17 @@ impl Contention {
         }
         let range = |id: &u64| &cluster_state.ranges[id];
         let due = self.borders.iter().filter(|((left, right), border)| {
-            border.period - border.since >= SUSTAINED
+            let continues_merge = self.last_merge.is_some_and(|((into, merged), at)| {
+                into == *left && merged != *right && border.since < at + SUSTAINED
+            });
+            let wait = if continues_merge { PERIOD } else { SUSTAINED };
+            border.period - border.since >= wait
                 && may_merge(range(left), range(right), cluster_state.split_bytes)
         });
         let (&(left, right), _) = due.max_by(|(_, one), (_, other)| one.rate.total_cmp(&other.rate))?;
         // Forget the border, so that a merge that fails is retried only after another minute.
-        let rate = self.borders.remove(&(left, right))?.rate;
+        let Border { rate, period, .. } = self.borders.remove(&(left, right))?;
+        self.last_merge = Some(((left, right), period));
         let size = words::size(range(&left).bytes + range(&right).bytes);
         Some(Planned {
             kind: OperationKind::MergeRange { into: GroupId(left) },
@@ -202,6 +211,26 @@ mod tests {
             ..at_end(0)
         };
         assert_eq!(merges(three(), at_start)[0].1.kind, into(2));
+    }
+
+    #[test]
+    fn the_next_part_of_a_large_range_is_merged_after_one_period() {
+        let mut cluster_state = three();
+        let mut contention = Contention::default();
+        let start = Instant::now();
+        let mut seconds = Vec::new();
+        for second in 0..90 {
+            cluster_state.border_waits.insert(3, at_end(second * 11));
+            contention.observe(&cluster_state, start + Duration::from_secs(second));
+            if let Some(merge) = contention.next(&cluster_state) {
+                seconds.push(second);
+                let id = merge.group.0;
+                let rest = cluster_state.ranges.remove(&id).unwrap();
+                cluster_state.ranges.insert(id + 1, rest);
+                cluster_state.ranges.get_mut(&3).unwrap().next = Some(id + 1);
+            }
+        }
+        assert_eq!(seconds, [61, 72, 83]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::{catch_up, gossip, live_peers};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
+use crate::ranges::split_auto::AutoSplit;
 use flotilla_engine::transfers::TransferBoard;
 use flotilla_engine::usage::Notes;
 use flotilla_meta::fault::Fault;
@@ -31,6 +32,11 @@ pub trait LocalNode {
     fn status(&self, group: GroupId) -> impl Future<Output = Option<Status>>;
     /// Returns the size of the range in bytes, or `None` while it is being counted.
     fn bytes(&self, group: GroupId) -> Option<u64>;
+    /// Splits the range so that it keeps only its first `bytes` or somewhat more. Returns `false` if it cannot be
+    /// divided, and an error if the split has failed.
+    fn keep_first_part(&self, _group: GroupId, _bytes: u64) -> impl Future<Output = Result<bool, String>> {
+        std::future::ready(Ok(false))
+    }
     /// Changes the group's membership, as `Raft::change_membership` does.
     fn change(&self, group: GroupId, changes: Vec<MemberChange>)
     -> impl Future<Output = Result<(), Failure>>;
@@ -70,6 +76,7 @@ pub(crate) struct Process {
     pub(crate) notes: Arc<Notes>,
     pub(crate) space_rejections: Arc<SpaceRejections>,
     pub(crate) transfers: Arc<TransferBoard>,
+    pub(crate) auto_split: Arc<AutoSplit>,
 }
 
 impl LocalNode for Process {
@@ -91,6 +98,10 @@ impl LocalNode for Process {
 
     fn bytes(&self, group: GroupId) -> Option<u64> {
         self.loads.rates().get(&group)?.bytes
+    }
+
+    async fn keep_first_part(&self, group: GroupId, bytes: u64) -> Result<bool, String> {
+        self.auto_split.split_for_merge(group, bytes).await
     }
 
     async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {

@@ -20,6 +20,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
 
+/// The size of the parts in which a range of more than twice this size is merged, so that no key is frozen for long.
+pub const PART_BYTES: u64 = 4 << 20;
 /// The timeout for each step of a merge.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of bytes that a merge copies. It exceeds `MERGED_BYTES_MAX` because a range may have

@@ -325,6 +325,33 @@ impl AutoSplit {
         self.splitter.run(order).await
     }
 
+    /// Splits a range that is about to be merged, so that it keeps only its first `bytes` or somewhat more. Returns
+    /// `false` if it cannot be divided, because it holds a single collection or tag.
+    pub(crate) async fn split_for_merge(&self, group: GroupId, bytes: u64) -> Result<bool, String> {
+        let failure = |why: Rejection| format!("cannot split the range into parts: {}", Error::from(why));
+        let mut order = Order {
+            range: Some(group),
+            generation: self.view.of(group).map(|range| range.generation),
+            at: SplitPoints::Bytes(bytes),
+            is_dry: false,
+            timeout: SPLIT_TIMEOUT,
+            until: Instant::now() + SPLIT_TIMEOUT,
+            reason: Reason {
+                why: SplitWhy::Size,
+                inputs: format!("parts of {}", words::size(bytes)),
+                text: "a large range is merged into its left neighbour one part at a time".to_owned(),
+            },
+        };
+        let first = match self.splitter.divide(&order, &WriteSpans::default()).await {
+            Ok(mut keys) => keys.pop_first(),
+            Err(Rejection::BadRequest(_)) => None,
+            Err(why) => return Err(failure(why)),
+        };
+        let Some(first) = first else { return Ok(false) };
+        order.at = SplitPoints::Keys(BTreeSet::from([first]));
+        self.splitter.run(order).await.map(|_| true).map_err(failure)
+    }
+
     /// Returns the ranges that should be split now, with the most urgent one first. A range that is hot or
     /// needs a split is sampled until the next check, and is returned only once it has been sampled.
     fn select_ranges(&self, now: Instant) -> Vec<(GroupId, SplitCause)> {

@@ -1,11 +1,15 @@
 //! Carries out the merge operations of the ranges that this node leads, and thaws the ranges that a merge has
 //! left frozen. `ranges/merge.rs` contains the steps of a merge.
+//!
+//! An automatic merge of a large range first splits it, and takes only the first part. The rest is an ordinary range, so
+//! an interruption leaves nothing to clean up. The scheduler merges it too if the reason for the merge still holds.
 
 use super::Replicator;
 use crate::ranges::local::LocalNode;
-use crate::ranges::merge::MergeFailure;
+use crate::ranges::merge::{MergeFailure, PART_BYTES};
+use flotilla_meta::level_9::MANUAL_REASON;
 use flotilla_meta::limits::MERGED_BYTES_MAX;
-use flotilla_meta::{Ending, Operation, OperationKind, Placement};
+use flotilla_meta::{Ending, Operation, OperationKind, Placement, Planned};
 use multiraft::GroupId;
 use std::time::Duration;
 
@@ -14,6 +18,13 @@ const THAW_PAUSE: Duration = Duration::from_millis(250);
 /// The time for which a range serves its keys before an interrupted merge freezes it again. It allows the
 /// waiting requests to finish.
 const REFREEZE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Returns `true` if a range of `bytes` must be split before the `planned` merge. A range that has changed since the plan
+/// is not split, because that change is normally the split itself, and `bytes` may still be the earlier size. The
+/// command line divides the ranges of an operator's merge itself.
+fn needs_split(planned: &Planned, generation: u64, bytes: u64) -> bool {
+    bytes > 2 * PART_BYTES && generation == planned.generation && !planned.reason.starts_with(MANUAL_REASON)
+}
 
 impl<L: LocalNode> Replicator<L> {
     /// Calls [`Replicator::advance_range`], and repeats it while it fails and leaves the range frozen. A frozen range
@@ -58,9 +69,20 @@ impl<L: LocalNode> Replicator<L> {
                             format!("the range holds {holds} MiB, but the limit for a merge is {most} MiB");
                         Err(MergeFailure::Failed(why))
                     }
-                    Some(_) => {
-                        self.while_running(operation, merger.merge(group, into, generation))
-                            .await
+                    Some(bytes) => {
+                        let is_split = if needs_split(&operation.planned, generation, bytes) {
+                            self.local.keep_first_part(group, PART_BYTES).await
+                        } else {
+                            Ok(false)
+                        };
+                        match is_split {
+                            Ok(true) => return Some(false),
+                            Ok(false) => {
+                                self.while_running(operation, merger.merge(group, into, generation))
+                                    .await
+                            }
+                            Err(why) => Err(MergeFailure::Failed(why)),
+                        }
                     }
                 };
                 self.end_merge(operation, merged).await
@@ -134,7 +156,7 @@ impl<L: LocalNode> Replicator<L> {
 mod tests {
     use super::*;
     use crate::ranges::replicate::mocks::{FROZEN, leader_of_a_frozen_range};
-    use flotilla_meta::{OperationState, Planned};
+    use flotilla_meta::OperationState;
     use multiraft::NodeId;
     use std::sync::atomic::Ordering;
     use std::task::{Context, Poll, Waker};
@@ -167,6 +189,17 @@ mod tests {
             begun: 0,
             changed: 0,
         }
+    }
+
+    #[test]
+    fn only_an_automatic_merge_of_a_large_range_splits_it_and_only_once() {
+        let mut planned = merge_operation().planned;
+        let large = 2 * PART_BYTES + 1;
+        assert!(needs_split(&planned, 1, large));
+        assert!(!needs_split(&planned, 1, large - 1));
+        assert!(!needs_split(&planned, 2, large));
+        planned.reason = format!("{MANUAL_REASON} [by root]");
+        assert!(!needs_split(&planned, 1, large));
     }
 
     #[test]
