@@ -4,13 +4,14 @@ use super::{
     AdminError, BY_HAND, Decision, ErrorKind, NodeAction, after, aside, check_room, check_view, conflict,
     format_duration, is_full, is_majority, known, obstacle,
 };
-use crate::cluster_state::{ClusterState, Range, is_up};
+use crate::cluster_state::{ClusterState, Health, is_up};
+use crate::health::Verdict;
 use crate::words::{counted, named};
 use crate::{forecast, lost, redundancy};
 use flotilla_meta::condition::before_and_after;
 use flotilla_meta::limits::{LABELS_MAX, MAINTENANCE_MS_MAX};
 use flotilla_meta::{Command, NodeState};
-use multiraft::NodeId;
+use multiraft::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -214,7 +215,16 @@ fn check_way_out(mut then: ClusterState, id: u64) -> Result<ClusterState, AdminE
         named("range", &ranges),
         first.why
     );
-    Err(conflict(why).hint("`flotilla range explain` shows why each node cannot take a replica of a range"))
+    let mut hint = "`flotilla range explain` shows why each node cannot take a replica of a range".to_owned();
+    let mut others = then
+        .nodes
+        .iter()
+        .filter(|(other, node)| **other != id && node.state.serves());
+    if let Some((down, _)) = others.find(|(other, _)| !is_up(&then, **other)) {
+        hint +=
+            &format!(". If node {down} will not return, remove it first with `flotilla node replace {down}`");
+    }
+    Err(conflict(why).hint(hint))
 }
 
 /// Refuses to let node `id` stop if a range will need it for its majority once an operation in flight is
@@ -274,14 +284,13 @@ fn is_leaving(id: u64) -> AdminError {
 /// stopped, because they may stop at any time.
 fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<(), AdminError> {
     let verdict = redundancy::verdict(cluster_state);
-    // A range's only voter can be moved off the node as long as the node is up.
-    let can_go =
-        |range: &Range| action != NodeAction::Drain && range.voters().eq([id]) && is_up(cluster_state, id);
     let mut ranges = verdict.ranges_needing(id);
     if ranges.is_empty() {
         ranges = shared_with_drained(cluster_state, id);
     }
-    ranges.retain(|range| !cluster_state.ranges.get(range).is_some_and(can_go));
+    if action != NodeAction::Drain && is_up(cluster_state, id) {
+        ranges.retain(|range| !can_release(cluster_state, &verdict, *range, id));
+    }
     if ranges.is_empty() {
         return Ok(());
     }
@@ -302,6 +311,32 @@ fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -
         hint += ". If a majority is permanently lost, use `flotilla debug recover`";
     }
     Err(conflict(why + &aside(&absent)).hint(lost::advice_or(cluster_state, &ranges, &hint)))
+}
+
+/// Returns `true` if the range `number` needs the running node `id` only until that node's replica has been removed.
+///
+/// That holds for a range with one or two voters, and for a meta group whose other missing voters are lost, because those
+/// are removed first. All remaining voters must be reliable.
+fn can_release(cluster_state: &ClusterState, verdict: &Verdict, number: u64, id: u64) -> bool {
+    let Some(range) = cluster_state.ranges.get(&number) else {
+        return false;
+    };
+    if range.voters().eq([id]) {
+        return true;
+    }
+    let is_lost = |home: &u64| {
+        let node = cluster_state.nodes.get(home);
+        GroupId(number) == GroupId::META && node.is_some_and(|node| node.health == Health::Dead)
+    };
+    let others = range.voters().filter(|home| *home != id);
+    let (lost, remaining): (Vec<u64>, Vec<u64>) = others.partition(is_lost);
+    let Some(health) = verdict.range(number).filter(|health| health.has_leader()) else {
+        return false;
+    };
+    let is_reliable = |home: &u64| {
+        absence(cluster_state, *home).is_none() && !health.is_behind(*home) && !range.barred.contains(home)
+    };
+    (remaining.len() == 1 || !lost.is_empty()) && remaining.iter().all(is_reliable)
 }
 
 /// Returns the ranges that, according to the range map, have no majority without node `id` and the nodes that

@@ -634,3 +634,49 @@ fn a_refused_drain_names_only_the_remedy_that_applies() {
         "start each stopped node again, or replace it if it is lost (`flotilla node replace`)"
     );
 }
+
+/// Returns the nodes of the meta group once the decommission of `node` is complete.
+fn meta_group_without(cluster_state: &ClusterState, node: u64) -> Vec<u64> {
+    let decision = action(cluster_state, node, NodeAction::Decommission).expect("it is not refused");
+    let mut then = after(cluster_state, &decision.command.expect("a command"));
+    then.settings.is_paused = true;
+    crate::forecast(&then, 100).1.ranges[&1].homes.clone()
+}
+
+fn lose(cluster_state: &mut ClusterState, node: u64) {
+    cluster_state.nodes.get_mut(&node).unwrap().health = Health::Dead;
+}
+
+#[test]
+fn two_nodes_shrink_to_one_unless_the_other_may_stop() {
+    let mut cluster_state = cluster(2, 1);
+    cluster_state.settings.replicas = 1;
+    place(&mut cluster_state, 1, &[1, 2]);
+    assert_eq!(meta_group_without(&cluster_state, 2), [1]);
+    assert_eq!(meta_group_without(&cluster_state, 1), [2]);
+    set(&mut cluster_state, 1, NodeState::Draining);
+    let why = why(action(&cluster_state, 2, NodeAction::Decommission));
+    assert!(why.contains("would have no majority without node 2"), "{why}");
+}
+
+#[test]
+fn a_node_leaves_five_live_nodes_while_a_sixth_is_lost() {
+    let mut cluster_state = cluster(6, 3);
+    (2..=5).for_each(|range| place(&mut cluster_state, range, &[1, 2, 5]));
+    place(&mut cluster_state, 1, &[1, 2, 3, 4, 5]);
+    put_down(&mut cluster_state, 6);
+    let refusal = action(&cluster_state, 5, NodeAction::Decommission).unwrap_err();
+    assert!(refusal.hint.unwrap().contains("`flotilla node replace 6`"));
+    lose(&mut cluster_state, 6);
+    assert_eq!(meta_group_without(&cluster_state, 5), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_lost_voter_of_the_meta_group_is_removed_before_the_one_that_leaves() {
+    let mut cluster_state = cluster(3, 1);
+    cluster_state.settings.replicas = 1;
+    (2..=5).for_each(|range| place(&mut cluster_state, range, &[1]));
+    place(&mut cluster_state, 1, &[1, 2, 3]);
+    lose(&mut cluster_state, 3);
+    assert_eq!(meta_group_without(&cluster_state, 2), [1]);
+}

@@ -6,10 +6,11 @@
 use super::Plan;
 use crate::cluster_state::{Health, Node};
 use crate::planning::{Flaw, MOVES_MAX, PlanningState, Site, lacks};
+use crate::replica_count::wanted;
 use crate::score::{burden, number};
 use crate::words;
 use flotilla_meta::{NodeState, OperationKind, Settings};
-use multiraft::NodeId;
+use multiraft::{GroupId, NodeId};
 use std::cmp::Reverse;
 use std::fmt::Write;
 
@@ -84,7 +85,7 @@ pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Nee
     };
     let flaws = placed.homes.iter().map(|home| (planning.flaw(at, *home), *home));
     let worst = flaws.filter_map(|(flaw, home)| Some((flaw?, home))).min();
-    if count > planning.wanted(at) {
+    if count > planning.wanted(at) || must_shrink(planning, at) {
         let from = worst.map_or_else(|| least_useful(planning, at), |(_, home)| home);
         let cause = worst.map_or(Cause::Surplus, |(flaw, _)| Cause::Flaw(flaw));
         // While another replica is unavailable, do not remove an available one. The range may need it until
@@ -109,6 +110,25 @@ pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Nee
         None if live < count => Ok(None),
         None => Ok(crowded(planning, at).map(|from| of(Cause::Crowded, from, false))),
     }
+}
+
+/// Returns `true` if the meta group must give up a replica, so that a node can leave while another is lost.
+///
+/// Lost nodes normally count towards the group's size, because its leader cannot tell them from nodes that are only
+/// down, and would add each removed replica again. That cannot happen while no node is free.
+fn must_shrink(planning: &PlanningState<'_>, at: usize) -> bool {
+    let placed = &planning.ranges[at];
+    let is_leaving = |home: &usize| planning.nodes[*home].node.state == NodeState::Leaving;
+    if GroupId(placed.id) != GroupId::META || !placed.homes.iter().any(is_leaving) {
+        return false;
+    }
+    let remains = |site: &&Site<'_>| {
+        !matches!(site.node.state, NodeState::Leaving | NodeState::Left) && site.node.health != Health::Dead
+    };
+    let remaining = planning.nodes.iter().filter(remains).count();
+    let rule = usize::from(planning.settings.replicas);
+    let needed = wanted(GroupId::META, remaining, rule).max(rule);
+    remaining > 0 && placed.homes.len() > needed && planning.free(at).next().is_none()
 }
 
 /// Returns `true` if the range tolerates as many failures without the replica on `from`. With an even number
@@ -187,6 +207,9 @@ fn begin(planning: &mut PlanningState<'_>, plan: &mut Plan, need: &Need) -> bool
         let step = planning.planned(at, OperationKind::RemoveReplica, from);
         let why = if planning.ranges[at].homes.len() > planning.wanted(at) {
             enough(planning, at)
+        } else if must_shrink(planning, at) {
+            "no node is free, and the meta group needs fewer replicas on the nodes that are not lost"
+                .to_owned()
         } else {
             "no node is free, and the other replicas tolerate as many failures without it".to_owned()
         };
