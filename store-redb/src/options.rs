@@ -2,8 +2,9 @@
 
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
-    BLOCK_BYTES, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RING_BYTES_MAX, RING_BYTES_MIN,
-    SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS, SNAPSHOT_SECONDS,
+    BLOCK_BYTES, CUT_BYTES_MIN, CUT_SHARE, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RESTORED_BYTES_MIN,
+    RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS,
+    SNAPSHOT_SECONDS,
 };
 use multiraft::{NodeId, Space};
 use std::fs::File;
@@ -179,6 +180,22 @@ impl Options {
 
     pub(crate) fn redb_cache_bytes(&self) -> usize {
         self.cache_bytes.min(REDB_CACHE_BYTES)
+    }
+
+    /// Returns the size of the log since the last cut at which a checkpoint starts. A start after a crash holds those
+    /// entries in memory, so a store with little memory does not wait for its share of a large ring.
+    pub(crate) fn log_bytes_per_cut(&self) -> u64 {
+        let memory = self.memtable_bytes.saturating_mul(2).max(self.cache_bytes as u64);
+        memory.max(CUT_BYTES_MIN).min(self.ring_bytes / CUT_SHARE)
+    }
+
+    /// Returns the most memory that a start spends on entries which the checkpoint already reflects. After a clean
+    /// stop, there are few others, so they may also take the memory of the cache, which is still empty.
+    pub(crate) fn restored_bytes_max(&self, was_closed: bool) -> u64 {
+        let cache_bytes = if was_closed { self.cache_bytes as u64 } else { 0 };
+        self.memtable_bytes
+            .saturating_add(cache_bytes)
+            .max(RESTORED_BYTES_MIN)
     }
 
     /// Checks the number of workers and the sizes of the log. Returns a description of the first problem.

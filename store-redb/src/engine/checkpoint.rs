@@ -91,7 +91,7 @@ impl Engine {
     fn is_cut_due(&self) -> bool {
         let log_bytes = self.checkpoints.log_bytes_since_cut.load(Ordering::Relaxed);
         self.active_bytes() >= self.memtable_limit()
-            || log_bytes >= self.options.ring_bytes / CUT_SHARE
+            || log_bytes >= self.options.log_bytes_per_cut()
             || self.is_ring_crowded()
     }
 

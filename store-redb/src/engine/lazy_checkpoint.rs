@@ -6,7 +6,6 @@
 //! rows are deleted, and the workers are not notified.
 
 use super::Engine;
-use crate::limits::CUT_SHARE;
 use crate::locks::lock;
 use multiraft::GroupRow;
 use std::sync::atomic::Ordering;
@@ -22,7 +21,7 @@ impl Engine {
         let commit_bytes = self.state.allocator_bytes().max(cuts.simulated_commit_bytes);
         cuts.lazy.bytes + bytes < 2 * commit_bytes
             && !cuts.is_requested
-            && log_bytes < self.options.ring_bytes / CUT_SHARE
+            && log_bytes < self.options.log_bytes_per_cut()
             && !self.is_ring_crowded()
             && self.is_space_ample()
     }

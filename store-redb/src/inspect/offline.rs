@@ -37,6 +37,10 @@ use std::sync::Arc;
 /// The cache size for offline inspection, in bytes.
 pub(crate) const CACHE_BYTES: usize = 64 << 20;
 
+/// The most memory for the checkpointed entries that an inspection shows. It is passed as the size of the memtables,
+/// which limits those entries at a start. Nothing is written to the memtables.
+const RESTORED_BYTES: u64 = 2 << 30;
+
 /// One value in the output of an inspection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cell {
@@ -166,6 +170,7 @@ impl Offline {
     pub(crate) fn open_medium(medium: Medium) -> Result<Offline, OpenError> {
         let options = Options {
             cache_bytes: CACHE_BYTES,
+            memtable_bytes: RESTORED_BYTES,
             ..Options::new(1).with_ring(RING_BYTES_MIN)
         };
         let identity = medium.views().and_then(|views| identity_of(&views, &options));

@@ -4,6 +4,9 @@
 //! every log record from the tail onward. The first record that does not verify is normally a write that a
 //! crash tore, and the log ends there. If there is evidence that the record was acknowledged, the store is
 //! damaged and recovery fails. See section 5 of `DESIGN.md`.
+//!
+//! A running node holds few entries in memory, whereas its log can have gigabytes. A start must hold the entries that
+//! it applies again. Of the older ones, which only lagging peers need, it holds the newest and truncates the rest.
 
 use super::pair::{Pair, identity_row, write_tables};
 use crate::database::order::each_row;
@@ -15,7 +18,7 @@ use crate::error::{OpenError, io_error};
 use crate::format::codec::{Malformed, Reader, read_entry};
 use crate::format::header::{Header, IdentityRow, Position, has_runs};
 use crate::format::span::Piece;
-use crate::limits::{BLOCK_BYTES, CUT_SHARE, LOOKAHEAD_BYTES, RESTORED_COLD_BYTES_MAX};
+use crate::limits::{BLOCK_BYTES, CUT_SHARE, LOOKAHEAD_BYTES};
 use crate::log::file::LogFile;
 use crate::log::index::groups::GroupLogs;
 use crate::log::index::lifecycle::{Lifecycle, is_known, is_progress};
@@ -56,7 +59,7 @@ impl Recovery {
         let header = pair.log.header();
         let read_holds = ReadHolds::default();
         let transaction = read_holds.begin_read(&pair.database).map_err(open_error)?;
-        let mut scan = Scan::new(&pair.log, &header, &pair.remembered)?;
+        let mut scan = Scan::new(&pair.log, &header, &pair.remembered, options)?;
         scan.load(&transaction)?;
         scan.run()?;
         let has_runs = has_runs(&identity_row(&pair.database).map_err(open_error)?);
@@ -211,8 +214,21 @@ fn oldest_ancestor(groups: &BTreeMap<GroupId, FoundGroup>, group: GroupId) -> Gr
 /// A group whose log is being rebuilt during recovery.
 struct FoundGroup {
     log: GroupLog,
-    /// The live entries, which follow `log.truncated`.
+    /// The last entries of `log`, without gaps. The checkpoint reflects all entries that are missing before them.
     entries: VecDeque<Entry>,
+}
+
+/// The entries that the replay holds in memory although the checkpoint reflects them.
+struct CheckpointedEntries {
+    /// The group, the last index and the memory of each sequence of entries, in the order in which they were read.
+    sequences: VecDeque<(GroupId, Index, u64)>,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+/// Returns the memory that a restored `entry` takes, in bytes.
+fn memory_of(entry: &Entry) -> u64 {
+    (size_of::<Entry>() + entry.cost()) as u64
 }
 
 /// The state of the replay of the log ring.
@@ -231,6 +247,7 @@ struct Scan<'a> {
     at: Position,
     incarnation: u64,
     groups: BTreeMap<GroupId, FoundGroup>,
+    checkpointed: CheckpointedEntries,
     lifecycle: Lifecycle,
     /// The key ranges and slots that the group rows in the state file refer to.
     rows: Vec<Piece>,
@@ -244,7 +261,12 @@ struct FoundRecord {
 }
 
 impl<'a> Scan<'a> {
-    fn new(file: &'a LogFile, header: &'a Header, remembered: &IdentityRow) -> Result<Scan<'a>, OpenError> {
+    fn new(
+        file: &'a LogFile,
+        header: &'a Header,
+        remembered: &IdentityRow,
+        options: &Options,
+    ) -> Result<Scan<'a>, OpenError> {
         let tail = match remembered.tail.sequence.cmp(&header.first.sequence) {
             Ordering::Less => return Err(older_state(header.first.sequence)),
             // Take the position from the log's header, not from the identity row. Resizing or converting the
@@ -266,6 +288,11 @@ impl<'a> Scan<'a> {
             at: tail,
             incarnation: 0,
             groups: BTreeMap::new(),
+            checkpointed: CheckpointedEntries {
+                sequences: VecDeque::new(),
+                bytes: 0,
+                bytes_max: options.restored_bytes_max(header.is_closed),
+            },
             lifecycle: Lifecycle::default(),
             rows: Vec::new(),
         })
@@ -303,10 +330,7 @@ impl<'a> Scan<'a> {
         })
     }
 
-    /// Loads the cold entries, and truncates checkpointed ones that would exceed `RESTORED_COLD_BYTES_MAX`.
-    /// Only lagging peers need those, and they can catch up with a snapshot instead.
     fn load_cold(&mut self, transaction: &ReadTransaction) -> Result<(), StorageFailure> {
-        let mut bytes = 0;
         each_row(&transaction.open_table(COLD)?, |key, row| {
             let (group, index) = split_cold_key(key);
             let entry = read_entry(group, index, unseal(key, row)?)?;
@@ -314,24 +338,36 @@ impl<'a> Scan<'a> {
                 .groups
                 .get_mut(&group)
                 .ok_or(Malformed("the cold table has an entry of an unknown group"))?;
-            bytes += entry.cost();
+            let bytes = memory_of(&entry);
             found.push(entry, EntryLocation::COLD)?;
-            if bytes > RESTORED_COLD_BYTES_MAX && index <= found.log.checkpointed {
-                found.log.truncate(index);
-                bytes -= std::mem::take(&mut found.entries)
-                    .iter()
-                    .map(Entry::cost)
-                    .sum::<usize>();
-            }
             let first = found.log.cold.map_or(index, |(first, _)| first);
             found.log.cold = Some((first, index));
+            if index <= found.log.checkpointed {
+                self.count_checkpointed(group, index, bytes);
+            }
             Ok(())
         })?;
-        // The checkpoint that deletes the truncated entries must also rewrite their group's row.
-        for FoundGroup { log, .. } in self.groups.values_mut() {
-            log.is_dirty = log.cold.is_some_and(|(first, _)| first <= log.truncated.index);
+        // The stored rows already cover the cold entries.
+        for found in self.groups.values_mut() {
+            found.log.is_dirty = false;
         }
         Ok(())
+    }
+
+    /// Records that checkpointed entries of `group` up to `last` take `bytes`, and drops the oldest such entries
+    /// while they take too much memory.
+    fn count_checkpointed(&mut self, group: GroupId, last: Index, bytes: u64) {
+        let held = &mut self.checkpointed;
+        held.sequences.push_back((group, last, bytes));
+        held.bytes += bytes;
+        while held.bytes > held.bytes_max
+            && let Some((group, last, bytes)) = held.sequences.pop_front()
+        {
+            held.bytes -= bytes;
+            if let Some(found) = self.groups.get_mut(&group) {
+                found.drop_through(last);
+            }
+        }
     }
 
     /// Replays every record from the tail onward.
@@ -567,13 +603,22 @@ impl<'a> Scan<'a> {
             };
         }
         found.cut(from);
+        let checkpointed = found.log.checkpointed;
+        let mut checkpointed_bytes = 0;
         for (index, offset, bytes) in &write.entries {
             let entry = read_entry(write.group, *index, bytes)?;
             if *index >= from {
                 let length = u32::try_from(bytes.len()).map_err(|_| Malformed("an entry is too long"))?;
                 let placed = EntryLocation::in_ring(at.sequence, at.offset + u64::from(*offset), length);
+                if *index <= checkpointed {
+                    checkpointed_bytes += memory_of(&entry);
+                }
                 found.push(entry, placed)?;
             }
+        }
+        if checkpointed_bytes > 0 {
+            let last = found.log.last();
+            self.count_checkpointed(write.group, last, checkpointed_bytes);
         }
         Ok(())
     }
@@ -599,9 +644,19 @@ impl<'a> Scan<'a> {
 impl FoundGroup {
     fn cut(&mut self, from: Index) {
         self.log.cut(from);
-        let kept =
-            usize::try_from(from.0 - self.log.truncated.index.0 - 1).expect("at most the live entries");
+        let kept = self.entries.partition_point(|entry| entry.id.index < from);
         self.entries.truncate(kept);
+    }
+
+    /// Drops the entries up to `last` from memory, as far as the checkpoint reflects them. The log is truncated only
+    /// at the end of the replay, because a later record may still replace these entries with those of another term.
+    fn drop_through(&mut self, last: Index) {
+        let last = last.min(self.log.checkpointed);
+        let dropped = self.entries.partition_point(|entry| entry.id.index <= last);
+        self.entries.drain(..dropped);
+        if self.entries.len() < self.entries.capacity() / 4 {
+            self.entries.shrink_to_fit();
+        }
     }
 
     fn push(&mut self, entry: Entry, placed: EntryLocation) -> Result<(), Malformed> {
@@ -628,6 +683,9 @@ impl FoundGroup {
             )));
         }
         log.commit = log.commit.max(log.applied.index).min(log.last());
+        let first = self.entries.front().map(|entry| entry.id.index);
+        let last_dropped = first.map_or(log.last(), Index::previous);
+        log.truncate(last_dropped);
         Ok(RestoredGroup {
             group,
             replica: log.replica,

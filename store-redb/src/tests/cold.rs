@@ -3,8 +3,8 @@
 use super::lone::{GROUP, SingleGroupStore};
 use super::node::{Node, kill, put, replica, rows};
 use super::world::{IDENTITY, command, options};
-use crate::limits::RESTORED_COLD_BYTES_MAX;
-use crate::{SimDisk, Store};
+use crate::limits::RESTORED_BYTES_MIN;
+use crate::{Options, SimDisk, Store};
 use std::sync::Arc;
 
 #[test]
@@ -48,7 +48,7 @@ fn a_start_truncates_the_kept_entries_that_exceed_its_memory() {
     let value = "v".repeat(20_000);
     let mut node = Node::open(&disk);
     node.found(GROUP, replica(GROUP));
-    for _ in 0..3 * RESTORED_COLD_BYTES_MAX / value.len() {
+    for _ in 0..2 * RESTORED_BYTES_MIN as usize / value.len() {
         node.write(GROUP, 1, &[put("key", &value)], 0);
         node.commit();
         node.checkpoint();
@@ -60,10 +60,47 @@ fn a_start_truncates_the_kept_entries_that_exceed_its_memory() {
         disk = kill(node, &disk);
         node = Node::open(&disk);
         let log = &node.restored[0].restored;
-        assert!(log.entries.len() * value.len() <= RESTORED_COLD_BYTES_MAX);
+        assert!(log.entries.len() * value.len() <= RESTORED_BYTES_MIN as usize);
         assert_eq!(log.truncated.index.0 + log.entries.len() as u64, last.0);
         assert_eq!(node.group(GROUP), rows(&[("key", &value)]));
         node.groups.clear(); // An idle group submits no row.
         node.checkpoint();
     }
+}
+
+#[test]
+fn a_start_holds_the_newest_checkpointed_entries_of_the_ring_and_all_later_ones() {
+    const WRITES: usize = 75;
+    let open = |disk: &Arc<SimDisk>| {
+        let sizes = Options {
+            ring_bytes: 8 << 20,
+            ..options(1)
+        };
+        Node::of(Store::open_on(Arc::clone(disk) as _, IDENTITY, sizes).unwrap())
+    };
+    let value = "v".repeat(20_000);
+    let write = |node: &mut Node| {
+        for _ in 0..WRITES {
+            node.write(GROUP, 1, &[put("key", &value)], 0);
+            node.commit();
+        }
+    };
+    let disk = Arc::new(SimDisk::new());
+    let mut node = open(&disk);
+    node.found(GROUP, replica(GROUP));
+    write(&mut node);
+    node.checkpoint();
+    write(&mut node);
+    assert_eq!(
+        node.store.stats().spilled,
+        0,
+        "INVALID: the entries left the ring"
+    );
+    let node = open(&kill(node, &disk));
+    let log = &node.restored[0].restored;
+    let checkpointed = log.entries.len() - WRITES;
+    let fitting = RESTORED_BYTES_MIN as usize / value.len();
+    assert!((fitting - 1..=fitting).contains(&checkpointed), "{checkpointed}");
+    assert_eq!(log.truncated.index.next(), log.entries[0].id.index);
+    assert_eq!(log.entries[checkpointed - 1].id.index, log.applied);
 }
