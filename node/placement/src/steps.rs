@@ -635,7 +635,7 @@ mod tests {
         assert_eq!(transfer(group(&[1, 2, 3], &[])), ["2 leads", "Done"]);
         assert_eq!(transfer(group(&[1, 3], &[2])), ["Failed"]);
         let mut behind = group(&[1, 2, 3], &[]);
-        behind.peers[0].sending = Sending::Probe;
+        behind.peers[0].sending = Sending::Snapshot;
         assert_eq!(transfer(behind), ["Failed"]);
         assert_eq!(transfer(group(&[1, 3], &[])), ["Failed"]);
     }
