@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT_PER_RANGE: Duration = Duration::from_millis(1);
 /// The interval between two passes over the ranges.
 const INTERVAL: Duration = Duration::from_millis(5);
-/// The number of ranges that one pass handles. Thousands of simultaneous elections could overload the other nodes.
+/// The number of attempts that one pass begins. Thousands of simultaneous elections could overload the other nodes.
 const RANGES_PER_PASS: usize = 16;
 /// The pause before the next look at a range that has no suitable follower yet.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
@@ -108,10 +108,22 @@ pub(crate) fn hand_over(
             );
             return;
         }
-        let due = attempts
+        let is_due =
+            |group: &GroupId, range: &TransferAttempts| led.contains(group) && range.due <= Some(now);
+        let mut due: Vec<_> = attempts
             .iter_mut()
-            .filter(|(group, range)| led.contains(group) && range.due <= Some(now));
-        for (&group, range) in due.take(RANGES_PER_PASS) {
+            .filter(|(group, range)| is_due(group, range))
+            .collect();
+        due.sort_by_key(|(_, range)| range.due);
+        let mut begun = 0;
+        for (&group, range) in due {
+            // An attempt that waits for a busy worker does not count, so that it delays no other range.
+            if range.status.is_none() {
+                if begun == RANGES_PER_PASS {
+                    continue;
+                }
+                begun += 1;
+            }
             let subscription = range.status.get_or_insert_with(|| host.raft(group).metrics());
             let Some(status) = subscription.borrow().clone() else {
                 continue; // The worker publishes the status in its next turn.
