@@ -8,6 +8,7 @@ use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::fitness::Fitness;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::{Heartbeater, Heartbeats};
+use crate::cluster::unknown_nodes::UnknownNodes;
 use crate::meta_client::{DueGroups, Ids};
 use crate::start::plan::Plan;
 use crate::start::ports::transport_failure;
@@ -36,7 +37,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 use store_redb::{Opened, Store};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use transport_quic::{Config, Sinks, Transport};
 
 /// Whether the host clock keeps advancing while the machine is suspended. Leases are only safe if it does.
@@ -92,8 +93,7 @@ pub(super) struct ClusterInfo {
     /// The last backup and the faults of each repository, or `None` until the meta group has responded.
     pub(super) backups: watch::Sender<Option<Vec<BackupState>>>,
     pub(super) ids: Arc<Ids>,
-    /// Notified when an unknown node tries to connect.
-    pub(super) unknown_nodes: Arc<Notify>,
+    pub(super) unknown_nodes: Arc<UnknownNodes>,
     /// The latest heartbeat from each of the other nodes.
     pub(super) heartbeats: watch::Sender<Heartbeats>,
     /// This node's own faults, which it reports in its heartbeats.
@@ -170,7 +170,7 @@ struct NetworkSinks {
     intake: Intake,
     calls: Arc<sinks::Calls>,
     clients: Arc<sinks::Clients>,
-    unknown_nodes: Arc<Notify>,
+    unknown_nodes: Arc<UnknownNodes>,
     rival: Arc<OnceLock<NodeId>>,
 }
 
