@@ -92,7 +92,7 @@ impl Core {
             ..
         } = overview;
         let service = self.requests.service(Api::Internal);
-        let replicator = self.replicator(options.node_id, service.clone());
+        let replicator = self.replicator(overview, service.clone());
         let auto_split = overview.auto_split.clone();
         let auditor = self.auditor(options, metrics, service);
         let scheduler = self.scheduler(gatherer);
@@ -316,7 +316,8 @@ impl Core {
         }
     }
 
-    fn replicator(&self, node: NodeId, service: Arc<dyn Service>) -> Arc<Replicator<Process>> {
+    fn replicator(&self, overview: &Overview, service: Arc<dyn Service>) -> Arc<Replicator<Process>> {
+        let node = overview.node;
         Arc::new(Replicator {
             node,
             merger: Merger {
@@ -329,6 +330,7 @@ impl Core {
             client: MetaClient::new(service, meta_sync::REQUEST_TIMEOUT),
             view: self.view.clone(),
             local: Process {
+                auto_split: overview.auto_split.clone(),
                 loads: self.loads.clone(),
                 rafts: self.host.rafts(),
                 transport: Arc::downgrade(&self.transport),
