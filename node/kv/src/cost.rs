@@ -23,7 +23,7 @@ use crate::txn::protocol::{Commit, Message};
 use crate::types::hash::HashOperation;
 use crate::types::set::SetOperation;
 use crate::types::sorted_set::SortedSetOperation;
-use crate::types::stream::StreamOperation;
+use crate::types::stream::{Redis8StreamOperation, StreamOperation};
 use crate::types::string::StringCommand;
 use crate::types::typed::{Typed, TypedOperation};
 use postcard::ser_flavors::Flavor;
@@ -118,12 +118,14 @@ fn long_name_bytes(typed: &Typed<'_>) -> u64 {
         }
         TypedOperation::Hash(HashOperation::SetIfAbsent(field, _)) => of_name(field),
         TypedOperation::Fields(operation) => operation.fields.iter().map(of_name).sum(),
-        TypedOperation::Stream(StreamOperation::Add { .. }) => 0,
+        TypedOperation::Stream(StreamOperation::Add { .. })
+        | TypedOperation::Redis8Stream(Redis8StreamOperation(StreamOperation::Add { .. })) => 0,
         // Every long string of these operations is a name. In a stream, it names a group or a consumer.
         TypedOperation::Hash(_)
         | TypedOperation::Set(_)
         | TypedOperation::SortedSet(_)
         | TypedOperation::Stream(_)
+        | TypedOperation::Redis8Stream(_)
         | TypedOperation::Geo(_) => {
             let bytes = postcard::serialize_with_flavor(&typed.operation, LongStringBytes(0));
             bytes.expect("these types always encode")

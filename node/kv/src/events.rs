@@ -121,6 +121,7 @@ fn of_typed(typed: &Typed<'_>, key: &[u8], news: News, now: u64) -> Events {
         TypedOperation::Set(operation) => ('s', of_set(operation, is_key(0))),
         TypedOperation::SortedSet(operation) => ('z', of_sorted_set(operation)),
         TypedOperation::Stream(operation) => ('t', of_stream(operation)),
+        TypedOperation::Redis8Stream(operation) => ('t', of_stream(&operation.0)),
         TypedOperation::Geo(_) => (
             'z',
             Some(if is_key(0) {

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | entries | entry ID | The entry's fields and values. |
 //! | groups | group name | The group's number, position and counters. |
-//! | consumers | group number, consumer name | The consumer's number and counters, and when it was last seen. |
+//! | consumers | group number, consumer name | The consumer's number and counters, and when it was last seen and active. |
 //! | pending | group number, entry ID | The consumer that has the entry, and the time and count of its deliveries. |
 //! | owned | consumer number, entry ID | Empty, because this family is only an index of the pending entries. |
 //!
@@ -28,17 +28,19 @@ pub use manage::GroupChange;
 pub use read::{Attempt, Position, Read, Reader};
 pub use storage::ParsedArguments;
 
-use crate::collection::{Context, Effect, Operate, Outcome, operations};
+use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, operations};
 use crate::encoding::Slice;
+use crate::feature_level::{BASE_LEVEL, FIELDS_LEVEL};
 use crate::keyspace::state::Direction;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
-use storage::{Stream, accept};
+use storage::{Dialect, Stream, accept};
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 
 operations! {
-    /// An operation on streams. New variants must be appended, because their order defines the log's format.
+    /// An operation on streams, with the rules of Redis 7.0 unless a [`Redis8StreamOperation`] wraps it. New
+    /// variants must be appended, because their order defines the log's format.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum StreamOperation<'a> {
         /// Appends an entry, and answers with its ID.
@@ -101,12 +103,49 @@ operations! {
     }
 }
 
-impl Operate for StreamOperation<'_> {
+/// An operation on streams with the rules of Redis 8. They differ in the counters and the consumers of groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Redis8StreamOperation<'a>(#[serde(borrow)] pub StreamOperation<'a>);
+
+impl HasEffect for Redis8StreamOperation<'_> {
+    fn effect(&self) -> Effect {
+        self.0.effect()
+    }
+
+    fn fixed_effect(position: usize) -> Option<Effect> {
+        StreamOperation::fixed_effect(position)
+    }
+}
+
+impl Operate for Redis8StreamOperation<'_> {
+    fn level(&self) -> u16 {
+        FIELDS_LEVEL
+    }
+
     fn run(&self, context: &Context<'_>) -> Outcome {
-        if let Self::Read(read) = self {
-            return read.run(context);
+        self.0.run_in(context, Dialect::Redis8)
+    }
+}
+
+impl Operate for StreamOperation<'_> {
+    fn level(&self) -> u16 {
+        match self {
+            Self::Read(read) if read.positions.contains(&Ok(Position::Last)) => FIELDS_LEVEL,
+            _ => BASE_LEVEL,
         }
-        let mut stream = Stream::open(context, context.key(0)?)?;
+    }
+
+    fn run(&self, context: &Context<'_>) -> Outcome {
+        self.run_in(context, Dialect::Redis7)
+    }
+}
+
+impl StreamOperation<'_> {
+    fn run_in(&self, context: &Context<'_>, dialect: Dialect) -> Outcome {
+        if let Self::Read(read) = self {
+            return read.run(context, dialect);
+        }
+        let mut stream = Stream::open(context, context.key(0)?, dialect)?;
         let answer = match self.answer_without_key().filter(|_| !stream.parts.exists()) {
             Some(outcome) => outcome?,
             None => self.run_on(&mut stream)?,
@@ -114,9 +153,7 @@ impl Operate for StreamOperation<'_> {
         stream.save();
         Ok(answer)
     }
-}
 
-impl StreamOperation<'_> {
     /// Returns the outcome for a missing key, or `None` if the operation treats such a key as an empty stream.
     fn answer_without_key(&self) -> Option<Outcome> {
         match self {
@@ -160,7 +197,7 @@ impl StreamOperation<'_> {
                 added,
                 max_deleted,
             } => stream.set_id(*last, *added, *max_deleted),
-            Self::Read(read) => read.run(stream.context),
+            Self::Read(read) => read.run(stream.context, stream.dialect),
             Self::ChangeGroup(group, change) => change.run(stream, group.0),
             Self::Acknowledge(group, ids) => claim::acknowledge(stream, group.0, ids),
             Self::Pending(group, None) => info::pending_summary(stream, group.0),

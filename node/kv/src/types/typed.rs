@@ -13,10 +13,11 @@ use super::reap::ReapOperation;
 use super::set::SetOperation;
 use super::sort::SortOperation;
 use super::sorted_set::SortedSetOperation;
-use super::stream::StreamOperation;
+use super::stream::{Read, Redis8StreamOperation, StreamOperation};
 use crate::answer::{self, Failure};
 use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
+use crate::feature_level::FIELDS_LEVEL;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::budget::Budget;
@@ -95,6 +96,34 @@ data_types! {
     Fields(FieldOperation<'a>),
     /// The deletion of expired fields or hidden rows.
     Reap(ReapOperation),
+    /// An operation on streams with the rules of Redis 8.
+    Redis8Stream(Redis8StreamOperation<'a>),
+}
+
+impl<'a> TypedOperation<'a> {
+    /// Returns the operation in its newest form whose feature level the cluster `allows`.
+    #[must_use]
+    pub fn newest(self, allows: impl FnOnce(u16) -> bool) -> TypedOperation<'a> {
+        match self {
+            Self::Stream(operation) => {
+                if allows(FIELDS_LEVEL) {
+                    Redis8StreamOperation(operation).into()
+                } else {
+                    operation.into()
+                }
+            }
+            other => other,
+        }
+    }
+
+    /// Returns the operation if it reads entries of streams, whichever rules it follows.
+    pub fn stream_read(&mut self) -> Option<&mut Read<'a>> {
+        match self {
+            Self::Stream(StreamOperation::Read(read))
+            | Self::Redis8Stream(Redis8StreamOperation(StreamOperation::Read(read))) => Some(read),
+            _ => None,
+        }
+    }
 }
 
 impl<'a> Typed<'a> {

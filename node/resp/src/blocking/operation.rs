@@ -7,7 +7,7 @@ use crate::limits::BLOCKED_STREAM_COUNT_DEFAULT;
 use crate::waiters::Demand;
 use bytes::Bytes;
 use flotilla_kv::types::list::ListOperation;
-use flotilla_kv::types::stream::{Attempt, Id, Position, StreamOperation};
+use flotilla_kv::types::stream::{Attempt, Id, Position};
 use flotilla_kv::{Answer, Command, Query, Slice, Tree, Typed, TypedOperation};
 use flotilla_service::{Kind, Request, Target};
 use std::collections::BTreeMap;
@@ -52,19 +52,17 @@ impl Operation {
 
     /// Returns the distinct keys among the first `count`, and the demand of the connection `client` on them.
     pub(super) fn awaited(&self, count: usize, client: u64) -> (Vec<Bytes>, Demand) {
-        let typed = self.typed();
+        let mut typed = self.typed();
         // The keys are copied because the queues may keep them for longer than the request.
         let keys = typed.keys.iter().take(count);
         let mut keys: Vec<Bytes> = keys.map(|key| Bytes::copy_from_slice(key.0)).collect();
         keys.sort_unstable();
         keys.dedup();
-        let demand = match typed.operation {
-            TypedOperation::Stream(StreamOperation::Read(read)) => match read.reader {
-                Some(reader) => Demand::Group(Bytes::copy_from_slice(reader.group.0)),
-                None => Demand::Entries(client),
-            },
-            TypedOperation::SortedSet(_) => Demand::SortedSet,
-            _ => Demand::List,
+        let demand = match typed.operation.stream_read().map(|read| read.reader) {
+            Some(Some(reader)) => Demand::Group(Bytes::copy_from_slice(reader.group.0)),
+            Some(None) => Demand::Entries(client),
+            None if matches!(typed.operation, TypedOperation::SortedSet(_)) => Demand::SortedSet,
+            None => Demand::List,
         };
         (keys, demand)
     }
@@ -100,7 +98,7 @@ impl Operation {
     /// Returns the next read from streams. A trial is a query that changes nothing even if it reads for a group.
     pub(super) fn stream_read(&self, is_trial: bool) -> Request {
         let mut typed = self.typed();
-        if let TypedOperation::Stream(StreamOperation::Read(read)) = &mut typed.operation {
+        if let Some(read) = typed.operation.stream_read() {
             read.attempt = if self.is_first {
                 Attempt::First
             } else {
@@ -112,7 +110,7 @@ impl Operation {
                 read.count = BLOCKED_STREAM_COUNT_DEFAULT;
             }
             for (position, last) in read.positions.iter_mut().zip(&self.last_ids) {
-                if read.reader.is_none() && *position == Ok(Position::New) {
+                if read.reader.is_none() && matches!(position, Ok(Position::New | Position::Last)) {
                     *position = Ok(Position::After(*last));
                 }
             }
@@ -122,7 +120,7 @@ impl Operation {
 
     /// Returns `true` if `answer` says that there was nothing to take. Keeps the last IDs of streams, if it has them.
     pub(super) fn is_empty_answer(&mut self, answer: &Bytes) -> bool {
-        let is_stream = || matches!(self.typed().operation, TypedOperation::Stream(_));
+        let is_stream = || self.typed().operation.stream_read().is_some();
         match Answer::decode(answer.clone()) {
             Some(Answer::Tree(Tree::Array(ids))) if is_stream() => {
                 self.last_ids = ids.iter().map_while(id_of).collect()

@@ -27,6 +27,8 @@ pub(crate) struct ScanOptions<'a> {
     pub(crate) cursor: u64,
     pub(crate) pattern: Option<Slice<'a>>,
     pub(crate) count: u64,
+    /// Whether HSCAN has the option NOVALUES.
+    pub(crate) omits_values: bool,
 }
 
 impl<'a> Call<'a> {
@@ -92,7 +94,7 @@ impl<'a> Call<'a> {
         let typed = Typed {
             keys: self.keys().map(Slice).collect(),
             seed: random() as u16,
-            operation,
+            operation: operation.newest(|level| self.node.service.allows(level)),
         };
         if typed.keys.len() > OPERATION_KEYS_MAX {
             return Err(
@@ -127,20 +129,26 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Parses `key cursor [MATCH pattern] [COUNT count]`.
+    /// Parses `key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
     pub(crate) fn scan_options(&self) -> Result<ScanOptions<'a>, Refused> {
         let mut options = ScanOptions {
             cursor: self.cursor(2)?,
             pattern: None,
             count: SCAN_COUNT_DEFAULT.into(),
+            omits_values: false,
         };
-        for at in (3..self.arguments.len()).step_by(2) {
-            let has_value = at + 1 < self.arguments.len();
-            if has_value && self.is(at, "count") {
-                let count = u64::try_from(self.integer(at + 1)?).ok();
+        let mut places = 3..self.arguments.len();
+        while let Some(at) = places.next() {
+            if self.is(at, "count") {
+                let count = u64::try_from(self.integer(places.next().ok_or(SYNTAX)?)?).ok();
                 options.count = count.filter(|count| *count > 0).ok_or(SYNTAX)?;
-            } else if has_value && self.is(at, "match") {
-                options.pattern = Some(Slice(self.argument(at + 1)));
+            } else if self.is(at, "match") {
+                options.pattern = Some(Slice(self.argument(places.next().ok_or(SYNTAX)?)));
+            } else if self.is(at, "novalues") {
+                if self.spec.name != "hscan" {
+                    return Err("ERR NOVALUES option can only be used in HSCAN".into());
+                }
+                options.omits_values = true;
             } else {
                 return Err(SYNTAX.into());
             }

@@ -14,6 +14,7 @@ pub(super) fn scan(call: &Call<'_>, operation: fn(MemberScan<'_>) -> TypedOperat
             cursor,
             pattern,
             count,
+            ..
         }) => call.operate(operation(MemberScan::Page {
             cursor,
             pattern,

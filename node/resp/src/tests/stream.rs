@@ -2,6 +2,7 @@
 
 use super::{Rig, words};
 use crate::RespOptions;
+use std::sync::atomic::Ordering;
 
 /// Sends each command, and checks its reply without the lengths of its strings.
 #[track_caller]
@@ -127,9 +128,64 @@ fn the_lag_is_unknown_while_a_deleted_entry_lies_ahead() {
     }
 }
 
+/// Returns the counter and the lag of a group that has read all that `removal` has left of ten entries.
+fn progress_after(removal: &str, has_old_node: bool) -> String {
+    let mut rig = with_entries(10);
+    rig.service.has_old_node.store(has_old_node, Ordering::Relaxed);
+    ask(&mut rig, "XREADGROUP GROUP g a COUNT 2 STREAMS s >");
+    ask(&mut rig, removal);
+    ask(&mut rig, "XADD s 11 f v");
+    ask(&mut rig, "XREADGROUP GROUP g a STREAMS s >");
+    let groups = ask(&mut rig, "XINFO GROUPS s");
+    groups.split_once("entries-read ").unwrap().1.to_owned()
+}
+
 #[test]
-fn commands_that_find_nothing_leave_the_key_unchanged() {
+fn entries_that_are_removed_before_their_delivery_leave_no_lag() {
+    for removal in ["XTRIM s MAXLEN 3", "XTRIM s MAXLEN 0", "XDEL s 3 4", "XDEL s 10"] {
+        assert_eq!(progress_after(removal, false), ":11 lag :0", "{removal}");
+    }
+    // The entries that an old node can apply must keep their effect.
+    assert_eq!(progress_after("XTRIM s MAXLEN 3", true), ":6 lag :5");
+}
+
+#[test]
+fn a_consumer_is_idle_since_its_last_attempt_and_inactive_since_its_last_entry() {
     let mut rig = with_entries(1);
+    let start = 4_000_000_000_000;
+    for (time, command, expected) in [
+        (0, "XAUTOCLAIM s g a 0 -", "idle :0 inactive :-1"),
+        (10, "XREADGROUP GROUP g a STREAMS s >", "idle :0 inactive :0"),
+        (30, "XREADGROUP GROUP g a STREAMS s >", "idle :0 inactive :20"),
+        (70, "XADD s 2 f v", "idle :40 inactive :60"),
+        (80, "XCLAIM s g a 0 1", "idle :0 inactive :0"),
+    ] {
+        rig.service.set_clock(start + time);
+        ask(&mut rig, command);
+        let consumers = ask(&mut rig, "XINFO CONSUMERS s g");
+        assert!(consumers.ends_with(expected), "{command}: {consumers}");
+    }
+}
+
+#[test]
+fn a_plus_reads_the_last_entry_once_all_nodes_support_it() {
+    let mut rig = with_entries(3);
+    check(
+        &mut rig,
+        &[
+            ("XDEL s 3", ":1"),
+            ("XREAD COUNT 9 STREAMS s none + +", "*1 *2 s *1 *2 2-0 *2 f v"),
+            ("XREAD STREAMS none +", "*-1"),
+        ],
+    );
+    rig.service.has_old_node.store(true, Ordering::Relaxed);
+    assert!(ask(&mut rig, "XREAD STREAMS s +").contains("until all nodes are upgraded"));
+}
+
+#[test]
+fn beside_an_old_node_commands_that_find_nothing_leave_the_key_unchanged() {
+    let mut rig = with_entries(1);
+    rig.service.has_old_node.store(true, Ordering::Relaxed);
     ask(&mut rig, "XREADGROUP GROUP g a STREAMS s >");
     check(
         &mut rig,

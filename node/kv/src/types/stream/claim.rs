@@ -85,6 +85,7 @@ pub(super) fn claim(
 ) -> Outcome {
     let mut group = Group::open(stream, group)?;
     let claim = accept(claim)?;
+    group.note_attempt(stream, claim.consumer.0)?;
     let now = stream.context.now();
     group.state.last_delivered = group.state.last_delivered.max(claim.last_delivered);
     let time = match claim.time {
@@ -130,7 +131,7 @@ fn transfer(
     value: Option<Bytes>,
 ) -> AccessResult<Tree> {
     group.deliver(stream, id, delivery)?;
-    group.consumer(stream, &delivery.consumer)?.seen = stream.context.now();
+    group.note_delivery(stream, &delivery.consumer, true)?;
     match value {
         Some(value) => Ok(pair((id, stream.fields(&value)?))),
         None => Ok(id.into()),
@@ -142,6 +143,7 @@ impl AutoClaim<'_> {
     /// acknowledged because they were deleted from the stream.
     pub(super) fn run(&self, stream: &mut Stream<'_>, group: &[u8]) -> Outcome {
         let mut group = Group::open(stream, group)?;
+        group.note_attempt(stream, self.consumer.0)?;
         let now = stream.context.now();
         let mut claimed = Vec::new();
         let mut deleted = Vec::new();

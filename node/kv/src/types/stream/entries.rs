@@ -1,7 +1,7 @@
 //! Adds, reads, deletes and trims the entries of a stream.
 
 use super::id::{Id, IdRange};
-use super::storage::{AccessResult, ENTRIES, Stream, at_most, decode, encode};
+use super::storage::{AccessResult, Dialect, ENTRIES, Stream, at_most, decode, encode};
 use crate::collection::{Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::state::Direction;
@@ -181,7 +181,9 @@ impl Stream<'_> {
 
     /// Runs XSETID.
     pub(super) fn set_id(&mut self, last: Id, added: Option<u64>, max_deleted: Id) -> Outcome {
-        if last < self.edge(Direction::Backward)? {
+        if self.dialect == Dialect::Redis8 && last < self.meta.max_deleted {
+            return Err("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id".into());
+        } else if last < self.edge(Direction::Backward)? {
             return Err("ERR The ID specified in XSETID is smaller than the target stream top item".into());
         } else if added.is_some_and(|added| added < self.parts.length) {
             return Err(
@@ -198,19 +200,25 @@ impl Stream<'_> {
 
     /// Returns `true` if XDEL may have left a gap at or after `id`, so that counting entries from there is wrong.
     pub(super) fn has_gap_from(&self, id: Id) -> bool {
-        self.parts.length > 0
-            && self.meta.max_deleted != Id::MIN
-            && self.meta.max_deleted >= id.max(self.meta.first)
+        let start = match self.dialect {
+            Dialect::Redis7 => id.max(self.meta.first),
+            Dialect::Redis8 => id,
+        };
+        self.parts.length > 0 && self.meta.max_deleted != Id::MIN && self.meta.max_deleted >= start
     }
 
     /// Returns the number of entries that were ever added up to `id`, if the head is enough to determine it.
     pub(super) fn added_up_to(&self, id: Id) -> Option<u64> {
         let meta = &self.meta;
         let length = self.parts.length;
-        if meta.added == 0 || id == meta.last || (length == 0 && id < meta.last) {
+        if meta.added == 0 || (length == 0 && id <= meta.last) {
+            return Some(meta.added);
+        } else if self.dialect == Dialect::Redis8 && id != Id::MIN && id < meta.max_deleted {
+            return None;
+        } else if id == meta.last {
             return Some(meta.added);
         }
-        let is_known = id < meta.last && id <= meta.first && !self.has_gap_from(Id::MIN);
+        let is_known = id < meta.last && id <= meta.first && !self.has_gap_from(meta.first);
         is_known.then(|| {
             meta.added
                 .saturating_sub(length)

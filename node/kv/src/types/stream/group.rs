@@ -4,12 +4,13 @@
 //! changed when it is saved.
 
 use super::id::{Id, IdRange};
-use super::storage::{AccessResult, CONSUMERS, GROUPS, OWNED, PENDING, Stream, at_most, decode, encode};
+use super::storage::{
+    AccessResult, CONSUMERS, Dialect, GROUPS, OWNED, PENDING, Stream, at_most, decode, encode,
+};
 use crate::collection::{Interval, Stop, named};
 use crate::keyspace::database;
 use crate::keyspace::state::Direction;
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -88,9 +89,47 @@ pub(super) struct GroupState {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Consumer {
     number: u64,
-    /// The time at which the consumer was created, or has last received an entry.
+    /// The time at which the consumer was created, or has last received an entry. With the rules of Redis 8,
+    /// an attempt counts too.
     pub(super) seen: u64,
     pub(super) backlog: Backlog,
+    /// The last delivery, which follows the other fields in the stored form if it is recorded.
+    #[serde(skip)]
+    activity: Activity,
+}
+
+/// The last time at which an entry has become pending for a consumer. The order of the variants is stored.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Activity {
+    /// The consumer was restored, or the rules of Redis 7.0 have last changed it. `Consumer::seen` is the estimate.
+    #[default]
+    Unrecorded,
+    Never,
+    At(u64),
+}
+
+impl Consumer {
+    fn from_stored(bytes: &[u8]) -> Consumer {
+        let (mut consumer, rest) = postcard::take_from_bytes::<Consumer>(bytes).unwrap_or_default();
+        consumer.activity = decode(rest);
+        consumer
+    }
+
+    fn stored_form(&self) -> Vec<u8> {
+        match self.activity {
+            Activity::Unrecorded => encode(self),
+            activity => encode(&(self, activity)),
+        }
+    }
+
+    /// Returns the last time at which an entry has become pending for the consumer, or `None` if none has.
+    pub(super) fn active(&self) -> Option<u64> {
+        match self.activity {
+            Activity::Unrecorded => Some(self.seen),
+            Activity::Never => None,
+            Activity::At(time) => Some(time),
+        }
+    }
 }
 
 /// The stored fields of a pending entry.
@@ -117,44 +156,28 @@ fn prefix(family: u8, number: u64) -> Vec<u8> {
     [&[family][..], &number.to_be_bytes()].concat()
 }
 
-fn get_named<T: DeserializeOwned + Default>(
-    stream: &Stream<'_>,
-    prefix: &[u8],
-    name: &[u8],
-) -> AccessResult<Option<T>> {
+fn get_named(stream: &Stream<'_>, prefix: &[u8], name: &[u8]) -> AccessResult<Option<Bytes>> {
     let part = Bytes::copy_from_slice(&named::part_with(prefix, name));
     let stored = stream.parts.get(&part)?;
-    Ok(stored.map(|stored| decode(&named::member_of(prefix.len(), (part, stored)).1)))
+    Ok(stored.map(|stored| named::member_of(prefix.len(), (part, stored)).1))
 }
 
-fn put_named(
-    stream: &mut Stream<'_>,
-    prefix: &[u8],
-    name: &[u8],
-    value: &impl Serialize,
-) -> AccessResult<()> {
+fn put_named(stream: &mut Stream<'_>, prefix: &[u8], name: &[u8], value: &[u8]) -> AccessResult<()> {
     stream
         .parts
-        .put(
-            &named::part_with(prefix, name),
-            named::value_with(name, &encode(value)),
-        )
+        .put(&named::part_with(prefix, name), named::value_with(name, value))
         .map(drop)
 }
 
 /// Returns the names and the values of the `count` parts with `prefix`.
-fn all_named<T: DeserializeOwned + Default>(
-    stream: &Stream<'_>,
-    prefix: &[u8],
-    count: u64,
-) -> AccessResult<Vec<(Bytes, T)>> {
+fn all_named(stream: &Stream<'_>, prefix: &[u8], count: u64) -> AccessResult<Vec<(Bytes, Bytes)>> {
     let found = stream
         .parts
         .take(&Interval::prefixed(prefix), Direction::Forward, at_most(count))?;
     let members = found
         .into_iter()
         .map(|stored| named::member_of(prefix.len(), stored));
-    Ok(members.map(|(name, value)| (name, decode(&value))).collect())
+    Ok(members.collect())
 }
 
 /// Returns the error for a missing key or group. `suffix` ends its text.
@@ -200,7 +223,7 @@ impl Group {
     /// Opens the group `name`, or returns `None` if it does not exist.
     pub(super) fn find(stream: &Stream<'_>, name: &[u8]) -> AccessResult<Option<Group>> {
         let state = get_named(stream, &[GROUPS], name)?;
-        Ok(state.map(|state| Group::stored(Bytes::copy_from_slice(name), state)))
+        Ok(state.map(|state| Group::stored(Bytes::copy_from_slice(name), decode(&state))))
     }
 
     /// Opens the group `name`, and fails if it does not exist.
@@ -213,7 +236,7 @@ impl Group {
         let groups = all_named(stream, &[GROUPS], stream.meta.groups)?;
         Ok(groups
             .into_iter()
-            .map(|(name, state)| Group::stored(name, state))
+            .map(|(name, state)| Group::stored(name, decode(&state)))
             .collect())
     }
 
@@ -238,13 +261,13 @@ impl Group {
                 .backlog
                 .refresh(stream, &prefix(OWNED, consumer.number))?;
             if Some(*consumer) != *stored {
-                put_named(stream, &consumers, name, consumer)?;
+                put_named(stream, &consumers, name, &consumer.stored_form())?;
             }
         }
         let pending = self.prefix(PENDING);
         self.state.backlog.refresh(stream, &pending)?;
         if Some(self.state) != self.stored {
-            put_named(stream, &[GROUPS], &self.name, &self.state)?;
+            put_named(stream, &[GROUPS], &self.name, &encode(&self.state))?;
         }
         Ok(())
     }
@@ -279,12 +302,16 @@ impl Group {
 
     /// Returns the consumer `name` as it was when the group was opened.
     pub(super) fn find_consumer(&self, stream: &Stream<'_>, name: &[u8]) -> AccessResult<Option<Consumer>> {
-        get_named(stream, &self.prefix(CONSUMERS), name)
+        let stored = get_named(stream, &self.prefix(CONSUMERS), name)?;
+        Ok(stored.map(|stored| Consumer::from_stored(&stored)))
     }
 
     /// Returns all consumers as they were when the group was opened, in the order of their names.
     pub(super) fn consumers(&self, stream: &Stream<'_>) -> AccessResult<Vec<(Bytes, Consumer)>> {
-        all_named(stream, &self.prefix(CONSUMERS), self.state.consumers)
+        let all = all_named(stream, &self.prefix(CONSUMERS), self.state.consumers)?.into_iter();
+        Ok(all
+            .map(|(name, stored)| (name, Consumer::from_stored(&stored)))
+            .collect())
     }
 
     /// Returns the consumer `name`, and creates it if it does not exist.
@@ -297,6 +324,10 @@ impl Group {
                     number: stream.new_number(),
                     seen: stream.context.now(),
                     backlog: Backlog::default(),
+                    activity: match stream.dialect {
+                        Dialect::Redis7 => Activity::Unrecorded,
+                        Dialect::Redis8 => Activity::Never,
+                    },
                 }
             });
             self.used.insert(name.to_vec(), (consumer, stored));
@@ -306,6 +337,36 @@ impl Group {
             .get_mut(name)
             .expect("the consumer has just been added")
             .0)
+    }
+
+    /// Records that the consumer `name` asks for entries, and creates it if it does not exist. The rules of
+    /// Redis 7.0 ignore an attempt.
+    pub(super) fn note_attempt(&mut self, stream: &mut Stream<'_>, name: &[u8]) -> AccessResult<()> {
+        if stream.dialect == Dialect::Redis8 {
+            let consumer = self.consumer(stream, name)?;
+            consumer.activity = consumer.active().map_or(Activity::Never, Activity::At);
+            consumer.seen = stream.context.now();
+        }
+        Ok(())
+    }
+
+    /// Records that the consumer `name` has received entries. `are_pending` says whether they have just become
+    /// pending for it.
+    pub(super) fn note_delivery(
+        &mut self,
+        stream: &mut Stream<'_>,
+        name: &[u8],
+        are_pending: bool,
+    ) -> AccessResult<()> {
+        let now = stream.context.now();
+        let consumer = self.consumer(stream, name)?;
+        consumer.activity = match stream.dialect {
+            Dialect::Redis7 => Activity::Unrecorded,
+            Dialect::Redis8 if are_pending => Activity::At(now),
+            Dialect::Redis8 => consumer.active().map_or(Activity::Never, Activity::At),
+        };
+        consumer.seen = now;
+        Ok(())
     }
 
     /// Deletes the consumer `name` with its pending entries, and returns their number.

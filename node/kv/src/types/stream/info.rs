@@ -3,7 +3,7 @@
 use super::entries::{list, pair};
 use super::group::{Consumer, Group, no_group};
 use super::id::IdRange;
-use super::storage::{AccessResult, Stream};
+use super::storage::{AccessResult, Dialect, Stream};
 use crate::collection::Outcome;
 use crate::encoding::Slice;
 use crate::keyspace::state::Direction;
@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 /// The least number of pending entries that XPENDING reads at once if it may have to skip some.
 const FILTERED_PAGE_ENTRIES: u64 = 64;
+
+/// The value that stands for a time if a consumer has never been active.
+const NEVER: Tree = Tree::Integer(-1);
 
 /// A selection among the pending entries of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,12 +164,13 @@ fn full_group(stream: &Stream<'_>, group: &Group, count: u64) -> AccessResult<Tr
         AccessResult::Ok(Tree::Array(items.collect()))
     };
     let consumers = group.consumers(stream)?.into_iter().map(|(name, consumer)| {
-        Ok(map([
-            ("name", name.into()),
-            ("seen-time", Tree::count(consumer.seen)),
-            ("pel-count", Tree::count(consumer.backlog.count)),
-            ("pending", pending(Some(&consumer))?),
-        ]))
+        let mut fields = vec![("name", name.into()), ("seen-time", Tree::count(consumer.seen))];
+        if stream.dialect == Dialect::Redis8 {
+            fields.push(("active-time", consumer.active().map_or(NEVER, Tree::count)));
+        }
+        fields.push(("pel-count", Tree::count(consumer.backlog.count)));
+        fields.push(("pending", pending(Some(&consumer))?));
+        Ok(map(fields))
     });
     let mut fields = vec![("name", group.name.clone().into())];
     fields.extend(progress(stream, group));
@@ -186,7 +190,13 @@ fn progress(stream: &Stream<'_>, group: &Group) -> [(&'static str, Tree); 3] {
         .state
         .entries_read
         .filter(|_| added > 0 && !stream.has_gap_from(last));
-    let read = counted.or_else(|| stream.added_up_to(last));
+    let length = stream.parts.length;
+    let has_all_ahead = length == 0 || last.max(stream.meta.max_deleted) < stream.meta.first;
+    let read = if stream.dialect == Dialect::Redis8 && has_all_ahead {
+        Some(added.saturating_sub(length))
+    } else {
+        counted.or_else(|| stream.added_up_to(last))
+    };
     [
         ("last-delivered-id", last.into()),
         (
@@ -218,15 +228,17 @@ pub(super) fn describe_groups(stream: &Stream<'_>) -> Outcome {
 /// Runs XINFO CONSUMERS.
 pub(super) fn describe_consumers(stream: &Stream<'_>, name: &[u8]) -> Outcome {
     let group = Group::find(stream, name)?.ok_or_else(|| no_group(stream, name))?;
+    let since = |time: u64| Tree::count(stream.context.now().saturating_sub(time));
     let consumers = group.consumers(stream)?.into_iter().map(|(name, consumer)| {
-        map([
+        let mut fields = vec![
             ("name", name.into()),
             ("pending", Tree::count(consumer.backlog.count)),
-            (
-                "idle",
-                Tree::count(stream.context.now().saturating_sub(consumer.seen)),
-            ),
-        ])
+            ("idle", since(consumer.seen)),
+        ];
+        if stream.dialect == Dialect::Redis8 {
+            fields.push(("inactive", consumer.active().map_or(NEVER, since)));
+        }
+        map(fields)
     });
     Ok(Tree::Array(consumers.collect()))
 }

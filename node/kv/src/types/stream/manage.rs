@@ -2,7 +2,7 @@
 
 use super::group::{Group, no_group};
 use super::id::Id;
-use super::storage::{ParsedArguments, Stream, accept};
+use super::storage::{Dialect, ParsedArguments, Stream, accept};
 use crate::collection::Outcome;
 use crate::encoding::Slice;
 use crate::tree::Tree;
@@ -67,7 +67,10 @@ impl GroupChange<'_> {
             }
             | Self::Move { after, entries_read } => {
                 group.state.last_delivered = accept(after)?.unwrap_or(stream.meta.last);
-                group.state.entries_read = *entries_read;
+                group.state.entries_read = match stream.dialect {
+                    Dialect::Redis7 => *entries_read,
+                    Dialect::Redis8 => entries_read.map(|read| read.min(stream.meta.added)),
+                };
                 Tree::Done
             }
             Self::Destroy => {

@@ -1,12 +1,12 @@
 //! Reads from several streams, for XREAD and XREADGROUP.
 //!
-//! A read that finds no new entry changes nothing. Otherwise, the clients that wait for one stream would wake each
-//! other without end.
+//! A read of a command that waits changes nothing if it finds no new entry. Otherwise, the clients that wait for one
+//! stream would wake each other without end.
 
 use super::entries::{Entry, list};
 use super::group::{Delivery, Group, no_key_or_group};
 use super::id::{Id, IdRange};
-use super::storage::{AccessResult, ParsedArguments, Stream, accept};
+use super::storage::{AccessResult, Dialect, ParsedArguments, Stream, accept};
 use crate::answer::Failure;
 use crate::collection::{Context, Outcome, Stop};
 use crate::encoding::Slice;
@@ -26,6 +26,8 @@ pub enum Position {
     After(Id),
     /// After the last ID that the group has delivered, or else after the stream's last ID.
     New,
+    /// At the last entry, which is the only one that is returned. A member of a group reads as for `New`.
+    Last,
 }
 
 /// The member of a group that reads.
@@ -68,7 +70,7 @@ pub struct Read<'a> {
 }
 
 impl Read<'_> {
-    pub(super) fn run(&self, context: &Context<'_>) -> Outcome {
+    pub(super) fn run(&self, context: &Context<'_>, dialect: Dialect) -> Outcome {
         // A key may be named twice, and must then have one handle.
         let mut streams = BTreeMap::new();
         let mut found = Vec::new();
@@ -76,19 +78,25 @@ impl Read<'_> {
         for (key, position) in context.keys().iter().zip(&self.positions) {
             let stream = match streams.entry(key.0) {
                 btree_map::Entry::Occupied(entry) => entry.into_mut(),
-                btree_map::Entry::Vacant(entry) => match (Stream::open(context, key.0), self.attempt) {
-                    (Err(Stop::Failed(Failure::WrongType)), Attempt::Repeated) => match self.reader {
-                        Some(_) => return Err(KEY_IS_GONE.into()),
-                        None => continue,
-                    },
-                    (stream, _) => entry.insert(stream?),
-                },
+                btree_map::Entry::Vacant(entry) => {
+                    match (Stream::open(context, key.0, dialect), self.attempt) {
+                        (Err(Stop::Failed(Failure::WrongType)), Attempt::Repeated) => match self.reader {
+                            Some(_) => return Err(KEY_IS_GONE.into()),
+                            None => continue,
+                        },
+                        (stream, _) => entry.insert(stream?),
+                    }
+                }
             };
             let entries = match &self.reader {
                 Some(reader) => self.read_as(reader, stream, position)?,
                 None => match accept(position)? {
                     Position::After(id) => self.entries_after(stream, *id)?,
                     Position::New => None,
+                    Position::Last => {
+                        let last = stream.entries(IdRange::ALL, Direction::Backward, 1)?;
+                        (!last.is_empty()).then_some(last)
+                    }
                 },
             };
             found.extend(entries.map(|entries| (Tree::Key(Bytes::copy_from_slice(key.0)), list(entries))));
@@ -120,32 +128,40 @@ impl Read<'_> {
             Attempt::Repeated => KEY_IS_GONE.into(),
             _ => no_key_or_group(stream, reader.group.0, " in XREADGROUP with GROUP option"),
         })?;
-        let entries = match accept(position)? {
-            Position::After(id) => reader.deliver_again(stream, &mut group, *id, self.count)?,
-            Position::New => {
-                let Some(entries) = self.entries_after(stream, group.state.last_delivered)? else {
-                    return Ok(None);
-                };
-                entries
-                    .iter()
-                    .try_for_each(|(id, _)| reader.deliver(stream, &mut group, *id))?;
+        let position = accept(position)?;
+        if self.attempt == Attempt::Only {
+            group.note_attempt(stream, reader.consumer.0)?;
+        }
+        let entries = match position {
+            Position::After(id) => Some(reader.deliver_again(stream, &mut group, *id, self.count)?),
+            Position::New | Position::Last => {
+                let entries = self.entries_after(stream, group.state.last_delivered)?;
+                for (id, _) in entries.iter().flatten() {
+                    reader.deliver(stream, &mut group, *id)?;
+                }
                 entries
             }
         };
-        if !entries.is_empty() {
-            group.consumer(stream, reader.consumer.0)?.seen = stream.context.now();
+        if entries.as_ref().is_some_and(|entries| !entries.is_empty()) {
+            let are_pending = reader.acknowledges && !matches!(position, Position::After(_));
+            group.note_delivery(stream, reader.consumer.0, are_pending)?;
         }
         group.save(stream)?;
-        Ok(Some(entries))
+        Ok(entries)
     }
 }
 
 impl Reader<'_> {
     /// Records that the consumer receives the new entry `id`.
     fn deliver(&self, stream: &mut Stream<'_>, group: &mut Group, id: Id) -> AccessResult<()> {
-        group.state.last_delivered = id;
+        let previous = std::mem::replace(&mut group.state.last_delivered, id);
+        // The counter is useless if entries were trimmed or deleted before their delivery.
+        let is_next = match stream.dialect {
+            Dialect::Redis7 => !stream.has_gap_from(id),
+            Dialect::Redis8 => previous >= stream.meta.first && !stream.has_gap_from(previous),
+        };
         group.state.entries_read = match group.state.entries_read {
-            Some(read) if !stream.has_gap_from(id) => Some(read.saturating_add(1)),
+            Some(read) if is_next => Some(read.saturating_add(1)),
             _ => stream.added_up_to(id),
         };
         if !self.acknowledges {

@@ -25,6 +25,16 @@ pub(super) fn accept<'p, T>(parsed: &'p ParsedArguments<'_, T>) -> Result<&'p T,
         .map_err(|error| Stop::Error(Bytes::copy_from_slice(error.0)))
 }
 
+/// The version of Redis whose rules an operation follows. The log records it, because the effect of an entry must
+/// never change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    /// Redis 7.0, which miscounts the entries that a group has read if others were deleted before their delivery.
+    Redis7,
+    /// Redis 8, which also distinguishes a consumer's attempts from its deliveries.
+    Redis8,
+}
+
 /// The stream's own fields of the head.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Meta {
@@ -45,6 +55,7 @@ pub(super) struct Meta {
 /// The handle of one stream. It is empty if the key does not exist.
 pub(super) struct Stream<'c> {
     pub(super) context: &'c Context<'c>,
+    pub(super) dialect: Dialect,
     pub(super) key: &'c [u8],
     pub(super) parts: Collection<'c>,
     pub(super) meta: Meta,
@@ -52,15 +63,22 @@ pub(super) struct Stream<'c> {
 }
 
 impl<'c> Stream<'c> {
-    pub(super) fn open(context: &'c Context<'c>, key: &'c [u8]) -> Result<Stream<'c>, Stop> {
-        Ok(Stream::of(context, key, context.open(key, Kind::Stream)?))
+    pub(super) fn open(
+        context: &'c Context<'c>,
+        key: &'c [u8],
+        dialect: Dialect,
+    ) -> Result<Stream<'c>, Stop> {
+        let mut stream = Stream::of(context, key, context.open(key, Kind::Stream)?);
+        stream.dialect = dialect;
+        Ok(stream)
     }
 
-    /// Returns the handle for the open collection `parts`.
+    /// Returns the handle for the open collection `parts`, with the rules of Redis 7.0.
     pub(super) fn of(context: &'c Context<'c>, key: &'c [u8], parts: Collection<'c>) -> Stream<'c> {
         let meta = decode(parts.meta());
         Stream {
             context,
+            dialect: Dialect::Redis7,
             key,
             parts,
             meta,

@@ -10,7 +10,9 @@ use flotilla_kv::types::stream::{Attempt, Id, Position, Read, Reader, StreamOper
 use std::time::Duration;
 
 const UNBALANCED: &str =
-    "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
+    "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.";
+const UNBALANCED_WITH_GROUP: &str =
+    "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified.";
 const LAST_WITH_GROUP: &str = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the \
     history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just \
     return an empty result set.";
@@ -54,7 +56,12 @@ impl<'a> Options<'a> {
                 options.count = call.integer(at + 1)?.try_into().unwrap_or(0);
                 at += 2;
             } else if values > 0 && call.is(at, "streams") {
-                options.streams = values.is_multiple_of(2).then_some(values / 2).ok_or(UNBALANCED)?;
+                let error = if has_group {
+                    UNBALANCED_WITH_GROUP
+                } else {
+                    UNBALANCED
+                };
+                options.streams = values.is_multiple_of(2).then_some(values / 2).ok_or(error)?;
             } else if values > 1 && call.is(at, "group") {
                 needs_group("GROUP")?;
                 names = Some((Slice(call.argument(at + 1)), Slice(call.argument(at + 2))));
@@ -93,6 +100,8 @@ fn position(text: &[u8], has_group: bool) -> Result<Position, Refused> {
     match (text, has_group) {
         (b"$", false) | (b">", true) => Ok(Position::New),
         (b"$", true) => Err(LAST_WITH_GROUP.into()),
+        (b"+", false) => Ok(Position::Last),
+        (b"+", true) => Err(LAST_WITH_GROUP.replace('$', "+").into()),
         (b">", false) => Err(NEW_WITHOUT_GROUP.into()),
         _ => Ok(match strict_id(text)? {
             // Redis represents `>` as the greatest ID.
@@ -118,10 +127,6 @@ pub(super) fn xread(call: &mut Call<'_>) -> Outcome {
     let Some(block) = options.block else {
         return call.operate(read);
     };
-    if call.session.is_script {
-        let name = call.spec.name;
-        return Err(format!("ERR {name} command is not allowed with BLOCK option from scripts").into());
-    }
     let wait = Wait {
         keys: options.streams,
         timeout: Some(block).filter(|block| !block.is_zero()),
