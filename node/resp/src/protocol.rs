@@ -2,7 +2,6 @@
 
 pub(crate) mod bits;
 pub(crate) mod codec;
-mod double;
 pub(crate) mod reply;
 pub(crate) mod shape;
 pub(crate) mod sink;

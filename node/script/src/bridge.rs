@@ -8,7 +8,7 @@ use crate::context::{Context, Stop};
 use crate::convert::reply_to_lua;
 use crate::errors::error_table;
 use crate::host::{CommandArguments, Host, Value};
-use crate::number::{format_general, number_of};
+use crate::number::{format_double, number_of};
 
 // The kinds of request. `sandbox.lua` uses the same numbers.
 const CALL: u8 = 1;
@@ -94,7 +94,7 @@ fn copy_arguments(context: &Context, count: usize, values: &MultiValue) -> Resul
 fn append(context: &Context, buffer: &mut Vec<u8>, argument: &LuaValue) -> Result<bool> {
     match (argument, number_of(argument)) {
         (LuaValue::String(text), _) => context.append(buffer, &text.as_bytes())?,
-        (_, Some(number)) => context.append(buffer, format_general(number, 17).as_bytes())?,
+        (_, Some(number)) => context.append(buffer, format_double(number).as_bytes())?,
         _ => return Ok(false),
     }
     Ok(true)

@@ -5,7 +5,7 @@ use mlua::{IntoLua, Lua, Result, Table, Value as LuaValue};
 use crate::context::Context;
 use crate::errors::{error_table, one_line, trim_line_ends, until_nul};
 use crate::host::Value;
-use crate::number::{format_general, number_of, truncate};
+use crate::number::{format_double, number_of, truncate};
 
 /// How deeply the tables of a script's result may be nested. A deeper table is replaced with an error.
 const DEPTH_MAX: usize = 200;
@@ -82,7 +82,7 @@ fn to_lua(lua: &Lua, context: &Context, reply: &Value, is_resp3: bool) -> Result
             table.raw_set("ignore_error_stats_update", true)?;
             Ok(LuaValue::Table(table))
         }
-        (Value::Double(number), false) => string(format_general(*number, 17).as_bytes()),
+        (Value::Double(number), false) => string(format_double(*number).as_bytes()),
         (Value::Double(number), true) => tagged("double", LuaValue::Number(*number)),
         (Value::Boolean(flag), false) => u8::from(*flag).into_lua(lua),
         (Value::Boolean(flag), true) => Ok(LuaValue::Boolean(*flag)),

@@ -1,4 +1,4 @@
-//! The Lua 5.1 sandbox that runs Redis 7.0 scripts.
+//! The Lua 5.1 sandbox that runs Redis scripts.
 //!
 //! An [`Engine`] runs a [`Script`] within [`Limits`], and sends the script's commands to a [`Host`]. The crate
 //! knows no command and no protocol. `docs/internals/programs.md` explains the sandbox and its limits.
@@ -29,4 +29,5 @@ pub use compile::CODE_BYTES_MAX;
 pub use context::{Budget, KillSwitch, Limits, Stop};
 pub use engine::{CompileError, Engine};
 pub use host::{CommandArguments, Host, Interrupted, Value};
+pub use number::format_double;
 pub use script::Script;

@@ -10,6 +10,7 @@ mod string;
 mod structs;
 
 use std::rc::Rc;
+use std::time::Instant;
 
 use mlua::{Lua, Result, Table};
 
@@ -41,6 +42,9 @@ pub(crate) fn create(lua: &Lua, context: &Rc<Context>) -> Result<Table> {
         call.context.is_resp3.set(call.integer(1)? == 3);
         Ok(())
     })?;
+    // Scripts use only the differences between two readings, so the origin does not matter.
+    let origin = Instant::now();
+    native.add("clock", move |_| Ok(origin.elapsed().as_secs_f64()))?;
     native.add("search", string::search)?;
     native
         .table

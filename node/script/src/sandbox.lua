@@ -282,14 +282,14 @@ function redis.debug() end
 
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
-redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.15", 0x0007000f
+redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.4.0", 0x00070400
 
 ---- The environment.
 
 math.random, math.randomseed = native.math.random, native.math.randomseed
 for name, library in pairs {
-  bit = native.bit, cjson = native.cjson, cmsgpack = native.cmsgpack, math = math, redis = redis,
-  string = strings, struct = native.struct, table = tables,
+  bit = native.bit, cjson = native.cjson, cmsgpack = native.cmsgpack, math = math, os = { clock = native.clock },
+  redis = redis, string = strings, struct = native.struct, table = tables,
 } do
   globals[name] = read_only(library)
 end

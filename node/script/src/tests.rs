@@ -176,7 +176,7 @@ fn an_error_names_its_line_and_the_log_reaches_the_host() {
 fn arguments_keep_their_bounds_however_many_there_are() {
     with_fixture(|fixture| {
         let reply = fixture.run("return redis.call('join', '', 'a', 12, '', 0.1, '')");
-        assert_eq!(reply.unwrap(), r#"",a,12,,0.10000000000000001,""#);
+        assert_eq!(reply.unwrap(), r#"",a,12,,0.1,""#);
         let source = "local t = {}
             for i = 1, 300 do
               t[i] = i

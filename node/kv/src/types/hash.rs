@@ -15,6 +15,7 @@ use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::feature_level::{BASE_LEVEL, FIELDS_LEVEL};
 use crate::keyspace::head::Kind;
 
 use crate::tree::Tree;
@@ -64,6 +65,8 @@ operations! {
         } => Effect::Reads,
         /// Answers with a cursor and a page of fields and values.
         Scan(MemberScan<'a>) => Effect::Reads,
+        /// Answers with a cursor and a page of fields.
+        ScanFields(MemberScan<'a>) => Effect::Reads,
     }
 }
 
@@ -88,12 +91,24 @@ impl HashOperation<'_> {
                 let fields = deadlines::expired(context, hash)?;
                 deadlines::drop_expired(context, hash, fields.iter().map(|field| &field[..]))
             }
-            Self::GetAll | Self::Fields | Self::Values | Self::Length | Self::Scan(_) => Ok(()),
+            Self::GetAll
+            | Self::Fields
+            | Self::Values
+            | Self::Length
+            | Self::Scan(_)
+            | Self::ScanFields(_) => Ok(()),
         }
     }
 }
 
 impl Operate for HashOperation<'_> {
+    fn level(&self) -> u16 {
+        match self {
+            Self::ScanFields(_) => FIELDS_LEVEL,
+            _ => BASE_LEVEL,
+        }
+    }
+
     fn run(&self, context: &Context<'_>) -> Outcome {
         let mut hash = context.open(context.key(0)?, Kind::Hash)?;
         self.drop_expired(context, &mut hash)?;
@@ -142,13 +157,10 @@ impl Operate for HashOperation<'_> {
                 }
             }
             Self::Scan(scan) => scan.run(&hash, |page| {
-                let mut live = Vec::new();
-                for member in page {
-                    if !deadlines::has_expired(context, &hash, &member.0)? {
-                        live.push(member);
-                    }
-                }
-                Ok(ordered(&hash, live).flat_map(<[Tree; 2]>::from).collect())
+                Ok(live(context, &hash, page)?.flat_map(<[Tree; 2]>::from).collect())
+            })?,
+            Self::ScanFields(scan) => scan.run(&hash, |page| {
+                Ok(live(context, &hash, page)?.map(|(field, _)| field).collect())
             })?,
         };
         deadlines::update_due(&hash);
@@ -175,6 +187,21 @@ fn trees((field, value): Member) -> (Tree, Tree) {
 fn ordered(hash: &Collection<'_>, mut pairs: Vec<Member>) -> impl Iterator<Item = (Tree, Tree)> + use<> {
     sort_fields(hash.meta(), &mut pairs);
     pairs.into_iter().map(trees)
+}
+
+/// Returns the fields of `page` that have not expired, with their values and in the order of `ordered`.
+fn live(
+    context: &Context<'_>,
+    hash: &Collection<'_>,
+    page: Vec<Member>,
+) -> Result<impl Iterator<Item = (Tree, Tree)> + use<>, Stop> {
+    let mut kept = Vec::new();
+    for member in page {
+        if !deadlines::has_expired(context, hash, &member.0)? {
+            kept.push(member);
+        }
+    }
+    Ok(ordered(hash, kept))
 }
 
 fn all(

@@ -19,6 +19,7 @@ use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::feature_level::{BASE_LEVEL, FIELDS_LEVEL};
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
 use crate::limits::PACKED_PARTS_MAX;
@@ -102,6 +103,8 @@ operations! {
         } => Effect::Reads,
         /// Takes one step of building the index of ranks, and answers whether that was the last one.
         Index => Effect::Grows,
+        /// Answers with the number of members that precede a member, and with its score.
+        RankAndScore(Direction, Slice<'a>) => Effect::Reads,
     }
 }
 
@@ -109,7 +112,7 @@ impl SortedSetOperation<'_> {
     /// Returns `true` if an index of its last key would spare the operation a walk through many members.
     pub(crate) fn uses_index(&self) -> bool {
         match self {
-            Self::Rank(..) | Self::Count(_) => true,
+            Self::Rank(..) | Self::RankAndScore(..) | Self::Count(_) => true,
             Self::Range(selection, _) | Self::StoreRange(selection) => selection.skips_many(),
             Self::RemoveRange(window) => Selection::of(window.clone()).skips_many(),
             _ => false,
@@ -118,6 +121,13 @@ impl SortedSetOperation<'_> {
 }
 
 impl Operate for SortedSetOperation<'_> {
+    fn level(&self) -> u16 {
+        match self {
+            Self::RankAndScore(..) => FIELDS_LEVEL,
+            _ => BASE_LEVEL,
+        }
+    }
+
     fn run(&self, context: &Context<'_>) -> Outcome {
         let open = || context.open(context.key(0)?, Kind::SortedSet);
         let update = |change: &dyn Fn(&mut Collection<'_>) -> Outcome| {
@@ -149,6 +159,7 @@ impl Operate for SortedSetOperation<'_> {
             Self::Rank(direction, name) => {
                 Ok(order::rank(&open()?, name.0, *direction)?.map_or(Tree::Nil, Tree::count))
             }
+            Self::RankAndScore(direction, name) => rank_and_score(&open()?, name, *direction),
             Self::Count(window) => Ok(Tree::count(window.count(&open()?)?)),
             Self::Range(selection, with_scores) => Ok(members_answer(
                 selection.rows(&open()?)?.into_iter().map(order::scored),
@@ -199,6 +210,13 @@ fn members_answer(members: impl IntoIterator<Item = ScoredMember>, with_scores: 
 
 fn score_answer(set: &Collection<'_>, name: &Slice<'_>) -> Result<Tree, Failure> {
     Ok(order::score(set, name.0)?.map_or(Tree::Nil, Tree::Double))
+}
+
+fn rank_and_score(set: &Collection<'_>, name: &Slice<'_>, direction: Direction) -> Outcome {
+    Ok(match order::rank(set, name.0, direction)? {
+        Some(rank) => Tree::Array(vec![Tree::count(rank), score_answer(set, name)?]),
+        None => Tree::NilArray,
+    })
 }
 
 fn scores_answer(set: &Collection<'_>, names: &[Slice<'_>]) -> Outcome {

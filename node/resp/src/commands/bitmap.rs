@@ -96,16 +96,15 @@ fn bits_from(call: &Call<'_>, first: usize) -> Result<Bits, Refused> {
         return Err(SYNTAX.into());
     }
     let end = (count > 1).then(|| call.integer(first + 1)).transpose()?;
-    let bits = Bits { start, end, in_bits };
-    if is_unit || bits.is_reversed() {
-        Ok(bits)
+    if is_unit {
+        Ok(Bits { start, end, in_bits })
     } else {
         Err(SYNTAX.into())
     }
 }
 
 fn bitcount(call: &mut Call<'_>) -> Outcome {
-    let part = bits_from(call, 2);
+    let part = bits_from(call, 2)?;
     let key = Slice(call.argument(1));
     call.get(key, Shape::BitCount(part))
 }
@@ -117,6 +116,6 @@ fn bitpos(call: &mut Call<'_>) -> Outcome {
         _ => return Err("ERR The bit argument must be 1 or 0.".into()),
     };
     let key = Slice(call.argument(1));
-    let part = bits_from(call, 3);
+    let part = bits_from(call, 3)?;
     call.get(key, Shape::BitPosition(wanted, part))
 }

@@ -133,5 +133,9 @@ fn hrandfield(call: &mut Call<'_>) -> Outcome {
 }
 
 fn hscan(call: &mut Call<'_>) -> Outcome {
-    members::scan(call, |scan| HashOperation::Scan(scan).into())
+    if call.scan_options().is_ok_and(|options| options.omits_values) {
+        members::scan(call, |scan| HashOperation::ScanFields(scan).into())
+    } else {
+        members::scan(call, |scan| HashOperation::Scan(scan).into())
+    }
 }

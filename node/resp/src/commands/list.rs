@@ -11,11 +11,11 @@ use flotilla_kv::types::list::{ListOperation, Search};
 
 /// The commands on lists, and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "blmove" 6 [write denyoom noscript blocking] (1 2 1 ReadWrite Write) list "Move an element to another list, or wait for one." => blmove;
+    "blmove" 6 [write denyoom blocking] (1 2 1 ReadWrite Write) list "Move an element to another list, or wait for one." => blmove;
     "blmpop" -5 [write blocking movablekeys] (0 0 0 ReadWrite) list "Pop elements from the first list that has any, or wait for one." => blmpop;
-    "blpop" -3 [write noscript blocking] (1 -2 1 ReadWrite) list "Pop the first element of a list, or wait for one." => blpop;
-    "brpop" -3 [write noscript blocking] (1 -2 1 ReadWrite) list "Pop the last element of a list, or wait for one." => brpop;
-    "brpoplpush" 4 [write denyoom noscript blocking] (1 2 1 ReadWrite Write) list "Move the last element to the head of a list, or wait for one." => brpoplpush;
+    "blpop" -3 [write blocking] (1 -2 1 ReadWrite) list "Pop the first element of a list, or wait for one." => blpop;
+    "brpop" -3 [write blocking] (1 -2 1 ReadWrite) list "Pop the last element of a list, or wait for one." => brpop;
+    "brpoplpush" 4 [write denyoom blocking] (1 2 1 ReadWrite Write) list "Move the last element to the head of a list, or wait for one." => brpoplpush;
     "lindex" 3 [readonly] (1 1 1 Read) list "Return the element at an index." => lindex;
     "linsert" 5 [write denyoom] (1 1 1 Write) list "Insert an element before or after another one." => linsert;
     "llen" 2 [readonly fast] (1 1 1 Metadata) list "Return the number of elements." => llen;

@@ -1,6 +1,6 @@
 //! The commands on sorted sets.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, commands};
+use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
 use super::collection::{ScanOptions, parse_score};
 use super::pop::POSITIVE;
 use crate::protocol::reply::Refused;
@@ -15,8 +15,8 @@ use flotilla_kv::types::sorted_set::{
 /// The commands on sorted sets, and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "bzmpop" -5 [write blocking movablekeys] (0 0 0 ReadWrite) sorted_set "Pop members from the first sorted set that has any, or wait for one." => bzmpop;
-    "bzpopmax" -3 [write noscript blocking fast] (1 -2 1 ReadWrite) sorted_set "Pop the member with the highest score, or wait for one." => bzpopmax;
-    "bzpopmin" -3 [write noscript blocking fast] (1 -2 1 ReadWrite) sorted_set "Pop the member with the lowest score, or wait for one." => bzpopmin;
+    "bzpopmax" -3 [write blocking fast] (1 -2 1 ReadWrite) sorted_set "Pop the member with the highest score, or wait for one." => bzpopmax;
+    "bzpopmin" -3 [write blocking fast] (1 -2 1 ReadWrite) sorted_set "Pop the member with the lowest score, or wait for one." => bzpopmin;
     "zadd" -4 [write denyoom fast] (1 1 1 Write) sorted_set "Add members, or change their scores." => zadd;
     "zcard" 2 [readonly fast] (1 1 1 Metadata) sorted_set "Return the number of members." => zcard;
     "zcount" 4 [readonly fast] (1 1 1 Read) sorted_set "Count the members between two scores." => zcount;
@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "zrangebylex" -4 [readonly] (1 1 1 Read) sorted_set "Return the members between two names." => zrangebylex;
     "zrangebyscore" -4 [readonly] (1 1 1 Read) sorted_set "Return the members between two scores." => zrangebyscore;
     "zrangestore" -5 [write denyoom] (1 2 1 Write Read) sorted_set "Store the members between two ranks, scores or names." => zrangestore;
-    "zrank" 3 [readonly fast] (1 1 1 Read) sorted_set "Return the rank of a member, counted from the lowest score." => zrank;
+    "zrank" -3 [readonly fast] (1 1 1 Read) sorted_set "Return the rank of a member, counted from the lowest score." => zrank;
     "zrem" -3 [write fast] (1 1 1 Write) sorted_set "Remove members." => zrem;
     "zremrangebylex" 4 [write] (1 1 1 Write) sorted_set "Remove the members between two names." => zremrangebylex;
     "zremrangebyrank" 4 [write] (1 1 1 Write) sorted_set "Remove the members between two ranks." => zremrangebyrank;
@@ -44,7 +44,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "zrevrange" -4 [readonly] (1 1 1 Read) sorted_set "Return the members between two ranks, in descending order." => zrevrange;
     "zrevrangebylex" -4 [readonly] (1 1 1 Read) sorted_set "Return the members between two names, in descending order." => zrevrangebylex;
     "zrevrangebyscore" -4 [readonly] (1 1 1 Read) sorted_set "Return the members between two scores, in descending order." => zrevrangebyscore;
-    "zrevrank" 3 [readonly fast] (1 1 1 Read) sorted_set "Return the rank of a member, counted from the highest score." => zrevrank;
+    "zrevrank" -3 [readonly fast] (1 1 1 Read) sorted_set "Return the rank of a member, counted from the highest score." => zrevrank;
     "zscan" -3 [readonly] (1 1 1 Read) sorted_set "Iterate over the members and their scores." => zscan;
     "zscore" 3 [readonly fast] (1 1 1 Read) sorted_set "Return the score of a member." => zscore;
     "zunion" -3 [readonly movablekeys] (0 0 0 Read) sorted_set "Return the union of sorted sets." => zunion;
@@ -126,11 +126,21 @@ fn zmscore(call: &mut Call<'_>) -> Outcome {
 }
 
 fn zrank(call: &mut Call<'_>) -> Outcome {
-    call.operate(Operation::Rank(Forward, Slice(call.argument(2))))
+    rank(call, Forward)
 }
 
 fn zrevrank(call: &mut Call<'_>) -> Outcome {
-    call.operate(Operation::Rank(Backward, Slice(call.argument(2))))
+    rank(call, Backward)
+}
+
+fn rank(call: &Call<'_>, direction: Direction) -> Outcome {
+    let name = Slice(call.argument(2));
+    match call.arguments.len() {
+        3 => call.operate(Operation::Rank(direction, name)),
+        4 if call.is(3, "withscore") => call.operate(Operation::RankAndScore(direction, name)),
+        4 => Err(SYNTAX.into()),
+        _ => Err(wrong_arity(call.spec.name)),
+    }
 }
 
 fn zpopmin(call: &mut Call<'_>) -> Outcome {
@@ -188,6 +198,7 @@ fn zscan(call: &mut Call<'_>) -> Outcome {
         cursor,
         pattern,
         count,
+        ..
     } = call.scan_options()?;
     let scan = Operation::Scan {
         cursor,

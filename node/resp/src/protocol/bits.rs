@@ -1,6 +1,5 @@
 //! Counts and finds bits of a value that was read, for BITCOUNT and BITPOS.
 
-use super::reply::Refused;
 use super::sink::ReplySink;
 use std::ops::Range;
 
@@ -17,7 +16,7 @@ pub(crate) struct Bits {
 
 impl Bits {
     /// Returns `true` if both offsets are negative and `start` is greater than `end`.
-    pub(crate) fn is_reversed(&self) -> bool {
+    fn is_reversed(&self) -> bool {
         matches!((self.start, self.end), (Some(start @ ..0), Some(end @ ..0)) if start > end)
     }
 
@@ -77,30 +76,22 @@ fn bit(value: &[u8], at: usize) -> bool {
     value[at / 8] & (0x80 >> (at % 8)) != 0
 }
 
-/// Writes the reply to BITCOUNT. As in Redis, invalid range arguments are ignored if the key does not exist.
-pub(crate) fn write_count(reply: &mut impl ReplySink, value: Option<&[u8]>, part: &Result<Bits, Refused>) {
-    match (value, part) {
-        (None, _) => reply.integer(0),
-        (Some(_), Err(error)) => reply.error(&error.0),
+/// Writes the reply to BITCOUNT.
+pub(crate) fn write_count(reply: &mut impl ReplySink, value: Option<&[u8]>, part: &Bits) {
+    match value {
         // If both offsets are negative and the start is after the end, Redis returns 0, even if both lie
         // before the start of the value.
-        (Some(_), Ok(part)) if part.is_reversed() => reply.integer(0),
-        (Some(value), Ok(part)) => reply.integer(count(value, part.of(value)).into()),
+        Some(value) if !part.is_reversed() => reply.integer(count(value, part.of(value)).into()),
+        _ => reply.integer(0),
     }
 }
 
 /// Writes the reply to BITPOS. Unless an end offset was given, the value is treated as if it were padded with
 /// zeros on the right.
-pub(crate) fn write_position(
-    reply: &mut impl ReplySink,
-    value: Option<&[u8]>,
-    wanted: bool,
-    part: &Result<Bits, Refused>,
-) {
-    match (value, part) {
-        (None, _) => reply.integer(if wanted { -1 } else { 0 }),
-        (Some(_), Err(error)) => reply.error(&error.0),
-        (Some(value), Ok(part)) => {
+pub(crate) fn write_position(reply: &mut impl ReplySink, value: Option<&[u8]>, wanted: bool, part: &Bits) {
+    match value {
+        None => reply.integer(if wanted { -1 } else { 0 }),
+        Some(value) => {
             let bits = part.of(value);
             let found = find(value, bits.clone(), wanted);
             let behind = (!wanted && part.end.is_none() && !bits.is_empty()).then_some(bits.end);

@@ -1,7 +1,6 @@
 //! Converts the state machine's answers and failures into Redis replies.
 
 use super::bits::{Bits, write_count, write_position};
-use super::double::double_text;
 use super::reply::{Protocol, Refused, Reply};
 use super::sink::ReplySink;
 use super::spec::Spec;
@@ -10,6 +9,7 @@ use crate::limits::{EXEC_BYTES_MAX, PRERENDERED_BYTES_MIN};
 use bytes::{Bytes, BytesMut};
 use flotilla_kv::limits::COMBINE_BYTES_MAX;
 use flotilla_kv::{Answer, Failure, Tree};
+use flotilla_script::format_double;
 use multiraft::{Outcome, Refusal};
 use std::borrow::Cow;
 
@@ -47,9 +47,9 @@ pub(crate) enum Shape {
     /// bit.
     Bit(u8),
     /// Replies with the number of set bits in a section of the value, for BITCOUNT.
-    BitCount(Result<Bits, Refused>),
+    BitCount(Bits),
     /// Replies with the position of the first bit that has the given value, for BITPOS.
-    BitPosition(bool, Result<Bits, Refused>),
+    BitPosition(bool, Bits),
     /// Replies with the stored size of the key and its value, for MEMORY USAGE.
     Size,
     /// Replies with a page of ZSCAN, whose scores are strings even in RESP3.
@@ -161,7 +161,7 @@ fn write_typed(reply: &mut impl ReplySink, shape: &Shape, tree: &Tree) {
             write_tree(reply, cursor);
             reply.array(items.len());
             items.iter().for_each(|item| match item {
-                Tree::Double(score) => reply.bulk(double_text(*score).as_bytes()),
+                Tree::Double(score) => reply.bulk(format_double(*score).as_bytes()),
                 name => write_tree(reply, name),
             });
         }

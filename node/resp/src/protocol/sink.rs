@@ -3,8 +3,8 @@
 //! A client gets its reply as bytes from [`Reply`], and a script gets it as a value from
 //! `value::ValueBuilder`. The conversion of answers is generic over both, so the two replies cannot differ.
 
-use super::double::double_text;
 use super::reply::{Protocol, Reply};
+use flotilla_script::format_double;
 
 /// A receiver of the elements of a reply, in the order that they have in the protocol.
 pub(crate) trait ReplySink {
@@ -67,7 +67,7 @@ impl ReplySink for Reply<'_> {
     }
 
     fn float(&mut self, number: f64) {
-        self.double(&double_text(number));
+        self.double(&format_double(number));
     }
 
     fn bulk(&mut self, bytes: &[u8]) {

@@ -1,9 +1,8 @@
 //! Builds the values that scripts see, and converts between them and encoded replies.
 
-use super::double::double_text;
 use super::reply::{Protocol, Reply};
 use super::sink::ReplySink;
-use flotilla_script::Value;
+use flotilla_script::{Value, format_double};
 use smallvec::SmallVec;
 
 /// Builds one reply as the value that [`read_value`] would return for its encoding.
@@ -91,7 +90,7 @@ impl ReplySink for ValueBuilder {
 
     fn float(&mut self, number: f64) {
         match self.protocol {
-            Protocol::Two => self.add(Value::Bulk(double_text(number).into_bytes())),
+            Protocol::Two => self.add(Value::Bulk(format_double(number).into_bytes())),
             Protocol::Three => self.add(Value::Double(number)),
         }
     }
@@ -149,7 +148,7 @@ pub(crate) fn write_value(reply: &mut Reply<'_>, value: &Value) {
         Value::Integer(number) => reply.integer(*number),
         Value::Status(text) => reply.text_line(b'+', text),
         Value::Error(text) => reply.error(text),
-        Value::Double(number) => reply.double(&double_text(*number)),
+        Value::Double(number) => reply.double(&format_double(*number)),
         Value::Boolean(truth) if is_resp3 => reply.text_line(b'#', if *truth { b"t" } else { b"f" }),
         Value::Boolean(truth) => reply.integer(i64::from(*truth)),
         Value::BigNumber(digits) if is_resp3 => reply.text_line(b'(', digits),

@@ -85,3 +85,17 @@ fn a_scan_of_a_large_hash_returns_every_field_once() {
     seen.sort();
     assert_eq!(seen, pairs);
 }
+
+#[test]
+fn a_scan_can_omit_the_values() {
+    Rig::new(RespOptions::default()).expect(&[
+        ("HSET h a 1 b 2", ":2"),
+        ("HSCAN h 0 NOVALUES", "*2 $1 0 *2 $1 a $1 b"),
+        ("HSCAN h 0 NOVALUES MATCH b", "*2 $1 0 *1 $1 b"),
+        ("HSCAN h 0 MATCH novalues", "*2 $1 0 *0"),
+        (
+            "ZSCAN z 0 NOVALUES",
+            "-ERR NOVALUES option can only be used in HSCAN",
+        ),
+    ]);
+}

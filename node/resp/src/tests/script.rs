@@ -89,10 +89,9 @@ fn commands_that_a_script_may_not_call_are_named() {
             "'get'",
             "-ERR Wrong number of args calling Redis command from script",
         ),
-        (
-            "'xread', 'block', 0, 'streams', 's', '$'",
-            "-ERR xread command is not allowed with BLOCK option from scripts",
-        ),
+        // A blocking command returns at once.
+        ("'xread', 'block', 0, 'streams', 's', '$'", "$-1"),
+        ("'blpop', 'none', 0", "$-1"),
         ("'multi'", "-ERR This Redis command is not allowed from script"),
         (
             "'acl', 'setuser', 'x'",

@@ -90,3 +90,14 @@ fn resp3_has_doubles_except_in_a_scan() {
         ("ZPOPMIN a 1", "*1 *2 $1 y ,2"),
     ]);
 }
+
+#[test]
+fn a_rank_can_come_with_its_score() {
+    Rig::new(RespOptions::default()).expect(&[
+        ("ZADD z 0.1 a 2 b", ":2"),
+        ("ZRANK z a WITHSCORE", "*2 :0 $3 0.1"),
+        ("ZREVRANK z a WITHSCORE", "*2 :1 $3 0.1"),
+        ("ZRANK z none WITHSCORE", "*-1"),
+        ("ZRANK z a WITHSCORES", "-ERR syntax error"),
+    ]);
+}

@@ -172,10 +172,12 @@ fn a_run_leaves_no_state_behind() {
 fn a_script_cannot_reach_the_compiler_or_the_collector() {
     with_fixture(|fixture| {
         let names = "load loadstring loadfile dofile require collectgarbage newproxy \
-                     getfenv setfenv coroutine debug io os";
+                     getfenv setfenv coroutine debug io";
         for name in names.split(' ') {
             assert_fails(fixture, &format!("return {name}"), "nonexistent global variable");
         }
+        let only_clock = "return {next(os) == 'clock', next(os, 'clock') == nil, os.clock() <= os.clock()}";
+        assert_eq!(fixture.run(only_clock).unwrap(), "[:1, :1, :1]");
         assert_eq!(fixture.run("return string.dump or ('').dump").unwrap(), "_");
         let bytecode = mlua::Lua::new()
             .load("return 1")
