@@ -70,7 +70,7 @@ extraVolumes: []
 extraVolumeClaimTemplates: []
 extraVolumeMounts: []
 
-# With the default options, a node needs about 864 MiB under full load, and more after a crash.
+# A node sizes its caches from the memory limit. This one is enough for about 50 GB of data.
 # See docs/operating/sizing.md.
 resources:
   requests:

@@ -101,6 +101,7 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
     let credentials_at_start = identify(&mut options)?;
     let joins = Joins::of(&options)?;
     check_releases(&options, &joins)?;
+    memory::choose_sizes(&mut options.storage, memory::allowed());
     let resources = Resources::of(&options, 1);
     threads::choose(&mut options, resources);
     let plan = Plan {

@@ -1,7 +1,7 @@
-//! Estimates the memory that a node needs from its options, and compares it with the process's limit.
+//! Derives the sizes of a node's caches from the process's memory limit, and estimates the memory that it then needs.
 //! `tests/peers/sustained.py` measures the actual use.
 
-use flotilla_config::options::NodeOptions;
+use flotilla_config::options::{AUTO_BYTES, NodeOptions, StorageOptions};
 use std::path::Path;
 
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
@@ -21,64 +21,70 @@ const REDB_CACHE_MAX: u64 = 32 * MIB;
 /// The memory for the buffers of one checkpoint and one merge of runs in the state file.
 const BACKGROUND_BUFFERS: u64 = 32 * MIB;
 
-/// The estimated memory use of a node under full load, in bytes.
-#[derive(Debug, PartialEq, Eq)]
-struct Need {
-    /// The peak while running, when checkpoints fall behind and the memtables hold three times their limit.
-    running: u64,
-    /// The peak at startup, which reads the log. The log usually holds two checkpoint intervals of a quarter
-    /// of the ring each.
-    starting: u64,
-}
+/// The automatic cache takes one part in this many of the memory limit. The operating system uses what is left over
+/// for its page cache, from which the store also reads.
+const CACHE_SHARE: u64 = 4;
+const CACHE_BYTES_MIN: u64 = 32 * MIB;
+/// The automatic memtables take one part in this many of the memory limit. They can grow to three times that size.
+const MEMTABLE_SHARE: u64 = 12;
+const MEMTABLE_BYTES_MIN: u64 = 8 * MIB;
+/// Larger memtables would reserve more disk space, and lengthen a stop and the start after a crash.
+const MEMTABLE_BYTES_MAX: u64 = 128 * MIB;
+/// The memory limit that is assumed if the real one is unknown.
+const ASSUMED_LIMIT: u64 = 1024 * MIB;
 
-impl Need {
-    fn of(options: &NodeOptions) -> Need {
-        let storage = &options.storage;
-        let base = BASE + options.workers as u64 * PER_WORKER;
-        // Add a quarter to the cache size, because threads free each other's allocations, which leaves gaps
-        // in the allocator's pages.
-        let caches = storage.cache_bytes / 4 * 5 + storage.cache_bytes.min(REDB_CACHE_MAX);
-        Need {
-            running: base + caches + storage.memtable_bytes * 3 + BACKGROUND_BUFFERS,
-            starting: base + storage.ring_bytes / 2,
-        }
+/// Replaces each size in `storage` that is `auto` with its share of `allowed` bytes, which is 0 if it is unknown.
+pub fn choose_sizes(storage: &mut StorageOptions, allowed: u64) {
+    let allowed = if allowed > 0 { allowed } else { ASSUMED_LIMIT };
+    let share = |parts: u64| allowed / parts / MIB * MIB;
+    if storage.cache_bytes == AUTO_BYTES {
+        storage.cache_bytes = share(CACHE_SHARE).max(CACHE_BYTES_MIN);
+    }
+    if storage.memtable_bytes == AUTO_BYTES {
+        let wanted = share(MEMTABLE_SHARE).clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX);
+        storage.memtable_bytes = wanted.min(storage.ring_bytes / 2);
     }
 }
 
 /// Logs the estimated memory use, as a warning if it exceeds the limit of the control group.
 pub fn log_estimate(options: &NodeOptions) {
     let node = options.node_id.0;
-    let Need { running, starting } = Need::of(options);
+    let running = needed(options);
     let running_mib = running / MIB;
-    let starting_mib = starting / MIB;
-    match own_limit().filter(|limit| *limit < running.max(starting)) {
+    let cache_mib = options.storage.cache_bytes / MIB;
+    let memtable_mib = options.storage.memtable_bytes / MIB;
+    match own_limit().filter(|limit| *limit < running) {
         None => tracing::info!(
             target: LOG_TARGET, node,
             running_mib,
-            starting_mib,
+            cache_mib,
+            memtable_mib,
             clients_mib = for_clients(options) / MIB,
             "estimated memory use of this node under full load"
         ),
         Some(limit) => tracing::warn!(
             target: LOG_TARGET, node,
             running_mib,
-            starting_mib,
+            cache_mib,
+            memtable_mib,
             limit_mib = limit / MIB,
-            "this node may exceed its memory limit and be killed; lower storage.memtable_bytes or \
-             storage.cache_bytes to reduce running_mib, or storage.ring_bytes to reduce starting_mib"
+            "this node may exceed its memory limit and be killed; raise the limit, or lower \
+             storage.memtable_bytes or storage.cache_bytes"
         ),
     }
 }
 
-/// Returns the estimated bytes of memory that a running node with these options uses under full load.
+/// Returns the estimated bytes of memory that a node with these options uses under full load, when checkpoints fall
+/// behind and the memtables hold three times their limit.
+///
+/// A start holds a part of the log in memory, but only while the memtables and the cache are still empty.
 pub fn needed(options: &NodeOptions) -> u64 {
-    Need::of(options).running
-}
-
-/// Returns the estimated bytes of memory that a node with these options needs, at its start or under full load.
-pub fn peak(options: &NodeOptions) -> u64 {
-    let need = Need::of(options);
-    need.running.max(need.starting)
+    let storage = &options.storage;
+    let base = BASE + options.workers as u64 * PER_WORKER;
+    // Add a quarter to the cache size, because threads free each other's allocations, which leaves gaps in the
+    // allocator's pages.
+    let caches = storage.cache_bytes / 4 * 5 + storage.cache_bytes.min(REDB_CACHE_MAX);
+    base + caches + storage.memtable_bytes * 3 + BACKGROUND_BUFFERS
 }
 
 /// Returns the budget for the memory of clients, in bytes.
@@ -177,6 +183,23 @@ fn limits_of_version_1_count_in_nested_groups_and_in_containers() {
     set("memory.stat", "cache 7\nhierarchical_memory_limit 3000\n");
     assert_eq!(limit(root.path(), nested), Some(2000));
     assert_eq!(limit(root.path(), "4:memory:/docker/1f\n"), Some(3000));
+}
+
+#[test]
+fn automatic_sizes_follow_the_memory_limit_and_explicit_ones_are_kept() {
+    let chosen = |limit_mib: u64, ring_mib: u64, cache_bytes| {
+        let mut storage = StorageOptions {
+            ring_bytes: ring_mib * MIB,
+            memtable_bytes: AUTO_BYTES,
+            cache_bytes,
+            ..StorageOptions::default()
+        };
+        choose_sizes(&mut storage, limit_mib * MIB);
+        [storage.cache_bytes / MIB, storage.memtable_bytes / MIB]
+    };
+    let sizes = [64, 512, 1536, 65_536, 0].map(|limit| chosen(limit, 1024, AUTO_BYTES));
+    assert_eq!(sizes, [[32, 8], [128, 42], [384, 128], [16_384, 128], [256, 85]]);
+    assert_eq!(chosen(65_536, 64, 4 * MIB), [4, 32]);
 }
 
 #[test]

@@ -132,8 +132,13 @@ fn every_command_accepts_its_released_arguments() {
             }
             help = entries.clone().unwrap_or_default();
         } else if line.starts_with("* ") && line.contains("--storage-cache-bytes") {
-            // This default was raised on purpose. Memtables take less in return, so a node needs no more memory.
-            let line = line.replace("default: 64MiB", "default: 256MiB");
+            // This default follows the memory limit on purpose.
+            let line = line.replace("default: 64MiB", "default: auto");
+            let line = line.replace("default: 256MiB", "default: auto");
+            missing.extend(complaint(command, &line, &help));
+        } else if line.starts_with("* ") && line.contains("--storage-memtable-bytes") {
+            // This default follows the memory limit on purpose. It is still 128MiB from 1.5 GiB on.
+            let line = line.replace("default: 128MiB", "default: auto");
             missing.extend(complaint(command, &line, &help));
         } else if command == "flotilla dev" && line.starts_with("* ") && line.contains("--log-level") {
             // This default was raised on purpose, so that routine lines do not hide the banner.

@@ -15,6 +15,7 @@ use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::{DEV, DevOptions, NodeOptions};
 use flotilla_config::tls::{self, Files, LEAF_LIFETIME};
 use flotilla_placement::words::counted;
+use flotilla_telemetry::memory;
 use multiraft::NodeId;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -225,6 +226,7 @@ fn members(options: &DevOptions) -> Vec<NodeOptions> {
 
 fn plan(mut options: NodeOptions, listeners: Listeners, nodes: usize) -> Result<Plan, Failure> {
     let mut storage = options.storage.clone();
+    memory::choose_sizes(&mut storage, memory::allowed() / nodes as u64);
     for (key, bytes, most) in [
         ("storage.ring_bytes", &mut storage.ring_bytes, RING_BYTES_MAX),
         (

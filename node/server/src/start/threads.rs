@@ -83,7 +83,7 @@ fn workers_max(options: &NodeOptions, resources: Resources) -> usize {
     };
     let spare = resources
         .memory
-        .map_or(u64::MAX, |bytes| bytes.saturating_sub(memory::peak(&alone)));
+        .map_or(u64::MAX, |bytes| bytes.saturating_sub(memory::needed(&alone)));
     let by_memory = 1 + spare / 2 / memory::PER_WORKER;
     let ring_bytes = options
         .storage
@@ -119,6 +119,7 @@ mod tests {
             flags: &[],
         };
         let mut options = resolve_shared(layers).unwrap();
+        memory::choose_sizes(&mut options.storage, resources.memory.unwrap_or(0));
         choose(&mut options, resources);
         let threads = options.threads;
         [options.workers, threads.gateway, threads.network, threads.merge]
