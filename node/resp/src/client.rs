@@ -51,6 +51,30 @@ pub(crate) struct ClientFacts {
     pub(crate) subscriptions: [usize; 3],
     /// The connection's blocking command, if it has one.
     pub(crate) waiter: Option<Arc<Waiter>>,
+    /// With CLIENT TRACKING, the ID of the connection that gets the invalidations instead, or 0.
+    pub(crate) redirect: Option<i64>,
+    pub(crate) activity: Activity,
+}
+
+/// The part of a connection's state that changes with its commands. The connection publishes it whenever it has to
+/// wait, so that a single command takes no lock for it.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Activity {
+    /// The time at which the client last sent data.
+    pub(crate) received: Option<Instant>,
+    /// The name of the latest command or subcommand, if it is known.
+    pub(crate) command: Option<&'static str>,
+    pub(crate) is_resp3: bool,
+    pub(crate) is_monitor: bool,
+    /// The number of queued commands, if a transaction is open, and the number of watched keys.
+    pub(crate) queued: Option<usize>,
+    pub(crate) watched: usize,
+    /// The bytes of the input that has not been executed, of the queued commands, and of the unsent output.
+    pub(crate) input_bytes: usize,
+    pub(crate) queued_bytes: usize,
+    pub(crate) output_bytes: usize,
+    /// The memory of the connection's buffers, requests and replies, in bytes.
+    pub(crate) total_bytes: usize,
 }
 
 impl Caller for Client {
@@ -112,28 +136,58 @@ impl Client {
         self.facts().waiter.clone().filter(|waiter| waiter.is_blocked())
     }
 
-    /// Returns this client's line in the reply to CLIENT LIST.
+    /// Returns the letters that CLIENT LIST shows for the connection's modes.
+    fn flags(&self) -> String {
+        let is_subscriber = self.kind() == "pubsub";
+        let is_blocked = self.blocked().is_some();
+        let facts = self.facts();
+        let modes = [
+            ('O', facts.activity.is_monitor),
+            ('P', is_subscriber),
+            ('x', facts.activity.queued.is_some()),
+            ('b', is_blocked),
+            ('t', facts.redirect.is_some()),
+        ];
+        let flags: String = modes
+            .iter()
+            .filter(|(_, is_on)| *is_on)
+            .map(|(flag, _)| flag)
+            .collect();
+        if flags.is_empty() { "N".to_owned() } else { flags }
+    }
+
+    /// Returns this client's line in the reply to CLIENT LIST. Clients fail if a field of Redis is missing, so those
+    /// that describe its internals have constant values.
     pub(crate) fn describe(&self) -> String {
-        let flags = match (self.kind() == "pubsub", self.blocked().is_some()) {
-            (true, true) => "Pb",
-            (true, false) => "P",
-            (false, true) => "b",
-            (false, false) => "N",
-        };
+        let flags = self.flags();
         let facts = self.facts();
         let [sub, psub, ssub] = facts.subscriptions;
+        let activity = facts.activity;
         format!(
-            "id={} addr={} laddr={} name={} age={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} \
-             user={} lib-name={} lib-ver={}",
-            self.id,
-            self.address,
-            self.local,
-            facts.name,
-            self.since.elapsed().as_secs(),
-            facts.database,
-            facts.user,
-            facts.library,
-            facts.library_version
+            "id={id} addr={address} laddr={local} fd=-1 name={name} age={age} idle={idle} flags={flags} \
+             db={database} sub={sub} psub={psub} ssub={ssub} multi={queued} watch={watched} qbuf={input} \
+             qbuf-free=0 argv-mem=0 multi-mem={queued_bytes} rbs=0 rbp=0 obl=0 oll=0 omem={output} \
+             tot-mem={total} events=r cmd={command} user={user} redir={redirect} resp={protocol} \
+             lib-name={library} lib-ver={library_version}",
+            id = self.id,
+            address = self.address,
+            local = self.local,
+            name = facts.name,
+            age = self.since.elapsed().as_secs(),
+            idle = activity.received.unwrap_or(self.since).elapsed().as_secs(),
+            database = facts.database,
+            queued = activity.queued.map_or(-1, |count| count as i64),
+            watched = activity.watched,
+            input = activity.input_bytes,
+            queued_bytes = activity.queued_bytes,
+            output = activity.output_bytes,
+            total = activity.total_bytes,
+            command = activity.command.unwrap_or("NULL"),
+            user = facts.user,
+            redirect = facts.redirect.unwrap_or(-1),
+            protocol = if activity.is_resp3 { 3 } else { 2 },
+            library = facts.library,
+            library_version = facts.library_version
         )
     }
 }

@@ -229,6 +229,7 @@ impl Connection {
             self.session.close();
             return Ok(());
         }
+        self.session.publish_activity(self.active);
         let deadline = self.deadline();
         let delay = self.session.delayed_until();
         let takes_input = self.session.takes_input();

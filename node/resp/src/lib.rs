@@ -24,6 +24,7 @@
 //!    `waiters` queues the blocking commands by key, and `blocking` runs them.
 //!    `sentinel` chooses a node for clients by the `standing` of all nodes.
 //!    `notifier` publishes keyspace events, and passes changes to `tracking`, which queues `invalidations`.
+//!    `monitor` shows the commands of all connections to those that have sent MONITOR.
 //! 6. `commands` has one file for each family of commands, and checks them against the user's rights.
 //! 7. `connection` serves a socket, and keeps the commands of a pipeline in order.
 //! 8. `port` accepts connections, and `translator` runs the handlers of commands outside a node.
@@ -48,6 +49,7 @@ mod lobby;
 mod log_limit;
 mod login;
 mod long_work;
+mod monitor;
 mod node;
 mod notifier;
 mod peer_call;

@@ -11,6 +11,7 @@ use crate::large_values::ValueQueue;
 use crate::limits::{REFUSAL_LOG_INTERVAL, TIMED_EVERY};
 use crate::lobby::Lobby;
 use crate::log_limit::LogLimit;
+use crate::monitor::Monitors;
 use crate::notifier::Notifier;
 use crate::notifier::wire::Poll;
 use crate::peer_call::PeerCallKind;
@@ -37,7 +38,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// The version of Redis that this gateway emulates. Clients use it to decide which features are available.
-pub(crate) const COMPATIBLE_VERSION: &str = "7.0.15";
+/// A later one would make some of them send commands that are missing here, such as DELEX.
+pub(crate) const COMPATIBLE_VERSION: &str = "7.4.0";
 
 /// The configuration of the Redis gateway.
 #[derive(Clone, Debug)]
@@ -234,6 +236,7 @@ pub(crate) struct Node {
     pub(crate) bus: Arc<Bus>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) notifier: Arc<Notifier>,
+    pub(crate) monitors: Arc<Monitors>,
     pub(crate) sentinel: Arc<Sentinel>,
     pub(crate) denials: Denials,
     /// The limits on the warnings about values that are too long, and about flushes that are disabled.
@@ -278,6 +281,7 @@ impl Node {
             directory: Arc::default(),
             key_counts: Arc::default(),
             lobby: Arc::default(),
+            monitors: Arc::default(),
             denials: Denials::default(),
             long_value_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
             large_values: ValueQueue::default(),

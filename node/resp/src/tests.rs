@@ -33,6 +33,7 @@ mod joined;
 mod list;
 mod long_reads;
 mod mixed_batches;
+mod monitor;
 mod overlap;
 mod peer_calls;
 mod program_faults;
@@ -831,17 +832,17 @@ const PAGE_INTRODUCTION: &str = "\
 <!-- Generated from node/resp/src/commands and tests/redis_exceptions.toml by
 `UPDATE_GOLDENFILES=1 tests/run --quick`. -->
 
-This page lists the supported commands, and their [differences from Redis](#differences-from-redis-7015).
+This page lists the supported commands, and their [differences from Redis](#differences-from-redis).
 [The Redis gateway](redis.md) describes pipelines, limits and errors. The arity is the number of arguments,
 including the command's name. A negative arity is a minimum, so -2 means at least two.
 ";
 
 /// The text between the tables of commands and the rows of the differences.
 const DIFFERENCES_INTRODUCTION: &str = "
-## Differences from Redis 7.0.15
+## Differences from Redis
 
 A command that the tables above do not list is missing. That includes `FUNCTION`, `MIGRATE`, `SWAPDB`, `LCS`,
-`MONITOR` and the commands of replication. No key is ever evicted.
+the commands of replication, and most of what Redis 8 has added. No key is ever evicted.
 
 | command | difference |
 |---|---|

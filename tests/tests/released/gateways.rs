@@ -118,7 +118,7 @@ fn missing_commands(release: Release, port: u16, connection: &mut redis::Connect
         let infos: Value = ask.arg("INFO").arg(name).query(connection).expect("an answer");
         let now = infos.as_sequence().and_then(|infos| described(infos.first()?));
         let (old, parts) = line.split_once(" subcommands ").unwrap_or((line, ""));
-        if now.as_deref() != Some(old) {
+        if now.as_deref().map(without_lifted_limits) != Some(without_lifted_limits(old)) {
             missing.push(format!("{line}\n    now {now:?}"));
         }
         let is_unknown = |part: &&str| {
@@ -132,6 +132,17 @@ fn missing_commands(release: Release, port: u16, connection: &mut redis::Connect
 
 fn connect(port: u16) -> TcpStream {
     TcpStream::connect(("127.0.0.1", port)).expect("a running node listens")
+}
+
+/// Returns a command's description without the limits that Redis 7.2 has lifted. Scripts may call WAIT and the
+/// blocking commands, and ZRANK and ZREVRANK take an option.
+fn without_lifted_limits(description: &str) -> String {
+    description
+        .replace("blocking,noscript,", "blocking,")
+        .replace("denyoom,noscript,", "denyoom,")
+        .replace("fast,noscript,write", "fast,write")
+        .replace("`wait` 3 noscript", "`wait` 3 ")
+        .replace("rank` 3 ", "rank` -3 ")
 }
 
 /// Sends a command as a client does, and returns the first line of the reply.

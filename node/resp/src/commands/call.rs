@@ -12,6 +12,7 @@ use crate::fanout::part::{Estimate, Keys, Part, answer_bytes};
 use crate::fanout::watch::Watch;
 use crate::limits::{BYTES_PER_READ, PAYLOAD_BYTES_MAX};
 use crate::login::Login;
+use crate::monitor::Monitor;
 use crate::node::Node;
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused, Reply};
@@ -560,6 +561,8 @@ pub(crate) struct SessionState {
     pub(crate) tracking: Option<Mode>,
     /// Whether CLIENT CACHING precedes the current command or transaction.
     pub(crate) has_opted: bool,
+    /// The connection's place among the monitors, if it has sent MONITOR.
+    pub(crate) monitor: Option<Monitor>,
 }
 
 impl SessionState {
@@ -581,6 +584,7 @@ impl SessionState {
             is_script: false,
             tracking: None,
             has_opted: false,
+            monitor: None,
         }
     }
 

@@ -3,9 +3,10 @@
 use super::call::{Call, Handler, Outcome, Replies, SYNTAX, commands, wrong_arity};
 use super::listed::check_count;
 use super::permission::{self, UNSYNCHRONIZED};
-use super::{clients, tracking};
+use super::{clients, security, tracking};
 use crate::database::Database;
 use crate::limits::{CLIENT_NAME_BYTES_MAX, LISTED_ACTIONS_MAX};
+use crate::monitor::may_monitor;
 use crate::node::COMPATIBLE_VERSION;
 use crate::protocol::reply::{Protocol, Refused};
 
@@ -18,13 +19,13 @@ use tokio::time::Instant;
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "auth" -2 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Authenticate." => auth;
     "client" -2 [] (0 0 0) connection "Inspect and configure connections." => client, {
-        "caching" 3 "getname" 2 "getredir" 2 "help" 2 "id" 2 "info" 2 "kill" -3 "list" -2 "no-evict" 3 "reply" 3 "setinfo" 4 "setname" 3
-            "tracking" -3 "trackinginfo" 2
-        "unblock" -3
+        "caching" 3 "getname" 2 "getredir" 2 "help" 2 "id" 2 "info" 2 "kill" -3 "list" -2 "no-evict" 3
+        "no-touch" 3 "reply" 3 "setinfo" 4 "setname" 3 "tracking" -3 "trackinginfo" 2 "unblock" -3
     };
     "echo" 2 [loading stale fast] (0 0 0) connection "Return the argument." => echo;
     "hello" -1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Select the protocol version."
         => hello;
+    "monitor" 1 [admin noscript loading stale] (0 0 0) server "Show the commands that enter this node." => monitor;
     "ping" -1 [fast] (0 0 0) connection "Return PONG or the argument." => ping;
     "quit" -1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Close the connection."
         => quit;
@@ -52,6 +53,30 @@ fn echo(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
+fn monitor(call: &mut Call<'_>) -> Outcome {
+    if call.is_queued {
+        return Err("ERR MONITOR isn't allowed for DENY BLOCKING client".into());
+    } else if !call
+        .session
+        .login
+        .user()
+        .is_some_and(|user| may_monitor(&user.rights))
+    {
+        let result = "no permission for all keys";
+        security::record(call, EventKind::Denied, "monitor".to_owned(), result);
+        return Err(MONITOR_DENIED.into());
+    }
+    if call.session.monitor.is_none() {
+        security::record_order(call);
+        call.session.monitor = Some(call.node.monitors.join(&call.session.client));
+    }
+    call.reply().ok();
+    Ok(None)
+}
+
+const MONITOR_DENIED: &str =
+    "NOPERM MONITOR reveals keys and values, so the user must be allowed to read all keys of all databases";
+
 fn quit(call: &mut Call<'_>) -> Outcome {
     call.session.closing = true;
     call.reply().ok();
@@ -61,6 +86,7 @@ fn quit(call: &mut Call<'_>) -> Outcome {
 fn reset(call: &mut Call<'_>) -> Outcome {
     super::pubsub::reset(call);
     tracking::stop(call);
+    call.session.monitor = None;
     call.session.protocol = Protocol::Two;
     call.session.login.reset();
     call.session.replies = Replies::On;
@@ -224,7 +250,8 @@ fn client(call: &mut Call<'_>) -> Outcome {
         "trackinginfo" => tracking::info(call),
         "kill" => return clients::kill(call),
         "list" => return clients::list(call),
-        "no-evict" => on_or_off(call, 2).map(|_| call.reply().ok())?,
+        // The node evicts nothing, and keeps no idle times of keys.
+        "no-evict" | "no-touch" => on_or_off(call, 2).map(|_| call.reply().ok())?,
         "reply" => client_reply(call)?,
         "unblock" => return clients::unblock(call),
         other => unreachable!("{other} is in the table"),

@@ -59,6 +59,8 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
             "      Return clients of specified IDs only.",
             "NO-EVICT (ON|OFF)",
             "    Protect current client connection from eviction.",
+            "NO-TOUCH (ON|OFF)",
+            "    Has no effect, because the idle times of keys are not tracked.",
             "REPLY (ON|OFF|SKIP)",
             "    Control the replies sent to the current connection.",
             "SETINFO (LIB-NAME|LIB-VER) <value>",

@@ -69,7 +69,7 @@ const INTROSPECTION: &[Handler] = commands! {
         "setuser" -3 "users" 2 "whoami" 2
     };
     "command" -1 [loading stale] (0 0 0) server "Describe commands." => command, {
-        "count" 2 "docs" -2 "getkeys" -4 "help" 2 "info" -2 "list" -2
+        "count" 2 "docs" -2 "getkeys" -3 "help" 2 "info" -2 "list" -2
     };
 };
 

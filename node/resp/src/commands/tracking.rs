@@ -44,6 +44,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
         return Err("CLUSTERDOWN this node is cut off and cannot track keys: use another node".into());
     }
     call.session.tracking = Some(options.mode);
+    client.facts().redirect = Some(redirect_id(Some(&options)));
     notifier.trackers.add(client, options);
     notifier.follow_trackers();
     Ok(reply_when_settled(call))
@@ -81,6 +82,7 @@ fn parse(call: &Call<'_>) -> Result<TrackingOptions, Refused> {
 /// Ends the tracking for the connection.
 pub(super) fn stop(call: &mut Call<'_>) {
     if call.session.tracking.take().is_some() {
+        call.session.client.facts().redirect = None;
         call.node.notifier.trackers.remove(call.session.client.id);
     }
 }

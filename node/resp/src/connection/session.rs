@@ -8,7 +8,7 @@ use super::blocked::BlockedCommand;
 use super::invalidator::Invalidator;
 use super::pipeline::Pipeline;
 use super::slot::ReplyFormat;
-use crate::client::Client;
+use crate::client::{Activity, Client};
 use crate::commands::call::{
     self, Call, Handler, PendingEdit, QueuedCommand, Replies, SessionState, as_c_string, check_length,
     discarded, wrong_arity,
@@ -26,7 +26,7 @@ use crate::login::Login;
 use crate::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
 use crate::node::Node;
 use crate::protocol::codec::{Decoder, INVALID_BULK_LENGTH, ProtocolError};
-use crate::protocol::reply::{Refused, Reply};
+use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::spec::Spec;
 use crate::sharing::UserLink;
 
@@ -49,6 +49,8 @@ pub(crate) struct Session {
     decoder: Decoder,
     /// The index of the previous command in `COMMANDS`. Clients often repeat a command, which saves a search.
     last_command: Option<usize>,
+    /// The entry of that command or of its subcommand in the catalog.
+    last_id: Option<CommandId>,
     pipeline: Pipeline,
     /// The link to the user who has sent the latest command.
     pub(super) user_link: UserLink,
@@ -116,6 +118,7 @@ impl Session {
             state,
             decoder: Decoder::default(),
             last_command: None,
+            last_id: None,
             input: BytesMut::new(),
             input_allocated: 0,
             memory: CommandMemory::Available,
@@ -240,6 +243,25 @@ impl Session {
         self.state.client.address
     }
 
+    /// Publishes the connection's state for CLIENT LIST. `received` is the time at which the client last sent data.
+    pub(crate) fn publish_activity(&self, received: Instant) {
+        let state = &self.state;
+        let queued_bytes = self.transaction_bytes();
+        let pipeline_bytes = self.pipeline.request_bytes() + self.pipeline.replies();
+        state.client.facts().activity = Activity {
+            received: Some(received.into_std()),
+            command: self.last_id.map(CommandId::name),
+            is_resp3: state.protocol == Protocol::Three,
+            is_monitor: state.monitor.is_some(),
+            queued: state.transaction.as_ref().map(|open| open.queued.len()),
+            watched: state.watches.iter().map(|watch| watch.keys.len()).sum(),
+            input_bytes: self.input.len(),
+            queued_bytes,
+            output_bytes: self.out.len(),
+            total_bytes: self.input_allocated + queued_bytes + pipeline_bytes,
+        };
+    }
+
     /// Returns `true` if the session can start another command.
     pub(crate) fn wants_input(&self) -> bool {
         let is_blocked = self.state.delayed_until.is_some() || self.edit.is_some() || self.state.is_looking();
@@ -256,9 +278,10 @@ impl Session {
         self.blocked.is_some() && !self.state.closing
     }
 
-    /// Returns `true` if the idle timeout applies. A subscriber may stay silent for any time.
+    /// Returns `true` if the idle timeout applies. A subscriber or a monitor may stay silent for any time.
     pub(crate) fn can_be_idle(&self) -> bool {
-        self.wants_input() && self.state.subscriptions.is_empty() && self.turn.is_none()
+        let is_listening = !self.state.subscriptions.is_empty() || self.state.monitor.is_some();
+        self.wants_input() && !is_listening && self.turn.is_none()
     }
 
     /// Returns `true` if the connection must be closed without sending its pending output.
@@ -378,6 +401,7 @@ impl Session {
                 .take_if(|turn| turn.is_over(self.pipeline.is_answered()));
             self.state.closing |= !self.state.login.refresh();
             self.write_messages();
+            self.write_monitored();
             self.write_invalidations();
             if let Some(blocked) = &mut self.blocked {
                 blocked.review(&self.node, &mut self.state, self.has_ended);
@@ -475,6 +499,25 @@ impl Session {
         self.pipeline.note_unsent(self.out.len());
     }
 
+    /// Moves the commands of other connections to `out` if this one is a monitor.
+    fn write_monitored(&mut self) {
+        let Some(monitor) = &mut self.state.monitor else {
+            return;
+        };
+        let mut reply = Reply {
+            out: &mut self.out,
+            protocol: self.state.protocol,
+        };
+        let rights = self.state.login.user().map(|user| &user.rights);
+        if self.state.closing {
+            self.state.monitor = None;
+        } else if let Err(error) = monitor.write_lines(&mut reply, rights, OUTPUT_BYTES_SOFT) {
+            self.state.monitor = None;
+            self.close_with(error.as_bytes());
+        }
+        self.pipeline.note_unsent(self.out.len());
+    }
+
     fn write_invalidations(&mut self) {
         let mut unwritten = self.pipeline.unwritten();
         // A blocking command may wait for any time, so invalidations do not wait for it.
@@ -569,6 +612,10 @@ impl Session {
         self.last_command = found;
         let handler = found.map_or(&UNKNOWN_COMMAND, |at| COMMANDS[at]);
         let spec = &handler.spec;
+        self.last_id = found.and_then(|at| permission::resolve(spec, IDS[at], &arguments).ok());
+        if spec.name == "client" {
+            self.publish_activity(Instant::now());
+        }
         if !self.node.admits(&self.state.client, spec) {
             return self.close();
         }
@@ -671,6 +718,7 @@ fn take_reply(scratch: &mut BytesMut) -> Bytes {
 /// Returns `true` if the command changes which messages the connection receives, or their protocol.
 fn affects_messages(spec: &Spec, state: &SessionState) -> bool {
     pubsub::changes_subscriptions(spec)
+        || spec.name == "monitor"
         || (matches!(spec.name, "hello" | "reset") && !state.subscriptions.is_empty())
 }
 
@@ -700,6 +748,9 @@ fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId
     let spoils = is_queued || checked.is_err();
     let outcome = checked.and_then(|()| {
         call.count_for_range();
+        if call.node.monitors.has_any() {
+            show_to_monitors(call, id);
+        }
         if is_queued && id.is_some() {
             queue(call, handler)
         } else {
@@ -729,6 +780,15 @@ fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId
     })
 }
 
+/// Shows a command that has passed its checks to the monitors. An unknown command or subcommand is left out,
+/// because its arguments could be passwords.
+fn show_to_monitors(call: &Call<'_>, id: Option<CommandId>) {
+    if let Some(command) = id.and_then(|id| permission::resolve(call.spec, id, &call.arguments).ok()) {
+        let monitors = &call.node.monitors;
+        monitors.show(&call.session.client, call.database().0, command, call.arguments);
+    }
+}
+
 /// The handler for every command name that is not in the table.
 static UNKNOWN_COMMAND: Handler = Handler {
     spec: Spec {
@@ -752,18 +812,11 @@ fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
 
-/// The error for MONITOR. It starts like the error for any unknown command, which clients match.
-const NO_MONITOR: &str = "ERR unknown command 'MONITOR': use `flotilla top` for the busiest keys and clients, \
-     SLOWLOG GET for slow commands, INFO commandstats for counts, or `flotilla kv watch` for changes of keys";
-
 fn unknown_command(call: &mut Call<'_>) -> call::Outcome {
     const SHOWN_MAX: usize = 128;
     if is_http(call.argument(0)) {
         call.session.closing = true;
         return Err("ERR this port speaks the Redis protocol, not HTTP".into());
-    }
-    if call.argument(0).eq_ignore_ascii_case(b"monitor") {
-        return Err(NO_MONITOR.into());
     }
     let mut shown = Vec::new();
     for at in 1..call.arguments.len() {

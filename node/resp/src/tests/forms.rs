@@ -14,6 +14,7 @@ const FORMS: &str = "
     bitcount a; bitfield a get u8 0 overflow fail incrby u2 0 9; bitfield_ro a get u8 0; bitop or a a z; bitpos a 1;
     getbit a 1; setbit a 1 1; !asking; !cluster info; !readonly; !readwrite; auth default p; client getname;
     client help; client id; client info; client list; client list id 7; client no-evict on; client reply on;
+    client no-touch on; monitor; waitaof 0 0 0;
     client setinfo lib-name x; client setname x; client unblock 1; echo x; hello; ping; quit; reset; select 0;
     !client caching yes; client getredir; client kill id 99; client tracking on optin; client trackinginfo;
     sentinel ckquorum s; sentinel get-master-addr-by-name s; sentinel help; sentinel master s; sentinel masters;
