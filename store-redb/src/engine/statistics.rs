@@ -23,6 +23,8 @@ pub struct RunStats {
     pub summary_bytes: u64,
     /// The memory that the store takes to keep track of its extents, large values, filters and indexes.
     pub catalogue_bytes: u64,
+    /// The bytes by which `Options::cache_bytes` must grow so that all filters stay in memory, or 0 if they fit.
+    pub cache_shortage_bytes: u64,
     /// The number of times that a filter or an index was read from the state file.
     pub summary_reads: u64,
     /// The memory that cached blocks and large values take.
@@ -77,6 +79,7 @@ impl Engine {
             merge_backlog_bytes: due.flatten().map(|(choice, _)| choice.bytes()).sum(),
             summary_bytes,
             catalogue_bytes,
+            cache_shortage_bytes: self.runs.cache_shortage(),
             summary_reads: read(&self.runs.summary_reads),
             cache_bytes: self.runs.cached_bytes(),
             flushed_bytes: read(&counters.flushed_bytes),

@@ -137,6 +137,17 @@ impl Runs {
         (summaries as u64, (self.catalogue_bytes() + overhead) as u64)
     }
 
+    /// Returns the bytes by which the cache must grow so that it holds all filters, or 0 if it is large enough.
+    pub(crate) fn cache_shortage(&self) -> u64 {
+        let filter_bytes = self.ledger.filter_bytes.load(Ordering::Relaxed);
+        if filter_bytes <= self.filter_capacity() {
+            return 0;
+        }
+        let with_reserve = |bytes: usize| bytes.saturating_add(bytes.div_ceil(RESERVED_SHARE - 1));
+        let needed = with_reserve(with_reserve(filter_bytes).saturating_add(self.catalogue_bytes()));
+        needed.saturating_sub(self.cache_bytes) as u64
+    }
+
     fn catalogue_bytes(&self) -> usize {
         self.ledger.catalogue_bytes.load(Ordering::Relaxed)
     }
@@ -180,5 +191,27 @@ impl Runs {
     pub(super) fn shrink_rows(&self) {
         self.large_values.shrink_to(self.large_value_capacity());
         self.blocks.shrink_to(self.block_capacity());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SimDisk;
+    use crate::database::file::StateFile;
+    use crate::disk::guard::Guard;
+
+    #[test]
+    fn a_cache_that_grows_by_its_shortage_holds_all_filters() {
+        let shortage = |cache_bytes| {
+            let file = StateFile::new(Guard::new().over(Arc::new(SimDisk::new())), 0);
+            let runs = Runs::new(file, cache_bytes);
+            runs.ledger.catalogue_bytes.store(400 << 20, Ordering::Relaxed);
+            runs.ledger.filter_bytes.store(750 << 20, Ordering::Relaxed);
+            runs.cache_shortage() as usize
+        };
+        let enough = (256 << 20) + shortage(256 << 20);
+        assert_eq!(shortage(enough), 0);
+        assert!(shortage(enough - 1024) > 0);
     }
 }

@@ -6,7 +6,7 @@ use store_redb::RunStats;
 /// A metric's name and help text, and the function that reads its value.
 type Definition = (&'static str, &'static str, fn(&RunStats) -> u64);
 
-const GAUGES: [Definition; 10] = [
+const GAUGES: [Definition; 11] = [
     (
         "flotilla_storage_stored_bytes",
         "Bytes in the sorted runs of the state file, including garbage.",
@@ -46,6 +46,11 @@ const GAUGES: [Definition; 10] = [
         "flotilla_storage_cache_bytes",
         "Memory used by the block cache.",
         |stats| stats.cache_bytes,
+    ),
+    (
+        "flotilla_storage_cache_shortage_bytes",
+        "Bytes by which storage.cache_bytes must grow so that all filters of the sorted runs fit into it, or 0.",
+        |stats| stats.cache_shortage_bytes,
     ),
     (
         "flotilla_storage_converting",
