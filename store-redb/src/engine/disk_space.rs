@@ -124,8 +124,11 @@ impl Engine {
             self.options.on_space.iter().for_each(|tap| tap(now));
         }
         drop(reported);
-        if now != Space::Ample {
-            self.abort_pins_of_replaced_data();
+        match now {
+            Space::Ample => {}
+            // Even an idle store merges a few small runs now and then, which must not end a long backup.
+            Space::Short => self.abort_pins_of_replaced_data(self.geometry().step_bytes()),
+            Space::Low | Space::Gone => self.abort_pins_of_replaced_data(0),
         }
     }
 
@@ -315,7 +318,7 @@ impl Engine {
         let bound = self.flush_bound(size);
         if spare < Some(bound) {
             self.abort_snapshots(Duration::ZERO);
-            self.abort_pins_of_replaced_data();
+            self.abort_pins_of_replaced_data(0);
         }
         let may_fit = spare >= Some(bound / FLUSH_BOUND_EXCESS);
         self.space.is_blocked.fetch_or(!may_fit, Ordering::Relaxed);

@@ -136,6 +136,10 @@ impl Engine {
             if choices.is_empty() {
                 return Ok(eagerness >= GarbageThreshold::Short && self.has_freed_pages() && self.sweep()?);
             }
+            if eagerness == GarbageThreshold::NearLimit && self.spare() < geometry.merge_reserve() {
+                // While a pin holds the inputs of these merges, they would take the last space and free none.
+                self.abort_pins_of_replaced_data(geometry.step_bytes());
+            }
             self.merge(version, choices)?;
         }
         Ok(true)

@@ -37,9 +37,9 @@ impl Engine {
         self.snapshots.pins.live().iter().for_each(|pin| pin.abort());
     }
 
-    /// Aborts the pins that keep replaced data on the disk. The other pins take no disk space, so a store
-    /// whose disk is short can still be read through a pin.
-    pub(crate) fn abort_pins_of_replaced_data(&self) {
+    /// Aborts the pins that keep more than `tolerated` bytes of replaced data on the disk. The other pins stay, so
+    /// that a store whose disk is short can still be backed up.
+    pub(crate) fn abort_pins_of_replaced_data(&self, tolerated: u64) {
         let pins = self.snapshots.pins.live();
         let Ok(newest) = self.runs.view().map(|view| Arc::clone(&view.version)) else {
             return;
@@ -49,9 +49,12 @@ impl Engine {
         let mut compared = BTreeMap::new();
         for pin in pins {
             let Some(rows) = pin.rows() else { continue };
-            let (holds_more, _) = compared
-                .entry(Arc::as_ptr(&rows.version))
-                .or_insert_with(|| (rows.version.holds_more_than(&newest), Arc::clone(&rows.version)));
+            let (holds_more, _) = compared.entry(Arc::as_ptr(&rows.version)).or_insert_with(|| {
+                (
+                    rows.version.holds_more_than(&newest, tolerated),
+                    Arc::clone(&rows.version),
+                )
+            });
             if *holds_more {
                 pin.abort();
             }

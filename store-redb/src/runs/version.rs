@@ -167,12 +167,13 @@ impl Version {
         }
     }
 
-    /// Returns `true` if this version keeps data on the disk that `newer` does not need.
-    pub(crate) fn holds_more_than(&self, newer: &Version) -> bool {
+    /// Returns `true` if this version keeps more than `tolerated` bytes on the disk that `newer` does not need.
+    pub(crate) fn holds_more_than(&self, newer: &Version, tolerated: u64) -> bool {
         // The rows of format 2 are read through a transaction of redb, which holds every page of its commit.
         let holds_commit = self.legacy.is_some() && !std::ptr::eq(self, newer);
-        let needed: BTreeSet<u64> = newer.parts().map(|part| part.extent.object.id).collect();
-        holds_commit || self.parts().any(|part| !needed.contains(&part.extent.object.id))
+        let mut counted: BTreeSet<u64> = newer.parts().map(|part| part.extent.object.id).collect();
+        let replaced = self.parts().filter(|part| counted.insert(part.extent.object.id));
+        holds_commit || replaced.map(|part| part.extent.bytes()).sum::<u64>() > tolerated
     }
 
     fn parts(&self) -> impl Iterator<Item = &Part> {

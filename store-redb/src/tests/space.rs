@@ -656,28 +656,40 @@ fn each_change_of_space_is_reported_once() {
 }
 
 #[test]
-fn a_short_disk_aborts_only_the_pins_that_hold_replaced_data() {
+fn a_short_disk_aborts_only_the_pins_that_hold_much_replaced_data() {
     let disk = SmallDisk::new(64 * MIB);
     let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
-    let overwrite = |lone: &mut SingleGroupStore, length| {
-        (0..20).for_each(|key| lone.write(key, length));
+    let mut random = Random(1);
+    let mut overwrite = |lone: &mut SingleGroupStore, length| {
+        for key in 0..20_u64 {
+            lone.write(key, 1);
+            lone.state
+                .put(GROUP, &key.to_be_bytes(), noise(&mut random, length));
+        }
         lone.checkpoint();
         work(lone);
+        lone.state.pin(GROUP, (b"", None))
     };
-    overwrite(&mut lone, 500);
-    let old = lone.state.pin(GROUP, (b"", None));
-    (501..510).for_each(|length| overwrite(&mut lone, length));
-    let new = lone.state.pin(GROUP, (b"", None));
-    let count = |pin| super::pins::read(pin, b"", None).map(|rows| rows.len());
+    let small = overwrite(&mut lone, 10);
+    let large = overwrite(&mut lone, 1000);
+    (0..8).for_each(|_| drop(overwrite(&mut lone, 1000)));
+    let new = overwrite(&mut lone, 1000);
+    let counts =
+        || [&small, &large, &new].map(|pin| super::pins::read(pin, b"", None).map(|rows| rows.len()));
     lone.store.look_at_space();
-    assert_eq!([count(&old), count(&new)], [Ok(20), Ok(20)]);
+    assert_eq!(counts(), [Ok(20), Ok(20), Ok(20)]);
 
     let stored = lone.store.run_stats().stored_bytes;
     disk.resize(disk.used() + lone.store.engine().needed() - PAGE);
     lone.store.look_at_space();
     assert_eq!(space_of(&lone), Space::Short);
-    assert_eq!([count(&old), count(&new)], [Err(crate::Aborted), Ok(20)]);
+    assert_eq!(counts(), [Ok(20), Err(crate::Aborted), Ok(20)]);
     assert!(lone.store.run_stats().stored_bytes < stored);
+
+    disk.resize(disk.used() + lone.store.engine().needed_for_deletes());
+    lone.store.look_at_space();
+    assert_eq!(space_of(&lone), Space::Low);
+    assert_eq!(counts(), [Err(crate::Aborted), Err(crate::Aborted), Ok(20)]);
 }
 
 #[test]
