@@ -5,7 +5,7 @@
 //! shared backup, only the first process does that.
 //!
 //! If the cut is lost, the backup continues as `full.rs` describes. It adds a feed only for that case, because a feed
-//! makes all writes more expensive.
+//! makes all writes more expensive. A cluster with full disks rejects the feed, so the backup then starts over instead.
 
 use crate::error::{Error, Result};
 use crate::format::{BackupId, Manifest};
@@ -19,6 +19,9 @@ use std::time::Duration;
 /// The time for which the temporary feed keeps a change, and the size of the changes that it keeps in each range.
 const FEED_KEEP: Duration = Duration::from_secs(10 * 60);
 const FEED_BYTES_MAX: u64 = 64 << 20;
+/// The number of cuts that a backup of a full cluster may lose after its first one, and the pause after each loss.
+const FULL_CLUSTER_ATTEMPTS: u32 = 5;
+const FULL_CLUSTER_PAUSE: Duration = Duration::from_secs(5);
 
 /// Creates a full backup, or one share of it, and returns its manifest once the whole backup is complete.
 ///
@@ -56,7 +59,7 @@ pub fn create<'a>(
             };
             cut.release().await;
             match full::complete(job, &cluster, &id, contents, &Cursor::default()).await {
-                Err(error) if error.is_disturbance() => resume(job, &cluster, &feed_name, &error).await,
+                Err(error) if error.is_disturbance() => recover(job, &cluster, &feed_name, error).await,
                 outcome => outcome,
             }
         };
@@ -69,6 +72,41 @@ pub fn create<'a>(
         lock.release().await;
         outcome
     })
+}
+
+/// Writes the backup after the first attempt has failed with `disturbance`. It resumes with a feed as soon as the
+/// cluster has space for one, and until then starts over.
+async fn recover(job: &Job, cluster: &str, feed_name: &str, mut disturbance: Error) -> Result<Manifest> {
+    for _ in 0..FULL_CLUSTER_ATTEMPTS {
+        match resume(job, cluster, feed_name, &disturbance).await {
+            Err(error) if error.is_cluster_full() => (job.warn)(&format!(
+                "the full backup takes a new cut, but cannot keep its progress if that is lost too: {error}"
+            )),
+            outcome => return outcome,
+        }
+        disturbance = match start_over(job, cluster).await {
+            Err(error) if error.is_disturbance() => error,
+            outcome => return outcome,
+        };
+        let pause = async {
+            // pace: a node that is freeing disk space gives up every cut until it is done.
+            tokio::time::sleep(FULL_CLUSTER_PAUSE).await;
+            Ok(())
+        };
+        job.stop.guard(pause).await?;
+    }
+    let failure = disturbance.context("the cluster is out of disk space, and keeps losing the backup's cut");
+    Err(failure.with_hint("stop deleting keys until the backup is complete, or enlarge the disks"))
+}
+
+/// Writes the whole backup from a new cut, without a feed.
+async fn start_over(job: &Job, cluster: &str) -> Result<Manifest> {
+    job.cluster.refresh().await;
+    let cut = full::pin(job).await?;
+    let id = BackupId::full(cut.cut().time_ms);
+    let contents = job.stop.guard(copy_share(job, &cut, &id, Share::WHOLE)).await;
+    cut.release().await;
+    full::complete(job, cluster, &id, contents, &Cursor::default()).await
 }
 
 /// Writes the backup with the help of a temporary feed, after the first attempt has failed with `disturbance`.

@@ -1,5 +1,6 @@
 //! The error type of this crate.
 
+use flotilla_client::protocol::Reason;
 use flotilla_client::protocol::spans::SpanRefusal;
 use flotilla_client::{Error as ClientError, SpanError};
 
@@ -44,6 +45,8 @@ pub struct Error {
     kind: ErrorKind,
     message: String,
     hint: Option<String>,
+    /// Whether the cluster has rejected a write for lack of disk space.
+    is_cluster_full: bool,
 }
 
 impl Error {
@@ -53,6 +56,7 @@ impl Error {
             kind,
             message: message.into(),
             hint: None,
+            is_cluster_full: false,
         }
     }
 
@@ -102,6 +106,11 @@ impl Error {
         self.kind == ErrorKind::Unavailable
     }
 
+    /// Returns `true` if the cluster has rejected a write for lack of disk space.
+    pub(crate) fn is_cluster_full(&self) -> bool {
+        self.is_cluster_full
+    }
+
     /// Returns `true` if the error concerns one file of a backup, so that other backups may still be readable.
     pub fn is_unreadable(&self) -> bool {
         matches!(
@@ -121,9 +130,10 @@ impl From<ClientError> for Error {
     fn from(error: ClientError) -> Error {
         let new = |kind| Error::new(kind, error.to_string());
         match &error {
-            ClientError::Refused(_) | ClientError::Unknown | ClientError::TimedOut => {
-                new(ErrorKind::Unavailable).with_hint("run `flotilla status` to see what is wrong")
-            }
+            ClientError::Refused(_) | ClientError::Unknown | ClientError::TimedOut => Error {
+                is_cluster_full: matches!(error, ClientError::Refused(Reason::NoSpace)),
+                ..new(ErrorKind::Unavailable).with_hint("run `flotilla status` to see what is wrong")
+            },
             ClientError::CannotConnect(_) | ClientError::Disconnected | ClientError::Dropped => {
                 new(ErrorKind::CannotConnect)
             }

@@ -3,8 +3,9 @@
 use crate::error::{Error, Result};
 use crate::format::{Scope, sha256};
 use crate::job::Job;
-use flotilla_client::Client;
+use flotilla_client::protocol::Reason;
 use flotilla_client::protocol::spans::{Feed, KeySpan, SpanRequest};
+use flotilla_client::{Client, Error as ClientError, SpanError};
 use std::time::Duration;
 
 /// The greatest length of a feed's name in bytes.
@@ -32,7 +33,7 @@ pub(crate) fn settings(job: &Job, name: String, keep: Duration, bytes_max: u64) 
     }
 }
 
-/// Adds `feed` to the keys of `job`, or updates its settings.
+/// Adds `feed` to the keys of `job`, or updates its settings. Fails at once if the cluster is out of disk space.
 pub(crate) async fn add(job: &Job, feed: &Feed) -> Result<()> {
     let added = send(job, &|span| SpanRequest::AddFeed(span, feed.clone())).await;
     added.map_err(|error| error.context(format!("cannot add the feed {}", feed.name)))
@@ -54,11 +55,17 @@ pub(crate) async fn remove(job: &Job, name: &str) -> Result<()> {
 /// Sends a request to all ranges of the keys of `job`.
 async fn send(job: &Job, request: &(dyn Fn(KeySpan) -> SpanRequest + Sync)) -> Result<()> {
     for span in &Scope::from(&job.scope).spans() {
-        let call = |client: Client| async move { client.span_call_all(span, request).await };
-        job.cluster
-            .retry(None, call)
-            .await
-            .map_err(Error::during_backup)?;
+        let call = |client: Client| async move {
+            match client.span_call_all(span, request).await {
+                // A full disk rarely ends within the time of the retries, so this error bypasses them.
+                Err(full @ SpanError::Request(ClientError::Refused(Reason::NoSpace))) => Ok(Some(full)),
+                outcome => outcome.map(|_| None),
+            }
+        };
+        match job.cluster.retry(None, call).await {
+            Ok(None) => {}
+            Ok(Some(error)) | Err(error) => return Err(Error::during_backup(error)),
+        }
     }
     Ok(())
 }

@@ -84,7 +84,8 @@ pub(crate) async fn complete(
 /// Writes a full backup after the first attempt has failed with `disturbance`. Returns it with the changes since
 /// its cut.
 ///
-/// With a `temporary` feed, this adds that feed, and the backup gets no cursor. The caller removes the feed.
+/// With a `temporary` feed, this adds that feed, and the backup gets no cursor. The caller removes the feed. If the
+/// cluster has no space for it, this fails at once (see [`Error::is_cluster_full`]).
 pub(crate) async fn resume(
     job: &Job,
     cluster: &str,
@@ -137,7 +138,9 @@ async fn stage_all(
             }
             stage_cut(job, backlog, staging).await
         };
-        let error = match attempt.await {
+        let outcome = attempt.await;
+        let error = match outcome {
+            Err(error) if feed_to_add.is_some() && error.is_cluster_full() => return Err(error),
             Err(error) if error.is_disturbance() || error.kind() == ErrorKind::CannotConnect => error,
             outcome => return outcome,
         };

@@ -14,7 +14,7 @@ use flotilla_tests::cluster::{Cluster, Node, ask, command_for, flotilla, wait_un
 use redis::{Connection, ConnectionLike, RedisError, RedisResult, Value};
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -133,6 +133,15 @@ fn value_of(key: &str) -> String {
         value.extend_from_slice(&characters.to_le_bytes());
     }
     String::from_utf8(value).expect("the characters are ASCII")
+}
+
+/// Returns 256 KiB with seven random bits in each byte. The store compresses a large value only if that saves
+/// more.
+fn large_value() -> String {
+    let mut rng = Rng::new(0);
+    (0..256 << 10)
+        .map(|_| char::from(rng.next() as u8 & 0x7f))
+        .collect()
 }
 
 fn set(connection: &mut Connection, key: &str) -> RedisResult<()> {
@@ -275,8 +284,7 @@ fn a_restore_that_cannot_fit_deletes_nothing() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let disk = Disk::mount(dir.path().join("data-1"), "128m");
     let site = Site::connect(Cluster::start_in(dir, 1, 4, &SMALL));
-    // The store does not compress values of this size.
-    let value = "x".repeat(256 << 10);
+    let value = large_value();
     let records = (0..40).map(|number| record(0, &format!("k:{number:03}"), Some(&value), None));
     site.write_backup("r", &Backup::full(1, records), 1 << 20);
     site.ok("restore r");
@@ -308,6 +316,56 @@ fn a_restore_that_cannot_fit_deletes_nothing() {
         (site.fences(), site.ok("kv get other:1")),
         (vec![], "current".to_owned())
     );
+}
+
+#[test]
+fn long_run_a_backup_of_a_full_cluster_survives_the_loss_of_its_cut() {
+    if !may_mount("long_run_a_backup_of_a_full_cluster_survives_the_loss_of_its_cut") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let disk = Disk::mount(dir.path().join("data-1"), "128m");
+    // With these sizes, the disk counts as short within the last 4 MiB below the needed space.
+    let sizes = ["--storage-ring-bytes=32MiB", "--storage-memtable-bytes=16MiB"];
+    let site = Site::connect(Cluster::start_in(dir, 1, 4, &sizes));
+    let mut connection = site.redis();
+    let value = large_value();
+    for number in 0..32 {
+        let stored = redis::cmd("SET")
+            .arg(number)
+            .arg(&value)
+            .query::<()>(&mut connection);
+        stored.expect("the disk has room");
+    }
+    // The clean stop flushes the keys, so that no merge has to rewrite them on the full disk.
+    let mut cluster = site.cluster;
+    assert!(cluster.nodes[0].stop().success());
+    cluster.nodes[0].spawn();
+    cluster.wait_ready();
+    let site = Site::connect(cluster);
+    let mut connection = site.redis();
+    let filler = File::create(disk.0.join("filler")).expect("a new file");
+    wait_until("the disk is short", || {
+        let needed = site.cluster.nodes[0].metric("flotilla_storage_needed_bytes") as u64;
+        let space = rustix::fs::statvfs(&disk.0).expect("the disk is mounted");
+        let usable = space.f_bavail * space.f_frsize + filler.metadata().expect("it is open").len();
+        let bytes = usable - needed + (3 << 20);
+        filler.set_len(bytes).expect("the length is set");
+        rustix::fs::fallocate(&filler, rustix::fs::FallocateFlags::empty(), 0, bytes).expect("it fits");
+        set(&mut connection, "probe").is_err_and(|error| is_for_space(&error))
+    });
+
+    let mut backup = site.spawn("backup create r --rate 500kB");
+    wait_until("the backup has pinned its cut", || {
+        site.json("node stats")["pinsCut"] == true
+    });
+    let site = site.restart_with(&[]);
+    let mut remarks = String::new();
+    let mut stderr = backup.0.stderr.take().expect("it is piped");
+    stderr.read_to_string(&mut remarks).expect("the remarks are text");
+    assert!(backup.0.wait().expect("it has ended").success(), "{remarks}");
+    assert!(remarks.contains("cannot keep its progress"), "{remarks}");
+    site.ok("backup verify r");
 }
 
 #[test]
