@@ -31,6 +31,7 @@ pub struct Directory {
     path: PathBuf,
     options: Options,
     handler: Option<FatalHandler>,
+    upgrades_format: bool,
 }
 
 impl Directory {
@@ -41,6 +42,7 @@ impl Directory {
             path: path.into(),
             options: Options::small(1),
             handler: None,
+            upgrades_format: false,
         }
     }
 
@@ -50,12 +52,22 @@ impl Directory {
         Directory { options, ..self }
     }
 
+    /// Makes the store write its newest format, which compresses better, but which release 0.1.3 cannot open. See
+    /// [`Store::upgrade_format`].
+    pub fn upgrade_format(self) -> Directory {
+        Directory {
+            upgrades_format: true,
+            ..self
+        }
+    }
+
     /// Opens the directory as [`Storage::open`] does.
     pub(crate) fn open_as(self, identity: Identity, workers: usize) -> Result<Opened<WorkerStorage>, Cause> {
         let Directory {
             path,
             mut options,
             handler,
+            upgrades_format,
         } = self;
         options.workers = workers;
         make(&path).map_err(|why| format!("cannot create the directory {}: {why}", path.display()))?;
@@ -78,6 +90,9 @@ impl Directory {
             error => Cause::from(error),
         })?;
         let store = opened.store;
+        if upgrades_format {
+            store.upgrade_format();
+        }
         let roster = path.join(ROSTER);
         // Each worker gets an equal share of the ring's free space, and two checkpoints are only guaranteed
         // to free half of the ring. A worker's share of that half must hold the largest entry.

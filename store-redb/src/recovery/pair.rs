@@ -14,7 +14,7 @@ use crate::disk::overlay::view;
 use crate::disk::{Disk, Disks};
 use crate::error::{OpenError, io_error};
 use crate::format::codec::Malformed;
-use crate::format::header::{FORMAT, Header, IdentityRow, Position};
+use crate::format::header::{BASE_FORMAT, FORMAT, Header, IdentityRow, Position};
 use crate::limits::{NEED_BYTES_FIXED, NEW_STATE_BYTES_MAX, PAGE_BYTES};
 use crate::log::file::{LogFile, length_of, log_length, read_header};
 use crate::options::{Identity, Options};
@@ -201,6 +201,7 @@ fn create_again(
 
 fn new_identity_row(identity: Identity, file_uuid: [u8; 16], salt: u64) -> IdentityRow {
     IdentityRow {
+        format: BASE_FORMAT,
         identity,
         file_uuid,
         salt,

@@ -251,11 +251,7 @@ impl Cursor {
             Source::Legacy(cursor) => cursor.step(runs, direction, self.walk.access)?,
         };
         if has_row {
-            let inline = match source.value() {
-                Value::Large(large) => large.head.len() as u64,
-                value => value.length(),
-            };
-            self.passed_bytes += source.key().len() as u64 + inline;
+            self.passed_bytes += source.key().len() as u64 + source.value().row_bytes();
             let is_later = |(other_age, other): &(usize, Source)| {
                 direction
                     .order(other.key(), source.key())

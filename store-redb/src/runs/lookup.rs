@@ -134,7 +134,8 @@ impl Runs {
                 };
             } else if let Some((block, row)) = self.find(extent, key, hash, Access::Bulk)? {
                 hidden.may_exist = true;
-                hidden.bytes += (key.len() as u64 + block.value(row).length()).cast_signed();
+                let value = block.value(row);
+                hidden.bytes += (key.len() as u64 + value.row_bytes() + value.object_bytes()).cast_signed();
             }
             if hidden.may_exist {
                 break;

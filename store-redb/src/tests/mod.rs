@@ -4,6 +4,7 @@ mod allocations;
 mod amend;
 mod backward;
 mod cold;
+mod compression;
 mod conformance;
 mod crash;
 mod deferred;
