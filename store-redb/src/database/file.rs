@@ -3,6 +3,7 @@
 //! The backend flushes a checkpoint's writes in small windows, so that they do not delay the log. It also
 //! keeps a copy of redb's header for the scrubber, and records which pages are written during a sweep.
 
+use super::dead_leaves::fill_stand_in;
 use super::held::HeldWrites;
 use super::holes::Holes;
 use super::page_set::PageSet;
@@ -249,6 +250,9 @@ impl StorageBackend for Backend {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.check(offset, out.len())?;
+        if fill_stand_in(offset, out) {
+            return Ok(());
+        }
         if let Some(page) = lock(&self.0.held).get_mut(offset, out.len()) {
             out.copy_from_slice(page);
             return Ok(());
