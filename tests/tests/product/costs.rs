@@ -32,7 +32,7 @@ const HOLD_AIM: Duration = Duration::from_millis(50);
 const PARTS: usize = 3;
 
 /// The commands that a transaction cannot contain, either because they are rejected or because they run at once.
-const NEVER_QUEUED: &str = "acl|deluser acl|setuser discard exec multi psubscribe pubsub|channels pubsub|numpat \
+const NEVER_QUEUED: &str = "acl|deluser acl|setuser discard exec monitor multi psubscribe pubsub|channels pubsub|numpat \
     pubsub|numsub pubsub|shardchannels pubsub|shardnumsub punsubscribe quit reset \
     sentinel|ckquorum sentinel|get-master-addr-by-name sentinel|master sentinel|masters sentinel|myid \
     sentinel|replicas sentinel|sentinels sentinel|slaves ssubscribe subscribe sunsubscribe \

@@ -278,7 +278,7 @@ fn the_command_version_prints_what_the_flag_prints() {
 }
 
 #[test]
-fn collections_and_monitor_lead_to_the_commands_that_work() {
+fn collections_lead_to_the_commands_that_work() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path(), &["--nodes", "1"]);
     let mut connection = connect(dev.resp_port);
@@ -323,11 +323,5 @@ fn collections_and_monitor_lead_to_the_commands_that_work() {
     assert!(
         note.contains("lacks 2 collections") && note.contains("user:3 (stream)\n"),
         "{note}"
-    );
-
-    let error = send("MONITOR").expect_err("there is no such command").to_string();
-    assert!(
-        error.contains("unknown command 'MONITOR'") && error.contains("`flotilla top`"),
-        "{error}"
     );
 }

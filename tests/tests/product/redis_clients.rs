@@ -68,7 +68,7 @@ fn redis_cli_works() {
             2
         );
         assert!(
-            run("redis-cli", &["-p", &port, version, "info", "server"], "").contains("redis_version:7.0.15")
+            run("redis-cli", &["-p", &port, version, "info", "server"], "").contains("redis_version:7.4.0")
         );
         assert!(run("redis-cli", &["-p", &port, version, "command", "docs", "get"], "").contains("summary"));
     }
@@ -98,7 +98,7 @@ assert replies[1::2] == [str(number) for number in range(1000)]
 assert sorted(r.scan_iter(match='p*', count=100)) == sorted(f'p{number}' for number in range(1000))
 assert len(r.keys('p*')) == 1000 and r.dbsize() == 1005
 assert r.expire('n', 50) and r.persist('n') and r.type('n') == 'string' and r.getrange('k', 0, 0) == 'w'
-assert r.info()['redis_version'] == '7.0.15' and r.config_get('save') == {'save': ''}
+assert r.info()['redis_version'] == '7.4.0' and r.config_get('save') == {'save': ''}
 assert len(r.client_list()) == 2 and len(r.command()) > 40 and r.time()[0] > 0
 with r.client() as one:
     assert one.set('b', b'\\x00\\xff')
@@ -179,7 +179,7 @@ assert r.copy('{k}1', '{k}2') is False and r.setbit('bits', 7, 1) == 0 and r.bit
 pipe = r.pipeline()
 pipe.info('clients'); pipe.info(); pipe.setbit('{k}1', 1, 1); pipe.copy('{k}1', '{k}2')
 replies = pipe.execute()
-assert replies[1]['redis_version'] == '7.0.15' and replies[2:] == [0, 1], replies
+assert replies[1]['redis_version'] == '7.4.0' and replies[2:] == [0, 1], replies
 ";
 
 #[test]

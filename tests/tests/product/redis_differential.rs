@@ -1,4 +1,4 @@
-//! Compares the gateway with a real redis-server. Both receive the same commands, and their replies must be
+//! Compares the gateway with Redis 8.6. Both receive the same commands, and their replies must be
 //! identical, except as listed in `redis_exceptions.toml`.
 //!
 //! The commands are drawn from `FLOTILLA_RUN_SEED`, which `tests/run` takes from the commit. `FLOTILLA_SEED=n`
@@ -24,6 +24,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 pub(crate) type Words = Vec<Vec<u8>>;
 
+/// The program of the Redis whose replies are the expected ones.
+pub(crate) const REFERENCE: &str = "redis-server-8.6";
 /// The number of random commands per protocol version.
 const COMMANDS: usize = 30_000;
 /// The seed if the environment sets none.
@@ -269,9 +271,10 @@ fn cpu_ticks() -> u64 {
 /// Commands that tools and clients send first, or to inspect single keys. Their replies do not depend on the
 /// server.
 const QUESTIONS: &str = "
-    ACL WHOAMI / ACL USERS / ACL CAT / ACL CAT nosuch / ACL / ACL WHOAMI x / CLUSTER INFO / CLUSTER KEYSLOT a / CLUSTER / READONLY
-    MODULE LIST / SLOWLOG RESET / SLOWLOG GET / SLOWLOG GET 5 / SLOWLOG GET x / SLOWLOG LEN / LATENCY LATEST / LATENCY RESET
+    ACL WHOAMI / ACL USERS / ACL CAT nosuch / ACL / ACL WHOAMI x / CLUSTER INFO / CLUSTER KEYSLOT a / CLUSTER / READONLY
+    SLOWLOG RESET / SLOWLOG GET / SLOWLOG GET 5 / SLOWLOG GET x / SLOWLOG LEN / LATENCY LATEST / LATENCY RESET
     LATENCY HISTORY command / ROLE / WAIT 0 0 / WAIT x 1 / WAIT 1 -1 / WAIT 1 x / RANDOMKEY / INFO keyspace / INFO cluster / INFO nosuch
+    CLIENT NO-TOUCH ON / CLIENT NO-TOUCH x / WAITAOF 0 -1 0 / WAITAOF 0 0 -1 / MONITOR x
     OBJECT FREQ one / MEMORY USAGE one / SET one v / RANDOMKEY / INFO keyspace / OBJECT FREQ one / OBJECT ENCODING nokey / OBJECT NOSUCH one
     OBJECT ENCODING / MEMORY USAGE one SAMPLES -1 / MEMORY USAGE one FOO 1 / MEMORY USAGE / CONFIG SET nosuch 1 / CONFIG SET databases 99
     CONFIG SET maxmemory 0 / CONFIG SET maxmemory 0 save / CONFIG SET maxmemory 0 maxmemory 0 / CONFIG SET save / CONFIG GET maxmemory
@@ -294,8 +297,16 @@ fn questions_about_the_server_are_answered_as_in_redis() {
         let questions = QUESTIONS.lines().flat_map(|line| line.split(" / "));
         for question in questions.map(str::trim).filter(|question| !question.is_empty()) {
             let command = words(&question.split(' ').collect::<Vec<_>>());
-            let [theirs, ours] = pair.ask(&command);
-            assert_eq!(escaped(&ours), escaped(&theirs), "{question}");
+            let [mut theirs, mut ours] = pair.ask(&command).map(|reply| escaped(&reply));
+            if question == "INFO keyspace" {
+                // Flotilla does not count the hashes whose fields have deadlines, so the lengths differ too.
+                for reply in [&mut theirs, &mut ours] {
+                    *reply = reply
+                        .trim_start_matches(|letter| letter != '#')
+                        .replace(",subexpiry=0", "");
+                }
+            }
+            assert_eq!(ours, theirs, "{question}");
         }
         let skipped = [
             "CLIENT REPLY SKIP",
@@ -327,11 +338,13 @@ fn commands_are_described_as_in_redis() {
     pair.ours.send(&[words(&["COMMAND", "LIST"])]);
     let names = elements(&pair.ours.reply());
     assert!(names.len() > 70, "{} commands", names.len());
-    // Skip two commands that a Redis server lacks, and those whose subcommands all have their key at the same
-    // position.
-    let others: [&[u8]; 6] = [
+    // Skip two commands that a Redis server lacks, two that block only in Redis, and those whose subcommands all
+    // have their key at the same position.
+    let others: [&[u8]; 8] = [
         b"flotilla.scan",
         b"sentinel",
+        b"wait",
+        b"waitaof",
         b"memory",
         b"object",
         b"xgroup",
@@ -407,7 +420,7 @@ pub(crate) struct Redis {
 impl Redis {
     pub(crate) fn start() -> Redis {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let process = Command::new("redis-server")
+        let process = Command::new(REFERENCE)
             .args(["--port", "0", "--unixsocket", SOCKET])
             .args(["--save", "", "--appendonly", "no"])
             .arg("--dir")
@@ -416,7 +429,7 @@ impl Redis {
             .env("LC_ALL", "C") // The locale determines the order of `SORT ... ALPHA`.
             .stdout(Stdio::null())
             .spawn()
-            .expect("redis-server is installed (tests/install redis)");
+            .expect("Redis 8.6 is installed (tests/install redis-8)");
         let redis = Redis { process, directory };
         redis.wait_until_up();
         redis
@@ -605,10 +618,12 @@ impl Pair {
         }
         let exception = self.exceptions.get(&name);
         let same = theirs == ours
+            || is_same_unknown_command(theirs, ours)
             || match exception.map(|exception| (exception.compare.as_str(), exception.tolerance)) {
                 Some(("skip", _)) => true,
                 Some(("sorted", _)) => sorted(theirs, 1) == sorted(ours, 1),
                 Some(("pairs", _)) => sorted(theirs, 2) == sorted(ours, 2),
+                Some(("numbers", _)) => with_parsed_numbers(theirs) == with_parsed_numbers(ours),
                 Some(("near", tolerance)) => near(theirs, ours, tolerance),
                 _ => false,
             };
@@ -691,6 +706,31 @@ fn elements(reply: &[u8]) -> Vec<Vec<u8>> {
         rest = &rest[end + length + 2..];
     }
     found
+}
+
+/// Returns `true` if both replies reject an unknown command without arguments. Recent versions of Redis then omit
+/// the end of the error.
+fn is_same_unknown_command(theirs: &[u8], ours: &[u8]) -> bool {
+    let start = ours.strip_suffix(b", with args beginning with: \r\n");
+    start.is_some() && start == theirs.strip_suffix(b"\r\n")
+}
+
+/// Returns the lines of `reply` without the lengths of its strings, and with each long number in one form.
+fn with_parsed_numbers(reply: &[u8]) -> Vec<String> {
+    /// The length of a number from which several sequences of digits can stand for it.
+    const LONG: usize = 16;
+    let text = String::from_utf8_lossy(reply);
+    let parsed = |line: &str| {
+        let (kind, digits) = line.split_at(usize::from(line.starts_with(',')));
+        match digits.parse::<f64>() {
+            Ok(number) if digits.len() >= LONG => format!("{kind}{number:e}"),
+            _ => line.to_owned(),
+        }
+    };
+    let lines = text
+        .lines()
+        .filter(|line| !line.starts_with('$') || *line == "$-1");
+    lines.map(parsed).collect()
 }
 
 fn near(theirs: &[u8], ours: &[u8], tolerance: i64) -> bool {

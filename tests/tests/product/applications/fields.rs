@@ -1,10 +1,10 @@
-//! Compares the expiry of hash fields with Redis 8.6. Redis 7.0 lacks it.
+//! Compares the expiry of hash fields with a real Redis.
 
 use super::notices::Listener;
 use super::reply;
 use crate::migration::server::{RedisServer, ask, assert_same, connect};
 use crate::migration::{follow, ok, port, start};
-use crate::redis_differential::Generator;
+use crate::redis_differential::{Generator, REFERENCE};
 use flotilla_tests::cluster::wait_until;
 use redis::{Connection, Value};
 use std::path::Path;
@@ -18,7 +18,7 @@ pub(crate) fn is_field_command(name: &[u8]) -> bool {
 
 /// Starts the Redis that `tests/run` installs.
 fn new_redis(snapshot: Option<&Path>) -> RedisServer {
-    RedisServer::start("redis-server-8.6", "", snapshot)
+    RedisServer::start(REFERENCE, "", snapshot)
 }
 
 #[track_caller]

@@ -2,7 +2,7 @@
 
 use super::reply;
 use crate::migration::server::{RedisServer, connect};
-use crate::redis_differential::Generator;
+use crate::redis_differential::{Generator, REFERENCE};
 use flotilla_tests::cluster::Cluster;
 use redis::Value;
 
@@ -21,7 +21,7 @@ fn rounded(value: Value) -> String {
 
 #[test]
 fn searches_and_errors_are_those_of_redis() {
-    let redis = RedisServer::start("redis-server", "", None);
+    let redis = RedisServer::start(REFERENCE, "", None);
     let cluster = Cluster::start(1, 16, &[]);
     let mut random = Generator::new(1);
     let mut links = [redis.port, cluster.nodes[0].resp_port].map(connect);

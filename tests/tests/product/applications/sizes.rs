@@ -2,6 +2,7 @@
 
 use super::reply;
 use crate::migration::server::{RedisServer, ask, assert_same, connect};
+use crate::redis_differential::REFERENCE;
 use flotilla_tests::cluster::{Cluster, Node};
 use redis::{Connection, Value};
 
@@ -14,7 +15,7 @@ struct Twins {
 
 impl Twins {
     fn start() -> Twins {
-        let redis = RedisServer::start("redis-server", "", None);
+        let redis = RedisServer::start(REFERENCE, "", None);
         let cluster = Cluster::start_prepared(1, 1, |node| {
             node.forget("--ranges");
             node.add_flags(&["--split-keys=job:5", "--storage-ring-bytes=256MiB"]);

@@ -5,14 +5,14 @@
 
 use super::draw::Draw;
 
-const SCORE: &str = "0|1|1|2|3|-1|-2.5|0.25|1e3|inf|-inf|$i";
+const SCORE: &str = "0|1|1|2|3|-1|-2.5|0.25|0.1|1e-7|1e3|inf|-inf|$i";
 const BOUND: &str = "-inf|+inf|-inf|+inf|0|1|(1|(2|3|(-1|(inf|$i";
 const TEMPLATES: &[&str] = &[
     "ZADD $zset [NX|XX] [GT|LT] [CH] [INCR] SCORE $m [SCORE $m]",
     "ZINCRBY $zset SCORE $m",
     "ZREM|ZMSCORE $zset $ms",
     "ZCARD $zset",
-    "ZSCORE|ZRANK|ZREVRANK $zset $m",
+    "ZSCORE|ZRANK|ZREVRANK $zset $m [WITHSCORE]",
     "ZPOPMIN|ZPOPMAX $zset [$i]",
     "ZMPOP 2|2|2|$i $zset $zset MIN|MAX [COUNT $i]",
     "ZCOUNT|ZCOUNT|ZREMRANGEBYSCORE $zset BOUND BOUND",

@@ -18,7 +18,7 @@ const TEMPLATES: &[&str] = &[
     "XTRIM $stream MAXLEN [=] $i",
     "XTRIM $stream MINID @id",
     "XSETID $stream @id [ENTRIESADDED 0|5|500] [MAXDELETEDID @id]",
-    "XREAD [COUNT $i] STREAMS $stream @id",
+    "XREAD [COUNT $i] STREAMS $stream @id|@id|+",
     "XREAD STREAMS $stream $stream @id 0|>",
     "XGROUP CREATE $stream @group 0 [MKSTREAM] [ENTRIESREAD -2|-1|0|3]",
     "XGROUP SETID $stream @group @id [ENTRIESREAD -1|0|3]",

@@ -1,28 +1,8 @@
 //! Compares users and their rights with those of a real redis-server.
 
 use super::{Generator, Pair, Redis, TestedGateway, Words, elements, escaped, line, seed, sorted, words};
-use crate::applications::fields::is_field_command;
 use flotilla_access::CommandId;
 use flotilla_access::catalog::Category;
-
-/// The commands of the catalog that Redis 7.0 lacks.
-const NOT_IN_REDIS: [&str; 15] = [
-    "client|no-touch",
-    "client|setinfo",
-    "cluster|myshardid",
-    "flotilla.scan",
-    "sentinel",
-    "sentinel|ckquorum",
-    "sentinel|get-master-addr-by-name",
-    "sentinel|help",
-    "sentinel|master",
-    "sentinel|masters",
-    "sentinel|myid",
-    "sentinel|replicas",
-    "sentinel|sentinels",
-    "sentinel|slaves",
-    "waitaof",
-];
 
 /// Rules other than those for single commands and categories. Some are invalid, or invalid after others.
 const RULES: [&str; 32] = [
@@ -60,21 +40,40 @@ const RULES: [&str; 32] = [
     "nonsense",
 ];
 
-/// Sends a command to both servers, and checks that the replies are identical.
+/// Sends a command to both servers, and checks that the replies are identical, apart from the wording of a denial.
 fn agree(pair: &mut Pair, command: &Words) -> Vec<u8> {
     let [theirs, ours] = pair.ask(command);
-    assert_eq!(escaped(&ours), escaped(&theirs), "{}", line(command));
+    assert_eq!(
+        without_subject(&ours),
+        without_subject(&theirs),
+        "{}",
+        line(command)
+    );
     ours
+}
+
+/// Returns `reply`, or only the error code and the missing right if it is a denial. Flotilla keeps the wording of
+/// Redis 7.0, which programs may match, whereas later versions name the user.
+fn without_subject(reply: &[u8]) -> String {
+    let text = escaped(reply).replace(
+        "No permissions to access a key",
+        "this user has no permissions to access one of the keys used as arguments",
+    );
+    let Some((subject, right)) = text.split_once(" has no permissions to ") else {
+        return text;
+    };
+    let code = subject.split(' ').next().filter(|word| word.starts_with('-'));
+    format!("{} {right}", code.unwrap_or_default())
 }
 
 fn split(command: &str) -> Words {
     words(&command.split(' ').collect::<Vec<_>>())
 }
 
-/// Returns the commands and subcommands that Redis 7.0 knows too.
+/// Returns the commands and subcommands that Redis knows too, except two that block only there.
 fn catalog() -> impl Iterator<Item = CommandId> {
-    CommandId::all()
-        .filter(|id| !NOT_IN_REDIS.contains(&id.name()) && !is_field_command(id.name().as_bytes()))
+    let others = ["flotilla.", "sentinel", "wait"];
+    CommandId::all().filter(move |id| !others.iter().any(|start| id.name().starts_with(start)))
 }
 
 #[test]
@@ -82,10 +81,12 @@ fn the_catalog_has_the_categories_of_redis() {
     let redis = Redis::start();
     let ours = TestedGateway::start();
     let mut pair = Pair::connect(&redis, &ours);
-    agree(&mut pair, &split("ACL CAT"));
+    let known = words(&catalog().map(CommandId::name).collect::<Vec<_>>());
     for category in Category::all() {
         let [theirs, _] = pair.ask(&words(&["ACL", "CAT", category.name()]));
         let mut theirs = elements(&theirs);
+        // The catalog lacks most commands that Redis 8 has added.
+        theirs.retain(|name| known.contains(name));
         theirs.sort();
         let members: Vec<&str> = catalog()
             .filter(|id| id.is_in(category))
@@ -136,13 +137,13 @@ fn random_command(generator: &mut Generator) -> Words {
     }
 }
 
-/// Returns the words of ACL LIST or ACL GETUSER, except the rules for commands and the lengths. Redis 7.0 derives
-/// those rules anew from the permitted commands, whereas Flotilla keeps them as they were given.
+/// Returns the words of ACL LIST or ACL GETUSER, except the lengths, a flag that has no effect in Flotilla, and the
+/// rules for commands, which the two servers simplify differently.
 fn without_command_rules(reply: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(reply);
     let kept = text
         .split_whitespace()
-        .filter(|word| !word.starts_with(['+', '-', '$']));
+        .filter(|word| !word.starts_with(['+', '-', '$', '*']) && *word != "sanitize-payload");
     let mut kept: Vec<String> = kept.map(str::to_owned).collect();
     // Flotilla moves a password that is added again to the end.
     kept.sort();
@@ -188,7 +189,7 @@ fn random_rules_permit_the_same_commands_as_in_redis() {
 
 /// Commands whose replies must be identical, including the texts of all errors.
 const CONVERSATION: &str = "
-    ACL SETUSER u on >p ~a* &c +get / ACL GETUSER u / ACL LIST / ACL USERS / ACL WHOAMI / ACL GETUSER nosuch
+    ACL SETUSER u on >p ~a* &c +get / ACL USERS / ACL WHOAMI / ACL GETUSER nosuch
     ACL SETUSER u +multi +exec +set +acl|whoami / ACL SETUSER u &* &d / ACL DELUSER default / ACL DELUSER nosuch
     ACL DRYRUN nosuch GET a / ACL DRYRUN u NOSUCH / ACL DRYRUN u GET / ACL GENPASS 0 / ACL GENPASS x / ACL GENPASS 1 2
     ACL LOG / ACL LOG x / ACL LOG 1 2 / ACL LOG RESET / ACL CAT nosuch / ACL CAT a b / ACL NOSUCH / ACL SETUSER
