@@ -6,7 +6,9 @@ const { Queue, QueueEvents, Worker } = require('bullmq')
 
 const [role, port, count] = process.argv.slice(2)
 const sentinels = port.split(',').map((port) => ({ host: '127.0.0.1', port: Number(port) }))
-const connection = sentinels.length > 1 ? { name: 'mymaster', sentinels } : sentinels[0]
+const { JOBS_USER: username, JOBS_PASSWORD: password } = process.env
+const failover = { name: 'mymaster', sentinels, sentinelUsername: username, sentinelPassword: password }
+const connection = { username, password, ...(sentinels.length > 1 ? failover : sentinels[0]) }
 // Milliseconds to wait for a result. Only a failure takes so long.
 const TIMEOUT = 60_000
 const report = (error) => console.log(error.message)

@@ -5,11 +5,14 @@ import sys
 import jobs
 from celery import Celery
 
-URL = ";".join(f"sentinel://{host}:{port}" for host, port in jobs.SENTINELS) or f"redis://127.0.0.1:{sys.argv[2]}"
+USER = "{username}:{password}".format_map(jobs.LOGIN)
+SENTINEL_URL = ";".join(f"sentinel://{USER}@{host}:{port}" for host, port in jobs.SENTINELS)
+URL = SENTINEL_URL or f"redis://{USER}@127.0.0.1:{sys.argv[2]}"
 app = Celery(broker=URL, backend=URL)
 app.conf.update(task_acks_late=True, task_ignore_result="--faults" in sys.argv)
 if jobs.SENTINELS:
-    app.conf.broker_transport_options = app.conf.result_backend_transport_options = {"master_name": "mymaster"}
+    options = {"master_name": "mymaster", "sentinel_kwargs": jobs.LOGIN}
+    app.conf.broker_transport_options = app.conf.result_backend_transport_options = options
 square = app.task(name="square")(jobs.record)
 
 if sys.argv[1] == "work":

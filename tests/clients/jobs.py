@@ -9,6 +9,7 @@ import time
 TIMEOUT = 60
 # The addresses of the Sentinels, if several ports are given.
 SENTINELS = [("127.0.0.1", int(port)) for port in sys.argv[2].split(",") if "," in sys.argv[2]]
+LOGIN = {"username": os.environ["JOBS_USER"], "password": os.environ["JOBS_PASSWORD"]}
 
 
 def append(variable, number):

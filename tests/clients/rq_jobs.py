@@ -8,9 +8,15 @@ from rq import Queue, Worker
 from rq.cli.helpers import get_redis_from_config
 
 if jobs.SENTINELS:
-    queue = Queue(connection=get_redis_from_config({"SENTINEL": {"INSTANCES": jobs.SENTINELS, "MASTER_NAME": "mymaster"}}))
+    settings = {
+        "INSTANCES": jobs.SENTINELS,
+        "MASTER_NAME": "mymaster",
+        "CONNECTION_KWARGS": jobs.LOGIN,
+        "SENTINEL_KWARGS": jobs.LOGIN,
+    }
+    queue = Queue(connection=get_redis_from_config({"SENTINEL": settings}))
 else:
-    queue = Queue(connection=Redis(host="127.0.0.1", port=int(sys.argv[2])))
+    queue = Queue(connection=Redis(host="127.0.0.1", port=int(sys.argv[2]), **jobs.LOGIN))
 
 if sys.argv[1] == "work":
     Worker([queue], connection=queue.connection).work(logging_level="WARNING")

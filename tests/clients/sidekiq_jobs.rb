@@ -11,8 +11,9 @@ class RecordJob
   def perform(number) = append('JOBS_DONE', number)
 end
 
-sentinels = ARGV[1].split(',').map { |port| { host: '127.0.0.1', port: port.to_i } }
-options = { url: 'redis://mymaster', sentinels: sentinels }
+login = { username: ENV.fetch('JOBS_USER'), password: ENV.fetch('JOBS_PASSWORD') }
+sentinels = ARGV[1].split(',').map { |port| { host: '127.0.0.1', port: port.to_i, **login } }
+options = { url: 'redis://mymaster', sentinels: sentinels, **login }
 
 if ARGV[0] == 'work'
   require 'sidekiq/cli'

@@ -25,7 +25,9 @@ pub(super) enum UserCommand {
     /// The password is printed only once, and is the only text on standard output. It is also printed if the outcome
     /// is unknown (exit code 7). Exits with code 4 if the user exists.
     ///
-    /// Example: `flotilla user add app --rules '~app:* +@all -@dangerous'`
+    /// The rules of the example suit most applications, including job queues and Sentinel clients.
+    ///
+    /// Example: `flotilla user add app --rules '~* &* +@all -@dangerous +info +role +client|list'`
     Add(change::AddArguments),
     /// List the users.
     Ls(ConnectArguments),

@@ -8,12 +8,13 @@
 //! * `produce PORT --faults` enqueues jobs until it is killed. It appends the number of each acknowledged job to the
 //!   file `$JOBS_ACKNOWLEDGED`.
 //!
-//! If `PORT` is a list with commas, the script uses those ports as Sentinels.
+//! If `PORT` is a list with commas, the script uses those ports as Sentinels. It logs in with `$JOBS_USER` and
+//! `$JOBS_PASSWORD`. That user has the rules which `flotilla user add --help` recommends.
 
 mod sentinel;
 
 use crate::redis_differential::layouts::{self, committed, hex, ranges, start_with, succeeds};
-use flotilla_tests::cluster::{Cluster, Node, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, run, wait_until};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -37,6 +38,8 @@ const BORDERS: [&str; 9] = [
 const JOB_PREFIXES: [&str; 3] = ["bull:jobs:", "rq:job:", "rq:results:"];
 /// The number of jobs that each producer must have enqueued before its jobs are checked.
 const ACKNOWLEDGED_MIN: usize = 20;
+const USER: &str = "app";
+const PASSWORD: &str = "password-of-the-job-queues";
 
 #[test]
 fn workers_do_each_job_once() {
@@ -62,6 +65,15 @@ fn workers_do_each_job_once() {
         committed(&cluster) >= JOBS as f64,
         "few commands crossed a border"
     );
+    let client = redis::Client::open(("127.0.0.1", cluster.nodes[0].resp_port)).expect("an address");
+    let mut link = client.get_connection().expect("a connection");
+    let clients: String = redis::cmd("CLIENT").arg("LIST").query(&mut link).expect("a list");
+    // A connection that has just been opened has the default user too, but has sent no command.
+    let others = clients
+        .lines()
+        .filter(|line| !line.contains(&format!(" user={USER} ")));
+    let active = others.filter(|line| !line.contains(" cmd=NULL "));
+    assert_eq!(active.count(), 1, "some worker has not logged in:\n{clients}");
 }
 
 #[test]
@@ -152,6 +164,34 @@ fn start(launch: fn(&[String]) -> Cluster) -> Cluster {
     cluster
 }
 
+/// Adds the user of the queues, unless it exists.
+fn add_user(cluster: &Cluster) {
+    let help = run(&["user", "add", "--help"]);
+    let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
+    let (_, example) = help
+        .split_once("add app --rules '")
+        .expect("the help has an example");
+    let (rules, _) = example.split_once('\'').expect("its rules are quoted");
+    let file = cluster.dir.path().join("jobs.password");
+    fs::write(&file, PASSWORD).expect("the directory is writable");
+    let file = file.to_str().expect("the path is text");
+    let words = [
+        "user",
+        "add",
+        USER,
+        "--if-not-exists",
+        "--rules",
+        rules,
+        "--password-file",
+        file,
+    ];
+    wait_until("the user of the queues exists", || {
+        ask(cluster.dir.path(), &cluster.nodes[0], &words)
+            .status
+            .success()
+    });
+}
+
 /// The processes of one library. Dropping it kills them, and prints their output if the test has failed.
 struct Queue {
     script: &'static str,
@@ -170,6 +210,7 @@ struct Queue {
 
 impl Queue {
     fn new(script: &'static str, cluster: &Cluster, flags: &'static [&'static str]) -> Queue {
+        add_user(cluster);
         let path = cluster.dir.path().join(script);
         Queue {
             script,
@@ -210,6 +251,8 @@ impl Queue {
             .args(self.flags)
             .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients"))
             .env("PYTHONDONTWRITEBYTECODE", "1")
+            .env("JOBS_USER", USER)
+            .env("JOBS_PASSWORD", PASSWORD)
             .env("JOBS_DONE", &self.done)
             .env("JOBS_ACKNOWLEDGED", &self.acknowledged)
             .stdin(Stdio::null())

@@ -22,7 +22,7 @@ const RESET_RIGHTS: [&str; 4] = ["nocommands", "resetkeys", "resetchannels", "al
 struct UserArguments {
     /// The name of the user.
     name: String,
-    /// Redis ACL rules for commands, keys and databases, such as '~app:* +@all -@dangerous'.
+    /// Redis ACL rules for commands, keys and databases, such as '~app:* +@read'.
     #[arg(long, value_name = "RULES", allow_hyphen_values = true)]
     rules: Vec<String>,
     /// The role, which permits requests about the cluster through the command line, native clients and HTTP.
