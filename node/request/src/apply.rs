@@ -800,7 +800,7 @@ impl LocalGroup {
                     notices.list.clear();
                 } else if !notices.is_on {
                     // The journal was switched on while the side thread applied the entry.
-                    interests.journal.add_gap();
+                    interests.journal.add_gap(self.range.span());
                 }
                 (changed, notices)
             }
@@ -813,7 +813,7 @@ impl LocalGroup {
                 .last()
                 .is_some_and(|last| last.id.term != self.applied_term)
         {
-            interests.journal.add_gap();
+            interests.journal.add_gap(self.range.span());
         }
     }
 
