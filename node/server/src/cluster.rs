@@ -20,7 +20,7 @@ pub(crate) mod founder;
 pub(crate) mod gossip;
 pub(crate) mod heartbeats;
 pub(crate) mod join;
-mod levels;
+pub mod levels;
 pub(crate) mod messages;
 pub(crate) mod old_releases;
 pub mod placement;

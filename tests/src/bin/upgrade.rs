@@ -1,7 +1,8 @@
 //! `upgrade BINARY`: replaces all nodes of release 0.1.3 (f5ec6cca) but one under load, returns them to that
 //! release, and then upgrades all of them, which raises the feature level. It checks that no write and no second
 //! of service is lost. The command lines of both versions are used at every step, and the module `features`
-//! checks the commands that involve several ranges or nodes.
+//! checks the commands that involve several ranges or nodes. A second cluster is upgraded completely under a hold,
+//! returned to the release, and upgraded again until `flotilla upgrade finalize` ends the way back.
 //!
 //! The test needs the release's own binary, which `tests/run --stage upgrade` builds. A recorded exchange could
 //! not show how that version handles this version's messages and files.
@@ -12,7 +13,7 @@ mod features;
 use clap::Parser;
 use features::Bank;
 use flotilla_kv::feature_level::{BASE_LEVEL, CURRENT_LEVEL};
-use flotilla_tests::cluster::{Cluster, Node, ask_with, flotilla, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, ask_with, flotilla, wait_until};
 use redis::Commands;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,6 +23,11 @@ use std::time::{Duration, Instant};
 const WRITES: u64 = 500;
 /// The number of transfers of each bank between two steps of the upgrade.
 const TRANSFERS: u64 = 200;
+/// The number and the length of the large values that each phase of the held upgrade writes.
+const DOCUMENTS: usize = 40;
+const DOCUMENT_BYTES: usize = 100_000;
+const FLUSHED_BYTES: &str = "flotilla_storage_flushed_bytes_total";
+const CHECKPOINTS: &str = "flotilla_storage_checkpoints_total";
 
 fn connect(port: u16) -> redis::RedisResult<redis::Connection> {
     redis::Client::open(format!("redis://127.0.0.1:{port}/"))?.get_connection()
@@ -73,6 +79,7 @@ fn main() {
     let Arguments { binary } = Arguments::parse();
     upgrade_under_load(&binary);
     upgrade_at_a_lower_level(&binary);
+    upgrade_under_a_hold(&binary);
 }
 
 fn upgrade_under_load(binary: &Path) {
@@ -184,6 +191,99 @@ fn upgrade_at_a_lower_level(binary: &Path) {
     restart(&mut cluster.nodes[0], None);
     features::check(&ports, 0);
     println!("a cluster at a lower feature level was upgraded");
+}
+
+/// Upgrades all nodes with `upgrade.hold`, and checks that they can return to the release with the data that this
+/// version has written, until the operator finalizes the upgrade.
+fn upgrade_under_a_hold(binary: &Path) {
+    let mut cluster = Cluster::start_prepared(3, 16, |node| {
+        node.binary = Some(binary.to_owned());
+        // The release ignores the variable, but would reject the flag.
+        node.set("FLOTILLA_UPGRADE_HOLD", Path::new("true"));
+    });
+    let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
+    let run = |cluster: &Cluster, words: &[&str]| ask(cluster.dir.path(), &cluster.nodes[0], words);
+    let is_shown_as_held = |cluster: &Cluster| {
+        String::from_utf8_lossy(&run(cluster, &["status"]).stdout).contains("held by nodes 1, 2, 3")
+    };
+    restart(&mut cluster.nodes[0], None);
+    wait_until("finalizing is refused beside the release", || {
+        run(&cluster, &["upgrade", "finalize"]).status.code() == Some(4)
+    });
+    for (phase, version) in [None, Some(binary), None].into_iter().enumerate() {
+        for node in &mut cluster.nodes {
+            restart(node, version);
+        }
+        features::check(&ports, phase);
+        let growth = write_documents(&cluster.nodes[0], phase);
+        assert!(growth > 0.9, "values were compressed to {growth} under the hold");
+        check_documents(&ports, phase);
+        operate(&cluster, binary);
+        wait_until("the status shows the hold", || {
+            is_shown_as_held(&cluster) == version.is_none()
+        });
+        for node in &cluster.nodes {
+            assert_eq!(node.required_level(cluster.dir.path()), u64::from(BASE_LEVEL));
+        }
+    }
+    succeed(&flotilla(), &cluster, 0, &["upgrade", "finalize"]);
+    check_feature_level(&cluster);
+    assert!(!is_shown_as_held(&cluster));
+    let growth = write_documents(&cluster.nodes[0], 3);
+    assert!(
+        growth < 0.5,
+        "values take {growth} of their size in the new format"
+    );
+    check_return_is_refused(&mut cluster.nodes[0], binary);
+    check_documents(&ports, 3);
+    println!("a held upgrade was undone, repeated and finalized");
+}
+
+/// Returns the key and the value of a large document that compresses well.
+fn document(phase: usize, number: usize) -> (String, String) {
+    let key = format!("{:x}:document:{phase}:{number}", number % 16);
+    let value = key.repeat(DOCUMENT_BYTES / key.len());
+    (key, value)
+}
+
+/// Writes the documents of `phase` through `node`, and waits until they are in its state file. Returns the bytes
+/// that it has flushed meanwhile for each byte of the documents.
+fn write_documents(node: &Node, phase: usize) -> f64 {
+    let mut connection = connect(node.resp_port).expect("a ready node");
+    let mut set = |key: &str, value: &str| {
+        wait_until("the write succeeds", || {
+            connection.set::<_, _, ()>(key, value).is_ok()
+        });
+    };
+    let flushed = node.metric(FLUSHED_BYTES);
+    for number in 0..DOCUMENTS {
+        let (key, value) = document(phase, number);
+        set(&key, &value);
+    }
+    // The first checkpoint may have begun before the last write. The filler is short enough for lz4.
+    let wanted = node.metric(CHECKPOINTS) + 2.0;
+    let filler = "x".repeat(30_000);
+    while node.metric(CHECKPOINTS) < wanted {
+        (0..20).for_each(|_| set("filler", &filler));
+    }
+    (node.metric(FLUSHED_BYTES) - flushed) / (DOCUMENTS * DOCUMENT_BYTES) as f64
+}
+
+/// Checks the documents of all phases up to `last` through each node.
+fn check_documents(ports: &[u16], last: usize) {
+    for port in ports {
+        let mut connection = connect(*port).expect("a ready node");
+        for phase in 0..=last {
+            for number in 0..DOCUMENTS {
+                let (key, value) = document(phase, number);
+                let mut found: Option<String> = None;
+                wait_until("the read succeeds", || {
+                    connection.get(&key).map(|read| found = read).is_ok()
+                });
+                assert!(found == Some(value), "{key} is wrong on port {port}");
+            }
+        }
+    }
 }
 
 /// Restarts `node` with `binary`, or with this version if it is `None`.

@@ -4,6 +4,7 @@
 //! membership of each Raft group is kept in the store, not here.
 
 use crate::cluster::disk_history::short;
+use crate::cluster::levels::UpgradeState;
 use crate::cluster::messages::Welcome;
 use crate::cluster::old_releases;
 use crate::cluster::placement::Placement;
@@ -23,7 +24,7 @@ use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -219,6 +220,8 @@ pub struct ClusterFile {
     rules: AtomicU16,
     /// The level whose commands this process may propose. It is atomic because it is read for every command.
     used_level: AtomicU16,
+    /// Whether this process keeps the required level from rising (see `levels.rs`).
+    holds_level: AtomicBool,
     /// The time of the last failed attempt to record a newer feature level. It delays the next attempt.
     unwritten: Mutex<Option<Instant>>,
     heard: Mutex<PeerReports>,
@@ -276,6 +279,7 @@ impl ClusterFile {
             node,
             rules: notes.rules.into(),
             used_level: BASE_LEVEL.into(),
+            holds_level: AtomicBool::new(false),
             unwritten: Mutex::default(),
             notes: Mutex::new(notes),
             writing: Mutex::default(),
@@ -389,24 +393,62 @@ impl ClusterFile {
         self.used_level.store(level, Ordering::Relaxed);
     }
 
-    /// Returns `true` if the cluster requires the feature level `level`, or if all known nodes support it.
-    pub(crate) fn is_ready_for(&self, level: u16) -> bool {
-        let uptime = self.peer_reports().since.elapsed();
-        self.needed_level() >= level || self.all_have(level, uptime)
+    /// Keeps the feature level from rising until the operator finalizes the upgrade. Call it before the first
+    /// heartbeat.
+    pub(crate) fn hold_level(&self) {
+        self.holds_level.store(true, Ordering::Relaxed);
     }
 
-    /// Returns `true` if every other node supports the feature level `rules` or is gone.
-    fn all_have(&self, rules: u16, uptime: Duration) -> bool {
+    /// Returns the feature level at which this node holds the cluster, or `None` if it does not.
+    pub(crate) fn held_level(&self) -> Option<u16> {
+        let level = self.needed_level();
+        (self.holds_level.load(Ordering::Relaxed) && level < CURRENT_LEVEL).then_some(level)
+    }
+
+    /// Returns the state of the upgrade on this node. With `finalize`, first ends the hold, unless there is an
+    /// older node. The level would otherwise rise without a further command when that node is upgraded.
+    pub(crate) fn upgrade_state(&self, finalize: bool) -> UpgradeState {
+        let older_nodes = self.nodes_delaying(CURRENT_LEVEL);
+        if finalize && older_nodes.is_empty() {
+            self.holds_level.store(false, Ordering::Relaxed);
+        }
+        let level = self.used_level.load(Ordering::Relaxed);
+        UpgradeState {
+            level,
+            is_final: level >= CURRENT_LEVEL,
+            older_nodes: older_nodes.into_iter().collect(),
+        }
+    }
+
+    /// Returns `true` if the cluster requires the feature level `level`, or if all known nodes support it and this
+    /// node does not hold the upgrade.
+    pub(crate) fn is_ready_for(&self, level: u16) -> bool {
+        let is_held = self.held_level().is_some_and(|held| held < level);
+        !is_held && self.nodes_delaying(level).is_empty()
+    }
+
+    /// Returns the nodes that keep the cluster from requiring the feature level `level`.
+    fn nodes_delaying(&self, level: u16) -> BTreeSet<u64> {
+        if self.needed_level() >= level {
+            return BTreeSet::new();
+        }
+        let uptime = self.peer_reports().since.elapsed();
+        self.nodes_below(level, uptime)
+    }
+
+    /// Returns the other nodes that neither support the feature level `rules` nor are gone.
+    fn nodes_below(&self, rules: u16, uptime: Duration) -> BTreeSet<u64> {
         let heard = self.peer_reports();
         let notes = self.lock();
         let begun = notes.founding.iter().flat_map(|founding| founding.nodes.keys());
-        let mut others = begun.chain(notes.met.keys()).filter(|node| **node != self.node.0);
-        others.all(|node| {
+        let others = begun.chain(notes.met.keys()).filter(|node| **node != self.node.0);
+        let is_passed = |node: &u64| {
             let known = notes.met.get(node).map_or(0, |met| met.rules);
             // The cluster refuses a node that has left or was declared lost, so its version does not matter.
             let is_refused = notes.left.contains(node) || notes.is_lost(*node);
             known >= rules || is_refused || (uptime >= GONE_AFTER && !heard.met.contains(node))
-        })
+        };
+        others.copied().filter(|node| !is_passed(node)).collect()
     }
 
     /// Returns `true` if `node` is another member that may still run a release before 0.1.3, according to the
@@ -1001,12 +1043,16 @@ mod tests {
         cluster_file
             .change(|notes| drop(notes.met.insert(2, old(7))))
             .unwrap();
-        assert!(
-            !cluster_file.all_have(CURRENT_LEVEL, Duration::ZERO)
-                && cluster_file.all_have(CURRENT_LEVEL, GONE_AFTER)
+        assert_eq!(
+            cluster_file.nodes_below(CURRENT_LEVEL, Duration::ZERO),
+            BTreeSet::from([2])
         );
+        assert!(cluster_file.nodes_below(CURRENT_LEVEL, GONE_AFTER).is_empty());
         cluster_file.record_identity(NodeId(2), old(7));
-        assert!(!cluster_file.all_have(CURRENT_LEVEL, GONE_AFTER), "it is there");
+        assert!(
+            !cluster_file.nodes_below(CURRENT_LEVEL, GONE_AFTER).is_empty(),
+            "it is there"
+        );
     }
 
     #[test]
@@ -1024,6 +1070,32 @@ mod tests {
         assert!(!cluster_file.is_ready_for(CURRENT_LEVEL));
         cluster_file.change(|notes| notes.left.extend([2])).unwrap();
         assert!(cluster_file.is_ready_for(CURRENT_LEVEL));
+    }
+
+    #[test]
+    fn a_hold_ends_only_when_it_is_finalized_without_older_nodes_and_does_not_return() {
+        let directory = tempfile::tempdir().unwrap();
+        let start_held = |incarnation| {
+            let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+            cluster_file.begin(incarnation, 0).unwrap();
+            cluster_file.hold_level();
+            cluster_file
+        };
+        let peer = |rules, incarnation| KnownPeer {
+            rules,
+            ..KnownPeer::of(7, incarnation)
+        };
+        let cluster_file = start_held(1);
+        cluster_file.record_identity(NodeId(2), peer(BASE_LEVEL, 1));
+        assert_eq!(cluster_file.upgrade_state(true).older_nodes, [2]);
+        cluster_file.record_identity(NodeId(2), peer(CURRENT_LEVEL, 2));
+        assert!(cluster_file.upgrade_state(false).older_nodes.is_empty());
+        assert_eq!(cluster_file.held_level(), Some(BASE_LEVEL));
+        assert!(!cluster_file.is_ready_for(CURRENT_LEVEL));
+        assert!(!cluster_file.upgrade_state(true).is_final);
+        assert!(cluster_file.is_ready_for(CURRENT_LEVEL) && cluster_file.need_rules(CURRENT_LEVEL));
+        let restarted = start_held(2);
+        assert!(restarted.held_level().is_none() && restarted.is_ready_for(CURRENT_LEVEL));
     }
 
     #[test]

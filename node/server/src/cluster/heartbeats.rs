@@ -142,6 +142,9 @@ impl Heartbeater {
                 drop(tokio::task::spawn_blocking(move || file.need_rules(CURRENT_LEVEL)).await)
             }
             LevelStep::Use => {
+                if let Some(store) = self.store.upgrade() {
+                    store.upgrade_format();
+                }
                 file.start_using(CURRENT_LEVEL);
                 tracing::info!(
                     feature_level = CURRENT_LEVEL,

@@ -7,9 +7,28 @@
 //!
 //! 1. If none of them knows an older node, this node *requires* the level. It records that durably, and rejects older
 //!    nodes. Its heartbeats make the others do the same.
-//! 2. If all of them require the level, and none still has a link to an older node, this node *uses* the level.
+//! 2. If all of them require the level, and none still has a link to an older node, this node *uses* the level. It
+//!    then also lets its store write the newest format.
+//!
+//! With `upgrade.hold`, a node *holds* the upgrade. It reports that it is not ready for the level, as it does while it
+//! knows an older node, so no node that has a link to it takes the first step. The hold is not stored, because the
+//! cluster cannot store anything new while it must stay readable for the previous release. It ends with
+//! `flotilla upgrade finalize`, and has no effect once the level is required.
 
 use flotilla_kv::feature_level::CURRENT_LEVEL;
+use serde::{Deserialize, Serialize};
+
+/// A node's response to `Question::Upgrade`. It is sent as JSON, so fields may be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct UpgradeState {
+    /// The feature level that the node uses.
+    pub level: u16,
+    /// Whether that is the newest level of the node's release.
+    pub is_final: bool,
+    /// The nodes that keep the level from rising, because this node has not seen them with its own release.
+    pub older_nodes: Vec<u64>,
+}
 
 /// The feature levels that a node reports in a heartbeat.
 #[derive(Clone, Copy)]

@@ -90,6 +90,9 @@ impl Node {
         // Stop the progress lines here, because a node that waits for a cluster logs its own message.
         drop(progress);
         let cluster_file = Arc::new(ClusterFile::open(&plan.options.data_dir, plan.options.node_id)?);
+        if plan.options.upgrade.hold {
+            cluster_file.hold_level();
+        }
         unjoined::check_new_address(&plan.options, &cluster_file)?;
         if !cluster_file.belongs() && !belong(&plan, &tls, &metrics, &opened, &cluster_file, patience)? {
             return Ok(None);
