@@ -8,6 +8,7 @@
     cold      overwrites loaded keys that are not in the page cache, beside reads of one hot key
     delete    deletes 90 % of the loaded keys, and waits for the disk space to return
     slow      three nodes whose disk reads take 1 ms
+    cloud     YCSB on a volume with 1 ms and 3,000 IOPS, with several times more data than memory; needs root
 
 The first four cases share one load. tests/peers/README.md describes the method. Needs Linux and cc.
 """
@@ -34,6 +35,8 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
+import cloud
+
 SOURCES = Path(__file__).resolve().parent / "sustained"
 KEY_BYTES = 16
 START_TIMEOUT = 60
@@ -42,7 +45,7 @@ DELETES_AT_ONCE = 256
 SPACE_AIM = 1.3
 LOADED_CASES = ("puts", "ycsb", "cold", "delete")
 SERIES_HEADER = "system,second,gb,puts_per_second,slowest_ms\n"
-KVROCKS_SETTINGS = {
+KVROCKS_SETTINGS: dict[str, object] = {
     "bind": "127.0.0.1",
     "workers": 2,
     "rocksdb.compression": "no",
@@ -53,6 +56,10 @@ KVROCKS_SETTINGS = {
     "rocksdb.wal_ttl_seconds": 0,
     "rocksdb.wal_size_limit_mb": 0,
 }
+YCSB_CLIENTS = 32
+YCSB_READ_PERCENTS = {"C": 100, "B": 95, "A": 50}
+CLOUD_LATENCY_US = 1000
+CLOUD_BYTES_PER_SECOND = 125_000_000
 
 Figures = dict[str, float]
 Result = dict[str, Any]  # The JSON report of `flotilla bench`.
@@ -101,21 +108,29 @@ def child(
 
 
 class Servers:
-    """The processes of one system. Closing `stack` kills them and removes their directory."""
+    """The processes of one system. Closing `stack` kills them and removes their directory.
 
-    def __init__(self, stack: ExitStack, parent: Path) -> None:
-        self.stack = stack
+    The words of `launcher` precede the command of each process.
+    """
+
+    def __init__(self, stack: ExitStack, parent: Path, launcher: Sequence[object] = ()) -> None:
+        self.stack, self.launcher = stack, launcher
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=parent)))
         self.processes: list[subprocess.Popen[str]] = []
         self.ports: list[int] = []
         self.http_ports: list[int] = []
 
-    def start_kvrocks(self, binary: str) -> None:
+    def spawn(self, command: Sequence[object], node: int, env: dict[str, str] | None = None) -> None:
+        process = child([*self.launcher, *command], self.directory / f"{node}.log", env)
+        self.processes.append(self.stack.enter_context(process))
+
+    def start_kvrocks(self, binary: str, changes: dict[str, int] | None = None) -> None:
         self.ports = [next(free_ports())]
-        settings = {**KVROCKS_SETTINGS, "port": self.ports[0], "dir": self.directory / "data-1", "log-dir": "stdout"}
+        settings = {**KVROCKS_SETTINGS, **(changes or {})}
+        settings |= {"port": self.ports[0], "dir": self.directory / "data-1", "log-dir": "stdout"}
         config = self.directory / "kvrocks.conf"
         config.write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
-        self.processes.append(self.stack.enter_context(child([binary, "-c", config], self.directory / "1.log")))
+        self.spawn([binary, "-c", config], 1)
         self.wait_until(lambda: socket.create_connection(("127.0.0.1", self.ports[0]), timeout=1).close())
 
     def start_flotilla(self, binary: str, nodes: int, options: Sequence[str], env: dict[str, str] | None) -> None:
@@ -133,7 +148,7 @@ class Servers:
                 f"--certs-ca={directory}/ca.crt", f"--certs-cert={directory}/node-{node}.crt",
                 f"--certs-key={directory}/node-{node}.key", *options,
             ]  # fmt: skip
-            self.processes.append(self.stack.enter_context(child(command, directory / f"{node}.log", env)))
+            self.spawn(command, node, env)
         self.wait_until(lambda: self.fetch("readyz"))
 
     def wait_until(self, probe: Callable[[], object]) -> None:
@@ -321,15 +336,17 @@ class Benchmark:
         if system.is_kvrocks:
             servers.start_kvrocks(system.binary)
         else:
-            given = shlex.split(self.options.node_options)
-            names = {option.split("=")[0] for option in given}
-            servers.start_flotilla(
-                system.binary, nodes, [*(o for o in defaults if o.split("=")[0] not in names), *given], env
-            )
+            servers.start_flotilla(system.binary, nodes, self.node_options(defaults), env)
         progress(
             f"{system.name}: process {', '.join(str(process.pid) for process in servers.processes)}, HTTP ports {servers.http_ports}"
         )
         return servers
+
+    def node_options(self, defaults: Sequence[str]) -> list[str]:
+        """Returns the options of --node-options, and those of `defaults` that it does not replace."""
+        given = shlex.split(self.options.node_options)
+        names = {option.split("=")[0] for option in given}
+        return [*(option for option in defaults if option.split("=")[0] not in names), *given]
 
     def command(self, ports: Sequence[int], **flags: object) -> list[object]:
         """Returns a command line of `flotilla bench`. A flag without a value is given as True or False."""
@@ -438,9 +455,9 @@ class Benchmark:
     def ycsb(self, system: System, servers: Servers, keys: int, title: str) -> None:
         servers.fill_page_cache()
         errors = 0.0
-        for letter, reads in (("C", 100), ("B", 95), ("A", 50)):
+        for letter, reads in YCSB_READ_PERCENTS.items():
             for distribution in ("zipfian", "uniform"):
-                flags = {"keys": keys, "value_size": self.options.value, "clients": 32, "read_percent": reads}
+                flags = {"keys": keys, "value_size": self.options.value, "clients": YCSB_CLIENTS, "read_percent": reads}
                 found = self.run(servers, distribution=distribution, **flags)
                 name = f"{letter} {distribution}"
                 self.report.add(
@@ -533,6 +550,56 @@ class Benchmark:
                     "no pread was delayed, so the figures are invalid: the data is cached, or reads bypass the C library"
                 )
 
+    def start_in_cloud(self, stack: ExitStack, system: System, data_bytes: int) -> tuple[Servers, cloud.Volume]:
+        """Starts one server on a new volume. Both systems get the shares of the memory that Flotilla chooses."""
+        mib = self.options.memory_mib
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=self.directory)))
+        volume = cloud.Volume(stack, directory, 4 * data_bytes + (2 << 30))
+        servers = Servers(stack, volume.path, cloud.memory_limit(stack, mib << 20))
+        if system.is_kvrocks:
+            # Kvrocks waits for the disk on its workers, so it needs one for each client.
+            sizes = {"rocksdb.block_cache_size": mib // 4, "rocksdb.write_buffer_size": min(mib // 12, 128)}
+            servers.start_kvrocks(system.binary, {"workers": YCSB_CLIENTS, **sizes})
+        else:
+            # The scrubber's reads would count as those of the requests.
+            servers.start_flotilla(system.binary, 1, self.node_options(["--storage-scrub-rate=0"]), None)
+        return servers, volume
+
+    def in_cloud(self, system: System) -> None:
+        options = self.options
+        keys = max(int(options.cloud_gb * 1e9 / (KEY_BYTES + options.value)), 10)
+        title = (
+            f"cloud, {options.cloud_gb:g} GB in {options.memory_mib} MiB of memory, values of {options.value} B, "
+            f"{CLOUD_LATENCY_US / 1000:g} ms, {options.iops:,} IOPS"
+        )
+        with ExitStack() as stack:
+            servers, volume = self.start_in_cloud(stack, system, int(options.cloud_gb * 1e9))
+            progress(f"{system.name}: loading {keys:,} keys without the volume's limits")
+            self.load(servers, keys, options.value, system.is_kvrocks)
+            servers.settle(options.settle_seconds)
+            volume.limit(CLOUD_LATENCY_US, options.iops, CLOUD_BYTES_PER_SECOND)
+            stack.callback(volume.limit, 0, 0, 0)
+            flags = {"keys": keys, "value_size": options.value, "clients": YCSB_CLIENTS}
+            self.run(servers, distribution="zipfian", read_percent=100, **flags)  # This run only warms the caches.
+            first, errors = volume.totals(), 0.0
+            for letter, reads in YCSB_READ_PERCENTS.items():
+                for distribution in ("zipfian", "uniform"):
+                    before = volume.totals()
+                    found = self.run(servers, distribution=distribution, read_percent=reads, **flags)
+                    disk, name = volume.totals().since(before), f"{letter} {distribution}"
+                    self.report.add(title, system, {
+                        f"{name}, requests/s": found["rate"],
+                        f"{name}, p99 ms": found["p99"],
+                        f"{name}, disk reads per request": disk.reads / found["done"],
+                        f"{name}, KiB read per request": disk.read_bytes / 1024 / found["done"],
+                        f"{name}, disk writes per request": disk.writes / found["done"],
+                    })  # fmt: skip
+                    errors += found["errors"]
+            peak = servers.proc_field("status", "VmHWM") >> 10
+            self.report.add(title, system, {"errors": errors, "peak RSS MiB": peak})
+            if volume.totals().since(first).reads == 0:
+                raise CaseError("the volume was never read, so the figures are invalid: raise --cloud-gb")
+
 
 def executable(text: str) -> str:
     if path := shutil.which(text):
@@ -543,8 +610,8 @@ def executable(text: str) -> str:
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=executable)
-    parser.add_argument("cases", nargs="+", choices=[*LOADED_CASES, "slow"], metavar="CASE")
-    parser.add_argument("--kvrocks", type=executable, help="also run the first four cases on this Kvrocks binary")
+    parser.add_argument("cases", nargs="+", choices=[*LOADED_CASES, "slow", "cloud"], metavar="CASE")
+    parser.add_argument("--kvrocks", type=executable, help="also run all cases but slow on this Kvrocks binary")
     parser.add_argument("--series", type=Path, metavar="FILE", help="save each second of the load as a row of CSV")
     parser.add_argument(
         "--gb",
@@ -565,9 +632,12 @@ def parse_options() -> argparse.Namespace:
         help="parent of the data directories, on the disk to measure (default: the temporary directory)",
     )
     for name, kind, default, text in (
-        ("value", int, 1000, "bytes of a value in the first four cases"),
+        ("value", int, 1000, "bytes of a value in all cases but slow"),
         ("keys", int, 100_000, "number of keys in slow"),
-        ("seconds", float, 5, "duration of each workload in ycsb, cold and slow"),
+        ("cloud-gb", float, 2, "GB of keys and values in cloud"),
+        ("memory-mib", int, 512, "MiB of memory of a server in cloud, including its page cache"),
+        ("iops", int, 3000, "reads and writes a second that the volume of cloud serves"),
+        ("seconds", float, 5, "duration of each workload in ycsb, cold, slow and cloud"),
         ("load-seconds", float, 300, "time limit of a load, and of the deletes"),
         ("settle-seconds", float, 30, "time limit of the background work after a load"),
         ("reclaim-seconds", float, 300, "time limit of the wait for disk space"),
@@ -576,6 +646,8 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.value < 16 or min(*options.gb, options.keys, options.seconds, options.load_seconds) <= 0:
         parser.error("--value must be at least 16, and --gb, --keys, --seconds and --load-seconds must be positive")
+    if min(options.cloud_gb, options.iops) <= 0 or options.memory_mib < 256:
+        parser.error("--cloud-gb and --iops must be positive, and --memory-mib must be at least 256")
     if options.series and (len(options.gb) > 1 or not set(options.cases) & set(LOADED_CASES)):
         parser.error("--series needs exactly one load: give the case puts, and one number for --gb")
     return options
@@ -596,6 +668,8 @@ def main() -> int:
             steps += [(benchmark.loaded_cases, (system, gb)) for gb in options.gb for system in [ours, *peers]]
         if "slow" in options.cases:
             steps.append((benchmark.slow, (ours,)))
+        if "cloud" in options.cases:
+            steps += [(benchmark.in_cloud, (system,)) for system in [ours, *peers]]
         try:
             for step, arguments in steps:
                 try:
