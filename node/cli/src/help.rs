@@ -10,7 +10,10 @@ use std::fmt::Write as _;
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a cluster", &["dev", "start", "init"]),
     ("Read and write data", &["kv", "feed", "import", "export"]),
-    ("Monitor and measure", &["status", "top", "slow", "txn", "bench"]),
+    (
+        "Monitor and measure",
+        &["status", "top", "space", "slow", "txn", "bench"],
+    ),
     (
         "Manage nodes and ranges",
         &["node", "range", "balance", "ops", "meta"],

@@ -47,6 +47,7 @@ mod safe_to_stop;
 mod shell;
 mod slow;
 mod small_file;
+mod space;
 mod split;
 mod start;
 mod stats;
@@ -121,6 +122,11 @@ enum Command {
     Slow(slow::SlowArguments),
     /// Show the keys, tags and clients with the most requests.
     Top(top::TopArguments),
+    /// Show what fills the disks: the keys and bytes by database and by prefix, and the largest keys.
+    ///
+    /// A prefix ends at a key's first `:` or `/`. Each node reads a limited amount of its data, and estimates the
+    /// rest, so a large string can be missed. Exits with code 5 if a range could not be measured.
+    Space(space::SpaceArguments),
     /// Inspect the transactions that span several ranges.
     #[command(subcommand)]
     Txn(txn::TxnCommand),
@@ -338,6 +344,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Status(arguments) => status::run(&arguments, output),
         Command::Slow(arguments) => slow::run(&arguments, output),
         Command::Top(arguments) => top::run(&arguments, output),
+        Command::Space(arguments) => space::run(&arguments, output),
         Command::Txn(command) => txn::run(&command, output),
         Command::Range(command) => cluster::ranges(&command, output),
         Command::Node(command) => cluster::nodes(&command, output),

@@ -14,6 +14,7 @@ mod page;
 pub(crate) mod refresh;
 mod replica_row;
 mod report;
+pub mod space;
 pub(crate) mod spans;
 mod standing;
 pub mod stats;
@@ -105,6 +106,7 @@ pub(crate) struct Overview {
     pub(crate) top: Arc<Top>,
     pub(crate) options: NodeOptions,
     pub(crate) history: Mutex<History>,
+    pub(crate) measurements: space::Measurements,
     pub(crate) started: Instant,
     /// The runtime on which slow admin work is spawned.
     pub(crate) runtime: Handle,
@@ -300,7 +302,7 @@ impl Admin for Overview {
     }
 
     fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: ResponseCallback) {
-        let Ok(question) = serde_json::from_slice::<Question>(&question) else {
+        let Ok(mut question) = serde_json::from_slice::<Question>(&question) else {
             return done(Response::Rejected(Rejection::BadRequest(
                 Malformed::Garbage.to_string(),
             )));
@@ -308,6 +310,17 @@ impl Admin for Overview {
         let (right, action) = question.need();
         if let Err(denied) = principal.require(right, action) {
             return done(Response::Rejected(denied));
+        }
+        if let Question::Space { query } = &mut question
+            && !principal.sees_all_keys()
+        {
+            query.with_keys = false;
+            // The size of a prefix would reveal whether its keys exist.
+            if !query.within.is_empty()
+                && let Err(denied) = principal.require(Right::Snapshot, "measure a prefix")
+            {
+                return done(Response::Rejected(denied));
+            }
         }
         if right == Right::Operate {
             if self.is_table_missing() {

@@ -172,6 +172,15 @@ impl Principal {
         }
     }
 
+    /// Returns `true` if a report for the client may name any key.
+    pub fn sees_all_keys(&self) -> bool {
+        match &self.standing {
+            SessionRights::ImplicitAdmin => true,
+            SessionRights::User(user) => user.sees_all_keys(),
+            SessionRights::Refused(_) => false,
+        }
+    }
+
     /// Checks that the client has `right`, which it needs for `action`.
     ///
     /// # Errors

@@ -282,7 +282,7 @@ pub(crate) const USER: u8 = 0x10;
 /// key.
 const DEADLINE: u8 = 0x01;
 /// The key of the row that holds the group's clock and counters.
-const COUNTERS: &[u8] = &[0x00, 0x00];
+pub const COUNTERS: &[u8] = &[0x00, 0x00];
 /// The valid format bytes of the counters row.
 ///
 /// In the even formats, the first uncounted key follows the counters. Formats 1 and 2 come from versions that
@@ -466,6 +466,16 @@ impl Counters {
         state
             .get(COUNTERS)
             .map_or_else(Counters::default, |row| Counters::decode(&row))
+    }
+
+    /// Returns the number of keys and their size in bytes according to the `row` of the counters, or `None` while the
+    /// range recounts them.
+    pub fn totals_in(row: &Bytes) -> Option<(u64, u64)> {
+        let counters = Counters::decode(row);
+        counters
+            .uncounted
+            .is_none()
+            .then_some((counters.keys, counters.bytes))
     }
 
     fn decode(row: &Bytes) -> Counters {

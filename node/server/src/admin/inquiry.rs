@@ -5,6 +5,7 @@
 //! know.
 
 use super::Overview;
+use super::space::SpaceQuery;
 use crate::access::node_keys;
 use crate::cluster::ANSWER_TIMEOUT;
 use bytes::Bytes;
@@ -67,6 +68,9 @@ pub enum Question {
     NodeAccess,
     /// Requests the keys of the node and of the nodes that are linked to it, as `BTreeMap<u64, Fingerprint>`.
     NodeKeys,
+    /// Requests the size of the keys in the ranges that the node leads as `Option<Space>`, which is `None` while
+    /// the node is still measuring.
+    Space { query: SpaceQuery },
 }
 
 impl Question {
@@ -95,6 +99,7 @@ impl Question {
             | Question::Transactions { .. }
             | Question::LogLevel { filter: None, .. }
             | Question::NodeKeys
+            | Question::Space { .. }
             | Question::NodeAccess => (Right::Inspect, "inspect the cluster"),
         }
     }
@@ -198,13 +203,14 @@ impl Overview {
         }
     }
 
-    fn answer(&self, question: &Question) -> Bytes {
+    fn answer(self: &Arc<Self>, question: &Question) -> Bytes {
         match question {
             Question::Stats => encode(&self.stats()),
             // These queries must wait for other nodes, so `inquiry_json`, `respond` and `serve_access` answer them
             // instead.
             Question::Health { .. } | Question::Report { .. } | Question::Access { .. } => Bytes::new(),
             Question::NodeAccess => encode(&self.node_access()),
+            Question::Space { query } => encode(&self.measured_space(query)),
             Question::NodeKeys => encode(&node_keys(&self.transport)),
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),
