@@ -23,8 +23,8 @@
 //! 6. `engine` owns all of these parts and runs the background work.
 //! 7. `snapshot` and `worker` have the handles that callers use.
 //! 8. `recovery` opens the files, and `store` starts and stops the threads. `shutdown` closes a store that
-//!    must not exit the process. `reader` lets any thread read single rows, and `upgrade` allows the newest
-//!    format.
+//!    must not exit the process. `reader` lets any thread read single rows.
+//!    `upgrade` allows the newest format.
 //! 9. `directory` adapts the store to multiraft's builder, and `inspect` works on a stopped store.
 
 mod database;

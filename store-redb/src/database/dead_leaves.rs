@@ -67,7 +67,7 @@ pub(super) fn fill_stand_in(offset: u64, out: &mut [u8]) -> bool {
 }
 
 /// A leaf, and the keys whose search ends in it.
-type Reached<'k> = (PageRef, &'k [u64]);
+type LeafKeys<'k> = (PageRef, &'k [u64]);
 
 /// These functions search a `tree` whose keys are big-endian numbers of eight bytes. Their `keys` must ascend.
 impl Commit {
@@ -120,7 +120,7 @@ impl Commit {
         tree: Tree,
         keys: &'k [u64],
         read: &ReadAt<'_, E>,
-    ) -> Result<Vec<Reached<'k>>, E> {
+    ) -> Result<Vec<LeafKeys<'k>>, E> {
         let mut leaves = Vec::new();
         let mut pages = Vec::from_iter(tree.root.map(|root| (root, keys)));
         while let Some((page, mut keys)) = pages.pop() {

@@ -25,7 +25,7 @@ type Row<'a> = (Slot, &'a [u8], Option<&'a [u8]>);
 
 /// The source of the rows that are written.
 #[derive(Clone, Copy)]
-enum Origin {
+enum RowSource {
     /// The frozen memtables of a checkpoint, which have this size in bytes.
     Memtables(u64),
     Snapshots,
@@ -60,8 +60,8 @@ impl Engine {
             // Two workers can share a slot, but never a key.
             rows.sort_by_key(|(slot, key, _)| (*slot, *key));
         }
-        let origin = Origin::Memtables(frozen.iter().map(|frozen| frozen.table.size.bytes).sum());
-        let (extents, bytes) = self.write_rows(rows, self.commit_reserve(), origin)?;
+        let source = RowSource::Memtables(frozen.iter().map(|frozen| frozen.table.size.bytes).sum());
+        let (extents, bytes) = self.write_rows(rows, self.commit_reserve(), source)?;
         self.counters.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(extents)
     }
@@ -86,7 +86,7 @@ impl Engine {
         let rows = sorted
             .into_iter()
             .map(|((slot, key), value)| (slot, key, Some(value)));
-        let (extents, bytes) = self.write_rows(rows, keep_free, Origin::Snapshots)?;
+        let (extents, bytes) = self.write_rows(rows, keep_free, RowSource::Snapshots)?;
         self.counters.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(extents)
     }
@@ -100,20 +100,20 @@ impl Engine {
         &self,
         rows: impl IntoIterator<Item = Row<'a>>,
         keep_free: u64,
-        origin: Origin,
+        source: RowSource,
     ) -> Result<(Vec<NewExtent>, u64), WriteError> {
         let version: Arc<Version> = Arc::clone(&self.runs.view()?.version);
         let mut writer = RunWriter::new(&self.runs, self.geometry(), self.may_use_zstd());
-        let is_all_cold = match origin {
+        let is_all_cold = match source {
             // Rows that compress take at most half as much space in a run as in a memtable.
-            Origin::Memtables(bytes) => is_cold(bytes / 2, self.runs.shape().bytes),
-            Origin::Snapshots => true,
+            RowSource::Memtables(bytes) => is_cold(bytes / 2, self.runs.shape().bytes),
+            RowSource::Snapshots => true,
         };
         let mut partition = &version.partitions[0];
         let mut key = Vec::new();
         let mut last_slot = None;
         for (slot, user_key, value) in rows {
-            if last_slot != Some(slot) && matches!(origin, Origin::Snapshots) {
+            if last_slot != Some(slot) && matches!(source, RowSource::Snapshots) {
                 writer.end_extent();
             }
             last_slot = Some(slot);
