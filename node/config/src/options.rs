@@ -266,10 +266,12 @@ pub struct RespOptions {
     pub exactly_once: bool,
     /// Whether clients present a certificate on the TLS port.
     pub tls_clients: ClientCertificates,
-    /// The addresses that Sentinel clients get for the ports without TLS and with TLS, if they are set.
+    /// The addresses that Sentinel and cluster clients get for the ports without TLS and with TLS, if they are set.
     pub advertise: [Option<String>; 2],
     /// The service names that SENTINEL MASTERS lists.
     pub services: Vec<String>,
+    /// Whether clients of Redis Cluster can connect.
+    pub cluster: bool,
     /// The letters that select the keyspace notifications.
     pub notify_keyspace_events: String,
 }
@@ -349,6 +351,7 @@ impl fmt::Debug for RespOptions {
         write!(f, "default_user: {}, ", self.default_user)?;
         write!(f, "connections_max: {}, ", self.connections_max)?;
         write!(f, "tls_clients: {:?}, ", self.tls_clients)?;
+        write!(f, "cluster: {}, ", self.cluster)?;
         write!(f, "exactly_once: {}, ", self.exactly_once)?;
         write!(f, "notify_keyspace_events: {:?}, ", self.notify_keyspace_events)?;
         write!(

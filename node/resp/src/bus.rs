@@ -182,7 +182,7 @@ impl Bus {
     }
 
     /// Executes the request of a node, which may be this one. Other tasks run between the steps of a costly batch.
-    async fn respond(&self, request: Request) -> Response {
+    pub(crate) async fn respond(&self, request: Request) -> Response {
         match request {
             Request::Names(kind, pattern) => self.registry().list(kind, &pattern),
             Request::Counts(kind, names) => self.registry().counts(kind, &names),

@@ -20,7 +20,7 @@ pub(crate) enum PeerCallKind {
     LoadScript = 0x41,
     /// A request to empty the cache of scripts.
     FlushScripts = 0x42,
-    /// A poll for the node's standing and addresses. It has no further bytes.
+    /// A poll for the node's standing and addresses, or an exchange of the nodes that clients should use.
     PollStanding = 0x50,
     /// An order of CLIENT LIST, KILL or UNBLOCK.
     ClientOrder = 0x51,

@@ -1,45 +1,60 @@
-//! Chooses the node that Sentinel clients should use for a service name, and announces changes.
+//! Chooses the nodes that Sentinel clients use for their services and cluster clients use for their slots.
 //!
-//! Every node serves every key, so any ready node is a correct answer. But clients drop their connections
-//! when the answer changes, so all nodes must agree on it. Each node therefore hashes the name over the ready
-//! nodes (`roster.rs`).
+//! Every node serves every key, so any ready node is a correct answer. But clients drop their connections when
+//! the answer changes, and some then repeat the commands in flight. So all nodes must agree on the answer, and it
+//! must change only if its node fails, stops or is drained.
 //!
-//! The nodes poll each other for their standing and their addresses, through a relay if a link is cut. That
-//! begins with the first Sentinel command on any node, so a cluster without such clients sends nothing.
+//! The nodes therefore share a table of their decisions (`assignments.rs`). Each node's heartbeats carry its
+//! standing, its addresses and a digest of its table, and a node fetches each table that differs from its own.
+//! A node that has contact with a majority moves the clients of failed nodes (`roster.rs` and `choices.rs`), and
+//! announces the moves to its subscribers (`announcer.rs`). The meta group is not involved, because a failover
+//! must not wait for its election.
+//!
+//! Nodes of 0.1.3 have no table, and their heartbeats carry no report. They are polled, and while one of them
+//! runs, all nodes choose as that release does.
 
+mod announcer;
+pub(crate) mod assignments;
+pub(crate) mod choices;
 mod roster;
+#[cfg(test)]
+mod tests;
 pub(crate) mod wire;
 
-pub(crate) use roster::Roster;
+pub(crate) use announcer::SWITCH_CHANNEL;
 
 use crate::bus::Bus;
+use crate::client::Client;
+use crate::slots::SlotSet;
 use crate::standing::Standing;
+use announcer::{Announcement, Announcer};
+use assignments::Assignments;
 use bytes::Bytes;
+use flotilla_service::peers::{PeerTable, ROUND};
 use flotilla_service::{Service, ask_peer};
 use multiraft::NodeId;
-use roster::SILENT_ROUNDS;
-use std::collections::BTreeSet;
+use roster::{Roster, SILENT_ROUNDS};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-use tokio::sync::watch;
-use wire::{Address, Report};
-
-/// The channel on which a change of a service's node is announced.
-pub(crate) const SWITCH_CHANNEL: &str = "+switch-master";
-
-/// The channel on which the loss of a service's node is announced. node-redis listens only to this one.
-const DOWN_CHANNEL: &str = "+sdown";
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+use wire::{Address, Extension, Report, Request};
 
 /// The maximum length of a service name in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 128;
 
-/// The number of service names whose changes are announced. Further names are still answered.
-const NAMES_MAX: usize = 256;
+/// The number of service names that a node of 0.1.3 remembers.
+const POLLED_NAMES_MAX: usize = 256;
 
-/// The settings with which a node answers as a Sentinel.
+/// The longest time for which a client's question waits for a better answer. A silent node is replaced by then.
+const WAIT_MAX: Duration = ROUND.saturating_mul(SILENT_ROUNDS as u32 + 2);
+
+/// The longest time for which an answer waits until the other nodes know it.
+const INFORM_TIMEOUT: Duration = ROUND.saturating_mul(2);
+
+/// The settings with which a node answers Sentinel clients and cluster clients.
 #[derive(Clone, Debug, Default)]
 pub struct SentinelOptions {
     /// The `host:port` at which clients reach this node without TLS and with TLS, as far as it has such
@@ -47,27 +62,31 @@ pub struct SentinelOptions {
     pub addresses: [Option<String>; 2],
     /// The names that SENTINEL MASTERS lists.
     pub services: Vec<String>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
-    Unused,
-    /// The first polls are in flight.
-    Starting,
-    Informed,
+    /// Whether the node accepts clients of Redis Cluster.
+    pub has_cluster_mode: bool,
+    /// The table through which the nodes' heartbeats exchange the gateways' reports.
+    pub peers: Arc<PeerTable>,
 }
 
 /// One node's knowledge of the other gateways.
 pub(crate) struct Sentinel {
     service: Arc<dyn Service>,
+    peers: Arc<PeerTable>,
     addresses: [Option<Address>; 2],
+    has_cluster_mode: bool,
     standing: watch::Receiver<Standing>,
-    /// The stage of the polls, which is sent again after each round.
-    stage: watch::Sender<Stage>,
     is_stopped: AtomicBool,
+    /// The channel that is notified after each round.
+    rounds: watch::Sender<()>,
     roster: Mutex<Roster>,
-    /// The names that are configured, or that a client has asked any node for.
-    names: Mutex<BTreeSet<String>>,
+    /// The announcer, which is locked only while the roster is.
+    announcer: Mutex<Announcer>,
+}
+
+/// Returns the wall clock in milliseconds since 1970.
+fn now() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Sentinel {
@@ -77,15 +96,17 @@ impl Sentinel {
         standing: watch::Receiver<Standing>,
     ) -> Sentinel {
         Sentinel {
+            peers: options.peers.clone(),
             addresses: options
                 .addresses
                 .each_ref()
                 .map(|text| Address::parse(text.as_ref()?)),
+            has_cluster_mode: options.has_cluster_mode,
             standing,
-            stage: watch::Sender::new(Stage::Unused),
             is_stopped: AtomicBool::new(false),
+            rounds: watch::Sender::new(()),
             roster: Mutex::new(Roster::new(service.node())),
-            names: Mutex::new(options.services.iter().cloned().collect()),
+            announcer: Mutex::new(Announcer::new(options.services.clone())),
             service,
         }
     }
@@ -94,87 +115,145 @@ impl Sentinel {
         self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn names(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    fn announcer(&self) -> MutexGuard<'_, Announcer> {
+        self.announcer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes all nodes announce the changes of the service `name`.
-    pub(crate) fn remember(&self, name: String) {
-        let mut names = self.names();
-        if names.len() < NAMES_MAX {
-            names.insert(name);
+    /// Returns `true` if this node is cut off or has stopped, so that it makes no choices.
+    fn is_out_of_service(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed) || matches!(*self.standing.borrow(), Standing::CutOff(_))
+    }
+
+    /// Returns the slots of this node, which may be none. Returns `None` unless cluster clients are in use.
+    pub(crate) fn own_slots(&self) -> Option<SlotSet> {
+        if !self.has_cluster_mode {
+            return None;
         }
-    }
-
-    fn advance(&self, to: Stage) {
-        self.stage.send_if_modified(|stage| {
-            let advances = *stage < to;
-            if advances {
-                *stage = to;
-            }
-            advances
-        });
-    }
-
-    /// Starts the polls unless they are running.
-    pub(crate) fn start(&self) {
-        self.advance(Stage::Starting);
+        let slots = self.roster().choices.assignments.slots();
+        let own = slots.get(&self.service.node()).copied();
+        (!slots.is_empty()).then(|| own.unwrap_or_default())
     }
 
     /// Reports from now on that this node accepts no connections.
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
+        self.publish_report();
     }
 
-    /// Starts the polls, and waits until the roster can be used.
-    pub(crate) async fn informed(&self) {
-        self.start();
-        drop(
-            self.stage
-                .subscribe()
-                .wait_for(|stage| *stage == Stage::Informed)
-                .await,
-        );
+    /// Waits until `condition` holds after a round, or this node is out of service, but at most for `WAIT_MAX`.
+    async fn wait_until(&self, condition: impl Fn(&Roster) -> bool) {
+        let mut rounds = self.rounds.subscribe();
+        let is_over = || self.is_out_of_service() || condition(&self.roster());
+        let wait = async {
+            while !is_over() {
+                drop(rounds.changed().await);
+            }
+        };
+        drop(timeout(WAIT_MAX, wait).await);
     }
 
-    /// Waits until the node for the service `name` responds to a new poll, or until another node is chosen.
+    /// Waits until this node knows the others and their decisions, which takes a few rounds after a restart or a
+    /// partition.
+    pub(crate) async fn await_current(&self) {
+        self.wait_until(|roster| roster.is_current).await;
+    }
+
+    /// Records that `client` has asked for the service `name`, and assigns a node to the service if it has none.
+    pub(crate) fn add_service(&self, name: &str, client: &Arc<Client>) {
+        let mut roster = self.roster();
+        if roster.is_current {
+            roster.choices.add_service(name, client.is_tls, now());
+            self.announcer().add_asker(client, name, &roster.choices);
+        }
+    }
+
+    /// Waits until the node for the service `name` responds to a new call, or until another node is chosen.
     ///
     /// Clients can stay connected to an earlier choice, so they may not notice that the chosen node has
     /// stopped. A worker of RQ would then keep taking jobs, and fail each one, because it opens a connection
-    /// for it.
+    /// for it. The call also passes the assignment on, because some clients check the node's ROLE next.
     pub(crate) async fn confirm(&self, name: &str, is_tls: bool) {
-        let mut rounds = self.stage.subscribe();
-        let chosen = || {
-            self.roster()
-                .candidates
-                .choose(name, is_tls)
-                .map(|(node, _)| node)
-        };
-        let Some(node) = chosen() else { return };
+        let chosen = |roster: &Roster| roster.choices.service(name, is_tls).map(|(node, _)| node);
+        let first = chosen(&self.roster());
         let is_unchanged = async {
-            let report = if node == self.service.node() {
-                Some(self.report())
-            } else {
-                self.poll(node).await
-            };
-            report.is_some_and(|report| self.roster().candidates.has(node, &report.standing))
-        };
-        let is_replaced = async {
-            for _ in 0..=SILENT_ROUNDS + 1 {
-                if chosen() != Some(node) || matches!(*self.standing.borrow(), Standing::CutOff(_)) {
-                    break;
-                }
-                drop(rounds.changed().await);
+            match first {
+                Some(node) => self.is_still_fit(node, name).await,
+                None => false,
             }
         };
         tokio::select! {
             true = is_unchanged => {}
-            () = is_replaced => {}
+            () = self.wait_until(|roster| chosen(roster) != first) => {}
+        }
+        // The new node may not have noticed the failure yet.
+        let last = chosen(&self.roster());
+        if let Some(node) = last.filter(|_| last != first) {
+            drop(timeout(INFORM_TIMEOUT, self.is_still_fit(node, name)).await);
         }
     }
 
-    async fn poll(&self, peer: NodeId) -> Option<Report> {
-        Report::decode(&ask_peer(&*self.service, peer, Bytes::from_static(wire::POLL)).await?)
+    /// Informs `node` about the service `name`. Returns `true` if it responds that it is ready, or with the
+    /// standing for which it was chosen.
+    async fn is_still_fit(&self, node: NodeId, name: &str) -> bool {
+        let report = if node == self.service.node() {
+            Some(self.report())
+        } else {
+            let response = self.call(node, self.request_about(name)).await;
+            response.and_then(|bytes| Report::decode(&bytes))
+        };
+        report.is_some_and(|report| match report.standing {
+            Standing::Ready => true,
+            Standing::Reserve => !self.roster().choices.is_ready(node),
+            Standing::CutOff(_) => false,
+        })
+    }
+
+    /// Returns the call that passes the assignment of the service `name` on, or a poll while nodes of 0.1.3 run.
+    fn request_about(&self, name: &str) -> Request {
+        let roster = self.roster();
+        if roster.choices.has_old_node {
+            Request::Poll
+        } else {
+            Request::Inform(roster.choices.assignments.excerpt(Some(name)))
+        }
+    }
+
+    /// Makes the nodes without a service report themselves as replicas, before a client of `name` checks that.
+    pub(crate) async fn add_replicas(&self, name: &str) {
+        self.roster().choices.assignments.has_replicas = true;
+        self.call_all(self.request_about(name)).await;
+    }
+
+    /// Divides the slots among the nodes, unless they have nodes already.
+    pub(crate) async fn add_slots(&self) {
+        // Slots do not move to a node that becomes ready later, and nodes often start together.
+        self.wait_until(|roster| roster.is_current && (roster.are_all_ready() || roster.choices.has_slots()))
+            .await;
+        if !self.roster().is_current {
+            return;
+        }
+        self.roster().choices.add_slots(now());
+        // A node that does not know its slots would list all keys.
+        let slots = self.roster().choices.assignments.excerpt(None);
+        self.call_all(Request::Inform(slots)).await;
+    }
+
+    async fn call(&self, peer: NodeId, request: Request) -> Option<Bytes> {
+        ask_peer(&*self.service, peer, request.encode()).await
+    }
+
+    /// Sends `request` to all other candidates, and waits for their responses for at most `INFORM_TIMEOUT`.
+    async fn call_all(&self, request: Request) {
+        let candidates: Vec<NodeId> = self.roster().choices.candidates.keys().copied().collect();
+        // The channel carries nothing, and closes when the last call has ended.
+        let (pending, mut ended) = mpsc::channel::<()>(1);
+        for peer in candidates.into_iter().filter(|node| *node != self.service.node()) {
+            let pending = pending.clone();
+            self.service
+                .call_peer(peer, request.encode(), Box::new(move |_| drop(pending)));
+        }
+        drop(pending);
+        drop(timeout(INFORM_TIMEOUT, ended.recv()).await);
     }
 
     fn report(&self) -> Report {
@@ -186,77 +265,108 @@ impl Sentinel {
         Report {
             standing,
             addresses: self.addresses.clone(),
-            names: self.names().iter().cloned().collect(),
+            names: Vec::new(),
+            extension: Some(Extension {
+                has_cluster_mode: self.has_cluster_mode,
+                digest: self.roster().digest,
+            }),
         }
     }
 
-    /// Returns the response to another node's poll.
-    pub(crate) fn respond(&self) -> Bytes {
-        self.start();
-        self.report().encode()
+    fn publish_report(&self) {
+        self.peers.set_note(self.report().encode());
     }
 
-    /// Polls the other nodes, and announces changes to this node's subscribers. `uses_tls` returns `true` for
-    /// the IDs of the connections with TLS. The function never returns.
-    pub(crate) async fn maintain(self: &Arc<Self>, bus: &Bus, uses_tls: impl Fn(u64) -> bool) {
-        drop(
-            self.stage
-                .subscribe()
-                .wait_for(|stage| *stage != Stage::Unused)
-                .await,
-        );
-        loop {
-            let peers = self.service.peers();
-            self.roster().begin_round(&peers);
-            self.on_report(self.service.node(), self.report());
-            for peer in peers {
-                let this = self.clone();
-                tokio::spawn(async move {
-                    if let Some(report) = this.poll(peer).await {
-                        this.on_report(peer, report);
-                    }
-                });
+    /// Returns the response to another node's `call`, or `None` if the call is malformed.
+    pub(crate) fn respond(&self, call: &[u8]) -> Option<Bytes> {
+        Some(match Request::decode(call)? {
+            Request::Poll => {
+                let mut report = self.report();
+                report.names = self.roster().choices.assignments.latest_names(POLLED_NAMES_MAX);
+                report.encode()
             }
-            // pace: The roster measures silence in rounds, so that a pause of this process is not mistaken
-            // for it.
-            tokio::time::sleep(POLL_INTERVAL).await;
-            for (is_tls, channel, text) in self.end_round() {
+            Request::Fetch => self.roster().choices.assignments.encode(),
+            Request::Inform(assignments) => {
+                self.roster().merge(assignments);
+                self.report().encode()
+            }
+        })
+    }
+
+    /// Keeps the choices up to date, and announces their changes to this node's subscribers. `uses_tls` returns
+    /// `true` for the IDs of the connections with TLS. The function never returns.
+    pub(crate) async fn maintain(self: &Arc<Self>, bus: &Bus, uses_tls: impl Fn(u64) -> bool) {
+        let mut heartbeats = self.peers.subscribe();
+        let mut standing = self.standing.clone();
+        loop {
+            for Announcement {
+                is_tls,
+                channel,
+                text,
+            } in self.run_round()
+            {
                 bus.registry()
                     .announce(channel, text.into(), &|id| uses_tls(id) == is_tls);
             }
-        }
-    }
-
-    fn on_report(&self, node: NodeId, mut report: Report) {
-        report.names.drain(..).for_each(|name| self.remember(name));
-        let mut roster = self.roster();
-        roster.note(node, report);
-        if roster.is_complete() && *self.stage.borrow() == Stage::Starting {
-            roster.end_round();
-            self.advance(Stage::Informed);
-        }
-    }
-
-    /// Updates the choice of nodes. Returns the announcements, each with whether it is meant for connections
-    /// with TLS.
-    fn end_round(&self) -> Vec<(bool, &'static str, String)> {
-        let mut roster = self.roster();
-        let mut announcements = Vec::new();
-        let before = roster.end_round();
-        self.stage.send_replace(Stage::Informed);
-        let Some(before) = before else {
-            return announcements;
-        };
-        for name in self.names().iter() {
-            for is_tls in [false, true] {
-                let [old, new] =
-                    [&before, &roster.candidates].map(|candidates| candidates.choose(name, is_tls));
-                if let Some(((_, old), (_, new))) = old.zip(new).filter(|(old, new)| old != new) {
-                    announcements.push((is_tls, DOWN_CHANNEL, format!("master {name} {old}")));
-                    announcements.push((is_tls, SWITCH_CHANNEL, format!("{name} {old} {new}")));
+            // A stopping node sends no heartbeats, but its subscribers must still get the announcements.
+            let mut next_round = pin!(timeout(2 * ROUND, heartbeats.changed()));
+            loop {
+                tokio::select! {
+                    _ = &mut next_round => break,
+                    Ok(()) = standing.changed() => self.publish_report(),
                 }
             }
         }
+    }
+
+    /// Updates the choices from the latest reports, and starts the calls whose responses the next round uses.
+    /// Returns the announcements.
+    fn run_round(self: &Arc<Self>) -> Vec<Announcement> {
+        let peers = self.service.peers();
+        let own = self.report();
+        let notes: Vec<_> = peers.iter().map(|peer| (*peer, self.note_of(*peer))).collect();
+        let mut unreported = Vec::new();
+        let mut roster = self.roster();
+        roster.begin_round(&peers);
+        for (peer, note) in notes {
+            match note {
+                Some((report, age)) => roster.note(peer, report, age),
+                None => unreported.push(peer),
+            }
+        }
+        roster.end_round(own, now());
+        let announcements = self.announcer().changes(&roster.choices);
+        let differing = roster.differing();
+        drop(roster);
+        self.publish_report();
+        self.rounds.send_replace(());
+        for peer in unreported {
+            tokio::spawn(self.clone().poll(peer));
+        }
+        for peer in differing {
+            tokio::spawn(self.clone().fetch(peer));
+        }
         announcements
+    }
+
+    /// Returns the report that the heartbeats of `peer` have last carried, and its age in rounds.
+    fn note_of(&self, peer: NodeId) -> Option<(Report, u64)> {
+        let peers = self.peers.peers();
+        let (note, age) = peers.note(peer)?;
+        Some((Report::decode(note)?, age))
+    }
+
+    async fn poll(self: Arc<Self>, peer: NodeId) {
+        let response = self.call(peer, Request::Poll).await;
+        if let Some(report) = response.and_then(|bytes| Report::decode(&bytes)) {
+            self.roster().note(peer, report, 0);
+        }
+    }
+
+    async fn fetch(self: Arc<Self>, peer: NodeId) {
+        let response = self.call(peer, Request::Fetch).await;
+        if let Some(assignments) = response.and_then(|bytes| Assignments::decode(&bytes)) {
+            self.roster().on_fetched(peer, assignments);
+        }
     }
 }

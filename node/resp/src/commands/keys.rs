@@ -3,6 +3,7 @@
 use super::call::{
     Call, Handler, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string, check_length, commands,
 };
+use super::cluster::listed_slots;
 use super::string::read_many;
 use crate::database::{Database, piece_of, user_key};
 use crate::fanout::cursors::ScanStep;
@@ -317,7 +318,7 @@ fn keys(call: &mut Call<'_>) -> Outcome {
     Ok(Some(Work::Many(
         parts,
         Gather::new(Join::Keys {
-            visibility: call.visibility(),
+            visibility: call.visibility().within(listed_slots(call)),
             pattern,
             ranges,
             keys: Vec::new(),
@@ -347,7 +348,7 @@ fn scan(call: &mut Call<'_>) -> Outcome {
     };
     let node = call.node;
     let (step, part) = ScanStep::new(
-        call.visibility(),
+        call.visibility().within(listed_slots(call)),
         cursor,
         Filter { pattern, kind },
         examine,

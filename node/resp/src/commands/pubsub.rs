@@ -3,11 +3,13 @@
 use super::call::{Call, Handler, Outcome, Work, check_length, commands};
 use crate::bus::wire::{Kind, Message, Request, Response};
 use crate::limits::{MESSAGE_BYTES_MAX, SUBSCRIPTIONS_MAX};
+use crate::node::Node;
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
 use crate::pubsub;
 use crate::sentinel::SWITCH_CHANNEL;
+use crate::slots::SlotSet;
 use crate::task::{self, Class, Task};
 use bytes::Bytes;
 use multiraft::Refusal;
@@ -151,9 +153,6 @@ fn subscribe(call: &mut Call<'_>) -> Outcome {
         return Err("ERR too many subscriptions on this node: use another node".into());
     }
     for name in names.iter() {
-        if name == SWITCH_CHANNEL.as_bytes() {
-            call.node.sentinel.start();
-        }
         call.session.subscriptions.add(kind, name);
         confirm(call, Some(name));
     }
@@ -246,19 +245,31 @@ fn inspect(call: &mut Call<'_>) -> Outcome {
         Class::Alone,
         bytes,
         move |node, ticket| {
-            let bus = node.bus.clone();
+            let node = node.clone();
             tokio::spawn(async move {
-                let responses = bus.ask_all(request.clone()).await;
+                let (responses, slots) = survey(&node, kind, request.clone()).await;
                 task::answer(&ticket, protocol, |reply| match request {
-                    Request::Counts(_, names) => write_counts(reply, &names, &responses),
-                    _ => write_names(reply, kind, &responses),
+                    Request::Counts(_, names) => write_counts(reply, &names, &responses, slots),
+                    _ => write_names(reply, kind, &responses, slots),
                 });
             });
         },
     ))))
 }
 
-fn write_counts(reply: &mut Reply<'_>, names: &[Bytes], responses: &[Response]) {
+/// Returns the responses to `request` that this node reports, and the slots of the channels that it reports.
+///
+/// Cluster clients add up the replies of all nodes. While they are in use, a node therefore reports only its own
+/// subscribers, or only the shard channels of its own slots, as in Redis Cluster.
+async fn survey(node: &Node, kind: Kind, request: Request) -> (Vec<Response>, SlotSet) {
+    match node.sentinel.own_slots() {
+        None => (node.bus.ask_all(request).await, SlotSet::ALL),
+        Some(slots) if kind == Kind::Shard => (node.bus.ask_all(request).await, slots),
+        Some(_) => (vec![node.bus.respond(request).await], SlotSet::ALL),
+    }
+}
+
+fn write_counts(reply: &mut Reply<'_>, names: &[Bytes], responses: &[Response], slots: SlotSet) {
     reply.array(2 * names.len());
     for (at, name) in names.iter().enumerate() {
         let counts = responses.iter().filter_map(|response| match response {
@@ -266,12 +277,12 @@ fn write_counts(reply: &mut Reply<'_>, names: &[Bytes], responses: &[Response]) 
             _ => None,
         });
         reply.bulk(name);
-        reply.integer(counts.sum());
+        reply.integer(if slots.covers(name) { counts.sum() } else { 0 });
     }
 }
 
-/// Writes the distinct channels of all nodes, or the number of distinct patterns.
-fn write_names(reply: &mut Reply<'_>, kind: Kind, responses: &[Response]) {
+/// Writes the distinct channels in `slots`, or the number of distinct patterns.
+fn write_names(reply: &mut Reply<'_>, kind: Kind, responses: &[Response], slots: SlotSet) {
     let mut all = BTreeSet::new();
     for response in responses {
         let Response::Names(names) = response else {
@@ -279,7 +290,12 @@ fn write_names(reply: &mut Reply<'_>, kind: Kind, responses: &[Response]) {
                 "ERR the subscribed names of a node exceed {MESSAGE_BYTES_MAX} bytes, or take too long to match"
             ));
         };
-        all.extend(names.iter().map(|name| &name[..]));
+        all.extend(
+            names
+                .iter()
+                .map(|name| &name[..])
+                .filter(|name| slots.covers(name)),
+        );
     }
     match kind {
         Kind::Pattern => reply.integer(all.len() as i64),

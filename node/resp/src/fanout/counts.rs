@@ -8,6 +8,7 @@
 use super::part::{NextAction, Part, count_part, weigh_part};
 use crate::database::{Database, piece_of};
 use crate::protocol::reply::Reply;
+use crate::slots::SlotSet;
 use bytes::Bytes;
 use flotilla_kv::{Answer, Failure};
 use flotilla_service::RangeRoute;
@@ -131,17 +132,20 @@ impl Tally {
 pub(crate) struct Count {
     /// The count in each range, indexed by the number of its request (`Part`).
     tallies: Vec<Tally>,
+    /// The slots for which the reply stands. It is their share of all keys, because an exact count would have to
+    /// read every key.
+    slots: SlotSet,
 }
 
 impl Count {
     /// Returns the state of a new DBSIZE command, and the first request to each range of `database`.
-    pub(crate) fn new(database: Database, ranges: &[RangeRoute]) -> (Count, Vec<Part>) {
+    pub(crate) fn new(database: Database, slots: SlotSet, ranges: &[RangeRoute]) -> (Count, Vec<Part>) {
         let tallies: Vec<Tally> = ranges
             .iter()
             .filter_map(|range| Tally::new(range, database))
             .collect();
         let parts = tallies.iter().map(Tally::part).collect();
-        (Count { tallies }, parts)
+        (Count { tallies, slots }, parts)
     }
 
     pub(crate) fn take(&mut self, part: usize, answer: Answer) -> NextAction {
@@ -156,6 +160,6 @@ impl Count {
 
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         let keys: u64 = self.tallies.iter().map(|tally| tally.keys).sum();
-        reply.integer(keys.cast_signed());
+        reply.integer(self.slots.share_of(keys).cast_signed());
     }
 }

@@ -1,88 +1,118 @@
-//! Decides from the responses to polls which nodes clients should use. It has no I/O and no clock.
+//! Keeps the `Choices` up to date with the reports of all nodes. It has no I/O and no clock.
 
-use super::wire::{Address, Report};
+use super::assignments::{Assignments, Share};
+use super::choices::Choices;
+use super::wire::Report;
 use crate::standing::Standing;
 use multiraft::NodeId;
-use std::collections::BTreeMap;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of rounds without a response after which a node is no longer chosen.
+/// The age in rounds above which a report is outdated, so that its node counts as failed.
 pub(super) const SILENT_ROUNDS: u64 = 5;
 
-/// The number of rounds for which a node keeps its choice while most nodes are silent. It has probably been
-/// cut off, and must not announce itself as the node of every service.
-const DOUBTFUL_ROUNDS: u64 = 24;
+/// The age in rounds up to which a report proves that this node has contact. It is less than `SILENT_ROUNDS`, so a
+/// node that is cut off notices that before it takes any other node for failed.
+const CONTACT_AGE_MAX: u64 = 3;
 
-/// The nodes that can serve clients.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Candidates(BTreeMap<NodeId, Report>);
+/// The number of rounds for which a node makes no choices while it is in doubt. If most nodes are silent, it
+/// has probably been cut off, and must not announce itself as the node of every service.
+pub(super) const DOUBTFUL_ROUNDS: u64 = 24;
 
-impl Candidates {
-    /// Returns `true` if `node` is a candidate with this standing.
-    pub(super) fn has(&self, node: NodeId, standing: &Standing) -> bool {
-        self.0
-            .get(&node)
-            .is_some_and(|report| report.standing == *standing)
-    }
-
-    /// Returns the nodes that have a port of the given kind.
-    pub(crate) fn all(&self, is_tls: bool) -> impl Iterator<Item = (NodeId, &Address)> {
-        self.0
-            .iter()
-            .filter_map(move |(node, report)| Some((*node, report.addresses[usize::from(is_tls)].as_ref()?)))
-    }
-
-    /// Returns the node for the service `name`. With rendezvous hashing, a node that comes or goes moves only
-    /// its own services. The hash must never change, because nodes of two releases must agree.
-    pub(crate) fn choose(&self, name: &str, is_tls: bool) -> Option<(NodeId, &Address)> {
-        let weight = |node: &NodeId| {
-            (
-                self.0[node].standing == Standing::Ready,
-                xxh3_64_with_seed(name.as_bytes(), node.0),
-            )
-        };
-        self.all(is_tls).max_by_key(|(node, _)| weight(node))
-    }
+/// The latest report of a node.
+struct Entry {
+    report: Report,
+    /// The number of rounds since the report was received.
+    age: u64,
+    /// Whether this node has merged the other's assignments since that node was last silent.
+    is_merged: bool,
 }
 
-/// The latest responses of all nodes, including this one.
+/// The latest reports of all nodes, including this one.
 pub(crate) struct Roster {
     own: NodeId,
     members: usize,
-    round: u64,
-    /// The last round at whose end at least half of the nodes were responding.
-    last_sure_round: Option<u64>,
-    /// Each node's latest report, with the round in which it arrived.
-    reports: BTreeMap<NodeId, (u64, Report)>,
-    pub(crate) candidates: Candidates,
+    entries: BTreeMap<NodeId, Entry>,
+    /// The number of consecutive rounds in which this node has had contact with a majority.
+    contact_rounds: u64,
+    /// The number of consecutive rounds in which this node has served clients, but was in doubt.
+    doubtful_rounds: u64,
+    /// The shares that other nodes have assigned since the last round. They must not move yet, because the
+    /// decision may be newer than the report of their node.
+    spared: BTreeSet<Share>,
+    /// The digest of the assignments at the end of the last round.
+    pub(super) digest: u64,
+    /// Whether the last round has updated the choices. If not, the other nodes may have made different ones.
+    pub(crate) is_current: bool,
+    pub(crate) choices: Choices,
 }
 
 impl Roster {
     pub(super) fn new(own: NodeId) -> Roster {
+        let choices = Choices::default();
         Roster {
             own,
             members: 1,
-            round: 0,
-            last_sure_round: None,
-            reports: BTreeMap::new(),
-            candidates: Candidates::default(),
+            entries: BTreeMap::new(),
+            contact_rounds: 0,
+            doubtful_rounds: 0,
+            spared: BTreeSet::new(),
+            digest: choices.assignments.digest(),
+            is_current: false,
+            choices,
         }
     }
 
     pub(super) fn begin_round(&mut self, peers: &[NodeId]) {
-        self.round += 1;
         self.members = peers.len() + 1;
-        self.reports
-            .retain(|node, _| *node == self.own || peers.contains(node));
+        self.entries.retain(|node, _| peers.contains(node));
+        self.entries.values_mut().for_each(|entry| entry.age += 1);
     }
 
-    pub(super) fn note(&mut self, node: NodeId, report: Report) {
-        self.reports.insert(node, (self.round, report));
+    /// Records a report of `node` that is `age` rounds old, unless a newer one is known.
+    pub(super) fn note(&mut self, node: NodeId, mut report: Report, age: u64) {
+        let known = self.entries.get(&node);
+        if known.is_some_and(|known| known.age < age) {
+            return;
+        }
+        let was_merged = known.is_some_and(|known| known.is_merged && known.age <= SILENT_ROUNDS);
+        let is_merged = was_merged || report.extension.is_none_or(|theirs| theirs.digest == self.digest);
+        let names = std::mem::take(&mut report.names);
+        // A node of 0.1.3 does not report when a client has asked for a name.
+        let assignments = &mut self.choices.assignments;
+        assignments.add_names(names.into_iter().map(|name| (name, 0)));
+        self.entries.insert(
+            node,
+            Entry {
+                report,
+                age,
+                is_merged,
+            },
+        );
     }
 
-    /// Returns `true` if every node has responded at least once.
-    pub(super) fn is_complete(&self) -> bool {
-        self.reports.len() == self.members
+    /// Adds the assignments that another node has sent.
+    pub(super) fn merge(&mut self, assignments: Assignments) {
+        self.spared.extend(self.choices.assignments.merge(assignments));
+    }
+
+    /// Adds the whole table of `node`.
+    pub(super) fn on_fetched(&mut self, node: NodeId, assignments: Assignments) {
+        self.merge(assignments);
+        if let Some(entry) = self.entries.get_mut(&node) {
+            entry.is_merged = true;
+        }
+    }
+
+    /// Returns the other nodes whose assignments differ from those of this node, so that it should fetch them.
+    pub(super) fn differing(&self) -> Vec<NodeId> {
+        let differs = |entry: &Entry| {
+            let extension = entry.report.extension;
+            !entry.is_merged || extension.is_some_and(|theirs| theirs.digest != self.digest)
+        };
+        let others = self.recent(SILENT_ROUNDS).filter(|(node, _)| *node != self.own);
+        others
+            .filter_map(|(node, entry)| differs(entry).then_some(node))
+            .collect()
     }
 
     /// Returns the number of other nodes in the cluster.
@@ -90,107 +120,78 @@ impl Roster {
         self.members - 1
     }
 
-    /// Returns the reports that have arrived within the last `rounds` rounds.
-    fn recent(&self, rounds: u64) -> impl Iterator<Item = (NodeId, &Report)> {
-        let recent = self
-            .reports
-            .iter()
-            .filter(move |(_, (round, _))| self.round - round < rounds);
-        recent.map(|(node, (_, report))| (*node, report))
+    /// Returns `true` if every node of the cluster is ready.
+    pub(super) fn are_all_ready(&self) -> bool {
+        let choices = &self.choices;
+        choices
+            .candidates
+            .keys()
+            .filter(|node| choices.is_ready(**node))
+            .count()
+            == self.members
     }
 
-    /// Updates the candidates, and returns the previous ones if they have changed.
-    pub(super) fn end_round(&mut self) -> Option<Candidates> {
-        if 2 * self.recent(SILENT_ROUNDS / 2).count() >= self.members {
-            self.last_sure_round = Some(self.round);
-        } else if self
-            .last_sure_round
-            .is_some_and(|round| self.round - round < DOUBTFUL_ROUNDS)
-        {
-            return None;
+    /// Returns the entries that are at most `age` rounds old.
+    fn recent(&self, age: u64) -> impl Iterator<Item = (NodeId, &Entry)> {
+        let recent = self.entries.iter().filter(move |(_, entry)| entry.age <= age);
+        recent.map(|(node, entry)| (*node, entry))
+    }
+
+    /// Updates the candidates, and moves the clients of the nodes that should no longer have any. `own` is this
+    /// node's report, and `now` is in milliseconds since 1970.
+    pub(super) fn end_round(&mut self, own: Report, now: u64) {
+        let is_cut_off = matches!(own.standing, Standing::CutOff(_));
+        self.note(self.own, own, 0);
+        let contacts = self.recent(CONTACT_AGE_MAX).count();
+        if 2 * contacts > self.members {
+            self.contact_rounds += 1;
+        } else {
+            self.contact_rounds = 0;
         }
-        let serving = self
+        // After a restart or a partition, the links return one by one, so silence proves nothing at first.
+        let knows_failures = contacts == self.members || self.contact_rounds > SILENT_ROUNDS;
+        let knows_decisions = self.recent(SILENT_ROUNDS).all(|(_, entry)| entry.is_merged);
+        let is_sure = knows_failures && knows_decisions;
+        if is_sure || is_cut_off {
+            self.doubtful_rounds = 0;
+        } else {
+            self.doubtful_rounds += 1;
+        }
+        self.is_current = !is_cut_off && (is_sure || self.doubtful_rounds > DOUBTFUL_ROUNDS);
+        if self.is_current {
+            self.update_choices(now);
+        }
+        self.spared.clear();
+        self.digest = self.choices.assignments.digest();
+    }
+
+    fn update_choices(&mut self, now: u64) {
+        let mut reports: BTreeMap<NodeId, Report> = self
             .recent(SILENT_ROUNDS)
-            .filter(|(_, report)| !matches!(report.standing, Standing::CutOff(_)));
-        let new = Candidates(serving.map(|(node, report)| (node, report.clone())).collect());
-        if new.0.is_empty() || new == self.candidates {
-            return None;
+            .map(|(node, entry)| (node, entry.report.clone()))
+            .collect();
+        let had_old_node = self.choices.has_old_node;
+        self.choices.has_old_node = reports.values().any(|report| report.extension.is_none());
+        reports.retain(|_, report| !matches!(report.standing, Standing::CutOff(_)));
+        self.choices.candidates = reports;
+        if had_old_node && !self.choices.has_old_node {
+            self.choices.adopt_services(now);
         }
-        Some(std::mem::replace(&mut self.candidates, new))
+        self.choices.reassign(&self.spared, now);
     }
 
-    /// Returns the candidates that the rest of the cluster probably has, if this node is cut off.
-    pub(crate) fn guess(&self) -> Candidates {
-        let mut others = self.candidates.clone();
-        self.recent(SILENT_ROUNDS)
-            .for_each(|(node, _)| drop(others.0.remove(&node)));
-        others
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Runs `rounds` rounds on node 1 of five, in which the `ready` and the `reserve` nodes respond. Returns
-    /// the node of each of 100 services.
-    fn choices(roster: &mut Roster, rounds: u64, ready: &[u64], reserve: &[u64]) -> Vec<u64> {
-        for _ in 0..rounds {
-            roster.begin_round(&[2, 3, 4, 5].map(NodeId));
-            for node in ready.iter().chain(reserve) {
-                let standing = if ready.contains(node) {
-                    Standing::Ready
-                } else {
-                    Standing::Reserve
-                };
-                roster.note(
-                    NodeId(*node),
-                    Report {
-                        standing,
-                        addresses: [Address::parse("[::1]:1"), None],
-                        names: Vec::new(),
-                    },
-                );
-            }
-            roster.end_round();
-        }
-        let choose = |name: u32| {
-            roster
-                .candidates
-                .choose(&name.to_string(), false)
-                .expect("a node")
-                .0
-                .0
-        };
-        (0..100).map(choose).collect()
+    /// Returns `true` if `node` is on the other side of the partition that has cut this node off.
+    pub(crate) fn is_unreached(&self, node: NodeId) -> bool {
+        self.entries
+            .get(&node)
+            .is_none_or(|entry| entry.age > SILENT_ROUNDS)
     }
 
-    #[test]
-    fn services_are_spread_and_move_only_from_a_silent_or_drained_node() {
-        let roster = &mut Roster::new(NodeId(1));
-        let all = choices(roster, 1, &[1, 2, 3, 4, 5], &[]);
-        assert!(
-            (1..=5).all(|node| all.iter().filter(|chosen| **chosen == node).count() >= 10),
-            "{all:?}"
-        );
-        assert_eq!(choices(roster, SILENT_ROUNDS - 1, &[1, 2, 3, 4], &[]), all);
-        let without = choices(roster, 1, &[1, 2, 3, 4], &[]);
-        assert!(
-            all.iter()
-                .zip(&without)
-                .all(|(before, after)| (before == after) == (*before != 5))
-        );
-        assert_eq!(choices(roster, 1, &[1, 2, 3, 4], &[5]), without);
-        assert_eq!(choices(roster, 1, &[], &[1, 2, 3, 4, 5]), all);
-        assert_eq!(roster.candidates.choose("a", true), None);
-    }
-
-    #[test]
-    fn a_minority_does_not_call_the_clients_to_itself() {
-        let roster = &mut Roster::new(NodeId(1));
-        let all = choices(roster, 1, &[1, 2, 3, 4, 5], &[]);
-        assert_eq!(choices(roster, DOUBTFUL_ROUNDS, &[1, 2], &[]), all);
-        assert!(roster.guess().all(false).map(|(node, _)| node.0).eq(3..=5));
-        assert!(choices(roster, 1, &[1, 2], &[]).iter().all(|node| *node <= 2));
+    /// Returns the choices that the rest of the cluster probably makes while this node is cut off.
+    pub(crate) fn guess(&self) -> Choices {
+        let mut guess = self.choices.clone();
+        guess.candidates.retain(|node, _| self.is_unreached(*node));
+        guess.reassign(&BTreeSet::new(), 0);
+        guess
     }
 }

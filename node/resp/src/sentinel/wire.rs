@@ -1,13 +1,50 @@
-//! The poll with which one gateway asks another for its standing, and its response.
+//! The report of a gateway about itself, and the calls with which gateways exchange their `Assignments`.
 
+use super::assignments::Assignments;
 use crate::peer_call::PeerCallKind;
 use crate::standing::Standing;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The whole call.
-pub(crate) const POLL: &[u8] = &[PeerCallKind::PollStanding.tag()];
+/// A call to another node's gateway. Nodes of 0.1.3 know only the first variant, and reject the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    /// Asks for the node's `Report`.
+    Poll,
+    /// Asks for the node's `Assignments`.
+    Fetch,
+    /// Passes on the assignments that a client is about to use. The response is the node's `Report`.
+    Inform(Assignments),
+}
+
+const FETCH: u8 = 1;
+const INFORM: u8 = 2;
+
+impl Request {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut bytes = vec![PeerCallKind::PollStanding.tag()];
+        match self {
+            Request::Poll => {}
+            Request::Fetch => bytes.push(FETCH),
+            Request::Inform(assignments) => {
+                bytes.push(INFORM);
+                bytes.extend_from_slice(&assignments.encode());
+            }
+        }
+        bytes.into()
+    }
+
+    /// Returns the request that `bytes` encode, or `None` if they are malformed.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Request> {
+        match bytes.strip_prefix(&[PeerCallKind::PollStanding.tag()])? {
+            [] => Some(Request::Poll),
+            [FETCH] => Some(Request::Fetch),
+            [INFORM, assignments @ ..] => Assignments::decode(assignments).map(Request::Inform),
+            _ => None,
+        }
+    }
+}
 
 /// The address at which clients reach a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,24 +72,46 @@ impl fmt::Display for Address {
     }
 }
 
-/// The response to a poll. A later release may append fields.
+/// The state of a gateway. It is the note that the node's heartbeats carry, and the response to a poll.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) standing: Standing,
     /// The node's addresses without TLS and with TLS.
     pub(crate) addresses: [Option<Address>; 2],
-    /// The service names that the node knows.
+    /// Service names whose changes should be announced. Only a response to a poll has them, because nodes of
+    /// 0.1.3 cannot fetch the `Assignments`.
     pub(crate) names: Vec<String>,
+    /// The fields that follow the others in the encoding. A node of 0.1.3 sends none, and ignores them.
+    #[serde(skip)]
+    pub(crate) extension: Option<Extension>,
+}
+
+/// The part of a [`Report`] that 0.1.3 lacks. A later release may append fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extension {
+    /// Whether the node accepts cluster clients.
+    pub(crate) has_cluster_mode: bool,
+    /// The digest of the node's `Assignments`.
+    pub(crate) digest: u64,
 }
 
 impl Report {
-    pub(crate) fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self)
-            .expect("plain data always encodes")
-            .into()
+    pub(super) fn has_cluster_mode(&self) -> bool {
+        self.extension.is_some_and(|extension| extension.has_cluster_mode)
     }
 
+    pub(crate) fn encode(&self) -> Bytes {
+        let bytes = match &self.extension {
+            Some(extension) => postcard::to_allocvec(&(self, extension)),
+            None => postcard::to_allocvec(self),
+        };
+        bytes.expect("plain data always encodes").into()
+    }
+
+    /// Returns the report that `bytes` encode, or `None` if they are malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
-        postcard::from_bytes(bytes).ok()
+        let (mut report, rest) = postcard::take_from_bytes::<Report>(bytes).ok()?;
+        report.extension = postcard::from_bytes(rest).ok();
+        Some(report)
     }
 }

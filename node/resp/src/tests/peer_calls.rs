@@ -4,6 +4,7 @@ use super::Rig;
 use crate::bus::wire::{Batch, Kind, Request};
 use crate::directory::{Action, Order};
 use crate::notifier::wire::Poll;
+use crate::sentinel::assignments::Assignments;
 use crate::{RespOptions, scripts, sentinel};
 use bytes::Bytes;
 use flotilla_service::ask_peer;
@@ -37,7 +38,7 @@ async fn every_call_keeps_its_bytes_and_is_answered() {
         from: 2,
         ..Poll::default()
     };
-    let calls: [(Bytes, u8, &[u8]); 9] = [
+    let calls: [(Bytes, u8, &[u8]); 11] = [
         (
             Request::Publish(batch).encode(),
             1,
@@ -64,7 +65,13 @@ async fn every_call_keeps_its_bytes_and_is_answered() {
             SHA.as_bytes(),
         ),
         (scripts::wire::Request::Flush.encode(), 0x42, b""),
-        (sentinel::wire::POLL.into(), 0x50, b""),
+        (sentinel::wire::Request::Poll.encode(), 0x50, b""),
+        (sentinel::wire::Request::Fetch.encode(), 0x50, &[1]),
+        (
+            sentinel::wire::Request::Inform(Assignments::default()).encode(),
+            0x50,
+            &[2, 0, 0, 0],
+        ),
         (order.encode(), 0x51, &[1, 7, 0]),
         (poll.encode(), 0x52, &[2, 0, 0, 0, 0, 0, 0, 0]),
     ];

@@ -188,6 +188,8 @@ pub(crate) fn resp_options(
         sentinel: SentinelOptions {
             addresses: client_addresses(options),
             services: options.resp.services.clone(),
+            has_cluster_mode: options.resp.cluster,
+            peers: overview.monitor.peers.clone(),
         },
         ..RespOptions::default()
     }

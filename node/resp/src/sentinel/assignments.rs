@@ -1,0 +1,212 @@
+//! The table that records which node each service and each block of slots uses. All nodes share it.
+//!
+//! Any node may change its copy. Merging two copies gives the same result in either order, so the nodes agree
+//! as soon as they have fetched each other's copies. The table is not stored, because a restart of all nodes
+//! disconnects all clients anyway.
+
+use crate::slots::{BLOCKS, SlotSet};
+use bytes::Bytes;
+use multiraft::NodeId;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The number of buckets into which service names are hashed. The services of one bucket use the same node, so
+/// the table has a fixed size for any number of names. It must never change, because all nodes must agree.
+const BUCKETS: u16 = 4096;
+
+/// The number of service names that are remembered for announcements.
+pub(super) const NAMES_MAX: usize = 4096;
+
+/// The milliseconds after which another question about a name is recorded. Some clients ask for each connection,
+/// and each change makes the other nodes fetch the table.
+const NAME_RENEWAL_MILLIS: u64 = 60_000;
+
+/// The clients that are assigned to a node together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Share {
+    /// The services whose names are in this bucket.
+    Services(u16),
+    /// The slots of this block.
+    Slots(u8),
+}
+
+impl Share {
+    /// Returns the share that includes the service `name`.
+    pub(crate) fn of(name: &str) -> Share {
+        Share::Services((xxh3_64(name.as_bytes()) % u64::from(BUCKETS)) as u16)
+    }
+
+    pub(super) fn is_slots(self) -> bool {
+        matches!(self, Share::Slots(_))
+    }
+
+    fn exists(self) -> bool {
+        match self {
+            Share::Services(bucket) => bucket < BUCKETS,
+            Share::Slots(block) => block < BLOCKS,
+        }
+    }
+}
+
+/// A node's decision about one share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Decision {
+    /// The number of times that the share has moved.
+    moves: u64,
+    /// The wall clock of the deciding node, in milliseconds since 1970.
+    time: u64,
+    node: u64,
+}
+
+impl Decision {
+    /// Returns `true` if this decision replaces `other`. Of two concurrent decisions the earlier one wins, so a
+    /// node with an outdated table cannot move the clients that already follow it.
+    fn replaces(&self, other: &Decision) -> bool {
+        let rank = |decision: &Decision| (decision.moves, Reverse(decision.time), decision.node);
+        rank(self) > rank(other)
+    }
+}
+
+/// A copy of the table, or of a part of it. A later release may append fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Assignments {
+    decisions: BTreeMap<Share, Decision>,
+    /// The service names that clients have most recently asked for, with the time in milliseconds since 1970.
+    names: BTreeMap<String, u64>,
+    /// Whether any client has asked for replicas.
+    pub(super) has_replicas: bool,
+}
+
+impl Assignments {
+    /// Returns the node of `share`, or `None` if no client has asked for it yet.
+    pub(super) fn node_of(&self, share: Share) -> Option<NodeId> {
+        self.decisions.get(&share).map(|decision| NodeId(decision.node))
+    }
+
+    /// Returns all shares that have a node, with the services first.
+    pub(super) fn all(&self) -> impl Iterator<Item = (Share, NodeId)> {
+        let decisions = self.decisions.iter();
+        decisions.map(|(share, decision)| (*share, NodeId(decision.node)))
+    }
+
+    /// Returns the slots of each node that has some.
+    pub(super) fn slots(&self) -> BTreeMap<NodeId, SlotSet> {
+        let mut slots: BTreeMap<NodeId, SlotSet> = BTreeMap::new();
+        for (share, decision) in self.decisions.range(Share::Slots(0)..) {
+            if let Share::Slots(block) = share {
+                slots.entry(NodeId(decision.node)).or_default().insert(*block);
+            }
+        }
+        slots
+    }
+
+    /// Assigns `share` to `node`, unless it is there already. `now` is in milliseconds since 1970.
+    pub(crate) fn assign(&mut self, share: Share, node: NodeId, now: u64) {
+        let moves = match self.decisions.get(&share) {
+            Some(decision) if decision.node == node.0 => return,
+            Some(decision) => decision.moves.saturating_add(1),
+            None => 0,
+        };
+        let decision = Decision {
+            moves,
+            time: now,
+            node: node.0,
+        };
+        self.decisions.insert(share, decision);
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        self.names.keys()
+    }
+
+    /// Returns at most `count` names, beginning with the one that was most recently asked for.
+    pub(super) fn latest_names(&self, count: usize) -> Vec<String> {
+        let mut names: Vec<(&String, &u64)> = self.names.iter().collect();
+        names.sort_unstable_by_key(|(_, time)| Reverse(**time));
+        names
+            .into_iter()
+            .take(count)
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// Records that a client has asked for the service `name` at the time `now`.
+    pub(crate) fn renew_name(&mut self, name: &str, now: u64) {
+        let age = self.names.get(name).map(|time| now.saturating_sub(*time));
+        if age.is_none_or(|age| age >= NAME_RENEWAL_MILLIS) {
+            self.add_names([(name.to_owned(), now)]);
+        }
+    }
+
+    /// Adds names with the times at which clients asked for them, and removes the oldest ones beyond `NAMES_MAX`.
+    pub(super) fn add_names(&mut self, names: impl IntoIterator<Item = (String, u64)>) {
+        for (name, time) in names {
+            let latest = self.names.entry(name).or_default();
+            *latest = time.max(*latest);
+        }
+        let excess = self.names.len().saturating_sub(NAMES_MAX);
+        if excess == 0 {
+            return;
+        }
+        let mut by_age: Vec<(u64, &String)> = self.names.iter().map(|(name, time)| (*time, name)).collect();
+        let (oldest, _, _) = by_age.select_nth_unstable(excess);
+        let oldest: Vec<String> = oldest.iter().map(|(_, name)| String::clone(name)).collect();
+        for name in oldest {
+            self.names.remove(&name);
+        }
+    }
+
+    /// Adds the contents of another node's copy, and returns the shares whose node has changed.
+    pub(super) fn merge(&mut self, other: Assignments) -> Vec<Share> {
+        let mut changed = Vec::new();
+        for (share, theirs) in other.decisions {
+            let ours = self.decisions.get(&share).copied();
+            if ours.is_none_or(|ours| theirs.replaces(&ours)) {
+                self.decisions.insert(share, theirs);
+                if ours.is_none_or(|ours| ours.node != theirs.node) {
+                    changed.push(share);
+                }
+            }
+        }
+        self.add_names(other.names);
+        self.has_replicas |= other.has_replicas;
+        changed
+    }
+
+    /// Returns the part of the table that concerns the service `name`, or the slots if there is no name.
+    pub(super) fn excerpt(&self, name: Option<&str>) -> Assignments {
+        let decisions = match name.map(Share::of) {
+            Some(share) => self.decisions.range(share..=share),
+            None => self.decisions.range(Share::Slots(0)..),
+        };
+        let known = name.and_then(|name| self.names.get_key_value(name));
+        Assignments {
+            decisions: decisions.map(|(share, decision)| (*share, *decision)).collect(),
+            names: known
+                .map(|(name, time)| (name.clone(), *time))
+                .into_iter()
+                .collect(),
+            has_replicas: self.has_replicas,
+        }
+    }
+
+    /// Returns a hash by which nodes notice that their copies differ.
+    pub(super) fn digest(&self) -> u64 {
+        xxh3_64(&self.encode())
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        postcard::to_allocvec(self)
+            .expect("plain data always encodes")
+            .into()
+    }
+
+    /// Returns the table that `bytes` encode, or `None` if they are malformed.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Assignments> {
+        let table: Assignments = postcard::from_bytes(bytes).ok()?;
+        let is_valid = table.decisions.keys().all(|share| share.exists());
+        is_valid.then_some(table)
+    }
+}

@@ -1,0 +1,272 @@
+//! Tests the replies that Sentinel clients and cluster clients get from three gateways.
+
+use super::{Rig, words};
+use crate::testing::MemoryService;
+use crate::{RespOptions, SentinelOptions, Standing};
+use flotilla_service::Service;
+use multiraft::NodeId;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The number of keys. The gateways of a test share none, so each one gets a copy.
+const KEYS: usize = 100;
+
+/// Three gateways, each with a session. The node with the index `i` has the ID `i + 1`.
+struct Gateways {
+    rigs: Vec<Rig>,
+    standings: Vec<watch::Sender<Standing>>,
+}
+
+impl Gateways {
+    /// Starts the gateways. The first `in_cluster_mode` of them accept cluster clients.
+    async fn start(in_cluster_mode: u64) -> Gateways {
+        let network = MemoryService::new(&[]);
+        let mut gateways = Gateways {
+            rigs: Vec::new(),
+            standings: Vec::new(),
+        };
+        for id in 1..=3 {
+            let (sender, standing) = watch::channel(Standing::Ready);
+            let sentinel = SentinelOptions {
+                addresses: [Some(format!("node{id}:6380")), None],
+                has_cluster_mode: id <= in_cluster_mode,
+                ..SentinelOptions::default()
+            };
+            let options = RespOptions {
+                standing,
+                sentinel,
+                ..RespOptions::default()
+            };
+            let rig = Rig::over(Arc::new(network.peer(NodeId(id))), options);
+            (0..KEYS).for_each(|key| rig.service.write(&format!("key{key}"), "1"));
+            let node = rig.node.clone();
+            tokio::spawn(async move { node.sentinel.maintain(&node.bus, |_| false).await });
+            gateways.rigs.push(rig);
+            gateways.standings.push(sender);
+        }
+        gateways.run_rounds().await;
+        gateways
+    }
+
+    /// Lets the gateways exchange their reports and their decisions. Without heartbeats, they poll each other.
+    async fn run_rounds(&mut self) {
+        for _ in 0..10 {
+            for rig in &self.rigs {
+                rig.node.options.sentinel.peers.begin_round(&[]);
+            }
+            // The tasks of the rounds run first, and then the calls that they have spawned.
+            for _ in 0..3 {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    async fn set_standing(&mut self, node: usize, standing: Standing) {
+        self.standings[node].send_replace(standing);
+        self.run_rounds().await;
+    }
+
+    /// Returns the `words` of the reply of `node` to `command`.
+    async fn ask(&mut self, node: usize, command: &str) -> String {
+        let mut reply = self.rigs[node].send(&format!("{command}\n"));
+        while reply.is_empty() {
+            tokio::task::yield_now().await;
+            reply = self.rigs[node].turn();
+        }
+        words(&reply)
+    }
+
+    async fn ask_all(&mut self, command: &str) -> [String; 3] {
+        let first = self.ask(0, command).await;
+        let second = self.ask(1, command).await;
+        [first, second, self.ask(2, command).await]
+    }
+
+    fn connect(&self, node: usize) -> Rig {
+        let rig = &self.rigs[node];
+        Rig::connect(rig.service.clone(), rig.node.clone(), Ipv4Addr::LOCALHOST, None)
+    }
+}
+
+/// Returns the keys in `replies`, in ascending order and with repeats.
+fn keys_in(replies: &[String]) -> Vec<&str> {
+    let all = replies.iter().flat_map(|reply| reply.split(' '));
+    let mut keys: Vec<&str> = all.filter(|word| word.starts_with("key")).collect();
+    keys.sort_unstable();
+    keys
+}
+
+/// Returns a node's ID as the clients get it.
+fn id(node: u64) -> String {
+    format!("{node:040x}")
+}
+
+#[tokio::test]
+async fn listed_replicas_report_that_role_until_they_get_a_service() {
+    let mut gateways = Gateways::start(0).await;
+    let address = gateways.ask(0, "SENTINEL GET-MASTER-ADDR-BY-NAME shop").await;
+    let master = (0..3_usize)
+        .find(|at| address.contains(&format!("node{}", at + 1)))
+        .unwrap();
+    assert_eq!(gateways.ask_all("ROLE").await, ["*3 $6 master :0 *0"; 3]);
+
+    let replicas = gateways.ask(0, "SENTINEL REPLICAS shop").await;
+    assert!(replicas.starts_with("*2 "), "{replicas}");
+    let as_replica = format!("*5 $5 slave $5 node{} :6380 $9 connected :0", master + 1);
+    for (node, role) in gateways.ask_all("ROLE").await.into_iter().enumerate() {
+        assert_eq!(role == as_replica, node != master, "{role}");
+        assert_eq!(
+            replicas.contains(&format!("node{}:6380", node + 1)),
+            node != master
+        );
+    }
+    let replica = usize::from(master == 0);
+    assert!(
+        gateways
+            .ask(replica, "INFO replication")
+            .await
+            .contains("role:master")
+    );
+    gateways.ask(replica, "CLIENT SETINFO lib-name ioredis").await;
+    assert!(
+        gateways
+            .ask(replica, "INFO replication")
+            .await
+            .contains("role:slave")
+    );
+
+    let mut listener = gateways.connect(replica);
+    listener.send("SUBSCRIBE +switch-master +sdown -sdown\n");
+    gateways.set_standing(master, Standing::Reserve).await;
+    let messages = listener.turn();
+    let old = format!("node{} 6380", master + 1);
+    let new = format!("node{} 6380", replica + 1);
+    assert!(messages.contains(&format!("\nshop {old} {new}\r")), "{messages}");
+    assert!(gateways.ask(replica, "ROLE").await.contains("master"));
+    gateways.set_standing(master, Standing::Ready).await;
+    let messages = listener.turn();
+    assert!(messages.contains(&format!("{old} @ shop {new}\r")), "{messages}");
+    assert!(!messages.contains("+switch-master"), "{messages}");
+}
+
+#[tokio::test]
+async fn all_nodes_describe_the_same_slots() {
+    let mut gateways = Gateways::start(3).await;
+    let range = |first, last, node| format!(" *3 :{first} :{last} *3 $5 node{node} :6380 $40 {}", id(node));
+    let slots = format!(
+        "*3{}{}{}",
+        range(0, 5631, 1),
+        range(5632, 11_007, 2),
+        range(11_008, 16_383, 3)
+    );
+    assert_eq!(gateways.ask_all("CLUSTER SLOTS").await, [slots.as_str(); 3]);
+    let shards = gateways.ask(0, "CLUSTER SHARDS").await;
+    assert!(
+        shards.starts_with("*3 *4 $5 slots *2 :0 :5631 $5 nodes *1 *14 $2 id"),
+        "{shards}"
+    );
+    assert_eq!(gateways.ask(0, "CLUSTER KEYSLOT foo").await, ":12182");
+    assert_eq!(gateways.ask_all("READONLY").await, ["+OK"; 3]);
+    assert_eq!(gateways.ask_all("GET key1").await, ["$1 1"; 3]);
+    assert!(
+        gateways
+            .ask(0, "INFO cluster")
+            .await
+            .contains("cluster_enabled:1")
+    );
+
+    gateways.set_standing(0, Standing::Reserve).await;
+    gateways.set_standing(0, Standing::Ready).await;
+    let nodes = gateways.ask(0, "CLUSTER NODES").await;
+    let own = format!("{} node1:6380@0 myself,slave {} 0 0 0 connected\n", id(1), id(2));
+    assert!(nodes.contains(&own), "{nodes}");
+    let info = gateways.ask(1, "CLUSTER INFO").await;
+    assert!(
+        info.contains("state:ok") && info.contains("known_nodes:3 cluster_size:2"),
+        "{info}"
+    );
+}
+
+#[tokio::test]
+async fn the_masters_together_report_each_key_and_subscriber_once() {
+    let mut gateways = Gateways::start(3).await;
+    let whole = [gateways.ask(0, "KEYS *").await];
+    let all = keys_in(&whole);
+    assert_eq!(all.len(), KEYS, "no cluster client has connected yet");
+
+    gateways.ask(0, "CLUSTER SLOTS").await;
+    assert_eq!(keys_in(&gateways.ask_all("KEYS *").await), all);
+    assert_eq!(keys_in(&gateways.ask_all("SCAN 0 COUNT 1000").await), all);
+    assert_eq!(gateways.ask_all("DBSIZE").await, [":44", ":35", ":21"]);
+    let in_script = "EVAL \"return #redis.call('keys', '*')\" 0";
+    assert_eq!(gateways.ask(0, in_script).await, format!(":{KEYS}"));
+
+    let mut subscriber = gateways.connect(0);
+    subscriber.send("SUBSCRIBE foo\nSSUBSCRIBE foo\n");
+    let counts = |counts: [u8; 3]| counts.map(|count| format!("*2 $3 foo :{count}"));
+    assert_eq!(gateways.ask_all("PUBSUB NUMSUB foo").await, counts([1, 0, 0]));
+    assert_eq!(
+        gateways.ask_all("PUBSUB SHARDNUMSUB foo").await,
+        counts([0, 0, 1])
+    );
+    assert_eq!(
+        gateways.ask_all("PUBSUB SHARDCHANNELS").await,
+        ["*0", "*0", "*1 $3 foo"]
+    );
+
+    gateways.set_standing(0, Standing::Reserve).await;
+    let listings = gateways.ask_all("KEYS *").await;
+    assert_eq!(keys_in(&listings[1..]), all);
+    assert_eq!(
+        keys_in(&listings[..1]),
+        all,
+        "a client with outdated slots misses no key"
+    );
+    gateways.ask(1, "SELECT 1").await;
+    gateways.ask(1, "MSET key1 1 key2 1 key3 1 key4 1").await;
+    assert_eq!(gateways.ask(1, "DBSIZE").await, ":4");
+}
+
+#[tokio::test]
+async fn slots_are_not_assigned_before_all_nodes_have_the_option() {
+    let mut gateways = Gateways::start(2).await;
+    let replies = gateways.ask_all("CLUSTER SLOTS").await;
+    assert!(
+        replies[0].starts_with("-CLUSTERDOWN node 3 does not accept"),
+        "{replies:?}"
+    );
+    assert_eq!(replies[2], "-ERR This instance has cluster support disabled");
+    assert_eq!(gateways.ask_all("DBSIZE").await, [":100"; 3]);
+}
+
+#[tokio::test]
+async fn a_node_that_is_cut_off_redirects_the_clients_that_would_return() {
+    let mut gateways = Gateways::start(3).await;
+    gateways.ask(0, "CLUSTER SLOTS").await;
+    // The other gateways no longer respond to polls.
+    for rig in &gateways.rigs[1..] {
+        rig.service.listen(Box::new(|_, respond| respond(None)));
+    }
+    gateways
+        .set_standing(0, Standing::CutOff("no leader".to_owned()))
+        .await;
+    assert!(
+        gateways
+            .ask(0, "CLUSTER SLOTS")
+            .await
+            .starts_with("-CLUSTERDOWN this node is cut off")
+    );
+    assert!(
+        gateways
+            .ask(0, "CLUSTER INFO")
+            .await
+            .contains("cluster_state:fail")
+    );
+    for (library, reply) in [("node-redis", "+OK -MOVED 12182 node2:6380"), ("redis-py", "+OK")] {
+        let mut rig = gateways.connect(0);
+        let commands = format!("CLIENT SETINFO lib-name {library}\nGET foo\n");
+        assert_eq!(words(&rig.send(&commands)), reply);
+        assert!(rig.session.is_finished());
+    }
+}
