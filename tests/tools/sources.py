@@ -1,4 +1,4 @@
-"""The sources of tools: the machine, conda-forge, PyPI, npm and Cargo's registry.
+"""The sources of tools: the machine, conda-forge, PyPI, npm, and the registries of Cargo, Go and Maven.
 
 Each tool that is not the machine's has a directory of its own. The directory's file `installed` is written
 last, and holds the pinned versions. So an interrupted or outdated installation is detected and replaced.
@@ -273,6 +273,60 @@ class Npm(Pinned):
 
     def launchers(self) -> dict[str, list[str]]:
         return {name: ["env", f"NODE_PATH={self.modules}", str(path)] for name, path in self.programs.items()}
+
+
+GO = Conda("go", "go-nocgo==1.26.3")
+
+
+class GoProgram(Pinned):
+    """The program in a folder of the repository, built with the modules of its go.sum."""
+
+    def __init__(self, name: str, folder: str) -> None:
+        sources = "".join(file.read_text() for file in sorted((REPOSITORY / folder).iterdir()))
+        super().__init__(name, GO.stamp + sources, name)
+        self.name = name
+        self.folder = folder
+
+    def describe(self) -> str:
+        return f"{self.folder} with its Go modules"
+
+    def prerequisites(self) -> list[Tool]:
+        return [GO]
+
+    def fill(self) -> None:
+        # Go makes its cache of modules read-only by default, so that the directory could not be deleted.
+        options = ["-modcacherw", "-buildvcs=false", "-o", str(self.programs[self.name])]
+        env = {"GOPATH": str(CACHE / "go"), "GOTOOLCHAIN": "local", "CGO_ENABLED": "0"}
+        run(GO.directory / "bin/go", "build", *options, env=env, cwd=REPOSITORY / self.folder)
+
+
+JAVA = Machine("java javac mvn", "default-jdk-headless maven")
+
+
+class Maven(Pinned):
+    """The libraries of a pom.xml of the repository. The program `name` is Java with them on its class path."""
+
+    def __init__(self, name: str, pom: str) -> None:
+        super().__init__(name, (REPOSITORY / pom).read_text(), "")
+        self.name = name
+        self.pom = pom
+
+    def describe(self) -> str:
+        return f"the libraries of {self.pom} with Maven"
+
+    def is_present(self) -> bool:
+        return JAVA.is_present() and super().is_present()
+
+    def prerequisites(self) -> list[Tool]:
+        return [JAVA]
+
+    def fill(self) -> None:
+        shutil.copy(REPOSITORY / self.pom, self.directory)
+        options = ["--batch-mode", f"-Dmaven.repo.local={CACHE / 'maven'}", f"-DoutputDirectory={self.directory}"]
+        run("mvn", *options, "dependency:copy-dependencies", cwd=self.directory)
+
+    def launchers(self) -> dict[str, list[str]]:
+        return {self.name: ["java", "--class-path", f"{self.directory}/*"]}
 
 
 class Crate(Pinned):

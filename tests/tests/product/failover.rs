@@ -1,48 +1,93 @@
 //! Checks that clients leave a node that is cut off, and find another one through SENTINEL or HAProxy.
-//! `job_queues/sentinel.rs` does the same with real applications.
+//! `failover/writers.rs` does the same with real client libraries, and `job_queues` with real applications.
+
+mod writers;
 
 use flotilla_tests::cluster::{Cluster, Links, Node, WAIT_TIMEOUT, free_ports, wait_until};
 use flotilla_tests::proxy::Faults;
+use redis::Value::{Array, Int};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
 const PAGE: &str = include_str!("../../../docs/operating/failover.md");
 
+/// Returns the reply of `node` to `command`, unless it fails.
+pub(crate) fn reply_of<T: redis::FromRedisValue>(node: &Node, command: &[&str]) -> Option<T> {
+    let client = redis::Client::open(("127.0.0.1", node.resp_port)).ok()?;
+    let mut link = client.get_connection().ok()?;
+    redis::cmd(command[0]).arg(&command[1..]).query(&mut link).ok()
+}
+
 /// Returns the port that `node` names for the service `name`, unless it fails.
 pub(crate) fn chosen_port(node: &Node, name: &str) -> Option<u16> {
-    let mut link = redis::Client::open(("127.0.0.1", node.resp_port))
-        .ok()?
-        .get_connection()
-        .ok()?;
-    let (_, port): (String, u16) = redis::cmd("SENTINEL")
-        .arg("GET-MASTER-ADDR-BY-NAME")
-        .arg(name)
-        .query(&mut link)
-        .ok()?;
+    let (_, port): (String, u16) = reply_of(node, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])?;
     Some(port)
 }
 
-/// Waits until all nodes choose alike among all nodes, and returns the index of the node for `mymaster`.
+/// Returns the number of nodes that `node` lists in reply to `SENTINEL subcommand mymaster`.
+fn listed(node: &Node, subcommand: &str) -> usize {
+    let nodes: Option<Vec<redis::Value>> = reply_of(node, &["SENTINEL", subcommand, "mymaster"]);
+    nodes.map_or(0, |nodes| nodes.len())
+}
+
+/// Returns the index of the node with the Redis port `port`.
+fn index_of(cluster: &Cluster, port: Option<u16>) -> Option<usize> {
+    cluster.nodes.iter().position(|node| Some(node.resp_port) == port)
+}
+
+/// Waits until all nodes know each other and choose the same ready node for `mymaster`, and returns its index.
 pub(crate) fn settled_choice(cluster: &Cluster) -> usize {
-    let choices = |node| {
-        (0..30)
-            .map(|name| chosen_port(node, &format!("app{name}")))
-            .collect::<Vec<_>>()
-    };
-    wait_until("all nodes agree, and each has a service", || {
-        let first = choices(&cluster.nodes[0]);
-        cluster
-            .nodes
-            .iter()
-            .all(|node| choices(node) == first && first.contains(&Some(node.resp_port)))
+    let mut port = None;
+    wait_until("all nodes know each other and agree", || {
+        // A service does not stay on a node that is not ready while another one is, and replicas are ready.
+        let is_settled =
+            |node| listed(node, "SENTINELS") == cluster.nodes.len() - 1 && listed(node, "REPLICAS") > 0;
+        if !cluster.nodes.iter().all(is_settled) {
+            return false;
+        }
+        port = chosen_port(&cluster.nodes[0], "mymaster");
+        port.is_some()
+            && cluster
+                .nodes
+                .iter()
+                .all(|node| chosen_port(node, "mymaster") == port)
     });
-    let port = chosen_port(&cluster.nodes[0], "mymaster");
-    cluster
-        .nodes
-        .iter()
-        .position(|node| Some(node.resp_port) == port)
-        .expect("a node of the cluster")
+    index_of(cluster, port).expect("a node of the cluster")
+}
+
+/// Starts three nodes that accept cluster clients, and waits until each one has slots.
+pub(crate) fn start_in_cluster_mode() -> (Cluster, Links) {
+    let (cluster, links) = Cluster::start_behind_links(3, 4, |node| node.add_flags(&["--resp-cluster"]), 1);
+    let first = &cluster.nodes[0];
+    wait_until("the first node knows that all are ready", || {
+        listed(first, "REPLICAS") == 2
+    });
+    let info: Option<String> = reply_of(first, &["CLUSTER", "INFO"]);
+    assert!(
+        info.as_ref().is_some_and(|info| info.contains("cluster_size:3")),
+        "{info:?}"
+    );
+    (cluster, links)
+}
+
+/// Waits until all nodes report the same slots, and returns the index of the master of the slot of `key`.
+pub(crate) fn settled_master(cluster: &Cluster, key: &str) -> usize {
+    let slots_of = |node| reply_of::<Vec<Vec<redis::Value>>>(node, &["CLUSTER", "SLOTS"]);
+    let mut ranges = None;
+    wait_until("all nodes report the same slots", || {
+        ranges = slots_of(&cluster.nodes[0]);
+        ranges.is_some() && cluster.nodes.iter().all(|node| slots_of(node) == ranges)
+    });
+    let slot: i64 = reply_of(&cluster.nodes[0], &["CLUSTER", "KEYSLOT", key]).expect("a slot");
+    let port = ranges.iter().flatten().find_map(|range| match &range[..] {
+        [Int(first), Int(last), Array(master), ..] if (*first..=*last).contains(&slot) => match master[1] {
+            Int(port) => u16::try_from(port).ok(),
+            _ => None,
+        },
+        _ => None,
+    });
+    index_of(cluster, port).expect("a node of the cluster has the slot")
 }
 
 /// Cuts the links between the node with the index `node` and each of `others`.
@@ -116,14 +161,55 @@ fn a_node_that_is_cut_off_lets_its_clients_go_and_the_others_announce_that() {
     open(lost.resp_port, "PING\nGET a\n", "+PONG\r\nclosed");
     let announcement = format!("mymaster 127.0.0.1 {} 127.0.0.1 ", lost.resp_port);
     assert!(exchange(&listener, "", &announcement).contains(&announcement));
+    let mut port = None;
     wait_until("the others agree", || {
-        chosen_port(other, "mymaster") == chosen_port(third, "mymaster")
+        port = chosen_port(other, "mymaster");
+        port.is_some() && port == chosen_port(third, "mymaster")
     });
-    assert_ne!(chosen_port(third, "mymaster"), Some(lost.resp_port));
+    let successor = index_of(&cluster, port).expect("a node is chosen");
+    assert_ne!(successor, chosen);
 
     links.heal();
-    assert_eq!(settled_choice(&cluster), chosen);
+    assert_eq!(settled_choice(&cluster), successor);
     open(lost.resp_port, "SET a 3\n", "+OK");
+}
+
+#[test]
+fn long_run_a_service_stays_through_restarts_of_other_nodes_and_all_agree_after_a_restart_of_all() {
+    let mut cluster = Cluster::start(3, 1, &[]);
+    let first = settled_choice(&cluster);
+    cluster.nodes[first].stop();
+    let witness = (first + 1) % 3;
+    let mut port = None;
+    wait_until("the service moves", || {
+        port = chosen_port(&cluster.nodes[witness], "mymaster");
+        port.is_some_and(|port| port != cluster.nodes[first].resp_port)
+    });
+    let second = index_of(&cluster, port).expect("a node of the cluster");
+    let listener = open(
+        cluster.nodes[second].resp_port,
+        "SUBSCRIBE +switch-master\n",
+        ":1\r\n",
+    );
+    cluster.nodes[first].spawn();
+    cluster.wait_ready();
+    assert_eq!(settled_choice(&cluster), second);
+
+    let third = 3 - first - second;
+    cluster.nodes[third].kill();
+    cluster.nodes[third].spawn();
+    cluster.wait_ready();
+    assert_eq!(settled_choice(&cluster), second);
+    assert!(!exchange(&listener, "PING\n", "pong").contains("mymaster"));
+    for (at, node) in cluster.nodes.iter().enumerate() {
+        let role = if at == second { "master" } else { "slave" };
+        open(node.resp_port, "ROLE\nQUIT\n", role);
+    }
+
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::spawn);
+    cluster.wait_ready();
+    settled_choice(&cluster);
 }
 
 #[test]

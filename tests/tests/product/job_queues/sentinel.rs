@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 #[test]
 fn queues_fail_over_and_lose_only_jobs_on_their_way_to_a_worker() {
     let (mut cluster, links) = Cluster::start_behind_links(3, 4, |_| {}, 1);
-    let own = settled_choice(&cluster);
-    let others = [(own + 1) % 3, (own + 2) % 3];
+    let mut own = settled_choice(&cluster);
     let mut queues = Queues::start(&cluster, own);
+    // Starts the stopped nodes, and returns the index of the queues' node.
     let restart = |cluster: &mut Cluster| {
         cluster
             .nodes
@@ -22,21 +22,20 @@ fn queues_fail_over_and_lose_only_jobs_on_their_way_to_a_worker() {
             .filter(|node| !node.is_running())
             .for_each(Node::spawn);
         cluster.wait_ready();
-        settled_choice(cluster);
+        settled_choice(cluster)
     };
     queues.wait_for_jobs("the start");
-    cluster.nodes[others[0]].kill();
+    cluster.nodes[(own + 1) % 3].kill();
     queues.wait_for_jobs("another node is killed");
     restart(&mut cluster);
 
     cluster.nodes[own].kill();
     queues.wait_for_reconnection("their node is killed");
     restart(&mut cluster);
-    // Their node goes first, so that they have all returned to it at the end.
-    for node in [own, others[0], others[1]] {
+    for node in 0..3 {
         cluster.nodes[node].stop();
         queues.wait_for_reconnection("a node restarts");
-        restart(&mut cluster);
+        own = restart(&mut cluster);
     }
 
     let order = |verb| {
@@ -52,18 +51,23 @@ fn queues_fail_over_and_lose_only_jobs_on_their_way_to_a_worker() {
     };
     order("drain");
     wait_until("another node is chosen", || {
-        chosen_port(&cluster.nodes[own], "mymaster") != Some(cluster.nodes[own].resp_port)
+        let port = chosen_port(&cluster.nodes[own], "mymaster");
+        port.is_some_and(|port| port != cluster.nodes[own].resp_port)
     });
     queues.wait_for_jobs("their node is drained");
     order("undrain");
     settled_choice(&cluster);
 
+    // The libraries stay connected to the node that was drained, because it still serves.
+    let others = [(own + 1) % 3, (own + 2) % 3];
     cut(&links, own, others);
     queues.wait_for_reconnection("their node is cut off");
     links.heal();
-    settled_choice(&cluster);
 
-    others.into_iter().for_each(|node| cluster.nodes[node].kill());
+    own = settled_choice(&cluster);
+    for step in [1, 2] {
+        cluster.nodes[(own + step) % 3].kill();
+    }
     let since = Instant::now();
     wait_until("the majority has been down for 15 s", || {
         assert!(!query(&cluster.nodes[own], &["SET", "a", "1"]));

@@ -1,0 +1,225 @@
+//! Runs the cluster clients and the Sentinel clients of real libraries through the failures of their nodes.
+//!
+//! Each language has a writer in `tests/clients`, whose arguments are the kind of client, a prefix for its keys, and
+//! the ports of all nodes with commas. It appends each number from 0 on to the list `PREFIX:N`, where `N` is the
+//! number modulo `LISTS`. It prints each acknowledged number, and continues after an error.
+//!
+//! After the first `LISTS` numbers, the writer lists its keys in the way that its library does on a cluster, and
+//! exits unless it finds each one once.
+
+use super::{cut, reply_of, settled_choice, start_in_cluster_mode};
+use flotilla_tests::cluster::{Cluster, wait_until};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Instant;
+
+/// The number of lists of a writer. Their slots are spread over the nodes.
+const LISTS: usize = 16;
+
+#[test]
+fn long_run_cluster_clients_of_python_and_node_survive_a_killed_and_a_cut_off_node() {
+    check_cluster_clients(&[
+        "python-clients writer.py cluster",
+        "python-redis-4 writer.py cluster",
+        "node writer.cjs ioredis",
+        "node writer.cjs node-redis",
+    ]);
+}
+
+#[test]
+fn long_run_go_and_java_cluster_clients_survive_a_killed_and_a_cut_off_node() {
+    check_cluster_clients(&[
+        "go-writer cluster",
+        "java-clients java/Writer.java jedis-cluster",
+        "java-clients java/Writer.java lettuce-cluster",
+    ]);
+}
+
+#[test]
+fn long_run_go_and_java_sentinel_clients_fail_over_and_repeat_no_write_when_a_node_returns() {
+    let (mut cluster, links) = Cluster::start_behind_links(3, 4, |_| {}, 1);
+    let first = settled_choice(&cluster);
+    let commands = [
+        "go-writer sentinel",
+        "java-clients java/Writer.java jedis-sentinel",
+    ];
+    let mut writers = start_writers(&cluster, &commands);
+
+    cluster.nodes[first].kill();
+    wait_for_writes(&mut writers, "their node is killed");
+    let before: Vec<usize> = writers.iter().map(Writer::latest).collect();
+    cluster.nodes[first].spawn();
+    cluster.wait_ready();
+    let second = settled_choice(&cluster);
+    assert_ne!(second, first);
+    wait_for_writes(&mut writers, "their first node returns");
+    for (writer, before) in writers.iter().zip(before) {
+        let mut repeated = writer.stored(&cluster);
+        repeated.retain(|number, copies| *number > before && *copies > 1);
+        assert!(
+            repeated.is_empty(),
+            "{} has repeated {repeated:?}",
+            writer.command
+        );
+    }
+
+    cut(&links, second, 0..3);
+    wait_for_writes(&mut writers, "their node is cut off");
+    links.heal();
+    writers
+        .iter()
+        .for_each(|writer| writer.assert_nothing_lost(&cluster));
+}
+
+fn check_cluster_clients(commands: &[&'static str]) {
+    let (mut cluster, links) = start_in_cluster_mode();
+    let mut writers = start_writers(&cluster, commands);
+
+    cluster.nodes[0].kill();
+    wait_for_writes(&mut writers, "a master is killed");
+    cluster.nodes[0].spawn();
+    cluster.wait_ready();
+    wait_for_writes(&mut writers, "it returns as a replica");
+
+    cut(&links, 1, 0..3);
+    wait_for_writes(&mut writers, "a master is cut off");
+    links.heal();
+    writers
+        .iter()
+        .for_each(|writer| writer.assert_nothing_lost(&cluster));
+}
+
+/// Starts a writer for each command, and waits until all have checked the listing of their keys.
+fn start_writers(cluster: &Cluster, commands: &[&'static str]) -> Vec<Writer> {
+    let mut writers = Vec::new();
+    for (at, command) in commands.iter().enumerate() {
+        let mut writer = Writer::start(cluster, command, format!("writer{at}"));
+        // A start can take seconds of CPU time, which would slow the first writes of the others down.
+        wait_until(&format!("{command} starts"), || {
+            writer.assert_running();
+            writer.latest() >= LISTS
+        });
+        writers.push(writer);
+    }
+    writers
+}
+
+/// Waits until each writer has written to all its lists without an error, and prints how long that took.
+fn wait_for_writes(writers: &mut [Writer], event: &str) {
+    let started = Instant::now();
+    // The write after the latest one may have been acknowledged before the event.
+    let excluded: Vec<usize> = writers.iter().map(|writer| writer.latest() + 1).collect();
+    for (writer, excluded) in writers.iter_mut().zip(excluded) {
+        wait_until(
+            &format!("{} works after this event: {event}", writer.command),
+            || {
+                writer.assert_running();
+                let mut numbers = writer.acknowledged();
+                numbers.retain(|number| *number > excluded);
+                numbers
+                    .windows(LISTS)
+                    .any(|run| run[LISTS - 1] - run[0] == LISTS - 1)
+            },
+        );
+        println!(
+            "{event}: {} works within {:.1?}",
+            writer.command,
+            started.elapsed()
+        );
+    }
+}
+
+/// A running writer. Dropping it kills the process, and prints its errors if the test has failed.
+struct Writer {
+    command: &'static str,
+    prefix: String,
+    process: Child,
+    /// The file with the acknowledged numbers.
+    output: PathBuf,
+    errors: PathBuf,
+}
+
+impl Writer {
+    fn start(cluster: &Cluster, command: &'static str, prefix: String) -> Writer {
+        let output = cluster.dir.path().join(format!("{prefix}.out"));
+        let errors = output.with_extension("log");
+        let ports: Vec<String> = cluster
+            .nodes
+            .iter()
+            .map(|node| node.resp_port.to_string())
+            .collect();
+        let (program, arguments) = command.split_once(' ').expect("a program and its arguments");
+        let process = Command::new(program)
+            .args(arguments.split(' '))
+            .args([&prefix, &ports.join(",")])
+            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/clients"))
+            .stdin(Stdio::null())
+            .stdout(File::create(&output).expect("the directory is writable"))
+            .stderr(File::create(&errors).expect("the directory is writable"))
+            .spawn()
+            .expect("the writer starts");
+        Writer {
+            command,
+            prefix,
+            process,
+            output,
+            errors,
+        }
+    }
+
+    fn assert_running(&mut self) {
+        let status = self.process.try_wait().expect("a child process");
+        assert_eq!(status, None, "{} has exited", self.command);
+    }
+
+    /// Returns the acknowledged numbers in ascending order.
+    fn acknowledged(&self) -> Vec<usize> {
+        let text = fs::read_to_string(&self.output).expect("the file exists");
+        // The last line may be incomplete.
+        let lines = text
+            .split_inclusive('\n')
+            .filter_map(|line| line.strip_suffix('\n'));
+        lines.map(|line| line.parse().expect("a number")).collect()
+    }
+
+    fn latest(&self) -> usize {
+        self.acknowledged().pop().unwrap_or(0)
+    }
+
+    /// Returns the number of copies of each number in the writer's lists.
+    fn stored(&self, cluster: &Cluster) -> BTreeMap<usize, usize> {
+        let mut copies = BTreeMap::new();
+        for list in 0..LISTS {
+            let key = format!("{}:{list}", self.prefix);
+            let mut numbers: Option<Vec<usize>> = None;
+            wait_until(&format!("{key} is readable"), || {
+                numbers = reply_of(&cluster.nodes[0], &["LRANGE", &key, "0", "-1"]);
+                numbers.is_some()
+            });
+            for number in numbers.into_iter().flatten() {
+                *copies.entry(number).or_default() += 1;
+            }
+        }
+        copies
+    }
+
+    fn assert_nothing_lost(&self, cluster: &Cluster) {
+        let mut lost = self.acknowledged();
+        let stored = self.stored(cluster);
+        lost.retain(|number| !stored.contains_key(number));
+        assert!(lost.is_empty(), "{} has lost {lost:?}", self.command);
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        if std::thread::panicking() {
+            let errors = fs::read_to_string(&self.errors).unwrap_or_default();
+            println!("the errors of {}:\n{errors}", self.command);
+        }
+    }
+}
