@@ -195,6 +195,59 @@ async function requestsShow(page) {
   })
 }
 
+const eventTexts = async (page) => (await rows(page, 'events')).map((row) => row[3])
+
+// A user with few rights sends commands that succeed, that the gateway denies, and that the range rejects.
+async function commandsAndUsersShow(page) {
+  const admin = new Redis({ port: Number(respPort) })
+  await until('a user is added', () => admin.acl('SETUSER', 'shop', 'on', '>secret', '~*', '+get', '+incr'))
+  admin.disconnect()
+  const shop = new Redis({ port: Number(respPort), username: 'shop', password: 'secret', enableReadyCheck: false, disableClientInfo: true })
+  await until('commands and users have their rates, errors and latencies', async () => {
+    await Promise.allSettled([shop.get('50:w'), shop.del('50:w'), shop.incr('50:w')])
+    const figures = async (table) => Object.fromEntries((await rows(page, table)).map(([name, ...cells]) => [name, cells]))
+    const [commands, users] = [await figures('commands'), await figures('users')]
+    for (const [calls, , median, p99] of [commands.GET, commands.SET, users.default, users.shop]) {
+      assert.notEqual(calls, '0')
+      assert.match(`${median} ${p99}`, /^[\d.]+ (µs|ms|s) [\d.]+ (µs|ms|s)$/)
+    }
+    for (const [, errors] of [commands.DEL, commands.INCR, users.shop]) assert.notEqual(errors, '0')
+  })
+  shop.disconnect()
+  await until('the timeline has the starts and the change', async () => {
+    const texts = await eventTexts(page)
+    for (const id of [1, 2, 3]) assert.ok(texts.some((text) => text.startsWith(`node ${id} started`)), `node ${id}`)
+    assert.ok(texts.some((text) => text.startsWith('default requested: set user shop')))
+  })
+}
+
+async function linksAndDisksShow(page) {
+  await until('each node has a round trip to both others', async () => {
+    const cells = (await rows(page, 'round-trips')).flatMap((row) => row.slice(1))
+    assert.equal(cells.filter((cell) => /^[\d.]+ (µs|ms|s)$/.test(cell)).length, 6)
+  })
+  // A forecast needs ten minutes, so the page is given one.
+  await page.route('**/cluster.json', async (route) => {
+    const json = await (await route.fetch()).json()
+    Object.assign(json.nodes[0].stats ?? {}, { roomBytes: 90 * 2 ** 30, diskGrowthBytesPerDay: 10 * 2 ** 30 })
+    await route.fulfill({ json })
+  })
+  await until('a disk has the days until it is full', async () => assert.ok((await rows(page, 'nodes'))[0].includes('9 d')))
+  await page.unrouteAll({ behavior: 'wait' })
+}
+
+async function lossIsInTheTimeline(page) {
+  await choose(page, 'Nodes')
+  await until('the timeline has the loss, and still the start of the lost node', async () => {
+    const texts = await eventTexts(page)
+    assert.ok(texts.includes('node 3 became unreachable') && texts.some((text) => text.startsWith('node 3 started')))
+    assert.equal((await rows(page, 'round-trips'))[0][3], 'no link')
+  })
+  await choose(page, 'Elections')
+  await until('the timeline has an election', async () => assert.match((await eventTexts(page)).join('\n'), /^node [12] became the leader of range/m))
+  await choose(page, 'All events')
+}
+
 async function filtersAndSorts(page) {
   await page.selectOption('#node', { label: 'Led by node 2' })
   await until('the ranges of one leader', async () => {
@@ -260,9 +313,39 @@ async function forwardedWritesAreInWords(page) {
   assert.deepEqual([cells[2], cells[6], cells[8]], ['forwarded write', 'writing to disk 8 ms', '–'])
 }
 
+// The data is small, so every figure is exact. A prefix and a key are markup, and must stay text.
+async function spaceShows(page) {
+  const [first, third] = [0, 3].map((db) => new Redis({ port: Number(respPort), db }))
+  await until('more keys are written', () => Promise.all([
+    first.mset('shop:cart:1', 'x', 'shop:cart:2', 'x', 'shop:order:1', 'x'.repeat(3000)),
+    first.hset(`${MARKUP}:1`, 'a', 'x'.repeat(9000), 'b', 'x'),
+    third.set('job:1', 'x'.repeat(200)),
+  ]))
+  for (const redis of [first, third]) redis.disconnect()
+  const counts = async (table) => (await rows(page, table)).map((row) => row.slice(0, 2))
+  const prefixes = [[`${MARKUP}:`, '1'], ['shop:', '3'], ['user:', '1'], ['\\db3:job:', '1'], ['cart:', '1']]
+  await until('the command line lists the prefixes', async () => {
+    const [report] = await flotilla('space')
+    assert.deepEqual(report.prefixes.map(({ prefix, keys }) => [prefix, `${keys}`]), prefixes)
+    assert.equal(report.estimated, false)
+  })
+  await until('so does the page, with the databases and the largest keys', async () => {
+    assert.deepEqual(await counts('prefixes'), prefixes)
+    assert.deepEqual(await counts('databases'), [['0', '6'], ['3', '1']])
+    assert.deepEqual((await rows(page, 'largest'))[0].slice(0, 3), [`${MARKUP}:1`, 'hash', '2'])
+  })
+  assert.equal(await page.locator('img').count(), 0)
+  await picture(page, 'space')
+  await page.getByRole('button', { name: 'shop:', exact: true }).click()
+  await until('a prefix is divided', async () => assert.deepEqual(await counts('prefixes'), [['shop:order:', '1'], ['shop:cart:', '2']]))
+  await page.getByRole('button', { name: 'All keys' }).click()
+  await until('all prefixes are back', async () => assert.deepEqual(await counts('prefixes'), prefixes))
+}
+
 async function fresh(page) {
   await dataComesFirst(page)
   await forwardedWritesAreInWords(page)
+  await spaceShows(page)
 }
 
 async function unfoldInKeyOrder(page) {
@@ -279,6 +362,8 @@ async function few(page) {
   await filtersAndSorts(page)
   await heatIsWhereTheLoadIs(page)
   await requestsShow(page)
+  await commandsAndUsersShow(page)
+  await linksAndDisksShow(page)
   await picture(page, 'busy')
   await stop()
   await splitsShow(page)
@@ -295,6 +380,7 @@ async function few(page) {
     assert.match((await rows(page, 'nodes'))[0].at(-1), /must not stop: the cluster needs it for a majority/)
     assert.deepEqual(await page.locator('#ranges .dead').allTextContents(), Array(19).fill('3'))
   })
+  await lossIsInTheTimeline(page)
   await picture(page, 'killed')
   nodeIsGone = true
   console.log('do kill 1')

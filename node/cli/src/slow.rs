@@ -69,7 +69,7 @@ fn render(all: &[&Slow], now: u64, output: Format) -> String {
     ];
     let cells = |slow: &&Slow| {
         let client = [
-            slow.client.as_deref().or(Some("another node")),
+            slow.client.as_deref().or(Some("(forwarded)")),
             slow.client_name.as_deref(),
         ];
         vec![

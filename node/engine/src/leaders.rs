@@ -65,6 +65,17 @@ impl Changes {
         leader.map_or(State::Lost(now), State::Led)
     }
 
+    /// Returns the groups that have lost their leader.
+    pub fn lost(&self) -> &[GroupId] {
+        &self.lost
+    }
+
+    /// Returns the groups whose new leader is `node`.
+    pub fn won_by(&self, node: NodeId) -> Vec<GroupId> {
+        let won = self.got.iter().filter(|(_, leader)| *leader == node);
+        won.map(|(group, _)| *group).collect()
+    }
+
     /// Logs one line for the ranges that have lost their leader, and one for those that have a new one.
     pub fn log_changes(&self, node: NodeId) {
         let node = node.0;

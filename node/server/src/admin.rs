@@ -3,6 +3,8 @@
 
 mod access;
 pub mod backups;
+mod commands;
+mod disk_growth;
 pub mod exposures;
 pub mod feeds;
 mod heat;
@@ -19,6 +21,7 @@ pub(crate) mod spans;
 mod standing;
 pub mod stats;
 mod survey;
+pub(crate) mod timeline;
 mod traffic;
 pub mod transactions;
 pub mod warnings;
@@ -107,6 +110,9 @@ pub(crate) struct Overview {
     pub(crate) options: NodeOptions,
     pub(crate) history: Mutex<History>,
     pub(crate) measurements: space::Measurements,
+    pub(crate) timeline: Arc<timeline::Timeline>,
+    /// The counters of the Redis commands, by command and by user.
+    pub(crate) meters: Arc<flotilla_resp::Meters>,
     pub(crate) started: Instant,
     /// The runtime on which slow admin work is spawned.
     pub(crate) runtime: Handle,

@@ -1,6 +1,7 @@
 //! Tests `flotilla user`, `flotilla access` and `flotilla cert revoke` against real nodes.
 
 mod faults;
+mod hidden_keys;
 mod input;
 mod roles;
 

@@ -59,6 +59,7 @@ use crate::limits::{
     PIPELINE_BYTES_MAX, PIPELINE_COMMANDS_MAX, RESERVED_VALUE_BYTES_MAX,
 };
 use crate::long_work::{self, SHORT_BYTES_MAX};
+use crate::meters::{ConnectionMeter, TimedCall};
 use crate::node::Node;
 use crate::task::{Class, Task};
 use crate::workload::WorkloadShare;
@@ -141,8 +142,9 @@ pub(crate) struct Pipeline {
     turn_command: u64,
     windows: Windows,
     join_limit: JoinLimit,
-    /// The sequence number of each command that is being timed, with its index in the table and its start.
-    timed: VecDeque<(u64, (usize, Instant))>,
+    /// The commands that are being timed, each with its sequence number.
+    timed: VecDeque<(u64, TimedCall)>,
+    pub(crate) meter: ConnectionMeter,
 }
 
 /// A command whose requests wait until all earlier commands are answered.
@@ -198,6 +200,7 @@ impl Pipeline {
             ),
             join_limit: JoinLimit::default(),
             timed: VecDeque::new(),
+            meter: ConnectionMeter::new(node.options.counters.meters.clone()),
         }
     }
 
@@ -261,6 +264,7 @@ impl Pipeline {
         self.memory.set(input + self.kept + parked + output, coming);
         self.memory.note_unread(self.unsent > 0);
         self.settle_turn();
+        self.meter.flush();
         self.windows
             .settle(self.first + self.slots.len() as u64, Instant::now);
     }
@@ -336,7 +340,7 @@ impl Pipeline {
     }
 
     /// Times the command that is queued next, until its reply is written.
-    pub(crate) fn time_next(&mut self, call: (usize, Instant)) {
+    pub(crate) fn time_next(&mut self, call: TimedCall) {
         self.timed.push_back((self.first + self.slots.len() as u64, call));
     }
 
@@ -631,12 +635,15 @@ impl Pipeline {
             slot.count_lookups(&self.node.options.counters);
             if let Some(&(_, call)) = self.timed.front().filter(|(sequence, _)| *sequence == self.first) {
                 self.timed.pop_front();
-                self.node.options.counters.timed(call);
+                self.meter.end(call);
             }
             self.first += 1;
             let kept = slot.kept();
             self.kept -= kept;
+            let name = slot.format.spec.name;
+            let start = out.len();
             long_work::run(kept > SHORT_BYTES_MAX, || slot.write(out));
+            self.meter.note_reply(name, &out[start..]);
         }
         if self.slots.is_empty() {
             // Replies that needed no request can have made the queue much longer than this.

@@ -1,10 +1,13 @@
 //! Periodically samples the statistics that need a history: request rates and latencies, follower lag, the load
-//! on each part of the key space, and changes of leadership.
+//! on each part of the key space, the growth of the disk, and changes of leadership and of the members.
 
 use super::Overview;
+use super::commands::RecentCommands;
+use super::disk_growth::DiskGrowth;
 use super::heat::{Heat, Span};
 use super::inquiry::{IDLE, Question, RangeLoad};
-use super::stats::Mark;
+use super::stats::{Mark, room_bytes};
+use super::timeline::MemberWatch;
 use super::traffic::{Curve, TrafficMeter};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use flotilla_engine::leaders::Leaders;
@@ -46,6 +49,8 @@ pub(crate) struct History {
     pub(super) hours_curve: Curve,
     /// The meter for this node's own traffic.
     pub(super) meter: TrafficMeter,
+    pub(super) commands: RecentCommands,
+    pub(super) disk_growth: DiskGrowth,
 }
 
 impl Default for History {
@@ -61,6 +66,8 @@ impl Default for History {
             minutes_curve: Curve::new(10),
             hours_curve: Curve::new(240),
             meter: TrafficMeter::default(),
+            commands: RecentCommands::default(),
+            disk_growth: DiskGrowth::default(),
         }
     }
 }
@@ -72,7 +79,8 @@ impl Overview {
             self.each_second(),
             self.each_look(),
             self.check_files(),
-            self.sample_traffic()
+            self.sample_traffic(),
+            self.share_timeline()
         );
     }
 
@@ -83,12 +91,14 @@ impl Overview {
     async fn each_second(&self) {
         let mut interval = every(Duration::from_secs(1));
         let mut leaders = Leaders::default();
+        let mut members = MemberWatch::default();
         loop {
             interval.tick().await;
             self.top.tick(Instant::now());
-            leaders
-                .update(self.view.led(), Instant::now())
-                .log_changes(self.node);
+            let changes = leaders.update(self.view.led(), Instant::now());
+            changes.log_changes(self.node);
+            self.record_members(&mut members);
+            self.timeline.record_elections(&changes);
         }
     }
 
@@ -110,6 +120,8 @@ impl Overview {
         loop {
             interval.tick().await;
             self.history().meter.sample(Instant::now(), self.metrics.tally());
+            let counts = self.meters.take_interval();
+            self.history().commands.add(self.started, Instant::now(), counts);
             let traffic = self.cluster_traffic().await;
             let mut history = self.history();
             history.minutes_curve.add(wall_clock(), traffic);
@@ -133,7 +145,12 @@ impl Overview {
             })
         };
         let spans: Vec<Span> = self.view.routes().descriptors().filter_map(span).collect();
+        let room = self.store.upgrade().and_then(|store| room_bytes(&store.stats()));
         let mut history = self.history();
+        if let Some(room) = room.filter(|_| history.disk_bytes > 0) {
+            let used = history.disk_bytes.saturating_sub(room);
+            history.disk_growth.sample(Instant::now(), used);
+        }
         if history.marks.len() == MARKS {
             history.marks.pop_front();
         }

@@ -71,6 +71,10 @@ pub enum Question {
     /// Requests the size of the keys in the ranges that the node leads as `Option<Space>`, which is `None` while
     /// the node is still measuring.
     Space { query: SpaceQuery },
+    /// Requests the rates and latencies of the node's Redis commands as `CommandFigures`.
+    Commands,
+    /// Requests the events that the node knows from the time `since_ms` on, as `Vec<TimelineEntry>`.
+    Timeline { since_ms: u64 },
 }
 
 impl Question {
@@ -100,6 +104,8 @@ impl Question {
             | Question::LogLevel { filter: None, .. }
             | Question::NodeKeys
             | Question::Space { .. }
+            | Question::Commands
+            | Question::Timeline { .. }
             | Question::NodeAccess => (Right::Inspect, "inspect the cluster"),
         }
     }
@@ -211,6 +217,8 @@ impl Overview {
             Question::Health { .. } | Question::Report { .. } | Question::Access { .. } => Bytes::new(),
             Question::NodeAccess => encode(&self.node_access()),
             Question::Space { query } => encode(&self.measured_space(query)),
+            Question::Commands => encode(&self.history().commands.rates()),
+            Question::Timeline { since_ms } => encode(&self.timeline.since(*since_ms)),
             Question::NodeKeys => encode(&node_keys(&self.transport)),
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),

@@ -6,11 +6,14 @@
 use super::feeds::FeedSummary;
 use super::heat::rounded;
 use super::inquiry::{Question, Responses};
+use super::space::{Size, Space, SpaceQuery};
 use super::stats::Stats;
 use super::warnings::warnings;
 use super::{Overview, backups};
 use crate::cluster::ANSWER_TIMEOUT;
-use crate::gateway::page::{PageSource, PendingJson};
+use crate::gateway::page::{PageSource, PendingJson, SeesKeys};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use flotilla_client::NodeRow;
 use flotilla_engine::native::Admin;
 use flotilla_meta::descriptor::RangeDescriptor;
@@ -124,6 +127,39 @@ impl Overview {
         .json(&ranges)
     }
 
+    /// Returns `true` if the page may name keys. It may have no login, so it never shows keys that are too sensitive
+    /// for the log.
+    fn shows_keys(&self, SeesKeys(sees_keys): SeesKeys) -> bool {
+        sees_keys && self.slow.logs_keys()
+    }
+
+    /// Returns the document `space.json`, whose `space` is null while a node is still measuring.
+    async fn space_json(self: &Arc<Self>, query: SpaceQuery) -> Value {
+        let responses = self.ask_all::<Option<Space>>(&Question::Space { query }).await;
+        if responses.values().flatten().any(Option::is_none) {
+            return json!({ "space": null });
+        }
+        let space = Space::sum(responses.values().flatten().flatten());
+        let database =
+            |(number, size): (&u16, &Size)| json!({ "name": number, "keys": size.keys, "bytes": size.bytes });
+        let prefix = |(prefix, size): &(Vec<u8>, Size)| {
+            let id = URL_SAFE_NO_PAD.encode(prefix);
+            json!({ "name": escape_key(prefix), "id": id, "keys": size.keys, "bytes": size.bytes })
+        };
+        json!({ "space": {
+            "ageMs": space.age_ms,
+            "ranges": space.ranges,
+            "measuredRanges": space.measured_ranges,
+            "isEstimate": space.is_estimate,
+            "hidesKeys": space.hides_keys,
+            "total": space.total(),
+            "databases": space.databases.iter().map(database).collect::<Value>(),
+            "prefixes": space.prefixes.iter().map(prefix).collect::<Value>(),
+            "unlisted": space.unlisted(),
+            "largest": space.largest,
+        } })
+    }
+
     pub(super) fn state_of(&self, node: NodeId) -> Option<NodeState> {
         let node_list = self.node_list.borrow();
         let mut records = node_list.news.iter().flat_map(|news| &news.nodes);
@@ -212,8 +248,24 @@ impl PageSource for Overview {
         Box::pin(self.ranges_json())
     }
 
-    fn requests(self: Arc<Self>) -> PendingJson {
-        Box::pin(async { Some(self.requests_json().await) })
+    fn requests(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson {
+        let shows_keys = self.shows_keys(sees_keys);
+        Box::pin(async move { Some(self.requests_json(shows_keys).await) })
+    }
+
+    fn space(self: Arc<Self>, within: Vec<u8>, sees_keys: SeesKeys) -> PendingJson {
+        let with_keys = self.shows_keys(sees_keys);
+        let query = SpaceQuery {
+            // The size of a prefix would reveal whether its keys exist.
+            within: if with_keys { within } else { Vec::new() },
+            max_age_ms: None,
+            with_keys,
+        };
+        Box::pin(async move { Some(self.space_json(query).await.to_string()) })
+    }
+
+    fn timeline(self: Arc<Self>) -> PendingJson {
+        Box::pin(async { Some(self.timeline_json().await) })
     }
 
     fn heat(&self, of_hours: bool) -> String {

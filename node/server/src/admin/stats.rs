@@ -74,6 +74,10 @@ pub struct Stats {
     /// The disk space that may still be used before writes are rejected, or `None` if the node does not
     /// report it.
     pub room_bytes: Option<u64>,
+    /// The rate at which `room_bytes` shrinks, or `None` in the node's first minutes.
+    pub disk_growth_bytes_per_day: Option<f64>,
+    /// The round-trip time to each node to which a link is up.
+    pub round_trip_seconds: BTreeMap<u64, f64>,
     /// Whether `flotilla node safe-to-stop` would report that the node can be stopped.
     pub may_stop: bool,
     /// The settings that expose the node more than necessary, a sentence each.
@@ -99,11 +103,18 @@ impl Stats {
         let expired = links
             .iter()
             .filter(|link| link.state.is_peer_certificate_expired());
+        let up = links.iter().filter(|link| !link.rtt.is_zero());
         Stats {
+            round_trip_seconds: up.map(|link| (link.peer.0, link.rtt.as_secs_f64())).collect(),
             expired_peers: expired.map(|link| link.peer.0).collect(),
             ..self
         }
     }
+}
+
+/// Returns the disk space that may still be used before writes are rejected, or `None` if it is unknown.
+pub(super) fn room_bytes(store: &store_redb::Stats) -> Option<u64> {
+    (store.free_bytes != u64::MAX).then(|| store.free_bytes.saturating_sub(store.needed_bytes))
 }
 
 /// A snapshot of the request counters and the CPU time at one instant.
@@ -140,6 +151,7 @@ impl Overview {
         let behind = history.behind.clone();
         let failed_checks = history.failed_checks.clone();
         let disk_bytes = history.disk_bytes;
+        let disk_growth_bytes_per_day = history.disk_growth.bytes_per_day;
         drop(history);
         let feeds = self.view.feeds().usage();
         let stats = Stats {
@@ -177,8 +189,8 @@ impl Overview {
             ca_ends: tls.ca_expiry.get().unsigned_abs().saturating_mul(1000),
             clock_ahead_seconds: self.metrics.clock.ahead.get(),
             log_level: flotilla_telemetry::log::level(),
-            room_bytes: (store.free_bytes != u64::MAX)
-                .then(|| store.free_bytes.saturating_sub(store.needed_bytes)),
+            room_bytes: room_bytes(&store),
+            disk_growth_bytes_per_day,
             exposures: exposures::of_node(&self.options),
             strict_access: (!self.is_table_missing()).then(|| self.guard.policy().table().strict),
             ..Stats::default()

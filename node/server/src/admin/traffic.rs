@@ -1,11 +1,13 @@
-//! The cluster's client traffic as the page shows it: request rate and latency over time, the hottest keys and
-//! the latest slow requests.
+//! The cluster's client traffic as the page shows it: request rate and latency over time, the commands and
+//! users, the hottest keys and the latest slow requests.
 //!
 //! Each node measures its own traffic over the last sampling interval, collects that figure from all nodes, and
 //! keeps its own history of the cluster. The curves of the past therefore do not change when another node fails.
 
 use super::Overview;
+use super::commands::rows_json;
 use super::inquiry::Question;
+use flotilla_resp::CommandFigures;
 use flotilla_service::slow::Slow;
 use flotilla_service::top::Hottest;
 use flotilla_telemetry::metrics::tally::Tally;
@@ -128,9 +130,10 @@ impl Overview {
         nodes.fold(Traffic::default(), Traffic::combine)
     }
 
-    /// Returns the document `requests.json` of the page.
-    pub(crate) async fn requests_json(self: Arc<Self>) -> String {
-        let (hot, slow) = tokio::join!(
+    /// Returns the document `requests.json` of the page. It names keys only if `shows_keys` is set.
+    pub(crate) async fn requests_json(self: Arc<Self>, shows_keys: bool) -> String {
+        let (commands, hot, slow) = tokio::join!(
+            self.ask_all::<CommandFigures>(&Question::Commands),
             self.ask_all::<Hottest>(&Question::Top),
             self.ask_all::<Vec<Slow>>(&Question::Slow { reset: false })
         );
@@ -138,8 +141,8 @@ impl Overview {
         let mut slow: Vec<Slow> = slow.into_values().flatten().flatten().collect();
         slow.sort_by_key(|request| Reverse(request.at));
         slow.truncate(LISTED);
-        // The page has no password, so it must not show keys that are too sensitive for the log.
-        let shows_keys = self.slow.logs_keys();
+        let mut rates = CommandFigures::default();
+        commands.values().flatten().for_each(|node| rates.add(node, 1.0));
         if !shows_keys {
             hot.keys.clear();
             slow.iter_mut().for_each(|request| request.key = None);
@@ -147,6 +150,8 @@ impl Overview {
         let history = self.history();
         let document = json!({
             "curves": { "minutes": history.minutes_curve.json(), "hours": history.hours_curve.json() },
+            "commands": rows_json(&rates.commands),
+            "users": rows_json(&rates.users),
             "showsKeys": shows_keys,
             "keyedPerSecond": hot.all,
             "hotKeys": hot.keys,

@@ -5,13 +5,15 @@
 //! open for Prometheus. The `Host` header is checked too, because any web site can make its own name resolve
 //! to a loopback address (DNS rebinding).
 
-use axum::Router;
 use axum::extract::{ConnectInfo, RawQuery, Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use flotilla_config::options::PageAccess;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -23,6 +25,10 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 /// A JSON document that is being prepared. It resolves to `None` if the node cannot provide it.
 pub(crate) type PendingJson = Pin<Box<dyn Future<Output = Option<String>> + Send>>;
 
+/// A request extension that says whether the client may see the names of all keys. `http/login.rs` sets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SeesKeys(pub(crate) bool);
+
 /// Provides the JSON documents that the page shows.
 pub(crate) trait PageSource: Send + Sync {
     /// Returns the nodes, the health and the operations of the cluster.
@@ -31,8 +37,12 @@ pub(crate) trait PageSource: Send + Sync {
     fn refresh_verdict(self: Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
     /// Returns the table of ranges.
     fn ranges(self: Arc<Self>) -> PendingJson;
-    /// Returns the slow requests and the hot keys.
-    fn requests(self: Arc<Self>) -> PendingJson;
+    /// Returns the figures of commands and users, the slow requests and the hot keys.
+    fn requests(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson;
+    /// Returns the sizes of the keys that have the stored prefix `within`.
+    fn space(self: Arc<Self>, within: Vec<u8>, sees_keys: SeesKeys) -> PendingJson;
+    /// Returns the recent restarts, elections and administrative changes.
+    fn timeline(self: Arc<Self>) -> PendingJson;
     /// Returns the heat map of the last hours if `of_hours` is set, or else of the last minutes. May block.
     fn heat(&self, of_hours: bool) -> String;
 }
@@ -56,9 +66,12 @@ pub(super) fn routes(page: Page) -> Router {
             file("text/html; charset=utf-8", include_str!("page/index.html")),
         )
         .route("/ui/app.js", script(include_str!("page/app.js")))
+        .route("/ui/commands.js", script(include_str!("page/commands.js")))
         .route("/ui/elements.js", script(include_str!("page/elements.js")))
         .route("/ui/format.js", script(include_str!("page/format.js")))
         .route("/ui/requests.js", script(include_str!("page/requests.js")))
+        .route("/ui/space.js", script(include_str!("page/space.js")))
+        .route("/ui/timeline.js", script(include_str!("page/timeline.js")))
         .route(
             "/ui/style.css",
             file("text/css; charset=utf-8", include_str!("page/style.css")),
@@ -67,6 +80,8 @@ pub(super) fn routes(page: Page) -> Router {
         .route("/ui/ranges.json", get(ranges))
         .route("/ui/heat.json", get(heat))
         .route("/ui/requests.json", get(requests))
+        .route("/ui/space.json", get(space))
+        .route("/ui/timeline.json", get(timeline))
         .route_layer(from_fn_with_state(page.access, guard))
         .with_state(page.source)
 }
@@ -131,11 +146,36 @@ async fn ranges(State(source): PageState) -> Response {
     json(source.ranges().await)
 }
 
-async fn requests(State(source): PageState) -> Response {
+async fn requests(State(source): PageState, Extension(sees_keys): Extension<SeesKeys>) -> Response {
     let Some(source) = source else {
         return json(None);
     };
-    json(source.requests().await)
+    json(source.requests(sees_keys).await)
+}
+
+async fn space(
+    State(source): PageState,
+    Extension(sees_keys): Extension<SeesKeys>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let id = query
+        .as_deref()
+        .map_or(Some(""), |query| query.strip_prefix("prefix="));
+    let Some(within) = id.and_then(|id| URL_SAFE_NO_PAD.decode(id).ok()) else {
+        let text = "invalid query: use ?prefix= with the ID of a prefix in this document\n";
+        return (StatusCode::BAD_REQUEST, text).into_response();
+    };
+    let Some(source) = source else {
+        return json(None);
+    };
+    json(source.space(within, sees_keys).await)
+}
+
+async fn timeline(State(source): PageState) -> Response {
+    let Some(source) = source else {
+        return json(None);
+    };
+    json(source.timeline().await)
 }
 
 async fn heat(State(source): PageState, RawQuery(query): RawQuery) -> Response {

@@ -3,6 +3,7 @@
 //! A path that [`ROUTES`] does not list is never served, so a new route cannot be left unprotected by mistake.
 
 use super::connections::LoggedIn;
+use crate::gateway::page::SeesKeys;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
@@ -29,14 +30,19 @@ pub(super) const ROUTES: &[(&str, Option<Right>)] = &[
     ("/ui", Some(Right::Inspect)),
     ("/ui/", Some(Right::Inspect)),
     ("/ui/app.js", Some(Right::Inspect)),
+    ("/ui/commands.js", Some(Right::Inspect)),
     ("/ui/elements.js", Some(Right::Inspect)),
     ("/ui/format.js", Some(Right::Inspect)),
     ("/ui/requests.js", Some(Right::Inspect)),
+    ("/ui/space.js", Some(Right::Inspect)),
+    ("/ui/timeline.js", Some(Right::Inspect)),
     ("/ui/style.css", Some(Right::Inspect)),
     ("/ui/cluster.json", Some(Right::Inspect)),
     ("/ui/ranges.json", Some(Right::Inspect)),
     ("/ui/heat.json", Some(Right::Inspect)),
     ("/ui/requests.json", Some(Right::Inspect)),
+    ("/ui/space.json", Some(Right::Inspect)),
+    ("/ui/timeline.json", Some(Right::Inspect)),
 ];
 
 /// Whether the HTTP port requires a login, and the users who can log in.
@@ -97,21 +103,24 @@ pub(super) async fn check(
         (Err(rejection), Some(_)) => return rejection.into_response(),
     };
     request.extensions_mut().insert(detail);
+    let sees_keys = outcome.map_or(SeesKeys(false), |of_user| of_user.unwrap_or(SeesKeys(true)));
+    request.extensions_mut().insert(sees_keys);
     let mut response = next.run(request).await;
-    if let Ok(Some(logged_in)) = outcome {
-        response.extensions_mut().insert(logged_in);
+    if matches!(outcome, Ok(Some(_))) {
+        response.extensions_mut().insert(LoggedIn);
     }
     response
 }
 
-/// Checks the value of an `Authorization` header, and records a failure in the security log.
+/// Checks the value of an `Authorization` header, and records a failure in the security log. Returns whether
+/// the user may see all keys.
 fn authorize(
     guard: &Guard,
     address: SocketAddr,
     header: &[u8],
     path: &str,
     right: Option<Right>,
-) -> Result<LoggedIn, Rejection> {
+) -> Result<SeesKeys, Rejection> {
     let policy = guard.policy();
     let (name, password) = basic_credentials(header).unwrap_or_default();
     let record = |kind, result: &str| {
@@ -131,7 +140,7 @@ fn authorize(
     };
     let needed = right.unwrap_or(REASONS);
     if user.has(needed) {
-        return Ok(LoggedIn);
+        return Ok(SeesKeys(user.sees_all_keys()));
     }
     if right.is_some() {
         record(EventKind::Denied, &format!("needs the role {}", needed.roles()));

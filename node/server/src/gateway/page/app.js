@@ -1,9 +1,12 @@
-// The node's page: asks for four documents again and again, and shows them. Keys, labels and reasons are other people's
+// The node's page: asks for its documents again and again, and shows them. Keys, labels and reasons are other people's
 // text, so nothing here makes markup of a string.
 
-import { $, child, fillRow, head, place, sync, write } from './elements.js'
-import { DAY, clamp, clock, duration, latency, percent, rate, several, size, whole } from './format.js'
+import { showCommands } from './commands.js'
+import { $, child, fillRow, head, place, showTable, sync, write } from './elements.js'
+import { DAY, clamp, clock, duration, fineLatency, latency, percent, rate, several, size, whole } from './format.js'
 import { showRequests } from './requests.js'
+import { onSpacePathChange, showSpace, spacePath } from './space.js'
+import { showTimeline } from './timeline.js'
 
 const PAUSE = 2000 // ms between an answer and the next question
 const OLD = 8000 // ms without an answer after which nothing is trusted; a good one can take 2 s
@@ -14,6 +17,7 @@ const QUIET = 1 // requests/s below which an empty range is folded; a scan or a 
 const TROUBLES = { no_majority: 'no majority', no_leader: 'no leader', frozen: 'frozen', wrong_clock: 'wrong clock', unknown: 'unknown',
   short: 'under-replicated', at_risk: 'at risk', lagging: 'lagging' } // worst first
 const OUTAGES = ['no_majority', 'no_leader', 'frozen', 'wrong_clock']
+const REFUSALS = { not_leader: 'no leader', no_space: 'disk full', unavailable: 'no replica available' }
 
 const radio = (name, which = ':checked') => document.querySelector(`[name=${name}]${which}`)
 const sum = (items, of) => items.reduce((total, item) => total + of(item), 0)
@@ -107,10 +111,21 @@ function stateOf({ live, stats, member }) {
 
 function notesOf({ stats }) {
   if (!stats) return ['']
-  const refused = Object.entries(stats.refused).map(([why, count]) => (why === 'unknown' ? `${several(count, 'request')} with an unknown outcome` : `${whole(count)} refused: ${why}`))
+  const refused = Object.entries(stats.refused).map(([why, count]) => (why === 'unknown' ? `${several(count, 'request')} with an unknown outcome` : `${whole(count)} refused: ${REFUSALS[why] ?? why.replaceAll('_', ' ')}`))
   const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} quarantined`, ...refused,
     stats.rangesNeedingIt && 'must not stop: the cluster needs it for a majority']
   return [notes.filter(Boolean).join('; '), 'warn', `${stats.version} ${stats.commit}`.replace(' unknown', '')]
+}
+
+// The time until the node refuses writes, if its disk keeps filling at the same rate.
+function forecastOf({ stats }) {
+  if (stats?.roomBytes === 0) return ['full', 'bad worst']
+  const growth = stats?.diskGrowthBytesPerDay
+  if (!Number.isFinite(growth)) return [null, 'dim', stats ? 'no trend yet' : '']
+  if (growth <= 0) return ['never', 'dim', 'not growing']
+  const days = stats.roomBytes / growth
+  const tone = days < 3 ? 'bad worst' : days < 14 ? 'warn worst' : ''
+  return [days > 365 ? '> 1 year' : duration(days * DAY), tone, `+${size(growth)}/d`]
 }
 
 const labelsOf = (node) => Object.entries(node.labels).map((label) => label.join('='))
@@ -127,6 +142,7 @@ const NODES = [
   measure('Cores', (stats) => stats.cpuCores, (cores) => cores.toFixed(2), { floor: 0.5 }),
   measure('Memory', (stats) => stats.memoryBytes / stats.memoryLimitBytes, percent, { warn: 0.8, bad: 0.9, more: (stats) => size(stats.memoryBytes) }),
   measure('Disk', (stats) => 1 - stats.diskFreeBytes / stats.diskBytes, percent, { warn: 0.85, bad: 0.95, more: (stats) => `${size(stats.diskFreeBytes)} free` }),
+  { name: 'Full in', kind: 'number', cell: forecastOf },
   measure('Log', (stats) => stats.logUsedBytes / stats.logBytes, percent, { warn: 0.75, bad: 0.9, more: (stats) => size(stats.logUsedBytes) }),
   measure('Lag', lagOf, whole, { floor: 1000, ofOthers: true }),
   measure('Clock offset', (stats) => Math.abs(stats.clockAheadSeconds), latency, { warn: 0.25 }),
@@ -142,6 +158,26 @@ function showNodes() {
     option.value = value
     write(option, text)
   })
+}
+
+// A row for each node, with the round trip that it measures to each other node.
+function showRoundTrips() {
+  const { nodes } = cluster
+  const all = nodes.flatMap(({ stats }) => Object.values(stats?.roundTripSeconds ?? {})).sort((a, b) => a - b)
+  // With three nodes, one slow node slows two thirds of the links, so the median would be a slow one.
+  const usual = all[all.length >> 2]
+  const cellOf = (to) => ({ id, stats }) => {
+    const seconds = stats?.roundTripSeconds[to]
+    // Nodes of 0.1.3 report no round trips.
+    if (id === to || !stats || stats.version === '0.1.3') return [null, 'dim']
+    if (seconds === undefined) return ['no link', 'bad']
+    return [fineLatency(seconds), seconds > 0.02 && seconds > 4 * usual ? 'warn worst' : '']
+  }
+  const columns = [{ name: 'From', cell: ({ id }) => [`node ${id}`] }, ...nodes.map(({ id }) => ({ name: `To node ${id}`, kind: 'number', cell: cellOf(id) }))]
+  head('round-trips', columns)
+  // The rows are made anew when the number of columns changes.
+  showTable('round-trips', columns, nodes.length > 1 ? nodes : [], ({ id }) => `${id} of ${nodes.length}`)
+  write($('round-trips-note'), nodes.length > 1 ? 'As QUIC measures them' : 'The cluster has one node')
 }
 
 // ---- Ranges
@@ -394,14 +430,19 @@ async function get(path) {
 async function refresh(span) {
   // The heat map is the largest answer and changes least.
   const kept = heat?.span === span && Math.abs(Date.now() - heat.asked) < 2 * PAUSE
-  const answers = await Promise.allSettled([get('cluster.json'), get('ranges.json'), get('requests.json'), kept ? null : get(`heat.json?span=${span}`)])
-  const [ofCluster, ofRanges, ofRequests, ofHeat] = answers.map((answer) => answer.value)
+  const ofPrefix = spacePath()
+  const paths = ['cluster.json', 'ranges.json', 'requests.json', ofPrefix, 'timeline.json', ...(kept ? [] : [`heat.json?span=${span}`])]
+  const answers = await Promise.allSettled(paths.map(get))
+  const [ofCluster, ofRanges, ofRequests, ofSpace, ofTimeline, ofHeat] = answers.map((answer) => answer.value)
   cluster = ofCluster ?? cluster
   ranges = ofRanges?.ranges.map((range, at) => Object.assign(range, { at })) ?? ranges
   requests = ofRequests ?? requests
   if (ofHeat) heat = { ...ofHeat, span, asked: Date.now() }
-  if (cluster) [showCounts, showNodes, showOperations, renewRanges, showHeat].forEach((show) => show())
+  if (cluster) [showCounts, showNodes, showRoundTrips, showOperations, renewRanges, showHeat].forEach((show) => show())
   if (cluster && requests) showRequests(requests, span, cluster.now)
+  if (requests) showCommands(requests)
+  if (ofSpace) showSpace(ofSpace, ofPrefix)
+  if (cluster && ofTimeline) showTimeline(ofTimeline, cluster.now)
   const refused = answers.find((answer) => answer.reason)
   if (refused) throw refused.reason
 }
@@ -425,6 +466,7 @@ async function poll() {
 head('nodes', NODES)
 head('ranges', RANGES, sortBy)
 head('operations', OPERATIONS)
+onSpacePathChange(() => wake())
 $('search').oninput = relist
 $('reset').onclick = () => pick(null)
 $('fold').onclick = () => {

@@ -37,17 +37,29 @@ export function sync(parent, tag, items, keyOf, fill) {
 export const place = (_, at) => at
 
 // Fills a table row. A column is { name, kind, cell, hint }, and `cell` returns [text, tone, second line].
-// In place of the text, it may return a list of [word, tone] pairs.
+// In place of the text, it may return a list of [word, tone] pairs. A column with `share` draws that fraction as a bar.
+// A column with `action` has buttons: `action` returns the handler for an item, or null if it has none.
 export function fillRow(row, columns, item) {
   columns.forEach((column, at) => {
     const [text, tone = '', more = ''] = column.cell(item)
     const cell = child(row, at, 'td')
     cell.className = `${column.kind ?? ''} ${tone}`
     if (Array.isArray(text)) writeWords(child(cell, 0, 'span'), text)
-    else write(child(cell, 0, 'span'), text ?? '–')
+    else write(child(cell, 0, column.action ? 'button' : 'span'), text ?? '–')
     write(child(cell, 1, 'small'), more)
     if (column.hint) cell.title = column.hint(item)
+    if (column.share) cell.style.setProperty('--share', `${100 * column.share(item)}%`)
+    if (column.action) {
+      cell.firstChild.onclick = column.action(item)
+      cell.firstChild.disabled = !cell.firstChild.onclick
+    }
   })
+}
+
+// Fills the body of a table, and hides the table while it has no rows.
+export function showTable(id, columns, items, keyOf) {
+  $(id).parentNode.hidden = !items.length
+  sync($(id).tBodies[0], 'tr', items, keyOf, (row, item) => fillRow(row, columns, item))
 }
 
 function writeWords(parent, words) {

@@ -1,6 +1,7 @@
 // Formats numbers, sizes and times for display.
 
 export const DAY = 86400
+export const HIDDEN_KEYS = 'Keys are hidden: log.keys is false, or your user may not see all keys'
 
 export const clamp = (value, most) => Math.max(0, Math.min(most, value))
 
@@ -11,6 +12,8 @@ export const several = (count, what) => `${whole(count)} ${what}${count === 1 ? 
 export const percent = (part) => `${Math.round(part * 100)} %`
 export const clock = (ms) => new Date(ms).toLocaleTimeString('en-GB')
 export const latency = (seconds) => (Math.abs(seconds) < 1 ? `${digits(seconds * 1000)} ms` : `${digits(seconds)} s`)
+// Formats a latency that may be far below a millisecond.
+export const fineLatency = (seconds) => (seconds < 0.001 ? `${Math.round(seconds * 1e6)} µs` : latency(seconds))
 
 export function size(bytes) {
   const power = clamp(Math.floor(Math.log2(bytes * 1.024) / 10), 4)

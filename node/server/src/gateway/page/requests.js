@@ -1,7 +1,7 @@
 // Shows `requests.json`: the curves of request rate and latency, the hottest keys and the latest slow requests.
 
-import { $, fillRow, head, place, sync, write } from './elements.js'
-import { clamp, clock, duration, latency, percent, rate } from './format.js'
+import { $, head, place, showTable, sync, write } from './elements.js'
+import { HIDDEN_KEYS, clamp, clock, duration, latency, percent, rate } from './format.js'
 
 const POINTS = 90 // the width of a chart, which is also the width of its SVG viewBox
 
@@ -94,7 +94,7 @@ const SLOW_REQUESTS = [
   { name: 'Age', kind: 'number', cell: (request) => [duration(request.age / 1000)] },
   { name: 'Duration', kind: 'number', cell: (request) => [latency(request.micros / 1e6)] },
   { name: 'Command', cell: (request) => [commandOf(request)] },
-  { name: 'Outcome', cell: ({ outcome }) => [outcome, outcome === 'ok' ? 'dim' : 'warn'] },
+  { name: 'Outcome', cell: ({ outcome }) => [outcome.replaceAll('_', ' '), outcome === 'ok' ? 'dim' : 'warn'] },
   { name: 'Range', kind: 'number', cell: (request) => [request.range] },
   { name: 'Node', kind: 'number', cell: (request) => [request.node] },
   {
@@ -106,11 +106,6 @@ const SLOW_REQUESTS = [
   { name: 'Client', cell: (request) => [request.clientName ?? request.client] },
 ]
 
-function showTable(id, columns, items, keyOf) {
-  $(id).parentNode.hidden = !items.length
-  sync($(id).tBodies[0], 'tr', items, keyOf, (row, item) => fillRow(row, columns, item))
-}
-
 // Shows the document. `span` is "minutes" or "hours", and `now` is the node's time.
 export function showRequests({ curves, showsKeys, keyedPerSecond, hotKeys, slow }, span, now) {
   curve = curves[span]
@@ -119,7 +114,7 @@ export function showRequests({ curves, showsKeys, keyedPerSecond, hotKeys, slow 
   const keys = hotKeys.map((key) => ({ ...key, share: (key.reads + key.writes) / keyedPerSecond }))
   showTable('hot-keys', HOT_KEYS, keys, (key) => key.hash)
   const hotNote = keys.length ? 'Estimated from samples of the last 10 s' : 'No hot keys'
-  write($('hot-keys-note'), showsKeys ? hotNote : 'Keys are hidden because log.keys is false')
+  write($('hot-keys-note'), showsKeys ? hotNote : HIDDEN_KEYS)
 
   const requests = slow.map((request) => ({ ...request, age: now - request.at }))
   showTable('slow', SLOW_REQUESTS, requests, (request) => `${request.node} ${request.id}`)

@@ -1,0 +1,342 @@
+//! The recent restarts, elections and administrative changes of the cluster, for the status page.
+//!
+//! Each node records what it observes, and periodically copies the entries of the other nodes. Entries never change,
+//! so a copy is a union of sets. The timeline therefore needs no majority, and survives as long as any node keeps
+//! running. It is kept only in memory.
+
+use super::Overview;
+use super::inquiry::Question;
+use flotilla_access::{Event, EventKind, EventSink};
+use flotilla_engine::leaders::Changes;
+use flotilla_meta::NodeState;
+use flotilla_placement::words::named;
+use flotilla_request::time::{every, wall_clock};
+use multiraft::{GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The number of entries that a node keeps of each topic, so that a flood of one does not displace the others.
+const ENTRIES_MAX: usize = 256;
+/// The maximum length of an entry's text, in characters.
+const TEXT_CHARS_MAX: usize = 200;
+/// Equal texts within this many milliseconds describe one event.
+const SAME_EVENT_MS: u64 = 10_000;
+/// The interval at which a node copies the latest entries of the others.
+const COPY_INTERVAL: Duration = Duration::from_secs(15);
+/// The age in milliseconds up to which an entry is among the latest.
+const LATEST_MS: u64 = 60_000;
+/// The number of copies after which a node copies all entries again, in case it was cut off for a while.
+const COPIES_PER_FULL_COPY: u64 = 40;
+
+/// The subject of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Topic {
+    /// A node has started, has become unreachable, or has a new membership state.
+    Node,
+    /// Ranges have lost their leader, or have a new one.
+    Election,
+    /// A user has made an administrative request. The topics of later versions are listed here too.
+    #[serde(other)]
+    Change,
+}
+
+/// One observation of one node. Entries are ordered by their time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct TimelineEntry {
+    /// The time by the observer's clock, in milliseconds since 1970.
+    at: u64,
+    observer: u64,
+    topic: Topic,
+    text: String,
+}
+
+/// The entries that one node knows.
+pub(crate) struct Timeline {
+    node: NodeId,
+    entries: Mutex<BTreeMap<Topic, BTreeSet<TimelineEntry>>>,
+}
+
+impl Timeline {
+    /// Creates the timeline of a node that is starting.
+    pub(crate) fn new(node: NodeId) -> Timeline {
+        let timeline = Timeline {
+            node,
+            entries: Mutex::default(),
+        };
+        let version = env!("CARGO_PKG_VERSION");
+        timeline.record(
+            Topic::Node,
+            &format!("node {} started with version {version}", node.0),
+        );
+        timeline
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Topic, BTreeSet<TimelineEntry>>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records an observation of this node, unless it only repeats the last entry.
+    fn record(&self, topic: Topic, text: &str) {
+        let entry = TimelineEntry {
+            at: wall_clock(),
+            observer: self.node.0,
+            topic,
+            text: text.chars().take(TEXT_CHARS_MAX).collect(),
+        };
+        let last = self.lock().get(&topic).and_then(|all| all.last().cloned());
+        if last.is_none_or(|last| last.observer != entry.observer || !last.is_same_event(&entry)) {
+            self.add(entry);
+        }
+    }
+
+    fn add(&self, entry: TimelineEntry) {
+        let mut topics = self.lock();
+        let entries = topics.entry(entry.topic).or_default();
+        entries.insert(entry);
+        if entries.len() > ENTRIES_MAX {
+            entries.pop_first();
+        }
+    }
+
+    /// Returns the entries from the time `since_ms` on, oldest first.
+    pub(super) fn since(&self, since_ms: u64) -> Vec<TimelineEntry> {
+        let topics = self.lock();
+        let recent = topics.values().flatten().filter(|entry| entry.at >= since_ms);
+        let mut entries: Vec<TimelineEntry> = recent.cloned().collect();
+        drop(topics);
+        entries.sort_unstable();
+        entries
+    }
+
+    /// Records the ranges that have lost their leader, and those that this node now leads. The other new leaders
+    /// record their ranges themselves.
+    pub(super) fn record_elections(&self, changes: &Changes) {
+        let ids = |groups: &[GroupId]| groups.iter().map(|group| group.0).collect::<Vec<u64>>();
+        let lost = ids(changes.lost());
+        if !lost.is_empty() {
+            self.record(
+                Topic::Election,
+                &format!("no leader for {}", named("range", &lost)),
+            );
+        }
+        let won = ids(&changes.won_by(self.node));
+        if !won.is_empty() {
+            let text = format!(
+                "node {} became the leader of {}",
+                self.node.0,
+                named("range", &won)
+            );
+            self.record(Topic::Election, &text);
+        }
+    }
+
+    /// Returns a sink that records the administrative changes among the security events, and passes all events on to
+    /// the security `log`.
+    pub(crate) fn observing(self: &Arc<Self>, log: Arc<dyn EventSink>) -> Arc<dyn EventSink> {
+        Arc::new(ChangeRecorder {
+            timeline: self.clone(),
+            log,
+        })
+    }
+
+    /// Returns the events for the page, newest first. Each lists all nodes that have observed it.
+    fn json(&self) -> Value {
+        let mut events: Vec<(TimelineEntry, BTreeSet<u64>)> = Vec::new();
+        for entry in self.since(0) {
+            let recent = events.iter_mut().rev();
+            let mut recent = recent.take_while(|(first, _)| entry.at - first.at <= SAME_EVENT_MS);
+            match recent.find(|(first, observers)| {
+                first.is_same_event(&entry) && !observers.contains(&entry.observer)
+            }) {
+                Some((_, observers)) => {
+                    observers.insert(entry.observer);
+                }
+                None => {
+                    let observers = BTreeSet::from([entry.observer]);
+                    events.push((entry, observers));
+                }
+            }
+        }
+        let event = |(first, observers): &(TimelineEntry, BTreeSet<u64>)| json!({ "at": first.at, "topic": first.topic, "text": first.text, "observers": observers });
+        events.iter().rev().map(event).collect()
+    }
+}
+
+impl TimelineEntry {
+    fn is_same_event(&self, other: &TimelineEntry) -> bool {
+        self.text == other.text && self.at.abs_diff(other.at) <= SAME_EVENT_MS
+    }
+}
+
+struct ChangeRecorder {
+    timeline: Arc<Timeline>,
+    log: Arc<dyn EventSink>,
+}
+
+impl EventSink for ChangeRecorder {
+    fn record(&self, event: Event) {
+        let is_change = match event.kind {
+            EventKind::Order | EventKind::Flush | EventKind::Restore => true,
+            EventKind::AccessChange => event.result == "ok",
+            EventKind::LoginFailed | EventKind::Denied | EventKind::Snapshot => false,
+        };
+        if is_change {
+            // The cluster may still reject a request that a gateway has accepted.
+            let text = format!("{} requested: {}", event.actor.user, event.action);
+            self.timeline.record(Topic::Change, &text);
+        }
+        self.log.record(event);
+    }
+}
+
+/// What a node has last observed of the members, from which it derives their changes.
+#[derive(Default)]
+pub(super) struct MemberWatch {
+    states: BTreeMap<NodeId, NodeState>,
+    /// Whether each member is reachable. It has no entry for a member that this process has never reached.
+    reachable: BTreeMap<NodeId, bool>,
+}
+
+impl MemberWatch {
+    /// Returns a description of each change, given the current `states`. These are empty until the meta group has
+    /// responded.
+    fn update(
+        &mut self,
+        states: BTreeMap<NodeId, NodeState>,
+        is_live: impl Fn(NodeId) -> bool,
+    ) -> Vec<String> {
+        let mut changes = Vec::new();
+        for (&node, &state) in &states {
+            if !self.states.is_empty() && self.states.get(&node) != Some(&state) {
+                changes.push(format!("node {} changed its state to {state}", node.0));
+            }
+            let is_reachable = is_live(node);
+            let was_reachable = self.reachable.get(&node).copied();
+            if was_reachable == Some(!is_reachable) && state != NodeState::Left {
+                let change = if is_reachable {
+                    "is reachable again"
+                } else {
+                    "became unreachable"
+                };
+                changes.push(format!("node {} {change}", node.0));
+            }
+            if is_reachable || was_reachable.is_some() {
+                self.reachable.insert(node, is_reachable);
+            }
+        }
+        self.states = states;
+        changes
+    }
+}
+
+impl Overview {
+    /// Records how the members have changed since the last call with this `watch`.
+    pub(super) fn record_members(&self, watch: &mut MemberWatch) {
+        let states = {
+            let node_list = self.node_list.borrow();
+            let records = node_list.news.iter().flat_map(|news| &news.nodes);
+            records.map(|record| (record.member.node, record.state)).collect()
+        };
+        for change in watch.update(states, |node| self.is_live(node)) {
+            self.timeline.record(Topic::Node, &change);
+        }
+    }
+
+    /// Copies the entries of the other nodes until the future is dropped.
+    pub(super) async fn share_timeline(self: &Arc<Self>) {
+        let mut interval = every(COPY_INTERVAL);
+        for round in 0_u64.. {
+            interval.tick().await;
+            // No link is up yet in the first round.
+            let is_full = round % COPIES_PER_FULL_COPY == 1;
+            self.copy_timeline(is_full).await;
+        }
+    }
+
+    /// Copies the latest entries of the other nodes, or all their entries if `is_full` is set.
+    async fn copy_timeline(self: &Arc<Self>, is_full: bool) {
+        let since_ms = if is_full {
+            0
+        } else {
+            wall_clock().saturating_sub(LATEST_MS)
+        };
+        let responses = self
+            .ask_all::<Vec<TimelineEntry>>(&Question::Timeline { since_ms })
+            .await;
+        for entry in responses.into_values().flatten().flatten() {
+            self.timeline.add(entry);
+        }
+    }
+
+    /// Returns the document `timeline.json` of the page.
+    pub(super) async fn timeline_json(self: Arc<Self>) -> String {
+        self.copy_timeline(self.started.elapsed() < 2 * COPY_INTERVAL)
+            .await;
+        json!({ "events": self.timeline.json() }).to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(at: u64, observer: u64, topic: Topic, text: &str) -> TimelineEntry {
+        TimelineEntry {
+            at,
+            observer,
+            topic,
+            text: text.to_owned(),
+        }
+    }
+
+    #[test]
+    fn an_event_that_several_nodes_observe_is_listed_once() {
+        let timeline = Timeline::new(NodeId(1));
+        for (at, observer) in [(1000, 1), (1700, 2), (1700, 2), (5000, 1)] {
+            timeline.add(entry(at, observer, Topic::Node, "node 3 became unreachable"));
+        }
+        let events = timeline.json();
+        let observers: Vec<&Value> = events
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|event| &event["observers"])
+            .collect();
+        assert_eq!(observers, [&json!([1]), &json!([1]), &json!([1, 2])]);
+        assert!(events[0]["text"].as_str().unwrap().starts_with("node 1 started"));
+    }
+
+    #[test]
+    fn a_flood_of_one_topic_displaces_only_its_own_oldest_entries() {
+        let timeline = Timeline::new(NodeId(1));
+        (0..3).for_each(|_| timeline.record(Topic::Change, "admin requested: slowlog reset"));
+        (0..1000).for_each(|at| timeline.add(entry(at, 2, Topic::Election, "no leader for range 2")));
+        let entries = timeline.since(0);
+        assert_eq!(entries.len(), ENTRIES_MAX + 2);
+        assert_eq!(entries[0].at, 1000 - ENTRIES_MAX as u64);
+    }
+
+    #[test]
+    fn only_changes_of_the_members_are_reported() {
+        let mut watch = MemberWatch::default();
+        let mut update = |state, is_live| watch.update([(NodeId(2), state)].into(), |_| is_live);
+        assert!(update(NodeState::Joined, false).is_empty());
+        assert!(update(NodeState::Joined, true).is_empty());
+        assert_eq!(
+            update(NodeState::Draining, false),
+            [
+                "node 2 changed its state to draining",
+                "node 2 became unreachable"
+            ]
+        );
+        assert_eq!(update(NodeState::Draining, true), ["node 2 is reachable again"]);
+        assert_eq!(
+            update(NodeState::Left, false),
+            ["node 2 changed its state to left"]
+        );
+    }
+}
