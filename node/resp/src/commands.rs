@@ -8,6 +8,7 @@ pub(crate) mod bitfield;
 pub(crate) mod bitmap;
 pub(crate) mod call;
 mod clients;
+pub(crate) mod cluster;
 pub(crate) mod collection;
 pub(crate) mod connection;
 pub(crate) mod dump;

@@ -6,7 +6,8 @@ use crate::notifier::wire::{Page, Poll};
 use crate::program::wire::{ScriptBatch, ScriptCall, ScriptUser};
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::scripts;
-use crate::sentinel::wire::{Address, Report};
+use crate::sentinel::assignments::{Assignments, Share};
+use crate::sentinel::wire::{self as sentinel, Address, Extension, Report};
 use crate::standing::Standing;
 use bytes::Bytes;
 use flotilla_access::{KeyAccess, User, hide_password};
@@ -149,27 +150,43 @@ pub fn pubsub_call_seeds() -> Vec<Vec<u8>> {
     seeds.map(Vec::from).into()
 }
 
-/// Decodes the response to a poll between two gateways, and returns `true` if it is valid.
+/// Decodes `data` as a gateway's report, as a call for it or for the assignments, and as those assignments. Returns
+/// `true` if it is one of them.
 pub fn sentinel_report(data: &[u8]) -> bool {
-    Report::decode(data)
-        .inspect(|report| assert_eq!(Report::decode(&report.encode()).as_ref(), Some(report)))
-        .is_some()
+    let report = Report::decode(data)
+        .inspect(|report| assert_eq!(Report::decode(&report.encode()).as_ref(), Some(report)));
+    let call = sentinel::Request::decode(data)
+        .inspect(|call| assert_eq!(sentinel::Request::decode(&call.encode()).as_ref(), Some(call)));
+    let table = Assignments::decode(data)
+        .inspect(|table| assert_eq!(Assignments::decode(&table.encode()).as_ref(), Some(table)));
+    report.is_some() || call.is_some() || table.is_some()
 }
 
 /// Returns the initial inputs for fuzzing the target `sentinel_report`.
 pub fn sentinel_report_seeds() -> Vec<Vec<u8>> {
-    let report = |standing| Report {
+    let report = |standing, extension| Report {
         standing,
         addresses: [Address::parse("node1:6380"), None],
         names: vec!["mymaster".to_owned()],
+        extension,
     };
-    [
-        Standing::Ready,
-        Standing::Reserve,
-        Standing::CutOff("no leader".to_owned()),
-    ]
-    .map(|standing| report(standing).encode().into())
-    .into()
+    let extension = Extension {
+        has_cluster_mode: true,
+        digest: 7,
+    };
+    let mut table = Assignments::default();
+    table.assign(Share::Services(5), NodeId(2), 9);
+    table.assign(Share::Slots(63), NodeId(3), 9);
+    table.renew_name("shop", 9);
+    let seeds = [
+        report(Standing::Ready, None).encode(),
+        report(Standing::Reserve, None).encode(),
+        report(Standing::CutOff("no leader".to_owned()), None).encode(),
+        report(Standing::Ready, Some(extension)).encode(),
+        table.encode(),
+        sentinel::Request::Inform(table).encode(),
+    ];
+    seeds.map(Vec::from).into()
 }
 
 /// Decodes `data` as the calls for CLIENT and for journals, as their responses, and as delegated scripts. Returns

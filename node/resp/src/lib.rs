@@ -11,7 +11,7 @@
 //!
 //! 1. `protocol` parses commands and writes replies, and `long_work` frees a thread's other connections.
 //!    `sharing` records what each user takes of the node.
-//!    `peer_call` lists the kinds of calls between gateways.
+//!    `peer_call` lists the kinds of calls between gateways, and `slots` hashes keys as Redis Cluster does.
 //! 2. `database` maps the keys of the selected database to stored keys, and `visibility` limits listings to the
 //!    keys that a user may read.
 //! 3. `fanout` spreads one command over several ranges or steps, and combines the answers.
@@ -22,7 +22,7 @@
 //! 5. `bus` carries published messages between nodes, and `pubsub` holds the subscriptions of a connection.
 //!    `routine` runs a script as a program, and then sends what it has published.
 //!    `waiters` queues the blocking commands by key, and `blocking` runs them.
-//!    `sentinel` chooses a node for clients by the `standing` of all nodes.
+//!    `sentinel` chooses the nodes of services and slots by the `standing` of all nodes.
 //!    `notifier` publishes keyspace events, and passes changes to `tracking`, which queues `invalidations`.
 //!    `monitor` shows the commands of all connections to those that have sent MONITOR.
 //! 6. `commands` has one file for each family of commands, and checks them against the user's rights.
@@ -62,6 +62,7 @@ mod routine;
 mod scripts;
 mod sentinel;
 mod sharing;
+mod slots;
 mod standing;
 mod task;
 mod tracking;

@@ -18,7 +18,7 @@ use crate::peer_call::PeerCallKind;
 use crate::program::{ProgramCounters, Runner};
 use crate::protocol::spec::Spec;
 use crate::scripts::{self, Scripts};
-use crate::sentinel::{self, Sentinel, SentinelOptions};
+use crate::sentinel::{Sentinel, SentinelOptions};
 use crate::standing::Standing;
 use crate::waiters::Waiters;
 use crate::workload::Workload;
@@ -86,7 +86,7 @@ pub struct RespOptions {
     pub range_counts: Arc<RangeCounts>,
     /// The node's fitness for clients.
     pub standing: watch::Receiver<Standing>,
-    /// The addresses and the names for Sentinel clients.
+    /// The settings for Sentinel clients and cluster clients.
     pub sentinel: SentinelOptions,
     /// The letters that select the keyspace notifications, until a client changes them.
     pub keyspace_events: String,
@@ -397,8 +397,8 @@ fn listen(node: &Node) {
                 }
             }
             PeerCallKind::PollStanding => match sentinel.upgrade() {
-                Some(sentinel) if message == sentinel::wire::POLL => respond(Some(sentinel.respond())),
-                _ => respond(None),
+                Some(sentinel) => respond(sentinel.respond(&message)),
+                None => respond(None),
             },
             PeerCallKind::ClientOrder => {
                 let Some((order, runtime)) = Order::decode(&message).zip(runtime.as_ref()) else {

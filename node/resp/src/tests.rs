@@ -25,6 +25,7 @@ mod costs;
 mod databases;
 mod delegation;
 mod expansion;
+mod failover;
 mod fences;
 mod forms;
 mod hash;

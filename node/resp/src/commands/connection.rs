@@ -209,6 +209,7 @@ fn write_greeting(call: &mut Call<'_>) {
     } else {
         2
     };
+    let mode = super::cluster::mode(call.node);
     let mut reply = call.reply();
     reply.map(7);
     reply.bulk(b"server");
@@ -220,7 +221,7 @@ fn write_greeting(call: &mut Call<'_>) {
     reply.bulk(b"id");
     reply.integer(id);
     reply.bulk(b"mode");
-    reply.bulk(b"standalone");
+    reply.bulk(mode.as_bytes());
     reply.bulk(b"role");
     reply.bulk(b"master");
     reply.bulk(b"modules");

@@ -22,10 +22,10 @@ pub(super) fn info(call: &mut Call<'_>) -> Outcome {
         }),
         ("Persistence", |_| "loading:0\r\nasync_loading:0\r\n".into()),
         ("Stats", stats),
-        ("Replication", |_| "role:master\r\nconnected_slaves:0\r\n".into()),
+        ("Replication", super::sentinel::replication_section),
         ("CPU", |_| cpu().unwrap_or_default()),
         ("Commandstats", command_stats),
-        ("Cluster", |_| "cluster_enabled:0\r\n".into()),
+        ("Cluster", super::cluster::info_section),
     ];
     let asked = asked_sections(call, &sections);
     let is_asked = |names: &[&str]| names.iter().any(|name| asked.contains(name));
@@ -80,7 +80,7 @@ fn server(call: &Call<'_>) -> String {
             Standing::CutOff(reason) => format!("flotilla_serving:0\r\nflotilla_problem:{reason}"),
             Standing::Ready | Standing::Reserve => "flotilla_serving:1".into(),
         },
-        "redis_mode:standalone".into(),
+        format!("redis_mode:{}", super::cluster::mode(call.node)),
         format!("os:{}", std::env::consts::OS),
         "arch_bits:64".into(),
         format!("process_id:{}", std::process::id()),

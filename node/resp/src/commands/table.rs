@@ -104,6 +104,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<&Handler>> = LazyLock::new(|| {
         SCRIPTING,
         bitfield::COMMANDS,
         bitmap::COMMANDS,
+        super::cluster::COMMANDS,
         connection::COMMANDS,
         dump::COMMANDS,
         geo::COMMANDS,

@@ -1,4 +1,4 @@
-//! The commands that tools and client libraries use to inspect a server, such as ROLE, SLOWLOG and MODULE.
+//! The commands that tools and client libraries use to inspect a server, such as SLOWLOG and MODULE.
 //!
 //! If Flotilla lacks a feature, the reply is the one that Redis gives when the feature is unused or disabled.
 
@@ -11,26 +11,15 @@ use flotilla_service::slow::Slow;
 /// The commands for tools and client libraries, and their handlers. The macro `commands!` explains the
 /// columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "asking" 1 [fast] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
-    "cluster" -2 [] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
     "latency" -2 [] (0 0 0) server "List latency samples. The list is always empty." => latency, {
         "help" 2 "history" 3 "latest" 2 "reset" -2
     };
     "module" -2 [] (0 0 0) server "List modules. The list is always empty." => module, { "help" 2 "list" 2 };
-    "readonly" 1 [loading stale fast] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
-    "readwrite" 1 [loading stale fast] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
-    "role" 1 [noscript loading stale fast] (0 0 0) server "Report the node as a master without replicas." => role;
     "slowlog" -2 [] (0 0 0) server "Inspect this node's log of slow requests." => slowlog, {
         "get" -2 "help" 2 "len" 2 "reset" 2
     };
     "wait" 3 [noscript] (0 0 0) generic "Return how many followers store every acknowledged write." => wait;
 };
-
-/// Rejects CLUSTER and the related commands. A Redis Cluster client would route keys by hash slot, which
-/// Flotilla does not use. Every node accepts every key.
-fn cluster(_: &mut Call<'_>) -> Outcome {
-    Err("ERR This instance has cluster support disabled".into())
-}
 
 fn latency(call: &mut Call<'_>) -> Outcome {
     match call.subcommand()? {
@@ -104,15 +93,6 @@ fn write_slow(reply: &mut Reply<'_>, slow: &Slow) {
     // Jedis always parses the client's address as `host:port`, so an unknown address needs that form too.
     reply.bulk(slow.client.as_deref().unwrap_or("?:0").as_bytes());
     reply.bulk(slow.client_name.as_deref().unwrap_or_default().as_bytes());
-}
-
-fn role(call: &mut Call<'_>) -> Outcome {
-    let mut reply = call.reply();
-    reply.array(3);
-    reply.bulk(b"master");
-    reply.integer(0);
-    reply.array(0);
-    Ok(None)
 }
 
 /// Executes WAIT, which replies immediately. Every acknowledged write is already stored on a majority, and

@@ -15,7 +15,7 @@ use crate::commands::call::{
 };
 use crate::commands::table::{self, COMMANDS, IDS};
 use crate::commands::transaction::{is_done_at_once, queue};
-use crate::commands::{permission, pubsub, users};
+use crate::commands::{cluster, permission, pubsub, users};
 use crate::large_values::{SMALL_BYTES_MAX, ValueTurn};
 use crate::limits::{
     ALLOWANCE_BYTES, ANNOUNCED_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES,
@@ -585,6 +585,14 @@ impl Session {
         self.close_with(&[b"ERR Protocol error: ", &error.0[..]].concat());
     }
 
+    /// Closes the connection of a node that is cut off, after the error that redirects the client if there is one.
+    fn turn_away(&mut self, redirection: Option<String>) {
+        match redirection {
+            Some(error) => self.close_with(error.as_bytes()),
+            None => self.close(),
+        }
+    }
+
     /// Stops executing commands, and sends `error` after the pending replies.
     fn close_with(&mut self, error: &[u8]) {
         self.state.closing = true;
@@ -617,7 +625,8 @@ impl Session {
             self.publish_activity(Instant::now());
         }
         if !self.node.admits(&self.state.client, spec) {
-            return self.close();
+            let redirection = cluster::redirection(&self.node, &self.state.client, spec, &arguments);
+            return self.turn_away(redirection);
         }
         if !self.pipeline.is_answered() && users::is_edit(spec, &arguments) {
             self.edit = Some(EditProgress::Postponed);

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 /// with `!` is not expected to succeed for any type.
 const FORMS: &str = "
     bitcount a; bitfield a get u8 0 overflow fail incrby u2 0 9; bitfield_ro a get u8 0; bitop or a a z; bitpos a 1;
-    getbit a 1; setbit a 1 1; !asking; !cluster info; !readonly; !readwrite; auth default p; client getname;
+    getbit a 1; setbit a 1 1; asking; readonly; readwrite; cluster help; cluster info; cluster keyslot a; cluster myid;
+    cluster myshardid; cluster nodes; cluster shards; cluster slots; auth default p; client getname;
     client help; client id; client info; client list; client list id 7; client no-evict on; client reply on;
     client no-touch on; monitor; waitaof 0 0 0;
     client setinfo lib-name x; client setname x; client unblock 1; echo x; hello; ping; quit; reset; select 0;
@@ -143,6 +144,8 @@ async fn check_all(mode: Mode) {
         sentinel: crate::SentinelOptions {
             addresses: [Some("node1:6380".to_owned()), None],
             services: vec!["s".to_owned()],
+            has_cluster_mode: true,
+            peers: std::sync::Arc::default(),
         },
         ..RespOptions::default()
     });
