@@ -3,12 +3,17 @@ const assert = require('node:assert')
 const { appendFileSync } = require('node:fs')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { Queue, QueueEvents, Worker } = require('bullmq')
+const { Cluster } = require('ioredis')
 
 const [role, port, count] = process.argv.slice(2)
 const sentinels = port.split(',').map((port) => ({ host: '127.0.0.1', port: Number(port) }))
 const { JOBS_USER: username, JOBS_PASSWORD: password } = process.env
 const failover = { name: 'mymaster', sentinels, sentinelUsername: username, sentinelPassword: password }
-const connection = { username, password, ...(sentinels.length > 1 ? failover : sentinels[0]) }
+const server = { username, password, ...(sentinels.length > 1 ? failover : sentinels[0]) }
+const isCluster = process.argv.includes('--cluster')
+const connection = isCluster ? new Cluster(sentinels, { redisOptions: { username, password } }) : server
+// A cluster client needs a hash tag, so that all keys of a script are in one slot.
+const name = isCluster ? '{jobs}' : 'jobs'
 // Milliseconds to wait for a result. Only a failure takes so long.
 const TIMEOUT = 60_000
 const report = (error) => console.log(error.message)
@@ -21,7 +26,7 @@ function work() {
   }
   // If a worker's node dies, the worker's jobs stall. Short locks let them be delivered again soon.
   const stalls = process.argv.includes('--faults') && { lockDuration: 10_000, stalledInterval: 5000, maxStalledCount: 100 }
-  new Worker('jobs', square, { connection, concurrency: 4, ...stalls }).on('error', report)
+  new Worker(name, square, { connection, concurrency: 4, ...stalls }).on('error', report)
 }
 
 // Adds a job. Some jobs are delayed, have a priority or need a second attempt, because other keys hold those.
@@ -31,7 +36,7 @@ function add(queue, number) {
 }
 
 async function produce(queue) {
-  const events = new QueueEvents('jobs', { connection, lastEventId: '0' })
+  const events = new QueueEvents(name, { connection, lastEventId: '0' })
   await events.waitUntilReady()
   const jobs = []
   for (let number = 0; number < Number(count); number++) jobs.push(await add(queue, number))
@@ -51,7 +56,7 @@ async function produceDuringFaults(queue) {
 
 async function main() {
   if (role === 'work') return work()
-  const queue = new Queue('jobs', { connection })
+  const queue = new Queue(name, { connection })
   await (process.argv.includes('--faults') ? produceDuringFaults(queue) : produce(queue))
   await queue.close()
 }

@@ -19,7 +19,9 @@ from .sources import (
     Crate,
     FirstOf,
     Found,
+    GoProgram,
     Machine,
+    Maven,
     Npm,
     Permission,
     Pip,
@@ -113,6 +115,7 @@ NODE_CLIENTS = Npm("node-clients", "tests/clients")
 
 # Each of these tests runs clients of Python, Node.js and PHP.
 THREE_LANGUAGES = ["clients::", "failover::clients_with_a_user_and_tls", "tls_ports::clients_of_other_languages"]
+CLUSTER_CLIENTS = "failover::writers::long_run_cluster_clients_of_python_and_node"
 S3_TEST = "backup_repositories::backups_in_s3"
 KV_EXAMPLE = "binary_id(kv::processes)"
 
@@ -200,6 +203,7 @@ GROUPS = [
         ],
         tests(
             *THREE_LANGUAGES,
+            CLUSTER_CLIENTS,
             "job_queues::",
             "redis_clients::introspection_commands",
             "redis_clients::redis_py_works",
@@ -210,8 +214,14 @@ GROUPS = [
         "node-clients",
         "Node.js with node-redis, ioredis, BullMQ and Playwright",
         [NODE, NODE_CLIENTS],
-        tests(*THREE_LANGUAGES, "job_queues::", "page::", "readme::long_run_the_job_queue"),
+        tests(*THREE_LANGUAGES, CLUSTER_CLIENTS, "job_queues::", "page::", "readme::long_run_the_job_queue"),
         {"NODE_PATH": str(NODE_CLIENTS.modules)},
+    ),
+    Group(
+        "go-java",
+        "go-redis, Jedis and Lettuce",
+        [GoProgram("go-writer", "tests/clients/go"), Maven("java-clients", "tests/clients/java/pom.xml")],
+        tests("failover::writers::long_run_go_and_java"),
     ),
     Group("php", "PHP with phpredis", [Machine("php", "php-cli php-redis", has_phpredis)], tests(*THREE_LANGUAGES)),
     Group("sidekiq", "Ruby with Sidekiq", [Machine("ruby sidekiq", "ruby-sidekiq")], tests("job_queues::sentinel::")),

@@ -8,9 +8,12 @@
 //! * `produce PORT --faults` enqueues jobs until it is killed. It appends the number of each acknowledged job to the
 //!   file `$JOBS_ACKNOWLEDGED`.
 //!
+//! With `--cluster`, BullMQ's script connects to all ports as a cluster client.
+//!
 //! If `PORT` is a list with commas, the script uses those ports as Sentinels. It logs in with `$JOBS_USER` and
 //! `$JOBS_PASSWORD`. That user has the rules which `flotilla user add --help` recommends.
 
+mod cluster;
 mod sentinel;
 
 use crate::redis_differential::layouts::{self, committed, hex, ranges, start_with, succeeds};
