@@ -14,6 +14,7 @@ use crate::limits::{
     PEER_RECEIVE_WINDOW, REFUSAL_LOG_INTERVAL, SETTLING,
 };
 use crate::link::{self, GreetedConnection};
+use crate::link_certificates::{check_certificate, peer_certificate};
 use crate::peer::{LinkRejection, Peer, Process};
 use crate::refusal::{self, By, Code, MUST_END, Refusal, describe, refusal_of_hello};
 use crate::tls::{ALPN_CLIENT, ALPN_PEER};
@@ -22,7 +23,6 @@ use crate::twins;
 use multiraft::NodeId;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, ConnectionError, Incoming, SendStream};
-use rustls::pki_types::CertificateDer;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -219,6 +219,7 @@ async fn welcome_node(
     certified: NodeId,
     credentials: u64,
 ) -> Result<AcceptedConnection, AcceptFailure> {
+    check_certificate(shared, connection)?;
     connection.set_receive_window(PEER_RECEIVE_WINDOW.into());
     let (send, mut receive) = connection.accept_bi().await?;
     match hello::read_kind(&mut receive).await? {
@@ -290,15 +291,6 @@ fn peer_name(shared: &Shared, connection: &Connection) -> Result<CertifiedName, 
     } else {
         certified_name(&certificate)?
     })
-}
-
-fn peer_certificate(connection: &Connection) -> CertificateDer<'static> {
-    let identity = connection
-        .peer_identity()
-        .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    identity
-        .expect("the verifier demands a certificate")
-        .swap_remove(0)
 }
 
 fn alpn(connection: &Connection) -> Option<Vec<u8>> {

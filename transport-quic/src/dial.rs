@@ -12,6 +12,7 @@ use crate::limits::{
     AWAY_TOLD, BACKOFF_MAX, BACKOFF_MIN, DIAL_GRACE, DIAL_TIMEOUT, LINK_PROVEN, REDIAL_PAUSE, REDIAL_STAGGER,
 };
 use crate::link::{self, GreetedConnection, Link};
+use crate::link_certificates::check_certificate;
 use crate::node_name;
 use crate::peer::{LinkRejection, Peer, Process};
 use crate::refusal::{self, By, Code, Refusal, describe, refusal_of_hello};
@@ -289,6 +290,10 @@ async fn greet(
         tls::set_initial_mtu(&mut config, &shared.options, mtu);
     }
     let connection = shared.endpoint.connect_with(config, address, &name)?.await?;
+    if let Err(declined) = check_certificate(shared, &connection) {
+        connection.close(declined.code().into(), declined.to_string().as_bytes());
+        return Err(declined.into());
+    }
     let heard = exchange(shared, peer, purpose, &connection).await;
     let ReceivedHello { hello, wire } = heard.map_err(|error| refused(&connection, error))?;
     if let Err(declined) = twins::admit(shared, peer, &hello, address).await {

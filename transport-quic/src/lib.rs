@@ -36,6 +36,7 @@ mod identity;
 mod lanes;
 pub mod limits;
 mod link;
+mod link_certificates;
 mod peer;
 pub mod pem;
 mod quic;

@@ -246,6 +246,18 @@ pub trait Gate: Send + Sync {
     fn accepts_shared_certificates(&self) -> bool {
         false
     }
+
+    /// Decides whether another node may use `certificate`, which the handshake has verified. Both sides of a link
+    /// call this method before any other, and [`Transport::close_revoked_links`] calls it again. It must not
+    /// block. The default implementation accepts every certificate.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for refusing the certificate, which is reported on both sides.
+    fn check_certificate(&self, certificate: &CertificateDer<'_>) -> Result<(), String> {
+        let _ = certificate;
+        Ok(())
+    }
 }
 
 /// A [`Gate`] that admits every node.
@@ -355,6 +367,8 @@ pub(crate) struct Shared {
 /// The configuration for outgoing connections, with the version of the certificates that it uses.
 pub(crate) struct DialConfig {
     config: ClientConfig,
+    /// The certificate that this node presents.
+    pub(crate) certificate: Option<CertificateDer<'static>>,
     /// A counter that increases with every renewal of this node's certificates.
     pub(crate) version: u64,
 }
@@ -472,6 +486,7 @@ impl Transport {
             lost: watch::Sender::new(None),
             dialing: watch::Sender::new(DialConfig {
                 config: tls::dialing(&config.credentials, &config.options, accepts_shared)?,
+                certificate: config.credentials.chain.first().cloned(),
                 version: 0,
             }),
             bulk: BulkRoom::new(config.options.bulk_bytes_per_second),
@@ -587,6 +602,7 @@ impl Transport {
         self.shared.endpoint.set_server_config(Some(accepting));
         self.shared.dialing.send_modify(|dialing| {
             dialing.config = config;
+            dialing.certificate = credentials.chain.first().cloned();
             dialing.version += 1;
         });
         Ok(())

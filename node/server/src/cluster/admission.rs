@@ -8,14 +8,17 @@
 //! node records the peers that it has met (`cluster_file.rs`). So every node that relied on a disk rejects an
 //! emptied, copied or rolled-back version of it, even while the meta group has no quorum.
 
+use crate::access::check_node_certificate;
 use crate::cluster::cluster_file::{ClusterFile, Founding, KnownPeer};
 use crate::cluster::disk_history::{DiskMismatch, short};
 use crate::cluster::recovery;
 use crate::cluster::unknown_nodes::UnknownNodes;
+use flotilla_access::Guard;
 use flotilla_kv::feature_level::CURRENT_LEVEL;
 use flotilla_meta::Refused;
 use multiraft::NodeId;
 use multiraft::disk_history::{self, NOT_TOLD, Start};
+use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -102,11 +105,17 @@ pub(crate) struct Admission {
     /// Held while a peer's record is read, judged and updated, because several network threads may receive
     /// hellos of one node. No link may open before that record is durable.
     pub(crate) judging: Mutex<()>,
+    /// The source of the revoked keys.
+    pub(crate) guard: Arc<Guard>,
 }
 
 impl Gate for Admission {
     fn accepts_shared_certificates(&self) -> bool {
         true
+    }
+
+    fn check_certificate(&self, certificate: &CertificateDer<'_>) -> Result<(), String> {
+        check_node_certificate(&self.guard, certificate)
     }
 
     fn banned(&self, node: NodeId) -> Option<String> {
@@ -227,6 +236,7 @@ mod tests {
             unknown_nodes: Arc::default(),
             rival: Arc::default(),
             judging: Mutex::default(),
+            guard: Arc::new(Guard::standalone(flotilla_access::DefaultUser::Open)),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::meta_client::{DueGroups, Ids};
 use crate::start::plan::Plan;
 use crate::start::ports::transport_failure;
 use crate::start::sinks;
+use flotilla_access::Guard;
 use flotilla_config::exit::Failure;
 use flotilla_config::options::NodeOptions;
 use flotilla_engine::routing::{caller, owner, pusher};
@@ -167,6 +168,7 @@ impl ClusterInfo {
 
 /// The handlers for incoming network traffic.
 struct NetworkSinks {
+    guard: Arc<Guard>,
     intake: Intake,
     calls: Arc<sinks::Calls>,
     clients: Arc<sinks::Clients>,
@@ -177,6 +179,7 @@ struct NetworkSinks {
 impl NetworkSinks {
     fn new(intake: &Intake, cluster_info: &ClusterInfo, users: &Arc<LocalTable>) -> NetworkSinks {
         NetworkSinks {
+            guard: users.guard.clone(),
             intake: intake.clone(),
             calls: Arc::new(sinks::Calls::new(users.clone())),
             clients: Arc::new(sinks::Clients::new(users.guard.clone())),
@@ -214,6 +217,7 @@ impl NetworkSinks {
                 unknown_nodes: self.unknown_nodes.clone(),
                 rival: self.rival.clone(),
                 judging: Mutex::default(),
+                guard: self.guard.clone(),
             }),
         }
     }
