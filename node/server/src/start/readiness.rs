@@ -2,7 +2,7 @@
 
 use crate::admin::monitor::Monitor;
 use crate::start::wiring::Core;
-use crate::start::{disk, ports};
+use crate::start::{certificates, disk, ports};
 use flotilla_config::options::NodeOptions;
 use flotilla_engine::workers::ping;
 use flotilla_telemetry::checks::{Check, Health, Kind};
@@ -22,6 +22,7 @@ impl Core {
         let monitor = Arc::new(Monitor::new(is_restart, self.heartbeater.peers.clone()));
         let mut checks = checks(self.host.intake(), &self.transport);
         checks.extend(monitor.checks().into_iter().chain([data_check(options)]));
+        checks.push(certificates::expiry_check(metrics));
         let drained = monitor.clone();
         let health = Health::new(metrics.clone(), checks).noting_drain(move || drained.is_drained());
         (Arc::new(health), monitor)
