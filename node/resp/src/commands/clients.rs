@@ -1,6 +1,7 @@
 //! CLIENT LIST, KILL and UNBLOCK, which reach the connections of all nodes (`directory.rs`).
 
 use super::call::{Call, Outcome, SYNTAX, Work};
+use super::security;
 use super::users::text_at;
 use crate::directory::{Action, Filter, Findings, Order};
 use crate::protocol::reply::{Refused, Reply};
@@ -48,6 +49,7 @@ pub(super) fn kill(call: &mut Call<'_>) -> Outcome {
         },
         filters,
     };
+    security::record_order(call);
     call.session.closing |= order.selects(&call.session.client);
     Ok(run(call, order, move |reply, findings| match findings.clients {
         0 if is_old_form => reply.error("ERR No such client"),
