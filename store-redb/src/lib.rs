@@ -23,7 +23,8 @@
 //! 6. `engine` owns all of these parts and runs the background work.
 //! 7. `snapshot` and `worker` have the handles that callers use.
 //! 8. `recovery` opens the files, and `store` starts and stops the threads. `shutdown` closes a store that
-//!    must not exit the process. `reader` lets any thread read single rows.
+//!    must not exit the process. `reader` lets any thread read single rows,
+//!    and `probe` lets it estimate what a group holds.
 //!    `upgrade` allows the newest format.
 //! 9. `directory` adapts the store to multiraft's builder, and `inspect` works on a stopped store.
 
@@ -40,6 +41,7 @@ mod limits;
 mod locks;
 mod log;
 mod options;
+mod probe;
 mod reader;
 mod recovery;
 mod runs;
@@ -68,6 +70,7 @@ pub use options::{
     ClusterId, CommitSample, CommitTap, Entropy, Identity, Options, ScrubTap, Scrubbed, SpaceTap,
     system_entropy,
 };
+pub use probe::{Probe, SpanSize};
 pub use reader::{RowReader, RowUnavailable};
 pub use recovery::files::Files;
 pub use sizes::SizeSample;

@@ -41,6 +41,7 @@ mod compression;
 mod cursor;
 mod deletion;
 mod edit;
+mod estimate;
 mod extent;
 mod filter;
 #[cfg(feature = "fuzzing")]

@@ -25,6 +25,7 @@ mod node;
 mod offline;
 mod panics;
 mod pins;
+mod probes;
 mod readers;
 mod reads;
 mod room;

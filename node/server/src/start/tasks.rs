@@ -194,6 +194,7 @@ impl Core {
             top: Arc::default(),
             options: options.clone(),
             history: std::sync::Mutex::default(),
+            measurements: crate::admin::space::Measurements::default(),
             started: Instant::now(),
             runtime: runtime.clone(),
         }
