@@ -121,7 +121,8 @@ impl Node {
         let (stop, stopping) = watch::channel(false);
         let tasks = core.tasks(&plan, &metrics, background.handle());
         let health = tasks.overview.health.clone();
-        tasks.overview.guard.set_sink(security_log.sink());
+        let events = tasks.overview.timeline.observing(security_log.sink());
+        tasks.overview.guard.set_sink(events);
         core.serve_native(&tasks.overview);
         core.serve(
             gateways.handle(),

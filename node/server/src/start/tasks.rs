@@ -6,6 +6,7 @@
 use crate::access::Synchronizer;
 use crate::admin::Overview;
 use crate::admin::monitor::Monitor;
+use crate::admin::timeline::Timeline;
 use crate::cluster::clocks::Clocks;
 use crate::cluster::{bootstrap, departure};
 use crate::meta_client::MetaClient;
@@ -192,6 +193,8 @@ impl Core {
             metrics: auto_split.metrics.clone(),
             slow: self.slow.clone(),
             top: Arc::default(),
+            meters: self.resp_counters.meters.clone(),
+            timeline: Arc::new(Timeline::new(options.node_id)),
             options: options.clone(),
             history: std::sync::Mutex::default(),
             measurements: crate::admin::space::Measurements::default(),
