@@ -16,6 +16,9 @@ use multiraft::{GroupId, Outcome, Refusal, Ticket};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+/// The error for a command that writes nothing. A server replicates a command only if it has changed a key.
+const NO_WRITE: &str = "ERR the command would change nothing here, so Flotilla may lack one of its options";
+
 /// A gateway that builds requests without sending them.
 pub struct Translator {
     node: Arc<Node>,
@@ -47,17 +50,18 @@ impl Translator {
         table::find(command.as_bytes()).is_some_and(|at| subcommand.is_empty() || has_subcommand(at))
     }
 
-    /// Returns the encoded write for a command in `database`, or `None` if the command changes no key.
+    /// Returns the encoded write for a command in `database`.
     ///
     /// # Errors
     ///
-    /// Returns the error that a client would get, if the command is unknown or invalid, or is not one write.
-    pub fn translate(&mut self, database: u16, arguments: &[Bytes]) -> Result<Option<Bytes>, String> {
+    /// Fails if the command is unknown or invalid, or is not one write. The error is the one that a client
+    /// would get, if the handler returns it.
+    pub fn translate(&mut self, database: u16, arguments: &[Bytes]) -> Result<Bytes, String> {
         self.payload(database, arguments)
             .map_err(|refused| String::from_utf8_lossy(&refused.0).into_owned())
     }
 
-    fn payload(&mut self, database: u16, arguments: &[Bytes]) -> Result<Option<Bytes>, Refused> {
+    fn payload(&mut self, database: u16, arguments: &[Bytes]) -> Result<Bytes, Refused> {
         let handler = COMMANDS[arguments
             .first()
             .and_then(|name| table::find(name))
@@ -65,7 +69,7 @@ impl Translator {
         let spec = &handler.spec;
         let command = QueuedCommand::new(handler, arguments.iter().map(|argument| &argument[..]));
         if !spec.is_about_data() || spec.flags.contains(&"readonly") {
-            return Ok(None);
+            return Err(NO_WRITE.into());
         } else if !spec.takes(arguments.len()) {
             return Err(wrong_arity(spec.name));
         } else if database >= self.node.options.databases {
@@ -85,10 +89,9 @@ impl Translator {
         call.keys().try_for_each(|key| call.check_key(key))?;
         call.check_values()?;
         match call.run(handler)? {
-            None => Ok(None),
-            Some(Work::One(part, _)) => {
-                Ok((part.kind == flotilla_service::Kind::Write).then_some(part.payload))
-            }
+            Some(Work::One(part, _)) if part.kind == flotilla_service::Kind::Write => Ok(part.payload),
+            // Some handlers turn an unknown option into a read, because Redis checks the types of keys first.
+            None | Some(Work::One(..)) => Err(NO_WRITE.into()),
             Some(_) => Err("ERR the command cannot be replayed".into()),
         }
     }
@@ -112,5 +115,23 @@ impl Service for NoCluster {
 
     fn layout(&self) -> u64 {
         0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_would_change_nothing_is_an_error() {
+        let mut translator = Translator::new(RespOptions::default());
+        let mut translate = |line: &'static str| {
+            let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
+            translator.translate(0, &words)
+        };
+        assert!(translate("ZUNIONSTORE sum 2 a b AGGREGATE MAX").is_ok());
+        for line in ["ZUNIONSTORE sum 2 a b AGGREGATE MEDIAN", "GET a"] {
+            assert_eq!(translate(line), Err(NO_WRITE.to_owned()), "{line}");
+        }
     }
 }
