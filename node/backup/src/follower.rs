@@ -1,71 +1,68 @@
 //! Copies a running Redis into a cluster, and applies its writes until the applications switch over.
 //!
-//! The follower acts as a replica of the *source* (`connection.rs`). It stores the snapshot and the commands
-//! that follow it in a directory, the *spool*. It fences the target, copies the snapshot as any import does,
-//! and then applies the commands in batches.
+//! The follower stores a snapshot of the *source* in a directory, the *spool*. It fences the target, and
+//! copies the snapshot as any import does. It then follows the source in one of two ways: as a replica, whose
+//! commands also go into the spool (`replica.rs`), or as a subscriber to keyspace notifications, if the
+//! source has no PSYNC (`subscriber.rs`). Either way, it compares the two sides before it removes the fence
+//! (`finish.rs`).
 //!
 //! **Exactly once.** Commands such as INCR must not be repeated, so the cluster never sees them. The follower
 //! runs a batch itself, with the code of the ranges (`replay.rs`). It then saves the resulting rows together
-//! with the source's offset as its *checkpoint*, and only afterwards sends the rows. After a crash it sends
-//! them again, which is harmless. A batch needs no transaction, because the fence hides its intermediate
-//! states. Its size therefore has no limit either.
+//! with the source's offset as its *checkpoint*, and only afterwards sends the rows (`target.rs`). After a
+//! crash it sends them again, which is harmless. A batch needs no transaction, because the fence hides its
+//! intermediate states. Its size therefore has no limit either.
 
-mod address;
 mod batch;
-mod connection;
 mod control;
 mod dialect;
 mod fetched;
+mod finish;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod late;
 mod parser;
 mod receiver;
 mod replay;
+mod replica;
+mod restore;
 mod segments;
 mod spool;
+mod streams;
+mod subscriber;
+mod target;
 
-pub use address::{Server, TlsFiles};
 pub use batch::Translation;
-pub use control::{FollowerStatus, SourceSurvey};
-pub use spool::{Checkpoint, LinkReport, Phase, Spool};
+pub use control::FollowerStatus;
+pub use late::{LATE_WRITES_TIME, LateWrites};
+pub use spool::{Checkpoint, FinishReport, LinkReport, Method, Phase, Spool};
 
 use crate::cut::Cluster;
 use crate::import::fence::ImportFence;
 use crate::import::{Import, Input, Settings, Windows};
-use crate::mirror::{INSTALL_STEPS, Mirror};
+use crate::mirror::Mirror;
+use crate::source::{KeyReader, ObservedWrites, Source, Subscription};
 use crate::{Error, ErrorKind, Progress, Result};
-use batch::CommandQueue;
-use connection::{SourceConnection, StreamPosition};
-use control::POLL_INTERVAL;
-use dialect::Meaning;
-use flotilla_kv::Command;
+use batch::BatchRunner;
 use futures_util::future::LocalBoxFuture;
-use receiver::Reception;
-use spool::{BEGIN_AGAIN, CHECKPOINT, FINISH_LOCK, FOLLOWER_LOCK, HISTORY, LINK, Redo, SNAPSHOT};
+use replica::Replica;
+use spool::{BEGIN_AGAIN, CHECKPOINT, FINISH, FINISH_LOCK, FOLLOWER_LOCK, LINK, SNAPSHOT};
 use std::fs::File;
-use std::time::{Duration, SystemTime};
-use tokio::sync::watch;
-use tokio::task::{block_in_place, spawn_blocking};
+use std::time::Duration;
+use streams::Streams;
+use subscriber::Subscriber;
+use target::FencedTarget;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// The time for which the source is still watched after the fence is removed.
-pub const LATE_WRITES_TIME: Duration = Duration::from_secs(60);
-
-/// The number of late writes that are reported one by one.
-const LATE_WRITES_SHOWN: u64 = 20;
-
-/// The pause after the cluster has been unavailable for a whole round of retries.
+/// The pause after the cluster or the source has been unavailable for a whole round of retries.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// The time of a request to finish, and the end of the source's stream after that time.
-type Goal = (SystemTime, StreamPosition);
 
 /// The parameters of a follower.
 pub struct FollowerOptions {
     /// The target.
     pub cluster: Cluster,
-    /// The source, or `None` to finish with the commands that the spool has.
-    pub server: Option<Server>,
+    /// The source, or `None` to finish with the writes that the spool has.
+    pub source: Option<Source>,
     /// The directory of the follower.
     pub spool: Spool,
     /// The choices of the import.
@@ -78,26 +75,22 @@ pub struct FollowerOptions {
     pub progress: Progress,
 }
 
-/// The commands that the source has run after the fence was removed.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct LateWrites {
-    /// The number of deletions. The source sends one for each key that expires, so they are usually harmless.
-    pub deletions: u64,
-    /// The number of other writes.
-    pub others: u64,
+/// The way in which the source's writes reach a follower.
+enum Intake {
+    Streams(Streams),
+    /// A subscription that has seen all writes after those that the cluster has, if there is one.
+    Notifications(Option<(Subscription, ObservedWrites)>),
 }
 
 /// A running follower. Its methods are the stages of an import, and each does nothing if its stage is over.
 /// They need a runtime with several threads, and wait for as long as the cluster is unavailable.
 pub struct Follower {
-    options: FollowerOptions,
-    checkpoint: Checkpoint,
-    mirror: Mirror,
-    reception: watch::Receiver<Reception>,
+    target: FencedTarget,
+    source: Option<Source>,
+    intake: Intake,
+    progress: Progress,
     /// The snapshot, between its check and its copy.
     checked: Option<Import>,
-    /// Whether the operator was warned that the connection to the source is down.
-    has_warned: bool,
     _lock: File,
 }
 
@@ -107,80 +100,59 @@ impl Follower {
     /// # Errors
     ///
     /// Fails if the spool is in use or belongs to a finished import, if the target has keys, or if the source
-    /// sends no snapshot.
-    pub fn start(mut options: FollowerOptions) -> LocalBoxFuture<'static, Result<Follower>> {
+    /// cannot be read.
+    pub fn start(options: FollowerOptions) -> LocalBoxFuture<'static, Result<Follower>> {
         Box::pin(async move {
-            let conflict = |problem, hint| {
-                Error::new(
-                    ErrorKind::Conflict,
-                    format!("the import in {} {problem}", options.spool.0.display()),
-                )
-                .with_hint(hint)
-            };
             options.spool.prepare()?;
-            let lock = options
-                .spool
-                .lock(FOLLOWER_LOCK)?
-                .ok_or_else(|| conflict("has a running follower", "stop that process first"))?;
-            let mut checkpoint = options.spool.load::<Checkpoint>(CHECKPOINT)?;
-            let mut connection = None;
-            // A spool never begins again, or a supervisor that repeats --replace could delete the only copy
-            // of the keys.
-            match (checkpoint.phase, &options.server) {
-                (Phase::Finished, _) => {
-                    return Err(conflict(
-                        "has finished",
-                        "delete that directory to begin another one",
-                    ));
-                }
-                (Phase::Preparing, None) => {
-                    return Err(conflict("has no complete snapshot", "start the follower again"));
-                }
-                (Phase::Finishing, _) => {}
-                (_, None) => check_stored_commands(&options.spool, checkpoint.offset)?,
-                (Phase::Preparing, Some(server)) => {
-                    connection = Some(begin(&options, server, &mut checkpoint).await?)
-                }
-                _ if options.settings.replaces && !checkpoint.replaces => {
-                    return Err(conflict(
-                        "has already copied keys",
-                        "resume without --replace, or begin again with a new --spool",
-                    ));
-                }
-                _ if checkpoint.databases != options.settings.databases => {
-                    return Err(conflict(
-                        "began with other databases",
-                        "repeat the original command",
-                    ));
-                }
-                _ => {}
+            let lock = options.spool.lock(FOLLOWER_LOCK)?;
+            let lock = lock.ok_or_else(|| {
+                conflict(
+                    &options.spool,
+                    "has a running follower",
+                    "stop that process first",
+                )
+            })?;
+            let mut checkpoint = options.spool.checkpoint()?;
+            check_start(&options, &checkpoint)?;
+            if checkpoint.phase != Phase::Finishing {
+                options.spool.remove(FINISH)?;
             }
-            options.settings.databases = checkpoint.databases;
-            options.settings.follows = true;
-            Ok(Follower {
+            let intake = match (&options.source, checkpoint.method) {
+                (Some(source), _) if checkpoint.phase == Phase::Preparing => {
+                    begin(&options, source, &mut checkpoint).await?
+                }
+                (_, Method::Notifications) => Intake::Notifications(None),
+                (source, Method::Replication) => {
+                    Intake::Streams(Streams::resume(source.as_ref(), &options.spool, &checkpoint)?)
+                }
+            };
+            let settings = Settings {
+                databases: checkpoint.databases,
+                follows: true,
+                ..options.settings
+            };
+            let target = FencedTarget {
                 mirror: Mirror::new(
                     &options.cluster,
                     checkpoint.fence.clone(),
-                    options.settings.target_database(),
+                    settings.target_database(),
                 ),
-                reception: receiver::start(
-                    options.server.clone(),
-                    connection,
-                    &options.spool,
-                    checkpoint.offset,
-                )?,
-                options,
+                runner: BatchRunner::new(settings, options.translate, checkpoint.streams.len() > 1),
+                cluster: options.cluster,
+                spool: options.spool,
+                settings,
                 checkpoint,
+                warn: options.warn,
+            };
+            Ok(Follower {
+                target,
+                source: options.source,
+                intake,
+                progress: options.progress,
                 checked: None,
-                has_warned: false,
                 _lock: lock,
             })
         })
-    }
-
-    /// Returns the follower's progress.
-    pub fn checkpoint(&self) -> &Checkpoint {
-        &self.checkpoint
     }
 
     /// Checks the snapshot, and returns the result unless it is copied already.
@@ -190,20 +162,27 @@ impl Follower {
     /// Fails as [`Import::check`] does.
     pub fn check(&mut self) -> LocalBoxFuture<'_, Result<Option<&Import>>> {
         Box::pin(async move {
-            if self.checked.is_none() && matches!(self.checkpoint.phase, Phase::Preparing | Phase::Copying) {
-                // A newer snapshot would hold writes that the stored commands repeat.
-                if self.options.spool.snapshot_end()? != self.checkpoint.snapshot_end {
-                    return Err(self.options.spool.damaged(SNAPSHOT));
+            let FencedTarget {
+                spool, checkpoint, ..
+            } = &self.target;
+            if self.checked.is_none() && matches!(checkpoint.phase, Phase::Preparing | Phase::Copying) {
+                let mut inputs = Vec::new();
+                for (index, end) in checkpoint.snapshot_ends.iter().enumerate() {
+                    let spool = spool.shard(index);
+                    // A newer snapshot would hold writes that the stored commands repeat.
+                    if spool.snapshot_end()? != *end {
+                        return Err(spool.damaged(SNAPSHOT));
+                    }
+                    inputs.push(spool.with(SNAPSHOT, |path| {
+                        Ok(Input {
+                            file: File::open(path)?,
+                            name: path.display().to_string(),
+                        })
+                    })?);
                 }
-                let input = self.options.spool.with(SNAPSHOT, |path| {
-                    Ok(Input {
-                        file: File::open(path)?,
-                        name: path.display().to_string(),
-                    })
-                })?;
-                let settings = self.options.settings;
-                let progress = self.options.progress.clone();
-                let check = spawn_blocking(move || Import::check(vec![input], settings, &progress));
+                let settings = self.target.settings;
+                let progress = self.progress.clone();
+                let check = spawn_blocking(move || Import::check(inputs, settings, &progress));
                 let checked = check.await.expect("the check runs to its end");
                 self.checked = Some(checked.map_err(|error| match error.kind() {
                     ErrorKind::Damaged => error.with_hint(BEGIN_AGAIN),
@@ -223,36 +202,38 @@ impl Follower {
         Box::pin(self.persist(Follower::try_copy))
     }
 
-    /// Applies the source's commands until `import finish` is run, and then removes the fence.
+    /// Applies the source's writes until `import finish` has compared the two sides, and then removes the
+    /// fence.
     ///
     /// # Errors
     ///
-    /// Fails if a command cannot be applied, if the fence is lost, or if the source or the spool fails for
+    /// Fails if a write cannot be applied, if the fence is lost, or if the source or the spool fails for
     /// good.
     pub fn follow(&mut self) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(self.persist(Follower::try_follow))
     }
 
-    /// Repeats `stage` while it fails because the cluster is unavailable. The spool grows meanwhile.
+    /// Repeats `stage` while it fails because the cluster or the source is unavailable.
     async fn persist(&mut self, stage: impl AsyncFn(&mut Follower) -> Result<()>) -> Result<()> {
         loop {
             match stage(self).await {
                 Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::CannotConnect) => {
-                    (self.options.warn)(&format!("{error}; trying again"))
+                    (self.target.warn)(&format!("{error}; trying again"))
                 }
                 outcome => return outcome,
             }
-            // pace: The cluster gives no signal when it is available again.
+            // pace: Neither gives a signal when it is available again.
             sleep(RETRY_PAUSE).await;
-            self.options.cluster.refresh().await;
+            self.target.cluster.refresh().await;
         }
     }
 
-    /// Saves the checkpoint with this `phase`, and with new steps for the changes that follow.
-    fn save(&mut self, phase: Phase) -> Result<()> {
-        self.checkpoint.phase = phase;
-        self.checkpoint.step += INSTALL_STEPS;
-        self.options.spool.save(CHECKPOINT, &self.checkpoint)
+    /// Fails if a receiver has stopped for good.
+    fn check_streams(&mut self) -> Result<()> {
+        match &mut self.intake {
+            Intake::Streams(streams) => streams.received(self.target.warn).map(drop),
+            Intake::Notifications(_) => Ok(()),
+        }
     }
 
     async fn try_copy(&mut self) -> Result<()> {
@@ -260,157 +241,87 @@ impl Follower {
         let Some(import) = self.checked.take() else {
             return Ok(());
         };
-        if self.checkpoint.phase == Phase::Copying {
-            self.mirror.check(self.checkpoint.step).await?;
+        if self.target.checkpoint.phase == Phase::Copying {
+            self.target.mirror.check(self.target.checkpoint.step).await?;
         } else {
             self.fence().await?;
         }
         // With other limits, other keys are skipped, and the windows are not those of the earlier run.
-        if self.checkpoint.snapshot_keys != import.summary.entries {
-            self.checkpoint.snapshot_keys = import.summary.entries;
-            self.checkpoint.windows = 0;
+        if self.target.checkpoint.snapshot_keys != import.summary.entries {
+            self.target.checkpoint.snapshot_keys = import.summary.entries;
+            self.target.checkpoint.windows = 0;
         }
-        let progress = self.options.progress.clone();
+        let progress = self.progress.clone();
         progress.reset();
         progress.set_total(import.summary.bytes);
         let mut windows = Windows::read(import, true);
         let mut number = 0;
         while let Some(window) = windows.next().await? {
-            if number >= self.checkpoint.windows {
-                self.received()?;
-                self.checkpoint.windows = number;
-                self.checkpoint.copied_keys = progress.keys();
-                self.save(Phase::Copying)?;
-                self.mirror
-                    .install(self.checkpoint.step, window.changes())
+            if number >= self.target.checkpoint.windows {
+                self.check_streams()?;
+                let target = &mut self.target;
+                target.checkpoint.windows = number;
+                target.checkpoint.copied_keys = progress.keys();
+                target.save(Phase::Copying)?;
+                target
+                    .mirror
+                    .install(target.checkpoint.step, window.changes())
                     .await?;
             }
             window.count(&progress);
             number += 1;
         }
-        self.checkpoint.copied_keys = progress.keys();
-        self.save(Phase::Following)
+        self.target.checkpoint.copied_keys = progress.keys();
+        self.target.save(Phase::Following)
     }
 
     async fn fence(&mut self) -> Result<()> {
-        self.received()?;
-        self.options
-            .spool
-            .with(SNAPSHOT, |path| File::open(path)?.sync_all())?;
-        if self.checkpoint.replaces {
-            ImportFence::clear_within(&self.options.cluster, &self.options.settings.scope()).await?;
+        self.check_streams()?;
+        let FencedTarget {
+            spool,
+            checkpoint,
+            mirror,
+            ..
+        } = &self.target;
+        for index in 0..checkpoint.snapshot_ends.len() {
+            spool
+                .shard(index)
+                .with(SNAPSHOT, |path| File::open(path)?.sync_all())?;
         }
-
-        let spool = self.options.spool.path_in_fence();
-        self.mirror.raise(spool, self.checkpoint.replaces).await?;
+        if checkpoint.replaces {
+            ImportFence::clear_within(&self.target.cluster, &self.target.settings.scope()).await?;
+        }
+        mirror.raise(spool.path_in_fence(), checkpoint.replaces).await?;
         // Even an empty target may have expired keys, which would be visible behind this fence.
-        self.mirror.clear(self.checkpoint.step, None).await
+        mirror.clear(checkpoint.step, None).await
     }
 
     async fn try_follow(&mut self) -> Result<()> {
-        if self.checkpoint.phase == Phase::Following {
-            self.options.spool.remove(SNAPSHOT)?;
-            self.mirror.check(self.checkpoint.step).await?;
-            self.commit().await?;
-            self.apply_until_finished().await?;
-            self.mirror.check(self.checkpoint.step).await?;
-            self.save(Phase::Finishing)?;
-        }
-        self.mirror.lift().await?;
-        self.save(Phase::Finished)
-    }
-
-    /// Saves the checkpoint, and then sends its changes.
-    async fn commit(&mut self) -> Result<()> {
-        self.save(Phase::Following)?;
-        match &self.checkpoint.redo {
-            Redo::Nothing => {}
-            Redo::Clear(database) => self.mirror.clear(self.checkpoint.step, *database).await?,
-            Redo::Install(encoded) => {
-                let Ok(Command::Install(install)) = Command::decode(encoded) else {
-                    return Err(self.options.spool.damaged(CHECKPOINT));
-                };
-                self.mirror.install(self.checkpoint.step, install.changes).await?;
+        let target = &mut self.target;
+        if target.checkpoint.phase == Phase::Following {
+            for index in 0..target.checkpoint.snapshot_ends.len() {
+                target.spool.shard(index).remove(SNAPSHOT)?;
             }
-        }
-        self.checkpoint.redo = Redo::Nothing;
-        segments::remove_before(&self.options.spool, self.checkpoint.offset)
-    }
-
-    async fn apply_until_finished(&mut self) -> Result<()> {
-        let mut queue = CommandQueue::open(&self.options.spool, self.checkpoint.offset)?;
-        let mut goal = None;
-        loop {
-            let received = self.received()?;
-            let applied = self.checkpoint.offset;
-            goal = self.goal(goal, &received).await?;
-            let is_reached = goal
-                .as_ref()
-                .is_some_and(|(_, goal)| goal.history == received.history && goal.offset <= applied);
-            // The queue ends between two transactions, so it is emptied but not filled once the goal is
-            // reached.
-            if queue.fill(if is_reached { 0 } else { received.offset })? {
-                let FollowerOptions {
-                    settings,
-                    translate,
-                    warn,
-                    progress,
-                    ..
-                } = &mut self.options;
-                let skipped = block_in_place(|| {
-                    queue.advance(&mut self.checkpoint, settings, translate, &self.mirror.rows)
-                })?;
-                skipped
-                    .iter()
-                    .for_each(|command| warn(&format!("skipped the command {command}")));
-                progress.add(self.checkpoint.offset - applied, 0);
-                self.commit().await?;
-            } else if is_reached || self.options.server.is_none() {
-                return Ok(());
-            } else {
-                // pace: The request to finish is polled, and the pause lets a larger batch arrive.
-                sleep(POLL_INTERVAL).await;
+            target.mirror.check(target.checkpoint.step).await?;
+            target.commit().await?;
+            match (&mut self.intake, self.source.as_ref()) {
+                (Intake::Streams(streams), source) => {
+                    Replica::open(target, streams, &self.progress)?
+                        .follow(source)
+                        .await?;
+                }
+                (Intake::Notifications(subscribed), Some(source)) => {
+                    let subscription = subscribed.take().map(|(subscription, _)| subscription);
+                    let follow = Box::pin(Subscriber::follow(source, subscription, target, &self.progress));
+                    *subscribed = Some(follow.await?);
+                }
+                (Intake::Notifications(_), None) => {}
             }
+            target.mirror.check(target.checkpoint.step).await?;
+            target.save(Phase::Finishing)?;
         }
-    }
-
-    /// Returns the goal of the running `import finish`, if there is one. It asks the source unless `known`
-    /// still holds.
-    async fn goal(&self, known: Option<Goal>, received: &StreamPosition) -> Result<Option<Goal>> {
-        let Some((requested, server)) = self
-            .options
-            .spool
-            .locked_at(FINISH_LOCK)
-            .zip(self.options.server.clone())
-        else {
-            return Ok(None);
-        };
-        if known
-            .as_ref()
-            .is_some_and(|(time, goal)| *time == requested && goal.history == received.history)
-        {
-            return Ok(known);
-        }
-        let ask = spawn_blocking(move || SourceConnection::open(&server)?.primary_state());
-        Ok(Some((
-            requested,
-            ask.await.expect("the request runs to its end")?.0,
-        )))
-    }
-
-    /// Returns the end of the stored commands, and reports a lost connection. Fails if the receiver has
-    /// stopped.
-    fn received(&mut self) -> Result<StreamPosition> {
-        let Reception { end, problem } = self.reception.borrow().clone();
-        match (
-            std::mem::replace(&mut self.has_warned, problem.is_some()),
-            problem,
-        ) {
-            (_, Some(error)) if error.kind() != ErrorKind::CannotConnect => return Err(error),
-            (false, Some(error)) => (self.options.warn)(&format!("{error}; reconnecting")),
-            _ => {}
-        }
-        Ok(end)
+        target.mirror.lift().await?;
+        target.save(Phase::Finished)
     }
 
     /// Counts the writes that still reach the source in `late`, for [`LATE_WRITES_TIME`] or until the source
@@ -421,102 +332,108 @@ impl Follower {
     /// Fails if the spool cannot be read.
     pub fn watch<'a>(&'a mut self, late: &'a mut LateWrites) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let mut queue = CommandQueue::open(&self.options.spool, self.checkpoint.offset)?;
             let deadline = Instant::now() + LATE_WRITES_TIME;
-            let mut selected = self.checkpoint.selected;
-            loop {
-                let Reception { end, problem } = self.reception.borrow().clone();
-                while queue.fill(end.offset)?
-                    && let Some(command) = queue.parser.commands.pop_front()
-                {
-                    let is_deletion = command.words[0] == "DEL" || command.words[0] == "UNLINK";
-                    match dialect::meaning(&command.words, selected, &self.options.settings) {
-                        Meaning::Nothing => {}
-                        Meaning::Select(database) => selected = database,
-                        _ if is_deletion => late.deletions += 1,
-                        _ => {
-                            late.others += 1;
-                            if late.others <= LATE_WRITES_SHOWN {
-                                (self.options.warn)(&format!(
-                                    "the source has run `{}` after the switch",
-                                    batch::describe(&command)
-                                ));
-                            }
-                        }
-                    }
+            match &mut self.intake {
+                Intake::Streams(streams) => {
+                    let mut replica = Replica::open(&mut self.target, streams, &self.progress)?;
+                    replica.watch(deadline, late).await?;
                 }
-                if let Some(problem) = problem {
-                    (self.options.warn)(&format!("{problem}; further late writes are not reported"));
-                    return Ok(());
-                } else if deadline <= Instant::now() {
-                    return Ok(());
+                Intake::Notifications(Some((subscription, copied))) => {
+                    subscriber::watch(subscription, copied.clone(), deadline, late, self.target.warn).await;
                 }
-                // pace: Late writes are only reported, so they need no faster reaction.
-                sleep(POLL_INTERVAL).await;
+                Intake::Notifications(None) => {}
             }
+            Ok(())
         })
     }
 }
 
-/// Fails if the spool lacks commands that the follower has received. Only the source could send them again.
-fn check_stored_commands(spool: &Spool, applied: u64) -> Result<()> {
-    let received = spool.load::<LinkReport>(LINK).unwrap_or_default().offset;
-    match received.saturating_sub(segments::SegmentWriter::open(spool, applied)?.end) {
-0 => Ok(()),
-lost => Err(Error::new(ErrorKind::Damaged, format!("the spool has lost the last {lost} bytes of the source's writes")).with_hint(format!(
-"resume the follower, which receives them again; to finish without them, delete {} and repeat this command", spool.0.join(LINK).display()))),
-}
+fn conflict(spool: &Spool, problem: &str, hint: &str) -> Error {
+    Error::new(
+        ErrorKind::Conflict,
+        format!("the import in {} {problem}", spool.0.display()),
+    )
+    .with_hint(hint)
 }
 
-/// Empties the spool and stores a new snapshot in it. Returns the connection on which the commands follow.
-async fn begin(
-    options: &FollowerOptions,
-    server: &Server,
-    checkpoint: &mut Checkpoint,
-) -> Result<SourceConnection> {
+/// Fails unless `options` can begin or continue the import that has this `checkpoint`.
+fn check_start(options: &FollowerOptions, checkpoint: &Checkpoint) -> Result<()> {
+    // A spool never begins again, or a supervisor that repeats --replace could delete the only copy of the
+    // keys.
+    let (problem, hint) = match (checkpoint.phase, &options.source) {
+        (Phase::Finished, _) => ("has finished", "delete that directory to begin another one"),
+        (Phase::Preparing, None) => ("has no complete snapshot", "start the follower again"),
+        (Phase::Finishing | Phase::Preparing, _) => return Ok(()),
+        (_, None) => return streams::check_stored_commands(&options.spool, checkpoint),
+        _ if options.settings.replaces && !checkpoint.replaces => (
+            "has already copied keys",
+            "resume without --replace, or begin again with a new --spool",
+        ),
+        _ if checkpoint.databases != options.settings.databases => {
+            ("began with other databases", "repeat the original command")
+        }
+        _ => return Ok(()),
+    };
+    Err(conflict(&options.spool, problem, hint))
+}
+
+/// Empties the spool and stores a new snapshot in it. Returns the way in which later writes arrive.
+async fn begin(options: &FollowerOptions, source: &Source, checkpoint: &mut Checkpoint) -> Result<Intake> {
     let spool = options.spool.clone();
-    let Settings {
-        databases, replaces, ..
-    } = options.settings;
-    if !checkpoint.fence.is_empty() && !replaces {
+    let settings = options.settings;
+    if !checkpoint.fence.is_empty() && !settings.replaces {
         // An earlier attempt may have been killed after it had raised its fence.
         Mirror::new(&options.cluster, checkpoint.fence.clone(), None)
             .lift()
             .await?;
     }
     *checkpoint = Checkpoint {
-        fence: spool.fence_name(server),
-        databases,
-        replaces,
+        fence: spool.fence_name(source),
+        databases: settings.databases,
+        replaces: settings.replaces,
         ..Checkpoint::default()
     };
     let mirror = Mirror::new(
         &options.cluster,
         checkpoint.fence.clone(),
-        options.settings.target_database(),
+        settings.target_database(),
     );
     spool.save(CHECKPOINT, checkpoint)?;
-    if !replaces {
+    if !settings.replaces {
         // A snapshot is costly for the source, so check first that the target will accept it.
         mirror.raise(spool.path_in_fence(), false).await?;
         mirror.lift().await?;
     }
-    let server = server.clone();
+    spool.remove(LINK)?;
+    // An administrator who runs `import finish` must not become the owner of this file.
+    spool.create(FINISH_LOCK)?;
+    let source = source.clone();
     let progress = options.progress.clone();
-    let download = spawn_blocking(move || {
-        let mut connection = SourceConnection::open(&server)?;
-        connection.primary_state()?;
-
-        spool.remove(LINK).and_then(|()| segments::remove_all(&spool))?;
-        // An administrator who runs `import finish` must not become the owner of this file.
-        spool.create(FINISH_LOCK)?;
-        let mut file = spool.create(SNAPSHOT)?;
-        let position = connection.snapshot(&mut file, &progress)?;
-        spool.save(HISTORY, &position.history)?;
-        Ok::<_, Error>((connection, position.offset))
+    let warn = options.warn;
+    let mut begun = checkpoint.clone();
+    let download = spawn_blocking(move || -> Result<(Intake, Checkpoint)> {
+        if let Some((streams, starts)) = Streams::begin(&source, &spool, &progress)? {
+            begun.streams = starts;
+            return Ok((Intake::Streams(streams), begun));
+        }
+        let mut reader = KeyReader::open(&source)?.able()?;
+        warn(subscriber::METHOD_WARNING);
+        let subscription = Subscription::open(&source, settings)?;
+        subscription.warning.iter().for_each(|warning| warn(warning));
+        reader.write_snapshot(&settings, &spool.create(SNAPSHOT)?, &progress)?;
+        begun.method = Method::Notifications;
+        begun.processes = reader.processes;
+        Ok((
+            Intake::Notifications(Some((subscription, ObservedWrites::default()))),
+            begun,
+        ))
     });
-    let (connection, offset) = download.await.expect("the download runs to its end")?;
-    checkpoint.snapshot_end = options.spool.snapshot_end()?;
-    checkpoint.offset = offset;
-    Ok(connection)
+    let (intake, begun) = download.await.expect("the download runs to its end")?;
+    *checkpoint = begun;
+    for index in 0..checkpoint.streams.len().max(1) {
+        checkpoint
+            .snapshot_ends
+            .push(options.spool.shard(index).snapshot_end()?);
+    }
+    Ok(intake)
 }

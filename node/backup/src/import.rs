@@ -15,6 +15,7 @@ mod input;
 mod key_fence;
 mod large;
 mod open;
+mod payload;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ mod window;
 
 pub use check::{Import, Summary};
 pub use input::{Input, Settings};
+pub(crate) use staging::has_level_10;
 pub use unsupported::{UnsupportedKey, UnsupportedKeys};
 pub(crate) use window::Windows;
 

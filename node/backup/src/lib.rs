@@ -21,7 +21,8 @@
 //! `docs/reference/backup-format.md` specifies it.
 //!
 //! [`import`] and [`export`] exchange keys with other systems, as JSON lines or as RDB files of Redis.
-//! [`follower`] keeps an import up to date with a running Redis.
+//! [`source`] reads a running Redis, [`follower`] keeps an import up to date with it, and [`compare`] checks
+//! the result.
 //!
 //! This crate reaches a cluster only through `flotilla-client`, and prints nothing.
 //!
@@ -29,6 +30,7 @@
 //! `async fn` is compiled in the crate that awaits it, and the command line is compiled with little optimization.
 
 mod backlog;
+pub mod compare;
 pub mod create;
 pub mod cut;
 mod disk_size;
@@ -58,6 +60,7 @@ pub mod repository;
 pub mod restore;
 mod rows;
 pub mod share;
+pub mod source;
 mod span_set;
 mod stop;
 pub mod target;

@@ -2,22 +2,25 @@
 
 mod arguments;
 mod follow;
+mod verify;
 
 pub(super) use arguments::ImportArguments;
 
 use super::backup::{backup_failure, with_progress};
 use super::bulk::{block_on, connect_cluster, interruptible};
 use super::output::{self, Format, KeyFormat, json_list};
-use arguments::Action;
+use arguments::{Action, ImportOptions};
 use flotilla_backup::Progress;
-use flotilla_backup::follower::{Phase, Server, SourceSurvey, Spool};
-use flotilla_backup::import::Import;
+use flotilla_backup::follower::{Phase, Spool};
 use flotilla_backup::import::fence::ImportFence;
+use flotilla_backup::import::{Import, Settings};
+use flotilla_backup::source::{Source, SourceSurvey};
 use flotilla_client::protocol::spans::KeySpan;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::{counted, size};
 use flotilla_resp::Translator;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 const PARTLY_WRITTEN: &str = "some keys may have been written, and it is safe to repeat the command";
 const PARTLY_WRITTEN_PIECES: &str = "some keys may have been written, and a large collection may stay fenced until you repeat the command or add --abort to it";
@@ -25,39 +28,43 @@ const PARTLY_WRITTEN_PIECES: &str = "some keys may have been written, and a larg
 const PARTLY_REPLACED: &str = "the keys may stay fenced until you repeat the command or add --abort to it";
 
 pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Failure> {
-    let report = match arguments.action()? {
-        Action::Abort => block_on(abort(arguments, format)),
-        Action::Status => block_on(follow::status(arguments, format)),
-        Action::Finish => block_on(follow::finish(arguments, format)),
-        Action::Follow(server) => block_on(follow::run(arguments, server, format)),
-        Action::Copy(server) => block_on(copy(arguments, server, format)),
+    let options = &arguments.options();
+    let report = match options.action()? {
+        Action::Abort => block_on(abort(options, format)),
+        Action::Status => block_on(follow::status(options, format)),
+        Action::Finish => block_on(follow::finish(options, format)),
+        Action::Verify(source) => block_on(verify::run(options, source, format)),
+        Action::Follow(source) => block_on(follow::run(options, source, format)),
+        Action::Copy(source) => block_on(copy(options, source, format)),
     };
     output::print(&report?);
     Ok(())
 }
 
-/// Imports the files, or one snapshot of `server`, and returns the report.
-async fn copy(
-    arguments: &ImportArguments,
-    server: Option<Server>,
-    format: Format,
-) -> Result<String, Failure> {
+/// Imports the files, or one snapshot of `source`, and returns the report.
+async fn copy(arguments: &ImportOptions, source: Option<Source>, format: Format) -> Result<String, Failure> {
     let cluster = connect_cluster(&arguments.connection).await?;
-    let settings = arguments.settings(&cluster, server.as_ref()).await?;
-    let (inputs, survey) = match server {
+    let settings = arguments.settings(&cluster, source.as_ref()).await?;
+    let (inputs, mut survey) = match source {
         None => (arguments.open_files()?, SourceSurvey::default()),
-        Some(server) => {
-            let survey = survey(&server, format)?;
-            (
-                vec![blocking("receiving", move |progress| server.snapshot(progress)).await?],
-                survey,
-            )
+        Some(source) => {
+            let mut survey = survey(&source, &settings, format)?;
+            let (inputs, warning) =
+                blocking("receiving", move |progress| source.snapshot(&settings, progress)).await?;
+            if let Some(warning) = warning {
+                survey.warnings.insert(warning.to_owned());
+                if format != Format::Json {
+                    warn(warning);
+                }
+            }
+            (inputs, survey)
         }
     };
     let import = blocking("checking", move |progress| {
         Import::check(inputs, settings, progress)
     })
     .await?;
+    survey.left_behind.extend(&import.left_behind);
     import.check_cluster(&cluster).await.map_err(backup_failure)?;
     let summary = import.summary;
     let report = render(&import, &survey, arguments.dry_run, format);
@@ -106,9 +113,9 @@ fn warn(text: &str) {
 
 /// Inspects the source, and warns of what will not work. The result has only the commands that Flotilla
 /// lacks.
-fn survey(server: &Server, format: Format) -> Result<SourceSurvey, Failure> {
-    let mut survey = server.survey().map_err(backup_failure)?;
-    survey.commands.retain(|(name, _)| !Translator::knows(name));
+fn survey(source: &Source, settings: &Settings, format: Format) -> Result<SourceSurvey, Failure> {
+    let mut survey = source.survey(settings).map_err(backup_failure)?;
+    survey.commands.retain(|name, _| !Translator::knows(name));
     if format != Format::Json {
         survey.warnings.iter().for_each(|warning| warn(warning));
         for (name, calls) in &survey.commands {
@@ -123,7 +130,7 @@ fn survey(server: &Server, format: Format) -> Result<SourceSurvey, Failure> {
 }
 
 /// Clears the fences of all imports, and returns the report.
-async fn abort(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
+async fn abort(arguments: &ImportOptions, format: Format) -> Result<String, Failure> {
     let cluster = connect_cluster(&arguments.connection).await?;
     let is_dry = arguments.dry_run;
     let mut fences = ImportFence::find(&cluster, &KeySpan::ALL)
@@ -192,6 +199,14 @@ fn skipped_lines(import: &Import) -> impl Iterator<Item = String> {
         .map(|(kind, key)| format!("left out {key}, because {kind} are not supported"))
 }
 
+/// Returns a line for each database with keys that is not imported.
+fn left_behind_lines(databases: &BTreeMap<u16, u64>) -> impl Iterator<Item = String> {
+    databases.iter().map(|(database, keys)| {
+        let keys = counted(*keys as usize, "key");
+        format!("left out database {database} with {keys}, because the URL or --database selects another")
+    })
+}
+
 fn render(import: &Import, survey: &SourceSurvey, is_dry: bool, format: Format) -> String {
     let summary = import.summary;
     if format == Format::Json {
@@ -200,6 +215,10 @@ fn render(import: &Import, survey: &SourceSurvey, is_dry: bool, format: Format) 
             .commands
             .iter()
             .map(|(name, calls)| json!({ "command": name, "calls": calls }));
+        let left_behind = survey
+            .left_behind
+            .iter()
+            .map(|(database, keys)| json!({ "database": database, "keys": keys }));
         let item = json!({
             "keys": summary.entries,
             "bytes": summary.bytes,
@@ -207,6 +226,7 @@ fn render(import: &Import, survey: &SourceSurvey, is_dry: bool, format: Format) 
             "inputIsLimited": summary.is_limited,
             "dryRun": is_dry,
             "skipped": skipped.collect::<Vec<_>>(),
+            "leftBehind": left_behind.collect::<Vec<_>>(),
             "unsupportedCommands": commands.collect::<Vec<_>>(),
             "warnings": survey.warnings,
         });
@@ -225,6 +245,7 @@ fn render(import: &Import, survey: &SourceSurvey, is_dry: bool, format: Format) 
         total.extend((count > 0).then(|| format!(", without {}", counted(count, kind))));
     }
     skipped_lines(import)
+        .chain(left_behind_lines(&survey.left_behind))
         .chain([total])
         .collect::<Vec<_>>()
         .join("\n")

@@ -185,8 +185,9 @@ enum Command {
     /// Write keys from RDB files, a running Redis or JSON lines to a cluster.
     ///
     /// With --follow, the target must be empty, and stays fenced while the writes of the Redis are applied.
-    /// `flotilla import status` shows the progress. `flotilla import finish` applies the last writes, and
-    /// opens the keys to clients. See docs/getting-started/moving-from-redis.md.
+    /// `flotilla import status` shows the progress. `flotilla import finish` applies the last writes, compares
+    /// the two sides, and opens the keys to clients. The Redis may be a Redis Cluster, or a hosted one without
+    /// PSYNC. See docs/getting-started/moving-from-redis.md.
     ///
     /// A JSON line is an object such as `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, as
     /// `flotilla export` writes it. The database and the deadline, in milliseconds since 1970, are optional.

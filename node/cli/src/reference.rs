@@ -108,7 +108,7 @@ fn section(name: &str, command: &Command, connection: &[&str]) -> Vec<String> {
     let about = command.get_long_about().or(command.get_about());
     let about = about.map(ToString::to_string).unwrap_or_default();
     let mut paragraphs = vec![format!("{level} `{name}`"), prose(&about)];
-    if command.has_subcommands() {
+    if command.is_subcommand_required_set() {
         return paragraphs;
     }
     let usage = command.clone().render_usage().to_string();

@@ -38,8 +38,8 @@ impl<'w> PayloadFile<'w> {
     ///
     /// # Errors
     ///
-    /// Fails if the payload is damaged, if its version is unknown or numbers the types differently than that of
-    /// the first payload, or if the file cannot be written.
+    /// Fails if the payload is damaged, if its version is unknown or numbers the types differently than that
+    /// of the first payload, or if the file cannot be written.
     pub fn add(
         &mut self,
         database: u16,

@@ -148,7 +148,8 @@ fn read_records(input: &mut Input<'_>, version: u16, visit: Visit<'_>) -> Result
     }
 }
 
-/// Returns the value and the version of a payload. Fails unless it has the right checksum and a known version.
+/// Returns the value and the version of a payload. Fails unless it has the right checksum and a known
+/// version.
 pub(crate) fn open_payload(payload: &[u8]) -> Result<(&[u8], u16), Error> {
     let checked = payload
         .split_last_chunk::<CHECKSUM_BYTES>()

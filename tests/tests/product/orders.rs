@@ -224,23 +224,22 @@ fn replace_asks_on_a_terminal_and_meta_members_needs_no_leader() {
     });
 }
 
-/// Returns every command below `path` that has no subcommands, with its usage line, as `--help` lists them.
+/// Returns every command below `path` that needs no subcommand, with its usage line, as `--help` lists them.
 fn commands(path: &str) -> Vec<(String, String)> {
     let help = run(&path.split_whitespace().chain(["-h"]).collect::<Vec<_>>());
     // The main help has several headings for commands, and that of a command has at most one.
     let is_first_heading = |line: &str| line == "Commands:" || path.is_empty() && line.ends_with(':');
     let listed = help.lines().skip_while(|line| !is_first_heading(line));
-    let names = listed.take_while(|line| *line != "Options:");
+    let names = listed.take_while(|line| !["Arguments:", "Options:"].contains(line));
     let names = names.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let names: Vec<&str> = names.filter(|name| !["", "help"].contains(name)).collect();
-    if names.is_empty() {
+    let mut found = Vec::new();
+    if names.is_empty() || help.contains("\nArguments:") {
         let usage = help.lines().find(|line| line.starts_with("Usage:"));
-        return vec![(path.trim().to_owned(), usage.expect("a usage line").to_owned())];
+        found.push((path.trim().to_owned(), usage.expect("a usage line").to_owned()));
     }
-    names
-        .iter()
-        .flat_map(|name| commands(&format!("{path} {name}")))
-        .collect()
+    found.extend(names.iter().flat_map(|name| commands(&format!("{path} {name}"))));
+    found
 }
 
 /// Returns the arguments to try with a command. A command that is not listed gets an ID if it needs one.

@@ -1,22 +1,24 @@
-//! Takes batches of commands from the spool, and computes the checkpoint that follows each.
+//! Takes batches of commands from the spool, and computes the effect of each.
 
 use super::dialect::{Meaning, meaning};
 use super::parser::{CommandParser, SourceCommand};
 use super::replay::{self, TimedWrite};
+use super::restore;
 use super::segments::SegmentReader;
-use super::spool::{Checkpoint, Redo, Spool};
+use super::spool::{BEGIN_AGAIN, Redo, Spool};
 use crate::import::Settings;
 use crate::rows::RowClient;
 use crate::{Error, ErrorKind, Result};
 use bytes::Bytes;
+use std::collections::VecDeque;
 
 /// The number and the size of the commands at which a batch is full.
 const BATCH_COMMANDS_MAX: usize = 8192;
 const BATCH_BYTES: u64 = 8 << 20;
 
-/// The function that returns the encoded write for a Redis command in a database, or `None` if it writes
-/// nothing, or the error that a client would get.
-pub type Translation = Box<dyn FnMut(u16, &[Bytes]) -> Result<Option<Bytes>, String>>;
+/// The function that returns the encoded write for a Redis command in a database, or the reason why the
+/// command is not one.
+pub type Translation = Box<dyn FnMut(u16, &[Bytes]) -> Result<Bytes, String>>;
 
 /// Returns the name and the first argument of a command, which is usually its key.
 pub(super) fn describe(command: &SourceCommand) -> String {
@@ -34,26 +36,10 @@ pub(super) fn describe(command: &SourceCommand) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// The commands after a checkpoint.
+/// The stored commands of one shard after a checkpoint.
 pub(super) struct CommandQueue {
     reader: SegmentReader,
     pub(super) parser: CommandParser,
-    /// The number of commands to take next. It shrinks while batches need too much memory.
-    batch_commands: usize,
-}
-
-/// The first commands of a queue, before they have run.
-#[derive(Default)]
-struct Batch {
-    commands: usize,
-    selected: u16,
-    /// The deletion of databases, if that is the only write.
-    clear: Option<Redo>,
-    writes: Vec<TimedWrite>,
-    /// The index of the command of each write.
-    origins: Vec<usize>,
-    /// The index and the error of each command that cannot be applied.
-    failures: Vec<(usize, String)>,
 }
 
 impl CommandQueue {
@@ -61,7 +47,6 @@ impl CommandQueue {
         Ok(CommandQueue {
             reader: SegmentReader::open(spool, offset)?,
             parser: CommandParser::default(),
-            batch_commands: BATCH_COMMANDS_MAX,
         })
     }
 
@@ -90,18 +75,63 @@ impl CommandQueue {
                 .front()
                 .is_some_and(|first| self.reader.position - first.end >= BATCH_BYTES)
     }
+}
 
-    /// Removes a batch from the queue, which must not be empty, and makes `checkpoint` describe the state
-    /// after it. Returns a description of each skipped command. This blocks the thread.
+/// The first commands of a queue, before they have run.
+#[derive(Default)]
+struct Batch {
+    commands: usize,
+    selected: u16,
+    /// The deletion of databases, if that is the only write.
+    clear: Option<Redo>,
+    writes: Vec<TimedWrite>,
+    /// The index of the command of each write.
+    origins: Vec<usize>,
+    /// The index and the error of each command that cannot be applied.
+    failures: Vec<(usize, String)>,
+}
+
+/// The result of a batch, which the cluster has not seen yet.
+pub(super) struct BatchEffect {
+    /// The offset after the last command, and the database that is selected there.
+    pub(super) end: u64,
+    pub(super) selected: u16,
+    pub(super) applied_writes: u64,
+    /// A description of each command that was left out.
+    pub(super) skipped: Vec<String>,
+    pub(super) redo: Redo,
+}
+
+/// Divides commands into batches, and runs them.
+pub(super) struct BatchRunner {
+    settings: Settings,
+    translate: Translation,
+    /// Whether the source has several shards, each of which has only some keys of a database.
+    is_sharded: bool,
+    /// The number of commands to take next. It shrinks while batches need too much memory.
+    batch_commands: usize,
+}
+
+impl BatchRunner {
+    pub(super) fn new(settings: Settings, translate: Translation, is_sharded: bool) -> BatchRunner {
+        BatchRunner {
+            settings,
+            translate,
+            is_sharded,
+            batch_commands: BATCH_COMMANDS_MAX,
+        }
+    }
+
+    /// Removes a batch from `commands`, which must not be empty, and returns its effect. The database
+    /// `selected` applies to the first command. This blocks the thread.
     pub(super) fn advance(
         &mut self,
-        checkpoint: &mut Checkpoint,
-        settings: &Settings,
-        translate: &mut Translation,
+        commands: &mut VecDeque<SourceCommand>,
+        selected: u16,
         client: &RowClient,
-    ) -> Result<Vec<String>> {
+    ) -> Result<BatchEffect> {
         let (mut batch, result) = loop {
-            let batch = self.plan(checkpoint.selected, settings, translate);
+            let batch = self.plan(commands, selected)?;
             match replay::run(client, &batch.writes)? {
                 Some(result) => break (batch, result),
                 None => self.batch_commands = batch.commands.div_ceil(8),
@@ -116,13 +146,12 @@ impl CommandQueue {
                 .map(|(at, error)| (batch.origins[at], error)),
         );
         batch.failures.sort();
-        let commands = &mut self.parser.commands;
         let skipped: Vec<_> = batch
             .failures
             .iter()
             .map(|(at, error)| format!("`{}`: {error}", describe(&commands[*at])))
             .collect();
-        if let Some(first) = skipped.first().filter(|_| !settings.skips_unsupported) {
+        if let Some(first) = skipped.first().filter(|_| !self.settings.skips_unsupported) {
             let hint = "the keys stay fenced; raise a limit if that is the cause, or repeat the command with \
                         --skip-unsupported, or give up with --abort";
             return Err(Error::new(
@@ -131,42 +160,67 @@ impl CommandQueue {
             )
             .with_hint(hint));
         }
-        checkpoint.offset = commands[batch.commands - 1].end;
-        checkpoint.selected = batch.selected;
-        checkpoint.applied_writes += applied as u64;
-        checkpoint.skipped_writes += skipped.len() as u64;
-        checkpoint.redo = batch
-            .clear
-            .or(result.install.map(|install| Redo::Install(install.into())))
-            .unwrap_or_default();
+        let end = commands[batch.commands - 1].end;
         commands.drain(..batch.commands);
-        Ok(skipped)
+        Ok(BatchEffect {
+            end,
+            selected: batch.selected,
+            applied_writes: applied as u64,
+            skipped,
+            redo: batch
+                .clear
+                .or(result.install.map(|install| Redo::Install(install.into())))
+                .unwrap_or_default(),
+        })
     }
 
-    fn plan(&self, selected: u16, settings: &Settings, translate: &mut Translation) -> Batch {
+    fn plan(&mut self, commands: &VecDeque<SourceCommand>, selected: u16) -> Result<Batch> {
         let mut batch = Batch {
             selected,
             ..Batch::default()
         };
-        for (at, command) in self.parser.commands.iter().take(self.batch_commands).enumerate() {
-            match meaning(&command.words, batch.selected, settings) {
+        for (at, command) in commands.iter().take(self.batch_commands).enumerate() {
+            match meaning(&command.words, batch.selected, &self.settings) {
                 _ if batch.clear.is_some() => break,
                 Meaning::Nothing => {}
                 Meaning::Select(database) => batch.selected = database,
+                Meaning::SlotMove => return Err(slot_move(command)),
+                Meaning::Clear(_) if self.is_sharded => {
+                    let reason = "the keys of one primary cannot be deleted alone";
+                    batch.failures.push((at, reason.to_owned()));
+                }
                 Meaning::Clear(_) if !batch.writes.is_empty() => break,
                 Meaning::Clear(database) => batch.clear = Some(Redo::Clear(database)),
                 Meaning::Unsupported(reason) => batch.failures.push((at, reason.to_owned())),
-                Meaning::Write(database, words) => match translate(database, &words) {
-                    Ok(Some(write)) => {
+                Meaning::Write(database, words) => match self.write_for(database, &words) {
+                    Ok(write) => {
                         batch.writes.push((write, command.time_ms));
                         batch.origins.push(at);
                     }
-                    Ok(None) => {}
                     Err(error) => batch.failures.push((at, error)),
                 },
             }
             batch.commands += 1;
         }
-        batch
+        Ok(batch)
     }
+
+    fn write_for(&mut self, database: u16, words: &[Bytes]) -> Result<Bytes, String> {
+        if words[0].eq_ignore_ascii_case(b"restore") {
+            restore::translate(&self.settings, database, words)
+        } else {
+            (self.translate)(database, words)
+        }
+    }
+}
+
+/// Returns the error for a `command` that moves a slot. It cannot be skipped, because the other primary
+/// deletes the same keys.
+fn slot_move(command: &SourceCommand) -> Error {
+    let message = format!(
+        "a slot of the source has moved, as its command `{}` shows",
+        describe(command)
+    );
+    Error::new(ErrorKind::Conflict, message)
+        .with_hint(format!("let the resharding finish, and {BEGIN_AGAIN}"))
 }

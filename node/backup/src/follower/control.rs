@@ -1,14 +1,12 @@
-//! Inspects and finishes a follower from another process, and reads a source without following it.
+//! Inspects and finishes a follower from another process.
 
-use super::address::Server;
-use super::connection::SourceConnection;
 use super::spool::{
-    CHECKPOINT, Checkpoint, FINISH_LOCK, FOLLOWER_LOCK, LINK, LinkReport, Phase, Spool, cannot,
+    Checkpoint, FINISH, FINISH_LOCK, FOLLOWER_LOCK, FinishReport, LINK, LinkReport, Phase, Spool,
 };
 use crate::cut::Cluster;
 use crate::format::Purpose;
-use crate::import::Input;
 use crate::import::fence;
+use crate::source::Source;
 use crate::{Error, ErrorKind, Progress, Result};
 use flotilla_client::protocol::spans::KeySpan;
 use std::collections::BTreeSet;
@@ -20,19 +18,14 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The length of the longest path that fits into the name of a fence.
 const PATH_BYTES_MAX: usize = 140;
 
-/// The size of the source's backlog below which a follower is unlikely to survive a restart.
-const BACKLOG_BYTES_MIN: u64 = 64 << 20;
-
-/// Commands that replicas, Sentinels and operators send to Redis, and that a cluster does not need.
-const OPERATIONAL_COMMANDS: &str = "bgrewriteaof bgsave config|resetstat config|rewrite debug failover lastsave psync \
-    replconf replicaof save shutdown slaveof sync";
-
 /// The state of a follower, as its spool shows it.
 pub struct FollowerStatus {
     /// The follower's progress.
     pub checkpoint: Checkpoint,
-    /// The last known state of its connection to the source.
+    /// The last known state of its connections to the source, with the sum of their offsets.
     pub link: LinkReport,
+    /// The response to the last `import finish`, if the follower has given one since its start.
+    pub finish: Option<FinishReport>,
     /// Whether the follower's process is running.
     pub is_running: bool,
 }
@@ -41,7 +34,7 @@ impl FollowerStatus {
     /// Returns the size of the commands that are received and not applied.
     pub fn lag_bytes(&self) -> u64 {
         match self.checkpoint.phase {
-            Phase::Copying | Phase::Following => self.link.offset.saturating_sub(self.checkpoint.offset),
+            Phase::Copying | Phase::Following => self.link.offset.saturating_sub(self.checkpoint.offset()),
             Phase::Preparing | Phase::Finishing | Phase::Finished => 0,
         }
     }
@@ -55,12 +48,12 @@ impl Spool {
         (path.len() <= PATH_BYTES_MAX).then(|| path.to_owned())
     }
 
-    /// Returns a new name for the fence of a follower of `server`. Release 0.1.3 parses its words.
-    pub(super) fn fence_name(&self, server: &Server) -> String {
+    /// Returns a new name for the fence of a follower of `source`. Release 0.1.3 parses its words.
+    pub(super) fn fence_name(&self, source: &Source) -> String {
         let path = self.path_in_fence().map(|path| format!(" with the spool {path}"));
         fence::mirror_name(&format!(
             "Redis {:.64}{}",
-            server.to_string(),
+            source.name(),
             path.unwrap_or_default()
         ))
     }
@@ -101,118 +94,84 @@ impl Spool {
             )
             .with_hint(hint));
         }
+        // The lock is tested first, so that the checkpoint of a follower that has just ended is its last one.
+        let is_running = self.locked_at(FOLLOWER_LOCK).is_some();
+        let checkpoint = self.checkpoint()?;
+        let mut link = LinkReport::default();
+        for index in 0..checkpoint.streams.len().max(1) {
+            let own: LinkReport = self.shard(index).load(LINK).unwrap_or_default();
+            let applied = checkpoint.streams.get(index).map_or(0, |stream| stream.offset);
+            link.offset += own.offset.max(applied);
+            link.problem = link.problem.or(own.problem);
+        }
+        let finish: FinishReport = self.load(FINISH).unwrap_or_default();
         Ok(FollowerStatus {
-            is_running: self.locked_at(FOLLOWER_LOCK).is_some(),
-            link: self.load(LINK).unwrap_or_default(),
-            checkpoint: self.load(CHECKPOINT)?,
+            checkpoint,
+            link,
+            finish: finish.requested.is_some().then_some(finish),
+            is_running,
         })
     }
 
-    /// Makes the running follower apply all writes that the source has now and remove its fence, and waits
-    /// for that.
+    /// Makes the running follower apply all writes that the source has now, compare the two sides and remove
+    /// its fence, and waits for that. The progress counts the applied commands, and then the compared values.
     ///
     /// # Errors
     ///
-    /// Fails if the follower is not running, or is not connected to the source.
-    pub async fn finish(&self, progress: &Progress) -> Result<Checkpoint> {
+    /// Fails if the follower is not running or not connected to the source, or if the two sides differ.
+    pub async fn finish(&self, progress: &Progress) -> Result<()> {
         let is_taken = || Error::new(ErrorKind::Conflict, "another `flotilla import finish` is running");
+        let refusal = |problem: &str, hint: &str| {
+            Error::new(
+                ErrorKind::Conflict,
+                format!("cannot finish the import: {problem}"),
+            )
+            .with_hint(hint)
+        };
         let first = self.status()?;
         let _request = self.lock(FINISH_LOCK)?.ok_or_else(is_taken)?;
-        progress.set_total(first.lag_bytes());
         loop {
-            let FollowerStatus {
-                checkpoint,
-                link,
-                is_running,
-            } = self.status()?;
-            let problem = if is_running {
-                link.problem
+            let status = self.status()?;
+            let report = status
+                .finish
+                .filter(|report| report.requested == self.locked_at(FINISH_LOCK));
+            let problem = if status.is_running {
+                status.link.problem
             } else {
                 Some("the follower is not running".to_owned())
             };
-            match (checkpoint.phase, problem) {
-                (Phase::Finished, _) => return Ok(checkpoint),
-                (Phase::Finishing, _) if is_running => {}
+            match (status.checkpoint.phase, problem) {
+                (Phase::Finished, _) => return Ok(()),
+                (Phase::Finishing, _) if status.is_running => {}
                 (_, Some(problem)) => {
                     let hint = "let the follower reach the source, and try again; if the source is lost, stop the \
                                 follower and add --force";
-                    return Err(Error::new(
-                        ErrorKind::Conflict,
-                        format!("cannot finish the import: {problem}"),
-                    )
-                    .with_hint(hint));
+                    return Err(refusal(&problem, hint));
                 }
-                (_, None) => progress.add(
-                    checkpoint
-                        .offset
-                        .saturating_sub(first.checkpoint.offset + progress.bytes()),
-                    0,
-                ),
+                (_, None) => {}
+            }
+            progress.reset();
+            match report {
+                Some(FinishReport {
+                    refusal: Some((problem, hint)),
+                    ..
+                }) => return Err(refusal(&problem, &hint)),
+                Some(report) if report.compared_keys > 0 => {
+                    progress.add(report.compared_bytes, report.compared_keys)
+                }
+                _ => {
+                    progress.set_total(first.lag_bytes());
+                    progress.add(
+                        status
+                            .checkpoint
+                            .offset()
+                            .saturating_sub(first.checkpoint.offset()),
+                        0,
+                    );
+                }
             }
             // pace: The follower is another process, which reports through its spool.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-    }
-}
-
-/// The facts about a source that its snapshot does not show.
-#[derive(Default)]
-pub struct SourceSurvey {
-    /// The commands that its clients have used since its statistics were reset, with their numbers of calls.
-    pub commands: Vec<(String, u64)>,
-    /// Settings of the source that matter for the move.
-    pub warnings: Vec<String>,
-}
-
-impl Server {
-    /// Inspects the source without a snapshot. This blocks the thread.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the source cannot be reached, or is not a single primary.
-    pub fn survey(&self) -> Result<SourceSurvey> {
-        let mut connection = SourceConnection::open(self)?;
-        let mut survey = SourceSurvey::default();
-        if let (_, backlog @ ..BACKLOG_BYTES_MIN) = connection.primary_state()? {
-            survey.warnings.push(format!(
-                "the source keeps only {} KiB of writes for a follower that restarts: raise its repl-backlog-size",
-                backlog >> 10
-            ));
-        }
-        if connection
-            .info("stats")?
-            .get("evicted_keys")
-            .is_some_and(|count| count != "0")
-        {
-            survey
-                .warnings
-                .push("the source has evicted keys, but Flotilla keeps a key until it expires".to_owned());
-        }
-        for (name, statistics) in connection.info("commandstats")? {
-            let calls = statistics
-                .split(',')
-                .find_map(|field| field.strip_prefix("calls=")?.parse().ok());
-            let name = name.trim_start_matches("cmdstat_").to_lowercase();
-            if let Some(calls @ 1..) = calls
-                && !OPERATIONAL_COMMANDS.split(' ').any(|other| other == name)
-            {
-                survey.commands.push((name, calls));
-            }
-        }
-        Ok(survey)
-    }
-
-    /// Returns a snapshot of the source in a temporary file. This blocks the thread.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the source refuses to send one, or if the connection or the file fails.
-    pub fn snapshot(&self, progress: &Progress) -> Result<Input> {
-        let mut file = tempfile::tempfile().map_err(|error| cannot("create a file in TMPDIR", &error))?;
-        SourceConnection::open(self)?.snapshot(&mut file, progress)?;
-        Ok(Input {
-            file,
-            name: format!("the snapshot of {self}"),
-        })
     }
 }

@@ -18,6 +18,8 @@ pub(super) enum Meaning<'c> {
     Clear(Option<u16>),
     /// The command has the effect of these words in this database of the cluster.
     Write(u16, Cow<'c, [Bytes]>),
+    /// The command belongs to the move of a slot between two primaries.
+    SlotMove,
     /// The command cannot be applied, for this reason.
     Unsupported(&'static str),
 }
@@ -53,6 +55,8 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
             b"ping" | b"replconf" | b"multi" | b"exec" | b"publish" | b"spublish" | b"script" | b"pfcount",
             _,
         ) => Meaning::Nothing,
+        // MIGRATE sends the first of these, and atomic migrations send the others.
+        (b"restore-asking" | b"cluster" | b"trimslots", _) => Meaning::SlotMove,
         (b"flushall", _) => Meaning::Clear(None),
         (b"swapdb", _) if !words[1..].iter().any(is_imported) => Meaning::Nothing,
         (b"swapdb", _) => Meaning::Unsupported("databases cannot be swapped"),

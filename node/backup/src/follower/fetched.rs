@@ -1,10 +1,11 @@
 //! The rows that the runs of one batch share (`replay.rs`). They cannot change, because the follower is their
 //! only writer.
 //!
-//! A queue must not cost a round trip for each job, although each push and each pop moves the bounds of the next
-//! scan. Three rules achieve that:
+//! A queue must not cost a round trip for each job, although each push and each pop moves the bounds of the
+//! next scan. Three rules achieve that:
 //!
-//! * The stored head states the *extent* of each family of parts. Outside it, the cluster has no row to fetch.
+//! * The stored head states the *extent* of each family of parts. Outside it, the cluster has no row to
+//!   fetch.
 //! * A page serves every scan and every lookup that begins within it.
 //! * A page reads ahead, by as many rows as the batch's writes to its key are likely to need.
 
@@ -117,7 +118,8 @@ impl KnownKey {
         Some(start.clone()..end.clone())
     }
 
-    /// Returns the first page of a scan of `wanted`, which is not empty, if the scan begins in a known interval.
+    /// Returns the first page of a scan of `wanted`, which is not empty, if the scan begins in a known
+    /// interval.
     fn known_page(&self, wanted: &Parts, direction: Direction) -> Option<Page> {
         let known = match direction {
             Direction::Forward => self
@@ -144,8 +146,8 @@ impl KnownKey {
         Some(Page { rows, next })
     }
 
-    /// Returns the interval in which the stored rows of `wanted`'s family lie. It is `wanted` itself if that is
-    /// not known, or if `wanted` spans several families.
+    /// Returns the interval in which the stored rows of `wanted`'s family lie. It is `wanted` itself if that
+    /// is not known, or if `wanted` spans several families.
     fn stored_around(&self, wanted: &Parts) -> Parts {
         let family = wanted.start.first().copied();
         let is_one_family = family.is_some_and(|family| wanted.end[..] <= [family.saturating_add(1)][..]);
@@ -276,8 +278,8 @@ impl<'c> FetchedRows<'c> {
         }
     }
 
-    /// Returns the result of `find` for the rows of `key`. If it names rows instead, they are fetched. During the
-    /// first `trials` runs, they count as absent.
+    /// Returns the result of `find` for the rows of `key`. If it names rows instead, they are fetched. During
+    /// the first `trials` runs, they count as absent.
     fn get<T: Default>(
         &self,
         key: &[u8],

@@ -1,11 +1,13 @@
-//! The fuzz target for the stream of a source and for the files of a spool.
+//! The fuzz target for the stream and the replies of a source, and for the files of a spool.
 
 use super::parser::CommandParser;
 use super::spool::{self, Checkpoint, Redo};
 use super::{dialect, segments};
 use crate::import::Settings;
+use crate::source;
 
-/// Decodes `bytes` as commands, as a frame and as a checkpoint. Returns `true` if they are one of these.
+/// Decodes `bytes` as commands, as a reply, as a frame and as a checkpoint. Returns `true` if they are one of
+/// these.
 ///
 /// # Panics
 ///
@@ -25,9 +27,11 @@ pub fn spool(bytes: &[u8]) -> bool {
     for command in commands.iter().flatten() {
         dialect::meaning(&command.words, 0, &Settings::default());
     }
+    let is_reply = source::decode_reply(bytes);
     commands.is_ok_and(|commands| !commands.is_empty())
+        || is_reply
         || matches!(segments::read_frame(&mut &bytes[..]), Ok(Some(_)))
-        || spool::decode::<Checkpoint>(bytes).is_some()
+        || Checkpoint::decode(bytes).is_some()
 }
 
 /// Returns valid inputs for [`spool()`].
@@ -55,5 +59,7 @@ pub fn spool_seeds() -> Vec<Vec<u8>> {
         commands.concat().into(),
         segments::encode_frame(7, b"*1"),
         spool::encode(&checkpoint),
+        b"*2\r\n$1\r\n0\r\n*3\r\n:-1\r\n$-1\r\n-ERR no\r\n".to_vec(),
+        b"a ::1:7000@17000,one myself,master - 0 0 1 connected 0-99 200 [5->-b]\n".to_vec(),
     ]
 }

@@ -1,11 +1,10 @@
-//! The thread that stores the source's commands in the spool as they arrive.
+//! The thread that stores the commands of one shard in the spool as they arrive.
 //!
 //! It never waits for the cluster, because the source disconnects a replica that reads slowly.
 
-use super::address::Server;
-use super::connection::{SILENCE_MAX, SourceConnection, StreamPosition};
 use super::segments::SegmentWriter;
 use super::spool::{HISTORY, LINK, LinkReport, Spool};
+use crate::source::{SILENCE_MAX, Slots, Source, SourceConnection, StreamPosition};
 use crate::{Error, ErrorKind, Result};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -22,11 +21,19 @@ pub(super) struct Reception {
     pub(super) problem: Option<Error>,
 }
 
-/// Starts to receive from `server` at the end of the spool, or at the offset `applied` if that is later.
-/// If `connection` is given, its stream must continue at that offset. The thread ends when the result is
-/// dropped.
+/// The shard that a receiver connects to, whichever server is its primary.
+pub(super) struct Origin {
+    pub(super) source: Source,
+    /// The slots that all shards must still have.
+    pub(super) slots: Vec<Slots>,
+    pub(super) index: usize,
+}
+
+/// Starts to receive from `origin` at the end of the shard's `spool`, or at the offset `applied` if that is
+/// later. If `connection` is given, its stream must continue at that offset. The thread ends when the result
+/// is dropped.
 pub(super) fn start(
-    server: Option<Server>,
+    origin: Option<Origin>,
     connection: Option<SourceConnection>,
     spool: &Spool,
     applied: u64,
@@ -37,9 +44,9 @@ pub(super) fn start(
         offset: writer.end,
     };
     let (state, reception) = watch::channel(Reception { end, problem: None });
-    if let Some(server) = server {
+    if let Some(origin) = origin {
         let receiver = Receiver {
-            server,
+            origin,
             spool: spool.clone(),
             writer,
             state,
@@ -50,7 +57,7 @@ pub(super) fn start(
 }
 
 struct Receiver {
-    server: Server,
+    origin: Origin,
     spool: Spool,
     writer: SegmentWriter,
     state: watch::Sender<Reception>,
@@ -74,7 +81,8 @@ impl Receiver {
     }
 
     fn reconnect(&self) -> Result<SourceConnection> {
-        let mut connection = SourceConnection::open(&self.server)?;
+        let Origin { source, slots, index } = &self.origin;
+        let mut connection = source.shards_with(slots)?[*index].connect()?;
         let end = self.state.borrow().end.clone();
         let history = connection.resume(&end)?;
         self.spool.save(HISTORY, &history)?;
@@ -84,7 +92,6 @@ impl Receiver {
 
     /// Stores commands until the connection fails or the follower ends.
     fn receive(&mut self, mut connection: SourceConnection) -> Result<()> {
-        connection.set_timeout(INTERVAL)?;
         let mut last_read = Instant::now();
         let mut due = Instant::now();
         let mut bytes = Vec::new();
@@ -94,15 +101,17 @@ impl Receiver {
                 self.report(None);
                 due = Instant::now() + INTERVAL;
             }
-            bytes.clear();
-            match connection.read(u64::MAX, &mut bytes)? {
-                _ if self.state.is_closed() => return Ok(()),
-                None if last_read.elapsed() > SILENCE_MAX => {
-                    return Err(connection.lost("the source is silent"));
-                }
-                None => continue,
-                Some(_) => self.writer.append(&bytes)?,
+            let has_input = connection.has_input(INTERVAL)?;
+            if self.state.is_closed() {
+                return Ok(());
+            } else if !has_input && last_read.elapsed() > SILENCE_MAX {
+                return Err(connection.lost("the source is silent"));
+            } else if !has_input {
+                continue;
             }
+            bytes.clear();
+            connection.take_input(u64::MAX, &mut bytes);
+            self.writer.append(&bytes)?;
             self.state.send_modify(|state| state.end.offset = self.writer.end);
             last_read = Instant::now();
         }

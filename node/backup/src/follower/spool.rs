@@ -5,11 +5,14 @@
 //! | `snapshot.rdb` | The source's snapshot, until it is copied. |
 //! | `stream-OFFSET` | The source's commands, until they are applied (`segments.rs`). |
 //! | `history` | The replication ID of those commands. |
-//! | `checkpoint` | The follower's progress, with the changes that may not have reached all ranges. |
 //! | `link` | The state of the connection to the source, for `import status`. |
+//! | `shard-N` | A directory with the four files above, for each further primary of a Redis Cluster. |
+//! | `checkpoint` | The follower's progress, with the changes that may not have reached all ranges. |
 //! | `follower.lock` | Nothing. A running follower locks it. |
 //! | `finish.lock` | Nothing. `import finish` locks it, so its request ends with its process. |
+//! | `finish` | The follower's response to that request. |
 
+use crate::source::{Slots, cannot};
 use crate::{Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,14 +26,17 @@ pub(super) const SNAPSHOT: &str = "snapshot.rdb";
 pub(super) const HISTORY: &str = "history";
 pub(super) const CHECKPOINT: &str = "checkpoint";
 pub(super) const LINK: &str = "link";
+pub(super) const FINISH: &str = "finish";
 pub(super) const FOLLOWER_LOCK: &str = "follower.lock";
 pub(super) const FINISH_LOCK: &str = "finish.lock";
 
 /// The hint for a spool that cannot be used any more.
 pub(super) const BEGIN_AGAIN: &str = "begin again with --replace and a new --spool";
 
-/// The first byte of the small files.
-const FORMAT: u8 = 1;
+/// The first byte of the small files. Release 0.1.3 wrote `FIRST_FORMAT`, in which only the checkpoint
+/// differs.
+const FORMAT: u8 = 2;
+const FIRST_FORMAT: u8 = 1;
 
 /// The number of attempts to take a lock, and the pause between them.
 const LOCK_ATTEMPTS: (usize, Duration) = (20, Duration::from_millis(25));
@@ -63,6 +69,26 @@ pub(super) enum Redo {
     Clear(Option<u16>),
 }
 
+/// The way in which a follower learns of the source's writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Method {
+    /// The follower is a replica of each shard, and applies its commands.
+    #[default]
+    Replication,
+    /// The follower copies the keys again that keyspace notifications name.
+    Notifications,
+}
+
+/// The progress in the stream of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StreamProgress {
+    /// The offset up to which the commands are applied.
+    pub(super) offset: u64,
+    /// The database that the stream has selected at that offset.
+    pub(super) selected: u16,
+    pub(super) slots: Slots,
+}
+
 /// The progress of a follower, which is durable before the cluster gets the changes that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -76,10 +102,14 @@ pub struct Checkpoint {
     pub applied_writes: u64,
     /// The number of the source's writes that were left out because they are not supported.
     pub skipped_writes: u64,
-    /// The offset in the source's stream up to which the commands are applied.
-    pub offset: u64,
-    /// The database that the stream has selected at that offset.
-    pub(super) selected: u16,
+    /// The way in which the follower learns of the source's writes.
+    pub method: Method,
+    /// The number of changed keys that are not copied again yet, with `Method::Notifications`.
+    pub waiting_keys: u64,
+    /// The progress in the stream of each shard, with `Method::Replication`.
+    pub(super) streams: Vec<StreamProgress>,
+    /// See `KeyReader::processes`. It is kept only with `Method::Notifications`.
+    pub(super) processes: String,
     pub(super) fence: String,
     /// See `Settings::databases`.
     pub(super) databases: Option<(u16, u16)>,
@@ -87,11 +117,91 @@ pub struct Checkpoint {
     pub(super) replaces: bool,
     /// The number of the snapshot's windows that are copied.
     pub(super) windows: u64,
-    /// See `Spool::snapshot_end`.
-    pub(super) snapshot_end: (u64, [u8; 8]),
+    /// The `Spool::snapshot_end` of each file of the snapshot.
+    pub(super) snapshot_ends: Vec<(u64, [u8; 8])>,
     /// The highest step that a range may have seen.
     pub(super) step: u64,
     pub(super) redo: Redo,
+}
+
+impl Checkpoint {
+    /// Returns the sum of the offsets up to which the streams are applied.
+    pub fn offset(&self) -> u64 {
+        self.streams.iter().map(|stream| stream.offset).sum()
+    }
+
+    /// Returns the slots that each shard had when the import began.
+    pub(super) fn slots(&self) -> Vec<Slots> {
+        self.streams.iter().map(|stream| stream.slots.clone()).collect()
+    }
+
+    /// Decodes a checkpoint of either format.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Checkpoint> {
+        if bytes.first() == Some(&FIRST_FORMAT) {
+            decode::<FirstCheckpoint>(bytes).map(Checkpoint::from)
+        } else {
+            decode(bytes)
+        }
+    }
+}
+
+/// The checkpoint of release 0.1.3, which follows one server.
+#[derive(Deserialize)]
+struct FirstCheckpoint {
+    phase: Phase,
+    copied_keys: u64,
+    snapshot_keys: u64,
+    applied_writes: u64,
+    skipped_writes: u64,
+    offset: u64,
+    selected: u16,
+    fence: String,
+    databases: Option<(u16, u16)>,
+    replaces: bool,
+    windows: u64,
+    snapshot_end: (u64, [u8; 8]),
+    step: u64,
+    redo: Redo,
+}
+
+impl From<FirstCheckpoint> for Checkpoint {
+    fn from(first: FirstCheckpoint) -> Checkpoint {
+        Checkpoint {
+            phase: first.phase,
+            copied_keys: first.copied_keys,
+            snapshot_keys: first.snapshot_keys,
+            applied_writes: first.applied_writes,
+            skipped_writes: first.skipped_writes,
+            streams: vec![StreamProgress {
+                offset: first.offset,
+                selected: first.selected,
+                slots: Slots::new(),
+            }],
+            fence: first.fence,
+            databases: first.databases,
+            replaces: first.replaces,
+            windows: first.windows,
+            snapshot_ends: vec![first.snapshot_end],
+            step: first.step,
+            redo: first.redo,
+            ..Checkpoint::default()
+        }
+    }
+}
+
+/// The follower's response to `import finish`, which grows while the follower compares the keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinishReport {
+    /// The time of the request, as `Spool::locked_at` returns it.
+    pub(super) requested: Option<SystemTime>,
+    /// The number of keys that were compared.
+    pub compared_keys: u64,
+    /// The size of their values.
+    pub(super) compared_bytes: u64,
+    /// The parts of the comparison that could not be made, and the keys that it has left out.
+    pub warnings: Vec<String>,
+    /// The reason why the fence stays, and the advice for it.
+    pub(super) refusal: Option<(String, String)>,
 }
 
 /// The state of the connection to the source.
@@ -107,16 +217,6 @@ pub struct LinkReport {
 #[derive(Clone, Debug)]
 pub struct Spool(pub PathBuf);
 
-/// Returns the error for a failed `action` on a local file.
-pub(super) fn cannot(action: &str, error: &io::Error) -> Error {
-    let message = format!("cannot {action}: {error}");
-    match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::new(ErrorKind::Conflict, message)
-            .with_hint("free some space there, and repeat the command"),
-        _ => Error::new(ErrorKind::Io, message),
-    }
-}
-
 impl Spool {
     /// Runs `work` on the path of the file `name`, and adds that path to its error.
     pub(super) fn with<T>(&self, name: &str, work: impl FnOnce(&Path) -> io::Result<T>) -> Result<T> {
@@ -124,10 +224,25 @@ impl Spool {
         work(&path).map_err(|error| cannot(&format!("use {}", path.display()), &error))
     }
 
+    /// Returns the directory with the snapshot and the stream of the shard with this `index`.
+    pub(super) fn shard(&self, index: usize) -> Spool {
+        match index {
+            0 => self.clone(),
+            _ => Spool(self.0.join(format!("shard-{index}"))),
+        }
+    }
+
+    /// Creates the directory and its parents, if they are missing.
+    pub(super) fn create_directory(&self) -> Result<()> {
+        self.with("", |path| {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+        })
+    }
+
     /// Creates the directory, unless it is a spool or is empty. Other files could be overwritten.
     pub(super) fn prepare(&self) -> Result<()> {
+        self.create_directory()?;
         let is_empty = self.with("", |path| {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
             Ok(path
                 .read_dir()?
                 .flatten()
@@ -192,12 +307,17 @@ impl Spool {
         is_locked.then(|| file.metadata().ok()?.modified().ok())?
     }
 
-    /// Replaces the file `name` atomically. All files except `LINK` are durable afterwards.
+    /// Replaces the file `name` atomically. All files except `LINK` and `FINISH`, which are only reports, are
+    /// durable afterwards.
     pub(super) fn save(&self, name: &str, value: &impl Serialize) -> Result<()> {
         let temporary = format!("{name}.new");
         let mut file = self.create(&temporary)?;
         let sync = |file: File| {
-            if name == LINK { Ok(()) } else { file.sync_all() }
+            if name == LINK || name == FINISH {
+                Ok(())
+            } else {
+                file.sync_all()
+            }
         };
         self.with(name, |path| {
             file.write_all(&encode(value))?;
@@ -209,6 +329,14 @@ impl Spool {
 
     /// Returns the value in the file `name`, or the default if there is no such file.
     pub(super) fn load<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T> {
+        self.load_with(name, decode)
+    }
+
+    pub(super) fn checkpoint(&self) -> Result<Checkpoint> {
+        self.load_with(CHECKPOINT, Checkpoint::decode)
+    }
+
+    fn load_with<T: Default>(&self, name: &str, decode: fn(&[u8]) -> Option<T>) -> Result<T> {
         let bytes = self.with(name, |path| {
             path.try_exists()?.then(|| fs::read(path)).transpose()
         })?;
@@ -242,10 +370,42 @@ pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (content, checksum) = bytes.split_last_chunk()?;
-    let body = content
-        .strip_prefix(&[FORMAT])
-        .filter(|_| crc32fast::hash(content).to_le_bytes() == *checksum)?;
-    postcard::from_bytes(body).ok()
+    match content.split_first()? {
+        (&(FORMAT | FIRST_FORMAT), body) if crc32fast::hash(content).to_le_bytes() == *checksum => {
+            postcard::from_bytes(body).ok()
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_of_0_1_3_has_one_stream() {
+        let mut bytes = b"\x01\x02\x05\x05\x07\x00\x63\x03\x01f\x00\x00\x01\x09checksum\x04\x02\x00".to_vec();
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        let expected = Checkpoint {
+            phase: Phase::Following,
+            copied_keys: 5,
+            snapshot_keys: 5,
+            applied_writes: 7,
+            streams: vec![StreamProgress {
+                offset: 99,
+                selected: 3,
+                slots: Slots::new(),
+            }],
+            fence: "f".to_owned(),
+            windows: 1,
+            snapshot_ends: vec![(9, *b"checksum")],
+            step: 4,
+            redo: Redo::Clear(None),
+            ..Checkpoint::default()
+        };
+        assert_eq!(Checkpoint::decode(&encode(&expected)).as_ref(), Some(&expected));
+        assert_eq!(Checkpoint::decode(&bytes), Some(expected));
+    }
 }

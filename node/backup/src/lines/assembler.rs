@@ -16,8 +16,9 @@ const STEP_BYTES: usize = pieces::PIECE_BYTES_MAX * 3 / 4;
 /// The size of the largest element that fits into a request.
 const ELEMENT_BYTES_MAX: usize = 14 << 20;
 
-/// The size that the names in a stream's groups may have for each consumer and pending entry, and their further
-/// size in all. Each pending entry is stored with the name of its consumer, which a file has only once.
+/// The size that the names in a stream's groups may have for each consumer and pending entry, and their
+/// further size in all. Each pending entry is stored with the name of its consumer, which a file has only
+/// once.
 const GROUP_ITEM_BYTES: usize = 256;
 const GROUP_EXCESS_BYTES_MAX: usize = 32 << 20;
 

@@ -3,10 +3,10 @@
 use crate::backup::backup_failure;
 use crate::bulk::limits;
 use crate::connect::ConnectArguments;
-use clap::Args;
+use clap::{Arg, Args, Subcommand};
 use flotilla_backup::cut::Cluster;
-use flotilla_backup::follower::{Server, TlsFiles};
 use flotilla_backup::import::{Input, Settings};
+use flotilla_backup::source::{Server, Source, TlsOptions};
 use flotilla_config::exit::{Code, Failure};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Read};
@@ -14,20 +14,83 @@ use std::path::{Path, PathBuf};
 
 const FOLLOWING: &str = "A running Redis";
 
+/// The arguments that the help of `import verify` describes.
+const OF_VERIFY: &[&str] = &[
+    "files",
+    "all",
+    "database",
+    "skip_unsupported",
+    "source_ca",
+    "source_cert",
+    "source_key",
+    "source_any_name",
+];
+
 #[derive(Debug, Args)]
-#[allow(clippy::struct_excessive_bools, reason = "each one is a flag")]
+#[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 pub(crate) struct ImportArguments {
-    /// The files to read, `-` for standard input, the URL of a Redis, `status` or `finish` [default: standard
-    /// input].
+    #[command(subcommand)]
+    command: Option<Box<ImportCommand>>,
+    #[command(flatten)]
+    options: ImportOptions,
+}
+
+// Each subcommand accepts all options, because its name was an ordinary argument in release 0.1.3.
+#[derive(Debug, Subcommand)]
+enum ImportCommand {
+    /// Show the progress of a follower.
     ///
-    /// A URL is `redis://[USER@]HOST[:PORT][/DATABASE]`, or begins with `rediss` for TLS. The password comes
-    /// from the variable REDISCLI_AUTH.
+    /// Run it on the follower's machine, because it reads the follower's directory.
+    #[command(mut_args(show_only(&["spool"])))]
+    Status(ImportOptions),
+    /// Apply the last writes of the Redis, compare the two sides, and open the keys to clients.
+    ///
+    /// Stop the applications first, and run it on the follower's machine. It compares the number of keys in
+    /// each database and a sample of the values, or all values if the Redis has no PSYNC. If they differ, it
+    /// names the keys and exits with code 4, and the follower continues.
+    #[command(mut_args(show_only(&["spool", "force"])))]
+    Finish(ImportOptions),
+    /// Compare the cluster with a running Redis, and name the keys that differ.
+    ///
+    /// It compares the number of keys in each database, and a sample of the values and deadlines. It changes
+    /// nothing, works behind the fence of a follower, and exits with code 4 if the two sides differ. A key
+    /// that is being written can differ too.
+    ///
+    /// Example: `flotilla import verify redis://old:6379 --all`
+    #[command(mut_args(show_only(OF_VERIFY)), mut_arg("files", as_url))]
+    Verify(ImportOptions),
+}
+
+/// Returns the function that hides all arguments from the help, except those with these `ids` and those of
+/// the connection.
+fn show_only(ids: &'static [&'static str]) -> impl FnMut(Arg) -> Arg {
+    move |argument| {
+        let is_shown =
+            ids.contains(&argument.get_id().as_str()) || argument.get_help_heading() == Some("Connection");
+        argument.hide(!is_shown)
+    }
+}
+
+fn as_url(files: Arg) -> Arg {
+    files
+        .value_name("URL")
+        .help("The URL of the Redis, as it was given to the import")
+        .long_help(None::<&'static str>)
+}
+
+#[derive(Clone, Debug, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "each one is a flag")]
+pub(super) struct ImportOptions {
+    /// The files to read, `-` for standard input, or the URL of a Redis [default: standard input].
+    ///
+    /// A URL is `redis://[USER@]HOST[:PORT][/DATABASE]`, or begins with `rediss` for TLS. It may name any
+    /// node of a Redis Cluster. The password comes from the variable REDISCLI_AUTH.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// The database for JSON lines that name none [default: 0].
+    /// Use only this database of the cluster, which JSON lines that name none also get [default: 0].
     ///
-    /// With an RDB file or a Redis, it limits the import to one database, which receives the database with
-    /// the same number or the one that the URL names.
+    /// A JSON line that names another database is an error. Of an RDB file or a Redis, the database with the
+    /// same number is read, or the one that the URL names. Without this flag, all databases are read.
     #[arg(long, alias = "db", value_name = "N")]
     pub(super) database: Option<u16>,
     /// Check the keys against the cluster's limits, list the commands of a Redis that Flotilla lacks, and
@@ -49,6 +112,9 @@ pub(crate) struct ImportArguments {
     /// are incomplete. Otherwise at most one large collection is, and the other imported keys stay.
     #[arg(long)]
     abort: bool,
+    /// Compare the values and deadlines of all keys, and not only of a sample.
+    #[arg(long, hide = true)]
+    pub(super) all: bool,
     /// Keep applying the writes of the Redis until `flotilla import finish`. Repeat the command to resume.
     #[arg(long, help_heading = FOLLOWING)]
     follow: bool,
@@ -57,7 +123,7 @@ pub(crate) struct ImportArguments {
     #[arg(long, value_name = "DIR", help_heading = FOLLOWING)]
     pub(super) spool: Option<PathBuf>,
     /// With `finish`: keep the writes that a stopped follower has received, without asking the Redis for
-    /// later ones.
+    /// later ones and without a comparison.
     #[arg(long, help_heading = FOLLOWING)]
     pub(super) force: bool,
     /// The CA certificate of the Redis [default: those of the operating system].
@@ -69,39 +135,68 @@ pub(crate) struct ImportArguments {
     /// The private key of --source-cert.
     #[arg(long, value_name = "FILE", requires = "source_cert", help_heading = FOLLOWING)]
     source_key: Option<PathBuf>,
+    /// Accept a certificate of the Redis that its CA has issued for another name, as behind a tunnel.
+    #[arg(long, help_heading = FOLLOWING)]
+    source_any_name: bool,
     #[command(flatten)]
     pub(super) connection: ConnectArguments,
 }
 
 /// The work that the arguments ask for.
 pub(super) enum Action {
-    /// Import one snapshot of this server, or else the files.
-    Copy(Option<Server>),
-    Follow(Server),
+    /// Import one snapshot of this source, or else the files.
+    Copy(Option<Source>),
+    Follow(Source),
     Status,
     Finish,
+    Verify(Source),
     Abort,
 }
 
 impl ImportArguments {
+    /// Returns the options, with the name of a subcommand as their first file. That is where clap leaves a
+    /// name that follows a flag.
+    pub(super) fn options(&self) -> ImportOptions {
+        let (name, options) = match self.command.as_deref() {
+            None => return self.options.clone(),
+            Some(ImportCommand::Status(options)) => ("status", options),
+            Some(ImportCommand::Finish(options)) => ("finish", options),
+            Some(ImportCommand::Verify(options)) => ("verify", options),
+        };
+        let mut options = options.clone();
+        options.files.insert(0, name.into());
+        options
+    }
+}
+
+impl ImportOptions {
     pub(super) fn action(&self) -> Result<Action, Failure> {
         let usage = |message, hint| Err(Failure::new(Code::Usage, message).hint(hint));
-        // A file with the name of an action is still imported, as in release 0.1.2.
+        let mut texts = self.files.iter().map(|file| file.to_string_lossy());
+        let url = texts.find(|text| Server::is_url(text) && !Path::new(&**text).is_file());
+        // A file with the name of a subcommand is still imported, as in release 0.1.2.
         let is = |word: &str| {
-            self.files == [Path::new(word)] && (self.spool.is_some() || !Path::new(word).is_file())
+            self.files.first().is_some_and(|first| first == Path::new(word))
+                && (self.spool.is_some() || url.is_some() || !Path::new(word).is_file())
         };
-        match self
-            .files
-            .iter()
-            .filter_map(|file| file.to_str())
-            .find(|text| Server::is_url(text))
-        {
+        let has_flag_of_import = self.dry_run || self.replace || self.abort;
+        match url.as_deref() {
+            _ if (is("status") || is("finish")) && self.files.len() > 1 => usage(
+                "`status` and `finish` take neither a file nor a URL",
+                "the follower knows its source, and --spool names its directory",
+            ),
             _ if is("status") => Ok(Action::Status),
-            _ if is("finish") && (self.dry_run || self.replace || self.abort) => usage(
-                "`finish` takes none of --dry-run, --replace and --abort",
+            _ if self.all && !is("verify") => usage(
+                "only `flotilla import verify` takes --all",
+                "run that command before or after this one",
+            ),
+            _ if (is("finish") || is("verify")) && has_flag_of_import => usage(
+                "`finish` and `verify` take none of --dry-run, --replace and --abort",
                 "`flotilla import status` shows the state",
             ),
             _ if is("finish") => Ok(Action::Finish),
+            Some(url) if is("verify") && self.files.len() == 2 => self.source(url).map(Action::Verify),
+            _ if is("verify") => usage("`verify` takes one URL", "name the Redis, as in redis://old:6379"),
             _ if self.abort => Ok(Action::Abort),
             _ if self.force => usage(
                 "only `flotilla import finish` takes --force",
@@ -111,8 +206,8 @@ impl ImportArguments {
             Some(_) if self.files.len() > 1 => {
                 usage("a URL must be the only input", "run one command for each Redis")
             }
-            Some(url) if self.follow && !self.dry_run => self.server(url).map(Action::Follow),
-            Some(url) => self.server(url).map(Some).map(Action::Copy),
+            Some(url) if self.follow && !self.dry_run => self.source(url).map(Action::Follow),
+            Some(url) => self.source(url).map(Some).map(Action::Copy),
             None if self.follow => usage(
                 "only a running Redis can be followed",
                 "name it, as in redis://old:6379",
@@ -121,30 +216,27 @@ impl ImportArguments {
         }
     }
 
-    fn server(&self, url: &str) -> Result<Server, Failure> {
-        let files = TlsFiles {
+    fn source(&self, url: &str) -> Result<Source, Failure> {
+        let tls = TlsOptions {
             ca: self.source_ca.clone(),
             identity: self.source_cert.clone().zip(self.source_key.clone()),
+            accepts_any_name: self.source_any_name,
         };
         let password = std::env::var_os("REDISCLI_AUTH").filter(|password| !password.is_empty());
-        Server::parse(
-            url,
-            password.map(|password| password.into_encoded_bytes()),
-            &files,
-        )
-        .map_err(backup_failure)
+        let server = Server::parse(url, password.map(|password| password.into_encoded_bytes()), &tls);
+        server.map(Source::new).map_err(backup_failure)
     }
 
     /// Returns the settings of the import, after the user has confirmed that keys are deleted.
     pub(super) async fn settings(
         &self,
         cluster: &Cluster,
-        server: Option<&Server>,
+        source: Option<&Source>,
     ) -> Result<Settings, Failure> {
-        let source = server.and_then(|server| server.database).or(self.database);
+        let only = source.and_then(Source::database).or(self.database);
         let settings = Settings {
             limits: limits(cluster).await?,
-            databases: source.zip(self.database.or(source)),
+            databases: only.zip(self.database.or(only)),
             skips_unsupported: self.skip_unsupported,
             replaces: self.replace,
             follows: false,
@@ -174,7 +266,12 @@ fn open(path: &Path) -> Result<Input, Failure> {
     let file = file.map_err(|error| {
         let is_missing = error.kind() == ErrorKind::NotFound;
         let code = if is_missing { Code::NotFound } else { Code::Failed };
-        let failure = Failure::new(code, format!("cannot read {name}: {error}"));
+        // A missing file may be a URL without its scheme, whose login must not be shown.
+        let shown = match name.rsplit_once('@') {
+            Some((login, host)) if is_missing && login.contains(':') => format!("...@{host}"),
+            _ => name.clone(),
+        };
+        let failure = Failure::new(code, format!("cannot read {shown}: {error}"));
         match &name[..] {
             "abort" if is_missing => failure.hint("to abort an import, repeat its command with `--abort`"),
             _ if is_missing && name.contains(':') => {
@@ -204,4 +301,58 @@ fn copy_to_file(mut pipe: impl Read) -> io::Result<File> {
             directory.display()
         ))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Arguments, Command};
+    use clap::Parser;
+
+    fn action(line: &str) -> Result<Action, Failure> {
+        let words = ["flotilla", "import"].into_iter().chain(line.split(' '));
+        match Arguments::try_parse_from(words)
+            .expect("clap accepts the line")
+            .command
+        {
+            Command::Import(arguments) => arguments.options().action(),
+            _ => unreachable!("the line begins with `import`"),
+        }
+    }
+
+    #[test]
+    fn a_subcommand_may_precede_or_follow_its_flags() {
+        for line in [
+            "finish --spool a --force --skip-unsupported",
+            "--spool a -o json finish",
+        ] {
+            assert!(matches!(action(line), Ok(Action::Finish)), "{line}");
+        }
+        for line in ["verify redis://old --all", "--database 3 verify redis://old/0"] {
+            assert!(matches!(action(line), Ok(Action::Verify(_))), "{line}");
+        }
+        assert!(matches!(action("status"), Ok(Action::Status)));
+        assert!(matches!(action("dump.rdb status"), Ok(Action::Copy(None))));
+    }
+
+    #[test]
+    fn no_misplaced_url_is_repeated() {
+        for line in [
+            "status redis://:S3CRET@old",
+            "finish redis://:S3CRET@old",
+            "verify a redis://:S3CRET@old",
+            "a redis://:S3CRET@old",
+            "redis+tls://:S3CRET@old",
+        ] {
+            let failure = action(line).err().expect("the line is invalid");
+            assert!(
+                failure.code == Code::Usage && !failure.message.contains("S3CRET"),
+                "{line}"
+            );
+        }
+        let failure = open(Path::new("me:S3CRET@old:6379"))
+            .err()
+            .expect("there is no such file");
+        assert!(failure.message.starts_with("cannot read ...@old:6379"));
+    }
 }

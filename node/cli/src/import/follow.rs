@@ -1,14 +1,16 @@
 //! `flotilla import --follow`, `flotilla import status` and `flotilla import finish`.
 
-use super::{ImportArguments, skipped_lines, survey, warn};
+use super::arguments::ImportOptions;
+use super::{left_behind_lines, skipped_lines, survey, warn};
 use crate::backup::{backup_failure, with_progress};
 use crate::bulk::{connect_cluster, interruptible, interruption};
 use crate::output::{self, Format, json_list};
 use flotilla_backup::Progress;
 use flotilla_backup::follower::{
-    Checkpoint, Follower, FollowerOptions, FollowerStatus, LATE_WRITES_TIME, LateWrites, Phase, Server,
-    Spool, Translation,
+    Follower, FollowerOptions, FollowerStatus, LATE_WRITES_TIME, LateWrites, Method, Phase, Spool,
+    Translation,
 };
+use flotilla_backup::source::Source;
 use flotilla_backup::target::Limits;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::{counted, size};
@@ -19,17 +21,14 @@ const DEFAULT_SPOOL: &str = "flotilla-spool";
 
 const HOW_TO_RESUME: &str = "repeat the command to resume, or add --abort to give up";
 
-/// Follows `server` until the import is finished, and returns the report.
+/// Follows `source` until the import is finished, and returns the report.
 pub(super) async fn run(
-    arguments: &ImportArguments,
-    server: Server,
+    arguments: &ImportOptions,
+    source: Source,
     format: Format,
 ) -> Result<String, Failure> {
     let spool = Spool(arguments.spool.clone().unwrap_or_else(|| DEFAULT_SPOOL.into()));
-    if !spool.exists() {
-        survey(&server, format)?;
-    }
-    let mut follower = import(arguments, Some(server), spool.clone(), format).await?;
+    let mut follower = import(arguments, Some(source), spool.clone(), format).await?;
     let mut late = LateWrites::default();
     let seconds = LATE_WRITES_TIME.as_secs();
     show_step(
@@ -62,18 +61,21 @@ pub(super) async fn run(
 
 /// Runs the stages of a follower until it has removed its fence.
 async fn import(
-    arguments: &ImportArguments,
-    server: Option<Server>,
+    arguments: &ImportOptions,
+    source: Option<Source>,
     spool: Spool,
     format: Format,
 ) -> Result<Follower, Failure> {
     let cluster = connect_cluster(&arguments.connection).await?;
     let progress = Progress::default();
-    let settings = arguments.settings(&cluster, server.as_ref()).await?;
-    let has_source = server.is_some();
+    let settings = arguments.settings(&cluster, source.as_ref()).await?;
+    if let Some(source) = source.as_ref().filter(|_| !spool.exists()) {
+        left_behind_lines(&survey(source, &settings, format)?.left_behind).for_each(|line| warn(&line));
+    }
+    let has_source = source.is_some();
     let options = FollowerOptions {
         cluster,
-        server,
+        source,
         spool,
         settings,
         translate: translation(settings.limits),
@@ -132,7 +134,7 @@ fn translation(limits: Limits) -> Translation {
 }
 
 /// Returns the spool that the arguments name, or else the one that a fence names, or else the default one.
-async fn find_spool(arguments: &ImportArguments) -> Result<Spool, Failure> {
+async fn find_spool(arguments: &ImportOptions) -> Result<Spool, Failure> {
     if let Some(path) = &arguments.spool {
         return Ok(Spool(path.clone()));
     }
@@ -146,11 +148,11 @@ async fn find_spool(arguments: &ImportArguments) -> Result<Spool, Failure> {
     }
 }
 
-pub(super) async fn status(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
+pub(super) async fn status(arguments: &ImportOptions, format: Format) -> Result<String, Failure> {
     report(&find_spool(arguments).await?, format)
 }
 
-pub(super) async fn finish(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
+pub(super) async fn finish(arguments: &ImportOptions, format: Format) -> Result<String, Failure> {
     let spool = find_spool(arguments).await?;
     let progress = Progress::default();
     if arguments.force && spool.status().map_err(backup_failure)?.checkpoint.phase != Phase::Finished {
@@ -164,62 +166,89 @@ pub(super) async fn finish(arguments: &ImportArguments, format: Format) -> Resul
 /// Returns the description of the follower that has this spool.
 fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
     let status = spool.status().map_err(backup_failure)?;
-    let FollowerStatus {
-        checkpoint,
-        link,
-        is_running,
-    } = &status;
-    let Checkpoint {
-        copied_keys,
-        snapshot_keys,
-        applied_writes,
-        skipped_writes,
-        ..
-    } = *checkpoint;
+    let checkpoint = &status.checkpoint;
     let phase = format!("{:?}", checkpoint.phase).to_lowercase();
-    let is_finished = checkpoint.phase == Phase::Finished;
-    let problem = link.problem.as_ref().filter(|_| !is_finished);
-    if format == Format::Json {
-        let item = json!({
-            "phase": phase,
-            "running": is_running,
-            "problem": problem,
-            "copiedKeys": copied_keys,
-            "snapshotKeys": snapshot_keys,
-            "appliedWrites": applied_writes,
-            "skippedWrites": skipped_writes,
-            "offset": checkpoint.offset,
-            "lagBytes": status.lag_bytes(),
-            "spool": spool.0.display().to_string(),
-        });
-        return Ok(json_list("ImportStatus", vec![item]));
+    if format != Format::Json {
+        return Ok(describe(&status, phase));
     }
-    let keys = counted(snapshot_keys as usize, "key");
-    let writes = counted(applied_writes as usize, "write");
+    let is_finished = checkpoint.phase == Phase::Finished;
+    let finish = status.finish.as_ref().filter(|_| is_finished);
+    let item = json!({
+        "phase": phase,
+        "running": status.is_running,
+        "problem": status.link.problem.as_ref().filter(|_| !is_finished),
+        "method": format!("{:?}", checkpoint.method).to_lowercase(),
+        "copiedKeys": checkpoint.copied_keys,
+        "snapshotKeys": checkpoint.snapshot_keys,
+        "appliedWrites": checkpoint.applied_writes,
+        "skippedWrites": checkpoint.skipped_writes,
+        "offset": checkpoint.offset(),
+        "lagBytes": status.lag_bytes(),
+        "waitingKeys": checkpoint.waiting_keys,
+        "comparedKeys": finish.map(|finish| finish.compared_keys),
+        "warnings": finish.map(|finish| finish.warnings.clone()).unwrap_or_default(),
+        "spool": spool.0.display().to_string(),
+    });
+    Ok(json_list("ImportStatus", vec![item]))
+}
+
+/// Returns the text for a follower that has reached `phase`.
+fn describe(status: &FollowerStatus, phase: String) -> String {
+    let checkpoint = &status.checkpoint;
+    let is_finished = checkpoint.phase == Phase::Finished;
+    let problem = status.link.problem.as_ref().filter(|_| !is_finished);
+    let keys = counted(checkpoint.snapshot_keys as usize, "key");
+    let writes = counted(checkpoint.applied_writes as usize, "write");
     // The lag says nothing about writes that the follower has not received.
-    let phase = if is_finished || (*is_running && problem.is_none()) {
+    let phase = if is_finished || (status.is_running && problem.is_none()) {
         phase
     } else {
         format!("interrupted while {phase}")
     };
-    let mut text = match checkpoint.phase {
+    let lag = match checkpoint.method {
+        Method::Replication => size(status.lag_bytes()),
+        Method::Notifications => counted(checkpoint.waiting_keys as usize, "key"),
+    };
+    let mut lines = vec![match checkpoint.phase {
         Phase::Preparing => format!("{phase}: no key is copied yet"),
         Phase::Finished => format!("{phase}: copied {keys} and applied {writes}"),
         _ => format!(
-            "{phase}: copied {copied_keys} of {keys} and applied {writes}, {} behind",
-            size(status.lag_bytes())
+            "{phase}: copied {} of {keys} and applied {writes}, {lag} behind",
+            checkpoint.copied_keys
         ),
-    };
-    text.extend((skipped_writes > 0).then(|| {
-        format!(
-            "\nleft out {}",
-            counted(skipped_writes as usize, "unsupported write")
-        )
-    }));
-    text.extend(problem.map(|problem| format!("\n{problem}")));
-    text.extend(
-        (!is_running && !is_finished)
-            .then_some("\nthe follower is not running: repeat its command, which resumes or says what to do"),
-    );
-    Ok(text)
+    }];
+    if checkpoint.skipped_writes > 0 {
+        lines.push(format!(
+            "left out {}",
+            counted(checkpoint.skipped_writes as usize, "unsupported write")
+        ));
+    }
+    match &status.finish {
+        Some(finish) if is_finished => {
+            lines.push(format!(
+                "compared the copy with the source, including the values of {}",
+                counted(finish.compared_keys as usize, "key")
+            ));
+            lines.extend(
+                finish
+                    .warnings
+                    .iter()
+                    .map(|warning| format!("warning: {warning}")),
+            );
+        }
+        None if is_finished => lines.push("the copy was not compared with the source".to_owned()),
+        _ if checkpoint.method == Method::Notifications => {
+            lines.push(
+                "notifications can be lost, so `flotilla import finish` will compare all keys".to_owned(),
+            );
+        }
+        _ => {}
+    }
+    lines.extend(problem.cloned());
+    if !status.is_running && !is_finished {
+        lines.push(
+            "the follower is not running: repeat its command, which resumes or says what to do".to_owned(),
+        );
+    }
+    lines.join("\n")
 }

@@ -88,8 +88,8 @@ impl Operate for HyperLogLogOperation<'_> {
     }
 }
 
-/// Returns the registers of `value` in the dense encoding, or `None` if it is not a HyperLogLog. Two strings with
-/// the same registers are the same HyperLogLog.
+/// Returns the registers of `value` in the dense encoding, or `None` if it is not a HyperLogLog. Two strings
+/// with the same registers are the same HyperLogLog.
 pub fn registers(value: &[u8]) -> Option<Vec<u8>> {
     Sketch::decode(value).ok().map(|sketch| sketch.0)
 }

@@ -1,22 +1,10 @@
-//! The URL of a Redis server, and its settings for TLS.
+//! The URL of a Redis server.
 
+use super::tls::{Tls, TlsOptions};
 use crate::{Error, ErrorKind, Result};
 use percent_encoding::percent_decode_str;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
 use std::fmt;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-/// The files for a connection with TLS.
-#[derive(Clone, Debug, Default)]
-pub struct TlsFiles {
-    /// The certificates that may have signed the server's, or `None` for those of the operating system.
-    pub ca: Option<PathBuf>,
-    /// The client's certificate and its key, if the server requires one.
-    pub identity: Option<(PathBuf, PathBuf)>,
-}
+use std::net::Ipv6Addr;
 
 /// A Redis or Valkey server, and the way to log in to it.
 #[derive(Clone)]
@@ -25,9 +13,9 @@ pub struct Server {
     pub(super) port: u16,
     /// The arguments of AUTH, which are empty if there is no password.
     pub(super) login: Vec<Vec<u8>>,
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(super) tls: Option<Tls>,
     /// The database that the URL names.
-    pub database: Option<u16>,
+    pub(super) database: Option<u16>,
 }
 
 /// Writes the address, and never the password.
@@ -44,31 +32,57 @@ impl fmt::Display for Server {
 impl Server {
     /// Returns `true` if `text` is meant to be the URL of a server, and not the name of a file.
     pub fn is_url(text: &str) -> bool {
-        matches!(
-            text.split_once("://"),
-            Some(("redis" | "rediss" | "valkey" | "valkeys", _))
-        )
+        text.contains("://")
     }
 
     /// Parses `redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]`. `password` applies if the URL has none.
     ///
     /// # Errors
     ///
-    /// Fails if the URL is malformed, or if a file for TLS cannot be used.
-    pub fn parse(url: &str, password: Option<Vec<u8>>, files: &TlsFiles) -> Result<Server> {
+    /// Fails if the URL is malformed, or if a file for TLS cannot be used. No error repeats a part of the
+    /// URL.
+    pub fn parse(url: &str, password: Option<Vec<u8>>, options: &TlsOptions) -> Result<Server> {
         let usage = |message, hint| Error::new(ErrorKind::Usage, message).with_hint(hint);
-        let form = "use redis://[USER@]HOST[:PORT][/DATABASE], and put the password into REDISCLI_AUTH";
-        let mut server =
-            parse_url(url, password).ok_or_else(|| usage("the URL of the source is malformed", form))?;
-        if url.starts_with("rediss:") || url.starts_with("valkeys:") {
-            server.tls = Some(Arc::new(files.load()?));
-        } else if files.ca.is_some() || files.identity.is_some() {
+        let form = "use redis://[USER@]HOST[:PORT][/DATABASE], or rediss:// for TLS, and put the password into \
+                    REDISCLI_AUTH";
+        let (scheme, _) = url.trim().split_once("://").unwrap_or_default();
+        let has_tls = match &scheme.to_ascii_lowercase()[..] {
+            "redis" | "valkey" => false,
+            "rediss" | "valkeys" => true,
+            _ => return Err(usage("the URL of the source has an unknown scheme", form)),
+        };
+        let mut server = parse_url(url.trim(), password)
+            .ok_or_else(|| usage("the URL of the source is malformed", form))?;
+        if has_tls {
+            server.tls = Some(options.load(&server.host)?);
+        } else if options.ca.is_some() || options.identity.is_some() || options.accepts_any_name {
             return Err(usage(
-                "the source has certificates, but its URL has no TLS",
+                "the source has options for TLS, but its URL has no TLS",
                 "use rediss://",
             ));
         }
         Ok(server)
+    }
+
+    /// Returns the server at another address that has the same login and certificates.
+    pub(super) fn at(&self, (host, port): (String, u16)) -> Server {
+        Server {
+            host,
+            port,
+            ..self.clone()
+        }
+    }
+}
+
+/// Returns `true` if `text` is a name or an address. Messages show the host, so it must not be the text of a
+/// mistyped URL, which may hold the password.
+fn is_host(text: &str) -> bool {
+    let is_plain = |letter: char| letter.is_alphanumeric() || "-._%".contains(letter);
+    match text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => {
+            !address.is_empty() && address.chars().all(|letter| is_plain(letter) || letter == ':')
+        }
+        None => !text.is_empty() && (text.chars().all(is_plain) || text.parse::<Ipv6Addr>().is_ok()),
     }
 }
 
@@ -89,49 +103,12 @@ fn parse_url(url: &str, password: Option<Vec<u8>>) -> Option<Server> {
     // As in redis-cli, a single word is the password unless there is another one.
     let user = (!user.is_empty()).then(|| decode(user));
     Some(Server {
-        host: Some(host.trim_matches(['[', ']']).to_owned()).filter(|host| !host.is_empty())?,
+        host: Some(host.trim_matches(['[', ']']).to_owned()).filter(|_| is_host(host))?,
         port: port.parse().ok()?,
         login: user.into_iter().chain(password).collect(),
         tls: None,
         database: (!path.is_empty()).then(|| path.parse()).transpose().ok()?,
     })
-}
-
-impl TlsFiles {
-    fn load(&self) -> Result<ClientConfig> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.ca {
-            Some(path) => certificates(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
-        let builder =
-            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-        let builder = builder
-            .with_safe_default_protocol_versions()
-            .expect("the provider supports them");
-        let builder = builder.with_root_certificates(roots);
-        let Some((chain, key)) = &self.identity else {
-            return Ok(builder.with_no_client_auth());
-        };
-        let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, error))?;
-        builder
-            .with_client_auth_cert(certificates(chain)?, secret)
-            .map_err(|error| unusable(chain, error))
-    }
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let read = Some(read.map_err(|error| unusable(path, error))?);
-    read.filter(|read| !read.is_empty())
-        .ok_or_else(|| unusable(path, "it has no certificate in PEM"))
-}
-
-fn unusable(path: &Path, problem: impl fmt::Display) -> Error {
-    Error::new(
-        ErrorKind::Configuration,
-        format!("cannot use {}: {problem}", path.display()),
-    )
 }
 
 #[cfg(test)]
@@ -159,6 +136,26 @@ mod tests {
         );
         for url in ["redis://", "redis://old:x", "redis://old/0?ssl=true"] {
             assert_eq!(shown(url, None), None, "{url}");
+        }
+    }
+
+    #[test]
+    fn no_message_shows_the_password_of_a_mistyped_url() {
+        for url in [
+            "REDIS://:S3CRET@old",
+            " redis://:S3CRET@old",
+            "redis+tls://:S3CRET@old",
+            ":S3CRET@redis://old",
+            "redis://me:S3CRET:6379",
+            "redis://old?password=S3CRET",
+            "redis://old,password=S3CRET:6379",
+        ] {
+            assert!(Server::is_url(url));
+            let shown = match Server::parse(url, None, &TlsOptions::default()) {
+                Ok(server) => server.to_string(),
+                Err(error) => format!("{error:?}"),
+            };
+            assert!(!shown.contains("S3CRET"), "{shown}");
         }
     }
 }

@@ -1,0 +1,80 @@
+//! Collects the facts about a source that its snapshot does not show.
+
+use super::connection::{SourceConnection, attribute};
+use super::keys::KeyReader;
+use super::topology::Source;
+use crate::Result;
+use crate::import::Settings;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The size of the source's backlog below which a follower is unlikely to survive a restart.
+const BACKLOG_BYTES_MIN: u64 = 64 << 20;
+
+/// Commands that replicas, Sentinels and operators send to Redis, and that a cluster does not need.
+const OPERATIONAL_COMMANDS: &str = "bgrewriteaof bgsave config|resetstat config|rewrite debug failover lastsave psync \
+    replconf replicaof save shutdown slaveof sync migrate restore-asking cluster|addslots cluster|addslotsrange \
+    cluster|failover cluster|forget cluster|meet cluster|nodes cluster|replicate cluster|reset cluster|set-config-epoch \
+    cluster|setslot cluster|countkeysinslot cluster|getkeysinslot";
+
+/// The facts about a source that its snapshot does not show.
+#[derive(Default)]
+pub struct SourceSurvey {
+    /// The commands that its clients have used since its statistics were reset, with their numbers of calls.
+    pub commands: BTreeMap<String, u64>,
+    /// Settings of the source that matter for the move.
+    pub warnings: BTreeSet<String>,
+    /// The number of keys in each database that is not imported.
+    pub left_behind: BTreeMap<u16, u64>,
+}
+
+impl Source {
+    /// Inspects all shards of the source without a snapshot.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a shard cannot be reached, refuses INFO, or is moving a slot.
+    pub fn survey(&self, settings: &Settings) -> Result<SourceSurvey> {
+        let mut survey = SourceSurvey::default();
+        for shard in self.shards()? {
+            survey.add(&mut shard.connect()?)?;
+        }
+        for (database, count) in KeyReader::open(self)?.counts()? {
+            if settings.target_of(database).is_none() {
+                survey.left_behind.insert(database, count.keys);
+            }
+        }
+        Ok(survey)
+    }
+}
+
+impl SourceSurvey {
+    fn add(&mut self, connection: &mut SourceConnection) -> Result<()> {
+        let replication = connection.info("replication")?;
+        if let Some(backlog @ ..BACKLOG_BYTES_MIN) = replication.number("repl_backlog_size")
+            && replication.text("role") == "master"
+        {
+            self.warnings.insert(format!(
+                "the source keeps only {} KiB of writes for a follower that resumes with PSYNC: raise its repl-backlog-size",
+                backlog >> 10
+            ));
+        }
+        if connection.info("stats")?.number("evicted_keys") > Some(0) {
+            let warning = "the source has evicted keys, but Flotilla keeps a key until it expires";
+            self.warnings.insert(warning.to_owned());
+        }
+        if connection.info("memory")?.number("number_of_libraries") > Some(0) {
+            let warning = "the source has libraries of functions, which Flotilla cannot run";
+            self.warnings.insert(warning.to_owned());
+        }
+        for (name, statistics) in connection.info("commandstats")?.0 {
+            let calls = attribute(&statistics, "calls").and_then(|calls| calls.parse::<u64>().ok());
+            let name = name.trim_start_matches("cmdstat_").to_lowercase();
+            if let Some(calls @ 1..) = calls
+                && !OPERATIONAL_COMMANDS.split(' ').any(|other| other == name)
+            {
+                *self.commands.entry(name).or_default() += calls;
+            }
+        }
+        Ok(())
+    }
+}

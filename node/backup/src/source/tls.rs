@@ -1,0 +1,203 @@
+//! The settings for TLS with a source, and the check of its certificate.
+//!
+//! The rules of the web reject certificates that are common for Redis. So the check also accepts a
+//! self-signed certificate that is itself given as the CA, and a name that is only in the common name. A node
+//! of a Redis Cluster may have the name in the URL, because nodes often announce only their IP addresses.
+
+use crate::{Error, ErrorKind, Result};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, io};
+
+/// The DER encoding of the identifier 2.5.4.3, which precedes a common name.
+const COMMON_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x03];
+
+/// The loaded settings for TLS.
+pub(super) type Tls = Arc<ClientConfig>;
+
+/// The choices for a connection with TLS.
+#[derive(Clone, Debug, Default)]
+pub struct TlsOptions {
+    /// The certificates that may have signed the server's, or `None` for those of the operating system.
+    pub ca: Option<PathBuf>,
+    /// The client's certificate and its key, if the server requires one.
+    pub identity: Option<(PathBuf, PathBuf)>,
+    /// Whether the server's certificate may be for another name than the one that is dialed.
+    pub accepts_any_name: bool,
+}
+
+impl TlsOptions {
+    /// Reads the files for a source whose URL names `host`.
+    pub(super) fn load(&self, host: &str) -> Result<Tls> {
+        let given = self.ca.as_deref().map(certificates).transpose()?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(
+            given
+                .clone()
+                .unwrap_or_else(|| rustls_native_certs::load_native_certs().certs),
+        );
+        let provider = aws_lc_rs::default_provider();
+        let verifier = SourceVerifier {
+            roots,
+            given: given.unwrap_or_default(),
+            url_name: ServerName::try_from(host.to_owned()).ok(),
+            accepts_any_name: self.accepts_any_name,
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports them")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let Some((chain, key)) = &self.identity else {
+            return Ok(Arc::new(builder.with_no_client_auth()));
+        };
+        let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, error))?;
+        let config = builder.with_client_auth_cert(certificates(chain)?, secret);
+        config.map(Arc::new).map_err(|error| unusable(chain, error))
+    }
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let read: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    let read = Some(read.map_err(|error| unusable(path, error))?);
+    read.filter(|read| !read.is_empty())
+        .ok_or_else(|| unusable(path, "it has no certificate in PEM"))
+}
+
+fn unusable(path: &Path, problem: impl fmt::Display) -> Error {
+    Error::new(
+        ErrorKind::Configuration,
+        format!("cannot use {}: {problem}", path.display()),
+    )
+}
+
+/// Returns the description of a failed handshake, with its remedy.
+pub(super) fn explain(error: &io::Error) -> String {
+    let remedy = match error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<rustls::Error>())
+    {
+        _ if error.kind() == io::ErrorKind::WouldBlock => {
+            return "it does not answer the TLS handshake, so try redis://".to_owned();
+        }
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        )) => "use a name of its certificate in the URL, or add --source-any-name",
+        Some(rustls::Error::InvalidCertificate(problem)) if is_outdated(problem) => {
+            "check the dates of its certificate"
+        }
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            "check that --source-ca names its CA, and that its certificate has X.509 version 3"
+        }
+        _ => "check that the port has TLS, and whether it needs --source-cert",
+    };
+    format!("the TLS handshake failed ({error}), so {remedy}")
+}
+
+fn is_outdated(problem: &CertificateError) -> bool {
+    matches!(
+        problem,
+        CertificateError::Expired
+            | CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYet
+            | CertificateError::NotValidYetContext { .. }
+    )
+}
+
+#[derive(Debug)]
+struct SourceVerifier {
+    roots: RootCertStore,
+    /// The certificates in the file of the CA.
+    given: Vec<CertificateDer<'static>>,
+    url_name: Option<ServerName<'static>>,
+    accepts_any_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// Checks that `certificate` is for `name`. Its common name counts only if it has no other names.
+fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), rustls::Error> {
+    match verify_server_name(&ParsedCertificate::try_from(certificate)?, name) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            presented,
+            ..
+        })) if presented.is_empty() && has_common_name(certificate, &name.to_str()) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
+    // A trust anchor is the only form in which rustls shows the subject of a certificate.
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates([certificate.clone()]);
+    let is_named = |attribute: &[u8]| match attribute.strip_prefix(COMMON_NAME) {
+        Some([_string_type, length, text @ ..]) => {
+            usize::from(*length) == text.len() && text.eq_ignore_ascii_case(name.as_bytes())
+        }
+        _ => false,
+    };
+    let width = COMMON_NAME.len() + 2 + name.len();
+    store
+        .roots
+        .iter()
+        .any(|anchor| anchor.subject.windows(width).any(is_named))
+}
+
+impl ServerCertVerifier for SourceVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let parsed = ParsedCertificate::try_from(end_entity)?;
+        let is_given = self.given.iter().any(|given| given[..] == end_entity[..]);
+        match verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            intermediates,
+            now,
+            self.algorithms.all,
+        ) {
+            // The dates are checked first, so any other problem implies that they are right.
+            Err(rustls::Error::InvalidCertificate(problem)) if is_given && !is_outdated(&problem) => {}
+            outcome => outcome?,
+        }
+        let has_url_name = |name: &ServerName<'_>| check_name(end_entity, name).is_ok();
+        if !self.accepts_any_name && !self.url_name.as_ref().is_some_and(has_url_name) {
+            check_name(end_entity, server_name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,66 @@
+//! `flotilla import verify`, which compares a cluster with a running Redis.
+
+use super::arguments::ImportOptions;
+use super::warn;
+use crate::backup::{backup_failure, with_progress};
+use crate::bulk::connect_cluster;
+use crate::output::{Format, json_list};
+use flotilla_backup::Progress;
+use flotilla_backup::compare::{Depth, Verdict, compare};
+use flotilla_backup::source::Source;
+use flotilla_config::exit::Failure;
+use flotilla_placement::words::counted;
+use serde_json::json;
+
+const IF_DIFFERENT: &str = "a key that is being written can differ, so stop the applications and let the follower \
+    catch up; a follower without PSYNC copies the keys that differ again during `flotilla import finish`";
+
+/// Compares the cluster with `source`, and returns the report. Fails if they differ.
+pub(super) async fn run(options: &ImportOptions, source: Source, format: Format) -> Result<String, Failure> {
+    let cluster = connect_cluster(&options.connection).await?;
+    let settings = options.settings(&cluster, Some(&source)).await?;
+    let depth = if options.all { Depth::All } else { Depth::Sample };
+    let progress = Progress::default();
+    let comparison = compare(&cluster, &source, settings, depth, &progress);
+    let verdict = with_progress("comparing", &progress, comparison)
+        .await
+        .map_err(backup_failure)?;
+    if format != Format::Json {
+        verdict.warnings.iter().for_each(|warning| warn(warning));
+    }
+    match verdict.error() {
+        Some(error) => Err(backup_failure(error.with_hint(IF_DIFFERENT))),
+        None => Ok(render(&verdict, options.all, format)),
+    }
+}
+
+fn render(verdict: &Verdict, is_complete: bool, format: Format) -> String {
+    if format == Format::Json {
+        let databases = verdict.counts.iter().map(|(database, count)| {
+            json!({ "database": database, "sourceKeys": count.source, "clusterKeys": count.cluster })
+        });
+        let item = json!({
+            "all": is_complete,
+            "comparedKeys": verdict.compared_keys,
+            "databases": databases.collect::<Vec<_>>(),
+            "warnings": verdict.warnings,
+        });
+        return json_list("ImportVerification", vec![item]);
+    }
+    let mut text = String::new();
+    for (database, count) in &verdict.counts {
+        text += &format!(
+            "database {database}: {} in the source",
+            counted(count.source as usize, "key")
+        );
+        text.extend(count.cluster.map(|keys| format!(", {keys} in the cluster")));
+        text.push('\n');
+    }
+    let compared = counted(verdict.compared_keys as usize, "key");
+    let rest = if is_complete {
+        ""
+    } else {
+        "; --all compares all keys"
+    };
+    text + &format!("no difference in the values and deadlines of {compared}{rest}")
+}
