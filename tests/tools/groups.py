@@ -214,7 +214,7 @@ GROUPS = [
         "node-clients",
         "Node.js with node-redis, ioredis, BullMQ and Playwright",
         [NODE, NODE_CLIENTS],
-        tests(*THREE_LANGUAGES, CLUSTER_CLIENTS, "job_queues::", "page::", "readme::long_run_the_job_queue"),
+        tests(*THREE_LANGUAGES, CLUSTER_CLIENTS, "job_queues::", "migration::sources::long_run_jobs", "page::", "readme::long_run_the_job_queue"),
         {"NODE_PATH": str(NODE_CLIENTS.modules)},
     ),
     Group(
@@ -274,6 +274,7 @@ GROUPS = [
         either(
             tests(
                 "certificates::the_commands_for_an_own_ca",
+                "migration::checks::ordinary_certificates",
                 "pods::a_shared_certificate",
                 "tls_ports::a_certificate_logs_in",
             ),

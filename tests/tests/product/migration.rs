@@ -1,8 +1,10 @@
 //! Moves data between real Redis servers and clusters: through files, by following, and with DUMP and
 //! RESTORE.
 
+mod checks;
 mod page;
 pub(crate) mod server;
+mod sources;
 
 use crate::backups::site::{Process, Site, assert_fails};
 use crate::collections::random_commands;

@@ -127,12 +127,24 @@ pub(crate) fn ask<T: FromRedisValue>(link: &mut Connection, line: &str, key: &[u
 /// Asserts that the servers on two ports have the same keys, values and deadlines.
 #[track_caller]
 pub(crate) fn assert_same(expected: u16, found: u16) {
+    assert_same_as_all(&[expected], found);
+}
+
+/// Asserts that the server on the port `found` has the keys that the `shards` have together.
+#[track_caller]
+pub(crate) fn assert_same_as_all(shards: &[u16], found: u16) {
     // Redis 6.2 cannot report a deadline, and sends its replicas only the time to live.
-    let has_deadlines = redis::cmd("PEXPIRETIME")
-        .arg("")
-        .exec(&mut connect(expected))
-        .is_ok();
-    let [expected, found] = [expected, found].map(|port| contents(port, has_deadlines));
+    let has_deadlines = shards.iter().any(|port| {
+        redis::cmd("PEXPIRETIME")
+            .arg("")
+            .exec(&mut connect(*port))
+            .is_ok()
+    });
+    let expected: BTreeMap<_, _> = shards
+        .iter()
+        .flat_map(|port| contents(*port, has_deadlines))
+        .collect();
+    let found = contents(found, has_deadlines);
     assert!(!expected.is_empty());
     for key in expected.keys().chain(found.keys()) {
         let [expected, found] =
@@ -146,8 +158,13 @@ pub(crate) fn assert_same(expected: u16, found: u16) {
 
 fn contents(port: u16, has_deadlines: bool) -> BTreeMap<(u16, String), String> {
     let link = &mut connect(port);
+    let is_node_of_redis_cluster = ask::<String>(link, "INFO cluster", b"").contains("cluster_enabled:1");
     let mut contents = BTreeMap::new();
     for database in 0..6 {
+        // A node of a Redis Cluster has only database 0.
+        if database > 0 && is_node_of_redis_cluster {
+            break;
+        }
         ask::<()>(link, &format!("SELECT {database}"), b"");
         for key in ask::<Vec<Vec<u8>>>(link, "KEYS *", b"") {
             let deadline: i64 = if has_deadlines {
