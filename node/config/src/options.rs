@@ -154,6 +154,8 @@ pub enum ClientCertificates {
 
 /// The number of threads that stands for `auto`. A node replaces it when it starts.
 pub const AUTO: usize = 0;
+/// The value of a size that the node derives from its memory limit when it starts.
+pub const AUTO_BYTES: u64 = 0;
 /// The largest number of threads of one kind.
 pub const THREADS_MAX: usize = 64;
 
@@ -218,9 +220,9 @@ pub struct StorageOptions {
     pub log_dir: Option<PathBuf>,
     /// The size of the log file, which is a ring buffer.
     pub ring_bytes: u64,
-    /// The amount of applied writes to keep in memory before starting a checkpoint.
+    /// The amount of applied writes to keep in memory before starting a checkpoint, or [`AUTO_BYTES`].
     pub memtable_bytes: u64,
-    /// The amount of memory for caching the state file.
+    /// The amount of memory for caching the state file, or [`AUTO_BYTES`].
     pub cache_bytes: u64,
     /// The amount of each range's log to keep for lagging nodes. 0 means no limit.
     pub kept_log_bytes: u64,
