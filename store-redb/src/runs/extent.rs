@@ -31,6 +31,8 @@ pub(crate) struct Ledger {
     pub(crate) object_bytes: AtomicU64,
     /// The memory that the descriptions of all objects take.
     pub(super) catalogue_bytes: AtomicUsize,
+    /// The memory that the filters of all extents would take in the cache.
+    pub(super) filter_bytes: AtomicUsize,
 }
 
 /// The description of an object that waits for its deletion. Such objects are ordered by their IDs.
@@ -152,6 +154,8 @@ impl Extent {
         };
         let catalogue = &extent.object.ledger.catalogue_bytes;
         catalogue.fetch_add(extent.memory_bytes(), Ordering::Relaxed);
+        let filters = &extent.object.ledger.filter_bytes;
+        filters.fetch_add(extent.filter_bytes(), Ordering::Relaxed);
         extent
     }
 
@@ -210,5 +214,7 @@ impl Drop for Extent {
     fn drop(&mut self) {
         let catalogue = &self.object.ledger.catalogue_bytes;
         catalogue.fetch_sub(self.memory_bytes(), Ordering::Relaxed);
+        let filters = &self.object.ledger.filter_bytes;
+        filters.fetch_sub(self.filter_bytes(), Ordering::Relaxed);
     }
 }
