@@ -426,6 +426,23 @@ tests:
               runbook_url: docs/operating/runbooks.md#flotillawritesthrottled
       - {eval_time: 30m, alertname: FlotillaWritesThrottled}
 
+  - name: the cache of a is too small until it is raised; b is short only during a merge
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_storage_cache_shortage_bytes{job="flotilla",instance="a"}', values: 1000x20 0x10}
+      - {series: 'flotilla_storage_cache_shortage_bytes{job="flotilla",instance="b"}', values: 1000x5 0x25}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: FlotillaCacheTooSmall}
+      - eval_time: 18m
+        alertname: FlotillaCacheTooSmall
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "The filters of a do not fit into its cache"
+              description: "Reads and writes need several reads of the disk each. Give the node more memory, or raise storage.cache_bytes."
+              runbook_url: docs/operating/runbooks.md#flotillacachetoosmall
+      - {eval_time: 25m, alertname: FlotillaCacheTooSmall}
+
   - name: a fills up, c is nearly full despite its free pages; b fills too slowly, e is mostly empty
     interval: 1m
     input_series:

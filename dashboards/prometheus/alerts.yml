@@ -259,6 +259,16 @@ groups:
           summary: "{{ $labels.instance }} has been delaying writes for 15 minutes"
           description: "The node's checkpoints or merges cannot keep up, so it delays log writes for more than a quarter of the time."
           runbook_url: docs/operating/runbooks.md#flotillawritesthrottled
+      - alert: FlotillaCacheTooSmall
+        # A large merge needs the filters of its inputs and its output for a while, so only a lasting shortage is reported.
+        expr: flotilla_storage_cache_shortage_bytes > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The filters of {{ $labels.instance }} do not fit into its cache"
+          description: "Reads and writes need several reads of the disk each. Give the node more memory, or raise storage.cache_bytes."
+          runbook_url: docs/operating/runbooks.md#flotillacachetoosmall
       - alert: FlotillaDiskFillsUp
         # The prediction is ignored while half of the disk is free, so that a bulk import does not fire the alert.
         expr: |
