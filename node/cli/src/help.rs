@@ -16,7 +16,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     (
         "Manage nodes and ranges",
-        &["node", "range", "balance", "ops", "meta"],
+        &["node", "range", "balance", "ops", "meta", "upgrade"],
     ),
     ("Back up and recover", &["backup", "restore", "debug"]),
     ("Control access", &["cert", "user", "access"]),

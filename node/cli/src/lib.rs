@@ -56,6 +56,7 @@ mod stuck;
 mod survey;
 mod top;
 mod txn;
+mod upgrade;
 mod user;
 mod version;
 mod watch;
@@ -142,6 +143,9 @@ enum Command {
     /// Inspect the meta group, which stores the cluster's nodes and ranges.
     #[command(subcommand)]
     Meta(meta::MetaCommand),
+    /// Finalize an upgrade that the nodes hold.
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
     /// List, wait for and cancel operations, such as replica moves.
     #[command(subcommand)]
     Ops(ops::OpsCommand),
@@ -351,6 +355,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Node(command) => cluster::nodes(&command, output),
         Command::Balance(command) => balance::run(&command, output),
         Command::Meta(command) => meta::run(&command, output),
+        Command::Upgrade(command) => upgrade::run(&command, output),
         Command::Ops(command) => ops::run(&command, output),
         Command::Kv(command) => kv::run(&command, output),
         Command::Feed(command) => feed::run(&command, output),

@@ -91,6 +91,8 @@ pub struct NodeOptions {
     pub security_log: Option<PathBuf>,
     /// The time for which the node keeps serving after a signal to stop, while it reports that it is not ready.
     pub stop_delay: Duration,
+    /// The options for upgrades.
+    pub upgrade: UpgradeOptions,
     /// The text and origin of every option's value, for display to operators.
     pub settings: Vec<Setting>,
 }
@@ -246,6 +248,13 @@ pub struct AuditOptions {
 pub struct PlacementOptions {
     /// How long a node can be unreachable before its replicas are replaced.
     pub dead_after: Duration,
+}
+
+/// The options for upgrades.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UpgradeOptions {
+    /// Whether the node keeps the previous feature level and data format until the operator finalizes the upgrade.
+    pub hold: bool,
 }
 
 /// The options of the Redis gateway.
@@ -417,6 +426,7 @@ impl NodeOptions {
             http_login: false,
             security_log: None,
             stop_delay: Duration::ZERO,
+            upgrade: UpgradeOptions::default(),
             settings: Vec::new(),
         }
     }

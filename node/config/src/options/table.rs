@@ -399,6 +399,15 @@ pub const TABLE: &[OptionSpec] = &[
         set: |o, v| values::duration(v).map(|delay| o.stop_delay = delay),
     },
     OptionSpec {
+        key: "upgrade.hold",
+        form: SWITCH,
+        default: "false",
+        doc: "Keep the way back to the previous release open until `flotilla upgrade finalize`. Set it on all \
+             nodes. New features and the new data format wait meanwhile. See docs/operating/upgrade.md.",
+        scope: Scope::Node,
+        set: |o, v| values::switch(v).map(|on| o.upgrade.hold = on),
+    },
+    OptionSpec {
         key: "storage.log_dir",
         form: "DIR",
         default: "",

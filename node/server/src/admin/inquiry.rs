@@ -68,6 +68,8 @@ pub enum Question {
     NodeAccess,
     /// Requests the keys of the node and of the nodes that are linked to it, as `BTreeMap<u64, Fingerprint>`.
     NodeKeys,
+    /// Requests the node's `UpgradeState`. With `finalize`, the node first ends its hold of the upgrade.
+    Upgrade { finalize: bool },
     /// Requests the size of the keys in the ranges that the node leads as `Option<Space>`, which is `None` while
     /// the node is still measuring.
     Space { query: SpaceQuery },
@@ -86,6 +88,7 @@ impl Question {
             } => (request.right(), "change access"),
             Question::Access { request } => (request.right(), "list the users"),
             Question::Slow { reset: true } => (Right::Operate, "clear the slow log"),
+            Question::Upgrade { finalize: true } => (Right::Operate, "finalize the upgrade"),
             Question::LogLevel { filter: Some(_), .. } => (Right::Operate, "set the log level"),
             Question::RangeClocks { repair } if !repair.is_empty() => {
                 (Right::Operate, "repair the clocks of ranges")
@@ -103,6 +106,7 @@ impl Question {
             | Question::Transactions { .. }
             | Question::LogLevel { filter: None, .. }
             | Question::NodeKeys
+            | Question::Upgrade { finalize: false }
             | Question::Space { .. }
             | Question::Commands
             | Question::Timeline { .. }
@@ -222,6 +226,7 @@ impl Overview {
             Question::NodeKeys => encode(&node_keys(&self.transport)),
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),
+            Question::Upgrade { finalize } => encode(&self.cluster_file.upgrade_state(*finalize)),
             Question::Top => encode(&self.top.hottest(Instant::now())),
             Question::Traffic => encode(&self.history().meter.latest),
             Question::RangeClocks { repair } => encode(&self.clocks.repair_ranges(repair)),

@@ -84,6 +84,8 @@ pub struct Stats {
     pub exposures: Vec<String>,
     /// Whether certificates that no user names are rejected, or `None` if the node's version has no users.
     pub strict_access: Option<bool>,
+    /// The feature level at which the node holds an upgrade, if it does.
+    pub held_level: Option<u16>,
 }
 
 impl Stats {
@@ -191,6 +193,7 @@ impl Overview {
             log_level: flotilla_telemetry::log::level(),
             room_bytes: room_bytes(&store),
             disk_growth_bytes_per_day,
+            held_level: self.cluster_file.held_level(),
             exposures: exposures::of_node(&self.options),
             strict_access: (!self.is_table_missing()).then(|| self.guard.policy().table().strict),
             ..Stats::default()

@@ -3,7 +3,7 @@
 
 use super::inquiry::Responses;
 use super::stats::Stats;
-use flotilla_placement::words::size;
+use flotilla_placement::words::{named, size};
 use std::collections::BTreeSet;
 
 /// The number of days before a certificate expires from which a warning is shown.
@@ -33,6 +33,14 @@ pub fn warnings(told: &Responses<Stats>, now: u64) -> Vec<String> {
         .next()
     {
         warnings.push(format!("the CA's certificate {ends}"));
+    }
+    let holding = answered().filter(|(_, stats)| stats.held_level.is_some());
+    let holding: Vec<u64> = holding.map(|(node, _)| node).collect();
+    if !holding.is_empty() {
+        warnings.push(format!(
+            "the upgrade is held by {}, so new features wait for `flotilla upgrade finalize`",
+            named("node", &holding)
+        ));
     }
     if has_fence(told) {
         warnings.push("a restore has not finished, so clients get LOADING for its keys".to_owned());
@@ -165,6 +173,20 @@ mod tests {
             (3, Err(Silence::Unreachable)),
         ]);
         assert_eq!(warnings(&told, 0), ["node 3: its certificate has expired"]);
+    }
+
+    #[test]
+    fn one_warning_names_all_nodes_that_hold_the_upgrade() {
+        let at = |held_level| {
+            Ok(Stats {
+                held_level,
+                ..Stats::default()
+            })
+        };
+        let told = Responses::from([(1, at(Some(9))), (2, at(None)), (3, at(Some(9)))]);
+        let expected =
+            "the upgrade is held by nodes 1, 3, so new features wait for `flotilla upgrade finalize`";
+        assert_eq!(warnings(&told, 0), [expected]);
     }
 
     #[test]
