@@ -29,6 +29,7 @@ pub mod warnings;
 use crate::access::Synchronizer;
 use crate::cluster::clocks::Clocks;
 use crate::cluster::cluster_file::ClusterFile;
+use crate::cluster::heartbeats::Heartbeater;
 use crate::cluster::join::{self, Reception};
 use crate::meta_client::{Ids, MetaClient};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
@@ -102,6 +103,7 @@ pub(crate) struct Overview {
     pub(crate) view: View,
     pub(crate) transport: Weak<Transport>,
     pub(crate) health: Arc<Health>,
+    pub(crate) heartbeater: Arc<Heartbeater>,
     pub(crate) monitor: Arc<monitor::Monitor>,
     pub(crate) store: Weak<Store>,
     pub(crate) metrics: Arc<Metrics>,

@@ -155,7 +155,7 @@ impl Overview {
         self.ask_within(question, ANSWER_TIMEOUT).await
     }
 
-    /// Asks all nodes, and waits up to `timeout` for their answers.
+    /// Asks all nodes, and waits up to `timeout` for the answers of those that are not silent.
     pub(super) async fn ask_within<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         question: &Question,
@@ -165,8 +165,9 @@ impl Overview {
         for member in self.members() {
             let answer = self.clone().ask(member.node, encode(question));
             let node = member.node;
+            let peers = self.monitor.peers.clone();
             asked.spawn(async move {
-                let answer = tokio::time::timeout(timeout, answer).await;
+                let answer = peers.await_response(node, timeout, answer).await;
                 (node.0, answer.unwrap_or(Err(Silence::NoAnswer)))
             });
         }

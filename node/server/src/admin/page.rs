@@ -24,7 +24,6 @@ use flotilla_service::slow::escape_key;
 use multiraft::NodeId;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::Pin;
 use std::sync::Arc;
 
 /// The number of finished operations that the page shows.
@@ -240,8 +239,8 @@ impl PageSource for Overview {
         Box::pin(self.cluster_json())
     }
 
-    fn refresh_verdict(self: Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(async move { drop(self.monitor.recent().await) })
+    fn refresh_verdict(&self) {
+        self.monitor.refresh();
     }
 
     fn ranges(self: Arc<Self>) -> PendingJson {

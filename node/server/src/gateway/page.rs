@@ -33,8 +33,8 @@ pub(crate) struct SeesKeys(pub(crate) bool);
 pub(crate) trait PageSource: Send + Sync {
     /// Returns the nodes, the health and the operations of the cluster.
     fn cluster(self: Arc<Self>) -> PendingJson;
-    /// Waits briefly until the verdict on the cluster's health is up to date.
-    fn refresh_verdict(self: Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    /// Starts to update the verdict on the cluster's health, unless it is recent.
+    fn refresh_verdict(&self);
     /// Returns the table of ranges.
     fn ranges(self: Arc<Self>) -> PendingJson;
     /// Returns the figures of commands and users, the slow requests and the hot keys.
