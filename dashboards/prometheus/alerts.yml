@@ -227,7 +227,7 @@ groups:
       - alert: FlotillaLogWritesSlow
         expr: |
           instance:flotilla_storage_commit_duration_seconds:p99_rate5m > 0.1
-          or on (job, instance) max without (reason) (flotilla_node_unfit{reason="slow_disk"}) > 0
+          or on (job, instance) max without (reason) (flotilla_node_unfit{reason=~"slow_disk|stalled_reads"}) > 0
         for: 10m
         labels:
           severity: warning
