@@ -443,7 +443,7 @@ pub(crate) fn obstacle(node: &Node, settings: &Settings) -> Option<String> {
         (NodeState::Left, _) => "has left the cluster".to_owned(),
         (_, Health::Silent(seconds)) => format!("has been unreachable for {seconds} s"),
         (_, Health::Dead) => "counts as lost".to_owned(),
-        _ if !node.unfit.is_empty() => format!("cannot take more load: {}", node.unfit),
+        _ if !node.is_fit_for_replicas() => format!("cannot take more load: {}", node.unfit),
         _ => {
             let (name, value) = lacks(node, settings)?;
             format!("lacks the required label {name}={value}")
