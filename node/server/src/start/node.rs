@@ -211,9 +211,10 @@ impl Node {
         let origin = self.origin;
         let transport = Arc::downgrade(&self.transport);
         let knows_members = self.cluster_file.knows_members();
+        let unknown_nodes = self.cluster_info.unknown_nodes.clone();
         self.background.handle().spawn(async move {
             match joins.compare(origin, knows_members).await {
-                Ok(()) => joins.find_moved(origin, &transport).await,
+                Ok(()) => joins.find_moved(origin, &transport, &unknown_nodes).await,
                 // fails only if the process is already exiting
                 Err(failure) => drop(tell.send(ProcessEvent::GiveUp(failure))),
             }
