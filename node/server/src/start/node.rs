@@ -6,7 +6,7 @@ use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::join::{Joins, Newcomer};
 use crate::cluster::live_peers;
 use crate::ranges::meta_sync;
-use crate::ranges::replicas::hand_over;
+use crate::ranges::replicas::stopping::{TargetNodes, hand_over};
 use crate::start::file_watch::{Baseline, FileWatch};
 use crate::start::plan::Plan;
 use crate::start::progress::Progress;
@@ -35,8 +35,7 @@ use store_redb::{Opened, Store};
 use tokio::sync::watch;
 use transport_quic::{Credentials, Transport};
 
-/// The longest time that a shutdown waits in each step: for requests in flight, for leadership transfers, and
-/// for connections to close.
+/// The longest time that a shutdown waits for requests in flight, and for connections to close.
 const DRAIN: Duration = Duration::from_secs(3);
 /// A shutdown step stops waiting if it makes no progress for this long, because writes can be blocked for
 /// many seconds by a checkpoint.
@@ -62,6 +61,8 @@ pub(crate) struct Node {
     store: Arc<Store>,
     cluster_file: Arc<ClusterFile>,
     cluster_info: ClusterInfo,
+    /// The time after which a leader abandons a transfer of its leadership.
+    transfer_timeout: Duration,
     stop: watch::Sender<bool>,
     tls: TlsPorts,
     security_log: SecurityLog,
@@ -146,6 +147,7 @@ impl Node {
             store: core.store,
             cluster_file: core.cluster_file,
             cluster_info: core.cluster_info,
+            transfer_timeout: plan.options.raft.election_timeout_max,
             stop,
             tls,
             security_log,
@@ -230,15 +232,14 @@ impl Node {
         });
     }
 
-    /// Transfers leadership to other nodes, and waits briefly for the transfers. Does not wait for groups
-    /// that have no other live replica.
+    /// Transfers leadership to other nodes, and waits for a few seconds at most.
     fn lead_no_more(&self) {
-        let live = || live_peers(&self.transport);
-        let fit = live()
-            .into_iter()
-            .filter(|node| self.cluster_info.may_lead(*node));
-        hand_over(&self.view, &self.host, &live(), &fit.collect());
-        wait_for_none(|| self.view.led_here_with(&live()).len());
+        hand_over(&self.view, &self.host, self.transfer_timeout, || {
+            let live = live_peers(&self.transport);
+            let mut fit = live.clone();
+            fit.retain(|node| self.cluster_info.may_lead(*node));
+            TargetNodes { live, fit }
+        });
     }
 
     /// Makes the node silent towards the other nodes while `wait` runs, and towards its clients too if
