@@ -324,6 +324,31 @@ groups:
           summary: "An audit on {{ $labels.instance }} found that a range's replicas differ, and no state has a majority"
           description: "Run `flotilla range check` to identify the range."
           runbook_url: docs/operating/runbooks.md#flotillareplicasdiffer
+      - alert: FlotillaBackupMissing
+        # The offset gives a new cluster two days. Unlike a long `for`, it does not start over when Prometheus restarts.
+        expr: |
+          count by (job) (flotilla_node_info) and count by (job) (flotilla_node_info offset 2d)
+          unless max by (job) (flotilla_backup_success_timestamp_seconds) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster {{ $labels.job }} has no backup"
+          description: "The cluster has run for two days, and has no record of a backup that can be restored. Check that a job takes backups."
+          runbook_url: docs/operating/runbooks.md#flotillabackupmissing
+      - alert: FlotillaBackupUnverified
+        # Only scheduled backups count, and the offset gives a new schedule two days.
+        expr: |
+          time() - max by (job, repository) (flotilla_backup_verified_timestamp_seconds) > 8 * 86400
+          and max by (job, repository) (flotilla_backup_expected_interval_seconds offset 2d)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          # The time is 0 if no verification is recorded, so the age is then above 1e9 seconds.
+          summary: "The backups of {{ $labels.job }} in {{ $labels.repository }} have {{ if gt $value 1e9 }}never been verified{{ else }}not been verified for {{ humanizeDuration $value }}{{ end }}"
+          description: "Only `flotilla backup verify` reads every byte of a backup. Check that it runs, and that it can reach the cluster."
+          runbook_url: docs/operating/runbooks.md#flotillabackupunverified
       - alert: FlotillaBackupLate
         # A node that is cut off from the meta group exports an old time, so the newest time of all nodes counts.
         expr: |
