@@ -10,7 +10,7 @@
 //! Each of these modules uses only the ones before it:
 //!
 //! 1. `protocol` parses commands and writes replies, and `long_work` frees a thread's other connections.
-//!    `sharing` records what each user takes of the node.
+//!    `sharing` records what each user takes of the node, and `meters` counts commands and their latencies.
 //!    `peer_call` lists the kinds of calls between gateways, and `slots` hashes keys as Redis Cluster does.
 //! 2. `database` maps the keys of the selected database to stored keys, and `visibility` limits listings to the
 //!    keys that a user may read.
@@ -49,6 +49,7 @@ mod lobby;
 mod log_limit;
 mod login;
 mod long_work;
+mod meters;
 mod monitor;
 mod node;
 mod notifier;
@@ -81,6 +82,7 @@ mod tests;
 
 pub use bus::registry::PubSubCounters;
 pub use connection::stream::Stream;
+pub use meters::{CallFigures, CommandFigures, Meters};
 pub use node::{RespCounters, RespOptions};
 pub use port::{Handshake, Port};
 pub use program::ProgramCounters;

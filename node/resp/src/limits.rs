@@ -231,7 +231,7 @@ pub const LISTED_NAMES_MAX: usize = 256 << 10;
 pub const LISTED_ACTIONS_MAX: usize = 16 << 10;
 /// The maximum size of the descriptions of the commands or the clients that one command names, in bytes.
 pub const LISTED_BYTES_MAX: usize = 16 << 20;
-/// The number of calls of a command among which one is timed for INFO. It is odd, so that it does not pick
+/// The number of calls of a command among which one is timed (`meters.rs`). It is odd, so that it does not pick
 /// the same place in every pipeline.
 pub(crate) const TIMED_EVERY: u64 = 31;
 

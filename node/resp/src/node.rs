@@ -8,9 +8,10 @@ use crate::directory::{Directory, Order};
 use crate::fanout::cursors::Cursors;
 use crate::key_counts::KeyCounts;
 use crate::large_values::ValueQueue;
-use crate::limits::{REFUSAL_LOG_INTERVAL, TIMED_EVERY};
+use crate::limits::REFUSAL_LOG_INTERVAL;
 use crate::lobby::Lobby;
 use crate::log_limit::LogLimit;
+use crate::meters::Meters;
 use crate::monitor::Monitors;
 use crate::notifier::Notifier;
 use crate::notifier::wire::Poll;
@@ -142,17 +143,10 @@ pub struct RespCounters {
     pub pubsub: Arc<PubSubCounters>,
     /// The statistics of scripts and other programs.
     pub programs: Arc<ProgramCounters>,
-    /// The name and the number of calls of each command, in the order of the command table.
-    commands: Vec<(&'static str, CommandCounters)>,
+    /// The calls, errors and latencies by command and by user.
+    pub meters: Arc<Meters>,
     /// The number of keys that GET and MGET have not found, and the number that they have found.
     pub(crate) lookups: [AtomicU64; 2],
-}
-
-#[derive(Debug, Default)]
-struct CommandCounters {
-    calls: AtomicU64,
-    /// The estimated duration of all calls up to the last timed one.
-    nanos: AtomicU64,
 }
 
 impl RespCounters {
@@ -168,45 +162,9 @@ impl RespCounters {
             bytes_out: AtomicU64::new(0),
             pubsub: Arc::default(),
             programs: Arc::default(),
-            commands: commands.map(|name| (name, CommandCounters::default())).collect(),
+            meters: Arc::new(Meters::of(commands)),
             lookups: Default::default(),
         }
-    }
-
-    /// Counts one call of the command at index `at` of the command table. Returns `true` if the caller should
-    /// time it.
-    pub(crate) fn called(&self, at: usize) -> bool {
-        self.commands[at]
-            .1
-            .calls
-            .fetch_add(1, Ordering::Relaxed)
-            .is_multiple_of(TIMED_EVERY)
-    }
-
-    /// Records the end of a timed call of the command at index `at`.
-    pub(crate) fn timed(&self, (at, started): (usize, Instant)) {
-        let counters = &self.commands[at].1;
-        // A timed call also stands for those since the previous one.
-        let calls = if counters.nanos.load(Ordering::Relaxed) == 0 {
-            1
-        } else {
-            TIMED_EVERY
-        };
-        counters
-            .nanos
-            .fetch_add(calls * started.elapsed().as_nanos() as u64, Ordering::Relaxed);
-    }
-
-    /// Returns the name of each command, the number of its calls, and their estimated duration in
-    /// microseconds.
-    pub(crate) fn durations(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
-        self.commands.iter().map(|(name, counters)| {
-            (
-                *name,
-                counters.calls.load(Ordering::Relaxed),
-                counters.nanos.load(Ordering::Relaxed) / 1000,
-            )
-        })
     }
 
     /// Counts the encoded `answer` to a GET as a hit or a miss.
@@ -217,8 +175,7 @@ impl RespCounters {
     /// Returns the name and the number of calls of each command in the command table. Unknown commands are
     /// not counted, so clients cannot make the list grow.
     pub fn commands(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        let commands = self.commands.iter();
-        commands.map(|(name, count)| (*name, count.calls.load(Ordering::Relaxed)))
+        self.meters.totals().map(|(name, calls, _)| (name, calls))
     }
 }
 

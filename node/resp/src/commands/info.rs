@@ -213,7 +213,8 @@ fn command_stats(call: &Call<'_>) -> String {
     call.node
         .options
         .counters
-        .durations()
+        .meters
+        .totals()
         .filter(|(_, calls, _)| *calls > 0)
         .map(line)
         .collect()

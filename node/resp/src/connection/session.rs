@@ -639,9 +639,7 @@ impl Session {
                 return;
             }
         }
-        let timed = found
-            .filter(|at| self.node.options.counters.called(*at))
-            .map(|at| (at, std::time::Instant::now()));
+        let timed = self.pipeline.meter.begin(found, self.state.login.name());
         self.user_link
             .note_command(self.state.login.name(), spec.is_about_data());
         self.reads_left -= usize::from(self.user_link.is_node_shared() || spec.flags.contains(&"readonly"));
@@ -669,7 +667,7 @@ impl Session {
         match timed {
             // The wait of a blocking command says nothing about the node.
             Some(call) if work.is_some() && self.blocked.is_none() => self.pipeline.time_next(call),
-            Some(call) => self.node.options.counters.timed(call),
+            Some(call) => self.pipeline.meter.end(call),
             None => {}
         }
         self.state.has_opted &= spec.name == "client" || self.state.transaction.is_some();
@@ -703,7 +701,7 @@ impl Session {
             (None, Some(start)) if self.state.delayed_until.is_some() => {
                 self.pipeline.reply(format, self.out.split_off(start).freeze())
             }
-            (None, Some(_)) => {}
+            (None, Some(start)) => self.pipeline.meter.note_reply(spec.name, &self.out[start..]),
             (None, None) => self.pipeline.reply(format, take_reply(&mut self.scratch)),
         }
     }
