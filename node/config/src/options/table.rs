@@ -548,8 +548,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "resp.advertise",
         form: "HOST:PORT",
         default: "",
-        doc: "The address that Sentinel clients get for this node's Redis port. Defaults to `listen.resp`, \
-             with the host of `advertise` instead of a wildcard address. See docs/operating/failover.md.",
+        doc: "The address that Sentinel and cluster clients get for this node's Redis port. Defaults to \
+             `listen.resp`, with the host of `advertise` instead of a wildcard address. See \
+             docs/operating/failover.md.",
         scope: Scope::Node,
         set: |o, v| values::host_port(v).map(|at| o.resp.advertise[0] = Some(at)),
     },
@@ -557,7 +558,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "resp.advertise_tls",
         form: "HOST:PORT",
         default: "",
-        doc: "The address that Sentinel clients get for this node's Redis port with TLS. Defaults to \
+        doc: "The address that Sentinel and cluster clients get for this node's Redis port with TLS. Defaults to \
              `listen.resp_tls`, with the host of `advertise` instead of a wildcard address.",
         scope: Scope::Node,
         set: |o, v| values::host_port(v).map(|at| o.resp.advertise[1] = Some(at)),
@@ -570,6 +571,16 @@ pub const TABLE: &[OptionSpec] = &[
              only these names. Other clients can use any name.",
         scope: Scope::Any,
         set: |o, v| values::services(v).map(|names| o.resp.services = names),
+    },
+    OptionSpec {
+        key: "resp.cluster",
+        form: SWITCH,
+        default: "false",
+        doc: "Accept clients that are configured for Redis Cluster. Set it on all nodes. Once such a client has \
+             connected, SCAN, KEYS and DBSIZE report only a part of database 0 on each node, as in Redis \
+             Cluster. See docs/operating/failover.md.",
+        scope: Scope::Any,
+        set: |o, v| values::switch(v).map(|on| o.resp.cluster = on),
     },
     OptionSpec {
         key: "resp.notify_keyspace_events",
