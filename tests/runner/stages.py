@@ -34,6 +34,7 @@ def _modules(names: str) -> str:
 # Every test of the workspace is in exactly one of these sets, because CLUSTER and UNITS take what the others leave.
 COSTS = "(binary_id(flotilla-tests::product) & test(/^costs::long_run_/))"
 FIRST_PROTOCOL = "(package(flotilla-tests) & test(/long_run_.*first_release/))"
+GO_AND_JAVA = "(binary_id(flotilla-tests::product) & test(/::long_run_go_and_java/))"
 BACKUPS = _modules("backup_age backup_repositories backups export_import migration restores watches")
 CLIENTS = _modules(
     "applications client_memory clients collections failover job_queues redis_blocking redis_clients "
@@ -159,7 +160,8 @@ _ALL = [
     Stage("release", "release", "the build and the installation of the README", _release),
     _area("cluster", "operation, faults and old data, on the release build", CLUSTER, TEST_TOOLS),
     _area("backups", "backups, feeds and moves from Redis, on the release build", BACKUPS, [*TEST_TOOLS, "old-servers"]),
-    _area("clients", "Redis clients and job queues, on the release build", CLIENTS, TEST_TOOLS),
+    _area("clients", "Redis clients and job queues, on the release build", f"{CLIENTS} - {GO_AND_JAVA}", TEST_TOOLS),
+    _area("go-java", "the Sentinel and cluster clients of Go and Java, on the release build", GO_AND_JAVA, ["go-java"]),
     Stage("suites", "release", "the test suites of redis-py and Django", _suites, [builds.release], ["redis", "suites"]),
     *(
         Stage(f"costs-{part}", "release", f"the costliest requests, part {part}", partial(_costs, part=part), [builds.release])
