@@ -3,8 +3,9 @@
 //! If Flotilla lacks a feature, the reply is the one that Redis gives when the feature is unused or disabled.
 
 use super::call::{Call, Handler, Outcome, commands, wrong_arity};
+use super::pop::POSITIVE;
 use super::security;
-use crate::protocol::reply::Reply;
+use crate::protocol::reply::{Refused, Reply};
 use flotilla_kv::number;
 use flotilla_service::slow::Slow;
 
@@ -18,7 +19,8 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "slowlog" -2 [] (0 0 0) server "Inspect this node's log of slow requests." => slowlog, {
         "get" -2 "help" 2 "len" 2 "reset" 2
     };
-    "wait" 3 [noscript] (0 0 0) generic "Return how many followers store every acknowledged write." => wait;
+    "wait" 3 [] (0 0 0) generic "Return how many followers store every acknowledged write." => wait;
+    "waitaof" 4 [] (0 0 0) generic "Return how many replicas have flushed every acknowledged write." => waitaof;
 };
 
 fn latency(call: &mut Call<'_>) -> Outcome {
@@ -99,12 +101,32 @@ fn write_slow(reply: &mut Reply<'_>, slow: &Slow) {
 /// waiting longer would not guarantee more.
 fn wait(call: &mut Call<'_>) -> Outcome {
     call.integer(1)?;
-    match number::parse(call.argument(2)) {
-        None => return Err("ERR timeout is not an integer or out of range".into()),
-        Some(..0) => return Err("ERR timeout is negative".into()),
-        Some(_) => {}
-    }
+    check_timeout(call.argument(2))?;
     let followers = call.node.service.certain_followers();
     call.reply().integer(followers as i64);
     Ok(None)
+}
+
+/// Executes WAITAOF, which replies immediately as WAIT does. A replica flushes a write before it counts towards
+/// the majority, and the range's leader stands for the local server.
+fn waitaof(call: &mut Call<'_>) -> Outcome {
+    if !matches!(call.integer(1)?, 0 | 1) {
+        return Err("ERR value is out of range, value must between 0 and 1".into());
+    }
+    call.at_least(2, 0, POSITIVE)?;
+    check_timeout(call.argument(3))?;
+    let followers = call.node.service.certain_followers();
+    let mut reply = call.reply();
+    reply.array(2);
+    reply.integer(1);
+    reply.integer(followers as i64);
+    Ok(None)
+}
+
+fn check_timeout(milliseconds: &[u8]) -> Result<(), Refused> {
+    match number::parse(milliseconds) {
+        None => Err("ERR timeout is not an integer or out of range".into()),
+        Some(..0) => Err("ERR timeout is negative".into()),
+        Some(_) => Ok(()),
+    }
 }
