@@ -13,6 +13,7 @@ pub const BASE_LEVEL: u16 = 9;
 
 /// The level of release 0.1.4, which adds fields for the meanings that earlier levels encode in other fields
 /// (`level_9.rs`), delegated programs, and the receipts of an `Install`.
+/// It also adds the operations of Redis 7.4, the rules of Redis 8 for streams, and the gaps of single ranges in journals.
 pub const FIELDS_LEVEL: u16 = 10;
 
 /// The highest level that this build can apply.
