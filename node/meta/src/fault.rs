@@ -25,6 +25,11 @@ pub enum Fault {
     SlowNetwork = 128,
 }
 
+/// The bits of the faults with which a node still serves most requests. An overload can give them to all
+/// nodes at once, and a node in a distant region has one for good. Such a node therefore still receives
+/// replicas, and the leaderships of a node that is worse off.
+pub const MILD: u8 = Fault::SlowApply as u8 | Fault::SlowNetwork as u8;
+
 const TEXTS: [(Fault, &str); 8] = [
     (Fault::FullDisk, "its disk is nearly full"),
     (Fault::SlowDisk, "its disk is slow"),

@@ -142,10 +142,11 @@ impl Node {
         fault::parse(&self.unfit).any(|fault| fault == Fault::FullDisk)
     }
 
-    /// Returns `true` if no fault keeps new replicas off the node. A slow network does not, because a node in
-    /// a distant region has that fault for good, and its ranges would otherwise never be repaired.
+    /// Returns `true` if the node has no faults apart from mild ones. Those must not keep replicas from
+    /// moving, because an overloaded cluster could then neither repair its ranges nor use a new node.
     pub(crate) fn is_fit_for_replicas(&self) -> bool {
-        self.unfit.is_empty() || self.unfit == fault::described(Fault::SlowNetwork as u8)
+        let faults: u8 = fault::parse(&self.unfit).map(|fault| fault as u8).sum();
+        self.unfit == fault::described(faults & fault::MILD)
     }
 }
 

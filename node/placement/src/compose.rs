@@ -118,7 +118,7 @@ pub fn add_usage(
 /// or replicas. A node that was just killed leads nothing, so it would otherwise look like the best target.
 pub fn mark_unresponsive(cluster_state: &mut ClusterState) {
     for (id, node) in &mut cluster_state.nodes {
-        if node.health == Health::Live && node.unfit.is_empty() && !cluster_state.held.contains_key(id) {
+        if node.health == Health::Live && node.is_fit_for_replicas() && !cluster_state.held.contains_key(id) {
             node.unfit = NO_ANSWER.to_owned();
         }
     }

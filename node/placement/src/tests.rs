@@ -359,6 +359,17 @@ fn a_node_with_a_slow_network_gets_replicas_but_no_leaders() {
     assert_eq!(format_steps(&plan(&short).steps), repairs);
 }
 
+#[test]
+fn a_cluster_whose_nodes_are_all_slow_to_apply_still_repairs_and_uses_a_new_node() {
+    let short = with(cluster(&["a", "b", "c"]), &[&[1, 3]]);
+    for mut overloaded in [short, uneven()] {
+        for id in 1..=3 {
+            node(&mut overloaded, id).unfit = described(Fault::SlowApply as u8);
+        }
+        assert!(!plan(&overloaded).steps.is_empty());
+    }
+}
+
 /// Returns two nodes that lead `count` ranges each. Node 1's ranges get 20 % more requests, and it leads one
 /// additional range.
 fn busier(count: u64) -> ClusterState {
