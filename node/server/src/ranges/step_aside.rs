@@ -1,10 +1,12 @@
 //! Transfers leadership away from this node while it should not lead.
 //!
-//! That is the case while its disk is nearly full, is slow or stalls, its checkpoints fall behind, it is slow
-//! to apply its log, its network is slow, its clock is wrong, or an operator drains or decommissions it. The
-//! node remains a follower, and keeps leading the ranges that no other node can take over.
+//! That is the case while its disk is nearly full, is slow or stalls, its checkpoints fall behind, its
+//! network is slow, its clock is wrong, or an operator drains or decommissions it. The node remains a
+//! follower, and keeps leading the ranges that no other node can take over.
 //!
-//! A single replica that has not applied its log, as after a crash, lets the others campaign first.
+//! A replica that has not applied its log lets the others campaign first. If the node is slow to apply its
+//! log, it transfers only the ranges that lag. One hot range or a general overload has that effect on one
+//! node after another, and the last of them would otherwise receive the leaderships of the whole cluster.
 
 use crate::cluster::catch_up;
 use crate::cluster::fitness::{Condition, Fitness};
@@ -19,7 +21,7 @@ use crate::ranges::slow_disk::SlowDisk;
 use crate::ranges::statuses::statuses;
 use dashmap::DashSet;
 use flotilla_engine::turns::Turns;
-use flotilla_meta::fault::{Fault, described};
+use flotilla_meta::fault::{self, Fault, described};
 use flotilla_meta::{NodeList, NodeState};
 use flotilla_request::view::View;
 use flotilla_telemetry::metrics::Metrics;
@@ -40,17 +42,16 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const FRESH: Duration = Duration::from_secs(5);
 /// The time from the start to the first check. A short replay has ended by then, but no election timeout has.
 const FIRST_CHECK: Duration = Duration::from_millis(100);
-/// A check finds a stall if a read from the disk has been in flight for this long.
-const READ_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The number of checks for which a read or an entry may stall. The transfers must begin well before the
-/// requests time out, which takes five seconds by default.
-const STALL_CHECKS: u32 = 3;
+/// A check finds a stall if a read from the disk has been in flight for this long. A disk that is merely at
+/// its limit stays below that, because the store's 128 concurrent reads take 1.3 s even at 100 IOPS.
+const READ_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The number of checks that must find a stalled read, and the number for which an entry may stay unapplied.
+/// With both, the transfers begin after three to four seconds. Requests time out after five by default.
+const READ_CHECKS: u32 = 2;
+const APPLY_CHECKS: u32 = 3;
 /// The number of checks without a stall after which the node leads again. A disk that stalls tends to do so
 /// repeatedly.
 const RECOVERY_CHECKS: u32 = 10;
-/// The faults with which a node still serves most of its ranges, and which other nodes may have too without
-/// having noticed yet. For these, a leadership goes only to a replica that has applied its log.
-const MILD_FAULTS: u8 = Fault::SlowApply as u8 | Fault::SlowNetwork as u8;
 /// The maximum number of leadership transfers in flight.
 const AT_ONCE: usize = 64;
 
@@ -69,13 +70,37 @@ pub(crate) struct StepAside {
     pub(crate) delays: CampaignDelays,
 }
 
+/// The scope of a round of leadership transfers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handover {
+    /// Only the ranges that lag move, and only to replicas that have applied their logs.
+    LaggingRanges,
+    /// All ranges move, but only to replicas that have applied their logs.
+    Cautious,
+    /// All ranges move, if need be to a replica that lags or to a node with a mild fault.
+    Urgent,
+}
+
+impl Handover {
+    /// Returns the scope for a node that should not lead. It is in `state`, and has the bits `faults`.
+    fn of(state: Option<NodeState>, faults: u8) -> Handover {
+        if state != Some(NodeState::Joined) || faults & !fault::MILD != 0 {
+            Handover::Urgent
+        } else if faults == Fault::SlowApply as u8 {
+            Handover::LaggingRanges
+        } else {
+            Handover::Cautious
+        }
+    }
+}
+
 /// The state that the checks keep from one interval to the next.
 #[derive(Default)]
 struct Detectors {
     backlog: Backlog,
     disk: SlowDisk,
     network: Outlier,
-    stalled_reads: Debounce<STALL_CHECKS, RECOVERY_CHECKS>,
+    stalled_reads: Debounce<READ_CHECKS, RECOVERY_CHECKS>,
     lag: ApplyLag,
     slow_apply: Debounce<1, RECOVERY_CHECKS>,
 }
@@ -101,12 +126,16 @@ impl StepAside {
             if why != before {
                 self.log_status(why.as_deref());
             }
-            if why.is_some() {
-                self.delays.update(&local);
-                self.hand_over().await;
-            } else {
-                let lagging: Vec<GroupId> = detectors.lag.lagging(lag_checks).collect();
-                self.delays.update(&lagging);
+            let lagging: Vec<GroupId> = detectors.lag.lagging(lag_checks).collect();
+            let handover = why
+                .is_some()
+                .then(|| Handover::of(self.state_of(self.node), self.fitness.condition().faults));
+            self.delays.update(match handover {
+                None | Some(Handover::LaggingRanges) => &lagging,
+                Some(Handover::Cautious | Handover::Urgent) => &local,
+            });
+            if let Some(handover) = handover {
+                self.hand_over(handover, &lagging).await;
             }
             before = why;
             lag_checks = 1;
@@ -128,12 +157,14 @@ impl StepAside {
             // anyway.
             return;
         }
+        // A learner is expected to lag after its snapshot, and cannot lead.
         let samples: Samples = sampled
             .into_iter()
+            .filter(|(_, status)| status.membership.is_voter(status.id))
             .map(|(group, status)| (group, (status.applied, status.commit)))
             .collect();
         detectors.lag.update(&samples);
-        let is_slow = detectors.lag.lagging(STALL_CHECKS).next().is_some();
+        let is_slow = detectors.lag.lagging(APPLY_CHECKS).next().is_some();
         self.fitness
             .set(Fault::SlowApply, detectors.slow_apply.check(is_slow));
     }
@@ -215,28 +246,35 @@ impl StepAside {
         }
     }
 
-    /// Returns the joined nodes that have a recent heartbeat and report no fault.
-    fn others(&self) -> BTreeSet<NodeId> {
+    /// Returns the joined nodes that have a recent heartbeat and report no fault beyond the bits `tolerated`.
+    fn others(&self, tolerated: u8) -> BTreeSet<NodeId> {
         let fit = self
             .peer_conditions()
-            .filter(|(_, condition)| condition.faults == 0);
+            .filter(|(_, condition)| condition.faults & !tolerated == 0);
         fit.map(|(node, _)| node)
             .filter(|node| self.state_of(*node) == Some(NodeState::Joined))
             .collect()
     }
 
-    /// Tries to transfer each group that this node leads to a healthy node. If a transfer fails, this node
-    /// keeps leading and retries at the next check.
-    async fn hand_over(&self) {
-        let has_only_mild_faults = self.fitness.condition().faults & !MILD_FAULTS == 0;
+    /// Tries to transfer the groups that this node leads to other nodes. If a transfer fails, this node keeps
+    /// leading and retries at the next check. `lagging` is sorted.
+    async fn hand_over(&self, handover: Handover, lagging: &[GroupId]) {
+        let is_urgent = handover == Handover::Urgent;
+        let fit = self.others(0);
+        let usable = self.others(if is_urgent { fault::MILD } else { 0 });
+        let mut groups = self.view.led_here_with(&usable);
+        if handover == Handover::LaggingRanges {
+            groups.retain(|group| lagging.binary_search(group).is_ok());
+        }
         let others = Arc::new(Successors {
-            nodes: self.others(),
-            must_have_applied: has_only_mild_faults && self.state_of(self.node) == Some(NodeState::Joined),
+            reserves: &usable - &fit,
+            fit,
+            is_urgent,
             behind: DashSet::new(),
             transport: self.transport.clone(),
         });
         let mut asked = JoinSet::new();
-        for group in self.view.led_here_with(&others.nodes) {
+        for group in groups {
             let raft = self.rafts.of(group);
             let others = others.clone();
             if asked.len() >= AT_ONCE {
@@ -254,9 +292,12 @@ impl StepAside {
 
 /// The nodes that can take over groups during one round of leadership transfers.
 struct Successors {
-    nodes: BTreeSet<NodeId>,
-    /// Whether this node keeps a group if no other replica has applied its log.
-    must_have_applied: bool,
+    /// The nodes without faults.
+    fit: BTreeSet<NodeId>,
+    /// The nodes with mild faults, which come second.
+    reserves: BTreeSet<NodeId>,
+    /// Whether a group moves even if no other replica has applied its log.
+    is_urgent: bool,
     /// The nodes that have not confirmed that a replica is current. They are not asked again in this round,
     /// because each question to such a node takes at least 300 ms.
     behind: DashSet<NodeId>,
@@ -265,14 +306,16 @@ struct Successors {
 
 impl Successors {
     /// Chooses the next leader of a group. It prefers a replica that has applied the committed entries,
-    /// because any other would serve no request until it has. If none confirms that, it still chooses one
-    /// unless `must_have_applied` is set, because this node may be unable to serve the group itself.
+    /// because any other would serve no request until it has. If none confirms that, an urgent transfer still
+    /// goes to a fit node, because this node may be unable to serve the group itself.
     async fn choose(&self, raft: &Raft) -> Option<ReplicaId> {
         let status = await_status(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await?;
         let group = raft.group();
         let index = status.commit;
-        let candidates = successors(group, &status, &self.nodes);
-        if candidates.len() > 1 || self.must_have_applied {
+        let mut candidates = successors(group, &status, &self.fit);
+        let fallback = candidates.first().copied().filter(|_| self.is_urgent);
+        candidates.extend(successors(group, &status, &self.reserves));
+        if candidates.len() > 1 || fallback.is_none() {
             let request = catch_up::Request { group, index };
             let transport = self.transport.upgrade()?;
             for &(replica, node) in &candidates {
@@ -282,8 +325,7 @@ impl Successors {
                 self.behind.insert(node);
             }
         }
-        let fallback = candidates.first().filter(|_| !self.must_have_applied);
-        fallback.map(|(replica, _)| *replica)
+        fallback.map(|(replica, _)| replica)
     }
 }
 
@@ -308,6 +350,16 @@ fn yields(node: NodeId, mut heard: impl Iterator<Item = (NodeId, Condition)>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_is_only_slow_to_apply_keeps_the_ranges_that_do_not_lag() {
+        let slow = Fault::SlowApply as u8;
+        let joined = |faults| Handover::of(Some(NodeState::Joined), faults);
+        assert_eq!(joined(slow), Handover::LaggingRanges);
+        assert_eq!(joined(slow | Fault::SlowNetwork as u8), Handover::Cautious);
+        assert_eq!(joined(slow | Fault::StalledReads as u8), Handover::Urgent);
+        assert_eq!(Handover::of(Some(NodeState::Draining), slow), Handover::Urgent);
+    }
 
     #[test]
     fn the_round_trip_to_a_majority_ignores_a_distant_minority_and_links_that_are_down() {
