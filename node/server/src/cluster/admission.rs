@@ -24,6 +24,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use transport_quic::{Gate, MUST_END};
 
+/// The maximum number of state files that an introduction names. Its size is limited to 512 bytes.
+const KNOWN_FILES_MAX: usize = 16;
+
 /// The identity that a node sends in every hello. Fields may only be appended, because older versions omit
 /// the last ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,16 +40,27 @@ pub(crate) struct Introduction {
     pub rules: u16,
     /// The node's recent process starts, ending with the current one.
     pub starts: Vec<Start>,
+    /// The [checksums](ClusterFile::known_files) of some state files that the node knew when it started. They tell
+    /// clusters apart that have the same origin.
+    pub known_files: Vec<u32>,
 }
 
 impl Introduction {
     /// Creates the introduction of a node whose state file has the UUID `file`.
-    pub(crate) fn of(origin: u32, file: [u8; 16], starts: Vec<Start>) -> Introduction {
+    pub(crate) fn of(
+        origin: u32,
+        file: [u8; 16],
+        starts: Vec<Start>,
+        cluster_file: &ClusterFile,
+    ) -> Introduction {
+        let mut known_files = cluster_file.known_files();
+        known_files.truncate(KNOWN_FILES_MAX);
         Introduction {
             origin,
             file: u128::from_be_bytes(file),
             rules: CURRENT_LEVEL,
             starts,
+            known_files,
         }
     }
 
@@ -55,12 +69,14 @@ impl Introduction {
     fn decode(said: &[u8]) -> Option<Introduction> {
         let ((origin, file), appended) = postcard::take_from_bytes(said).ok()?;
         let appended = postcard::take_from_bytes(appended);
-        let ((rules, starts), _later_fields) = appended.unwrap_or(((1, Vec::new()), &[]));
+        let ((rules, starts), appended) = appended.unwrap_or(((1, Vec::new()), &[]));
+        let (known_files, _later_fields) = postcard::take_from_bytes(appended).unwrap_or((Vec::new(), &[]));
         Some(Introduction {
             origin,
             file,
             rules,
             starts,
+            known_files,
         })
     }
 
@@ -127,10 +143,17 @@ impl Gate for Admission {
     }
 
     fn stranger_at(&self, node: NodeId, address: SocketAddr, introduction: &[u8]) {
-        match Introduction::decode(introduction) {
-            Some(theirs) if theirs.origin == self.origin => self.unknown_nodes.record(node, address),
-            Some(_) => _ = self.rival.get_or_init(|| node),
-            None => {}
+        let Some(theirs) = Introduction::decode(introduction) else {
+            return;
+        };
+        let ours = self.cluster_file.known_files();
+        if theirs.origin != self.origin {
+            self.rival.get_or_init(|| node);
+        } else if theirs.known_files.iter().any(|file| ours.contains(file)) {
+            self.unknown_nodes.record(node, address);
+        } else {
+            // Only a list of members can show whether the node belongs to this cluster. Release 0.1.3 names no files.
+            self.unknown_nodes.request_refresh();
         }
     }
 
@@ -261,7 +284,8 @@ mod tests {
         /// Records a start with a log that ends at `record`, and returns the encoded introduction.
         fn start(&self, incarnation: u64, record: u64) -> Vec<u8> {
             let cluster_file = ClusterFile::open(self.0.path(), NodeId(2)).unwrap();
-            Introduction::of(7, [2; 16], cluster_file.begin(incarnation, record).unwrap()).encode()
+            let starts = cluster_file.begin(incarnation, record).unwrap();
+            Introduction::of(7, [2; 16], starts, &cluster_file).encode()
         }
     }
 
@@ -329,6 +353,7 @@ mod tests {
                 file,
                 rules: CURRENT_LEVEL,
                 starts: Vec::new(),
+                known_files: Vec::new(),
             };
             let introduction = introduction.encode();
             admission.admit(NodeId(2), incarnation, &introduction)
@@ -345,6 +370,54 @@ mod tests {
         assert!(why(later.admit(NodeId(2), 4, b"")).contains("introduce"));
         assert_eq!(says(&later, 7, 1, 4), Ok(()));
         assert!(why(says(&later, 7, 1, 3)).contains("seen with 4"));
+    }
+
+    /// Returns the introduction of node 4, which knows the state files `files` of the nodes from 2 on.
+    fn newcomer(files: impl Iterator<Item = u128>) -> Introduction {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster_file = ClusterFile::open(directory.path(), NodeId(4)).unwrap();
+        for (node, file) in (2..).map(NodeId).zip(files) {
+            cluster_file.record_identity(node, KnownPeer::of(file, 1));
+        }
+        Introduction::of(7, [4; 16], Vec::new(), &cluster_file)
+    }
+
+    #[test]
+    fn an_unknown_node_is_accepted_only_if_it_knows_a_state_file_of_this_cluster() {
+        let directory = tempfile::tempdir().unwrap();
+        let admission = admission(directory.path());
+        let accepts = |introduction: &[u8]| {
+            admission.stranger_at(NodeId(4), ([127, 0, 0, 1], 7400).into(), introduction);
+            let accepted = admission.unknown_nodes.take_accepted(&admission.cluster_file);
+            accepted.contains_key(&NodeId(4))
+        };
+        let member = newcomer(20..22).encode();
+        assert!(!accepts(&member), "this node's disk is empty");
+        admission
+            .cluster_file
+            .record_identity(NodeId(3), KnownPeer::of(21, 1));
+        assert!(accepts(&member));
+        let of_an_earlier_cluster = newcomer(30..32).encode();
+        assert!(!accepts(&of_an_earlier_cluster));
+        let of_0_1_3 = postcard::to_stdvec(&(7_u32, 1_u128, 9_u16, Vec::<Start>::new())).unwrap();
+        assert!(!accepts(&of_0_1_3));
+    }
+
+    #[test]
+    fn the_longest_introduction_fits_into_a_hello() {
+        let start = Start {
+            incarnation: u64::MAX,
+            process: u64::MAX,
+            record: u64::MAX,
+        };
+        let longest = Introduction {
+            origin: u32::MAX,
+            file: u128::MAX,
+            rules: u16::MAX,
+            starts: vec![start; disk_history::STARTS_MAX],
+            known_files: vec![u32::MAX; KNOWN_FILES_MAX],
+        };
+        assert!(longest.encode().len() <= transport_quic::limits::INTRODUCTION_BYTES_MAX);
     }
 
     #[test]

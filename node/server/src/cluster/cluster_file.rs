@@ -555,6 +555,13 @@ impl ClusterFile {
         self.lock().met.keys().any(|node| *node != self.node.0)
     }
 
+    /// Returns a checksum of the UUID of each state file that this node knows, in the order of the node IDs. Nodes that
+    /// have left are included, so any two members normally share one, and nodes of different clusters do not.
+    pub(crate) fn known_files(&self) -> Vec<u32> {
+        let checksum = |met: &KnownPeer| crc32fast::hash(met.file.as_bytes());
+        self.lock().met.values().map(checksum).collect()
+    }
+
     /// Returns `true` if this node has founded or joined a cluster.
     pub fn belongs(&self) -> bool {
         self.lock().belongs()

@@ -4,8 +4,13 @@
 //! may reach neither, and still form the majority of a range with a member that it has never met. That member may have
 //! no current list to offer either, if it has restarted since the meta group lost its majority.
 //!
-//! So while the meta group is out of reach, a node accepts any node that has a valid certificate, shows the origin of
-//! this cluster, and is not known to have left. A node learns the origin only when the meta group admits it.
+//! So while the meta group is out of reach, a node accepts an unknown node that has a valid certificate, shows the origin
+//! of this cluster, and is not known to have left. The origin alone proves little, because clusters that were founded with
+//! the same options share it. A node that dials must therefore also know a state file that this node knows
+//! (`admission.rs`). It has learned those when the meta group admitted it.
+//!
+//! A node at a `--join` address shows no state files. But this node then dials, so the other node checks this node's disk
+//! before anything is recorded here.
 
 use crate::cluster::cluster_file::ClusterFile;
 use multiraft::NodeId;
@@ -15,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// The unknown nodes that have recently shown this cluster's origin.
+/// The unknown nodes that have recently shown that they belong to this cluster.
 #[derive(Debug, Default)]
 pub(crate) struct UnknownNodes {
     addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
@@ -25,7 +30,7 @@ pub(crate) struct UnknownNodes {
 }
 
 impl UnknownNodes {
-    /// Records that `node` has shown this cluster's origin at `address`.
+    /// Records that `node` runs at `address`, and seems to belong to this cluster.
     pub(crate) fn record(&self, node: NodeId, address: SocketAddr) {
         self.addresses().insert(node, address);
         self.request_refresh();
@@ -46,21 +51,15 @@ impl UnknownNodes {
         self.refresh.notified().await;
     }
 
-    /// Forgets the recorded nodes, and returns those that the node `own` accepts without the meta group.
-    pub(crate) fn take_accepted(
-        &self,
-        own: NodeId,
-        cluster_file: &ClusterFile,
-    ) -> BTreeMap<NodeId, SocketAddr> {
+    /// Forgets the recorded nodes, and returns those that this node accepts without the meta group.
+    pub(crate) fn take_accepted(&self, cluster_file: &ClusterFile) -> BTreeMap<NodeId, SocketAddr> {
         let mut nodes = std::mem::take(&mut *self.addresses());
-        if self.is_list_current.load(Ordering::Relaxed) {
-            return BTreeMap::new();
-        }
-        // A sole founder may have lost its disk, so an unknown node may belong to its earlier cluster.
-        let is_alone = cluster_file.nodes().keys().all(|node| *node == own);
         // After a recovery, an unknown node may hold replicas from before it. A copy must not reach the original nodes.
         let is_separated = !cluster_file.lost().is_empty() || cluster_file.isolated().is_some();
-        nodes.retain(|node, _| !is_alone && !is_separated && *node != own && !cluster_file.has_left(*node));
+        if is_separated || self.is_list_current.load(Ordering::Relaxed) {
+            return BTreeMap::new();
+        }
+        nodes.retain(|node, _| !cluster_file.has_left(*node));
         nodes
     }
 
@@ -72,51 +71,23 @@ impl UnknownNodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::cluster_file::Founding;
-    use crate::cluster::placement::Placement;
     use std::collections::BTreeSet;
-    use std::path::Path;
-
-    const OWN: NodeId = NodeId(1);
-
-    fn founded(directory: &Path, nodes: u64) -> ClusterFile {
-        let ids: BTreeSet<NodeId> = (1..=nodes).map(NodeId).collect();
-        let founding = Founding {
-            nodes: ids
-                .iter()
-                .map(|id| (*id, format!("node-{}:7400", id.0)))
-                .collect(),
-            placement: Placement::of_new_cluster(&ids, &[]),
-        };
-        let cluster_file = ClusterFile::open(directory, OWN).unwrap();
-        cluster_file.found(&founding).unwrap();
-        cluster_file
-    }
-
-    fn accepts(unknown_nodes: &UnknownNodes, cluster_file: &ClusterFile) -> bool {
-        unknown_nodes.record(NodeId(4), ([127, 0, 0, 1], 7400).into());
-        !unknown_nodes.take_accepted(OWN, cluster_file).is_empty()
-    }
 
     #[test]
-    fn an_unknown_node_is_accepted_only_while_the_meta_group_is_out_of_reach() {
+    fn an_unknown_node_is_accepted_only_without_the_meta_group_and_never_after_a_recovery() {
         let directory = tempfile::tempdir().unwrap();
-        let cluster_file = founded(directory.path(), 3);
+        let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
         let unknown_nodes = UnknownNodes::default();
-        assert!(accepts(&unknown_nodes, &cluster_file));
+        let accepts = || {
+            unknown_nodes.record(NodeId(4), ([127, 0, 0, 1], 7400).into());
+            !unknown_nodes.take_accepted(&cluster_file).is_empty()
+        };
+        assert!(accepts());
         unknown_nodes.set_list_current(true);
-        assert!(!accepts(&unknown_nodes, &cluster_file));
+        assert!(!accepts());
         unknown_nodes.set_list_current(false);
-        assert!(accepts(&unknown_nodes, &cluster_file));
-    }
-
-    #[test]
-    fn a_sole_founder_and_a_recovered_node_accept_no_unknown_node() {
-        let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let alone = founded(directories[0].path(), 1);
-        assert!(!accepts(&UnknownNodes::default(), &alone));
-        let recovered = founded(directories[1].path(), 3);
-        recovered.declare_lost(&BTreeSet::from([2])).unwrap();
-        assert!(!accepts(&UnknownNodes::default(), &recovered));
+        assert!(accepts());
+        cluster_file.declare_lost(&BTreeSet::from([2])).unwrap();
+        assert!(!accepts());
     }
 }

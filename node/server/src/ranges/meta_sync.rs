@@ -180,11 +180,8 @@ impl MetaSync {
 
     /// Connects to the nodes that are still unknown, if the meta group cannot confirm or deny their membership.
     fn accept_unknown_nodes(&self, transport: &Transport) {
-        let accepted = self
-            .unknown_nodes
-            .take_accepted(self.member.node, &self.cluster_file);
-        for (node, address) in accepted {
-            if transport.watch(node).is_none() {
+        for (node, address) in self.unknown_nodes.take_accepted(&self.cluster_file) {
+            if node != self.member.node && transport.watch(node).is_none() {
                 tracing::info!(node = node.0, %address, "accepting a member that joined while this node was away");
                 transport.set_peer(node, address.to_string());
             }

@@ -198,7 +198,7 @@ impl NetworkSinks {
         network: &Handle,
     ) -> Result<Arc<Transport>, Failure> {
         let starts = cluster_file.begin(opened.incarnation, opened.last_record)?;
-        let introduction = Introduction::of(origin, opened.file_uuid, starts);
+        let introduction = Introduction::of(origin, opened.file_uuid, starts, cluster_file);
         let peers = peers(&plan.options, cluster_file);
         let config = config(plan, opened.incarnation, &introduction, peers)?;
         let sinks = self.sinks(&opened.store, origin, cluster_file);
