@@ -26,6 +26,8 @@ const TEXT_CHARS_MAX: usize = 200;
 const SAME_EVENT_MS: u64 = 10_000;
 /// The interval at which a node copies the latest entries of the others.
 const COPY_INTERVAL: Duration = Duration::from_secs(15);
+/// The interval at which a node that has just started tries to copy all entries.
+const FIRST_COPY_INTERVAL: Duration = Duration::from_millis(500);
 /// The age in milliseconds up to which an entry is among the latest.
 const LATEST_MS: u64 = 60_000;
 /// The number of copies after which a node copies all entries again, in case it was cut off for a while.
@@ -248,17 +250,26 @@ impl Overview {
 
     /// Copies the entries of the other nodes until the future is dropped.
     pub(super) async fn share_timeline(self: &Arc<Self>) {
+        // A rolling restart may stop the next node within seconds, so the first copy must not wait.
+        let mut interval = every(FIRST_COPY_INTERVAL);
+        while self.started.elapsed() < COPY_INTERVAL {
+            interval.tick().await;
+            if self.copy_timeline(true).await {
+                break;
+            }
+        }
         let mut interval = every(COPY_INTERVAL);
         for round in 0_u64.. {
             interval.tick().await;
-            // No link is up yet in the first round.
+            // Round 0 follows the first copy at once, and a new node may not know all members before round 1.
             let is_full = round % COPIES_PER_FULL_COPY == 1;
             self.copy_timeline(is_full).await;
         }
     }
 
-    /// Copies the latest entries of the other nodes, or all their entries if `is_full` is set.
-    async fn copy_timeline(self: &Arc<Self>, is_full: bool) {
+    /// Copies the latest entries of the other nodes, or all their entries if `is_full` is set. Returns `true` if
+    /// another node has responded, or if there is none.
+    async fn copy_timeline(self: &Arc<Self>, is_full: bool) -> bool {
         let since_ms = if is_full {
             0
         } else {
@@ -267,9 +278,14 @@ impl Overview {
         let responses = self
             .ask_all::<Vec<TimelineEntry>>(&Question::Timeline { since_ms })
             .await;
+        let has_other = responses
+            .iter()
+            .any(|(node, response)| *node != self.node.0 && response.is_ok());
+        let is_alone = responses.len() == 1;
         for entry in responses.into_values().flatten().flatten() {
             self.timeline.add(entry);
         }
+        has_other || is_alone
     }
 
     /// Returns the document `timeline.json` of the page.
