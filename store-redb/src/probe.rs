@@ -8,6 +8,7 @@ use crate::engine::Engine;
 use crate::format::slot::Slot;
 use crate::format::span::{Piece, Span};
 use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, Runs};
+use crate::sizes::{SizeSample, samples_of};
 use crate::snapshot::outgoing::Aborted;
 use crate::state::pins::{PinState, PinnedRows};
 use crate::store::Store;
@@ -113,6 +114,16 @@ impl Probe {
             }
             Ok(size)
         })
+    }
+
+    /// Returns samples of the rows in `span` as [`Store::size_samples`] does, but does not delay the group's worker
+    /// again. Rows that the store has not converted from an older format yet are left out.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Aborted`] if the store needs the disk space that the probe holds, or if the store is stopping.
+    pub fn size_samples(&self, span: KeySpan<'_>) -> Result<Vec<SizeSample>, Aborted> {
+        self.read(span, |_, rows, pieces| Ok(samples_of(rows, pieces)))
     }
 
     /// Runs `read` on the captured rows, and passes it the parts of `span` that the group owned.

@@ -40,18 +40,23 @@ impl Store {
             PinnedRows::capture(&memory, group, span.as_ref())
         });
         let rows = rows.filter(|rows| rows.version.legacy.is_none())?;
-        let mut samples = Vec::new();
-        for piece in &rows.pieces {
-            let range = KeyRange::of(piece);
-            samples.extend(rows.version.part_sizes(&range).map(|(key, bytes)| SizeSample {
-                start: Bytes::copy_from_slice(key.get(SLOT_BYTES..).unwrap_or_default()),
-                bytes,
-                is_stored: true,
-            }));
-            samples.extend(memtable_samples(&rows, piece));
-        }
-        Some(samples)
+        Some(samples_of(&rows, &rows.pieces))
     }
+}
+
+/// Returns samples of the `rows` in `pieces`, each of which must lie within a captured piece.
+pub(crate) fn samples_of(rows: &PinnedRows, pieces: &[Piece]) -> Vec<SizeSample> {
+    let mut samples = Vec::new();
+    for piece in pieces {
+        let range = KeyRange::of(piece);
+        samples.extend(rows.version.part_sizes(&range).map(|(key, bytes)| SizeSample {
+            start: Bytes::copy_from_slice(key.get(SLOT_BYTES..).unwrap_or_default()),
+            bytes,
+            is_stored: true,
+        }));
+        samples.extend(memtable_samples(rows, piece));
+    }
+    samples
 }
 
 fn memtable_samples(rows: &PinnedRows, piece: &Piece) -> Vec<SizeSample> {

@@ -66,4 +66,7 @@ fn a_probe_estimates_spans_within_a_run_and_counts_the_memtables() {
     }
     assert_eq!(rows("l", "w"), 0);
     assert_eq!(rows("w", "x"), 1);
+    let samples = probe.size_samples((b"k", None)).unwrap();
+    assert!(samples.len() > 1, "{samples:?}");
+    assert_eq!(Some(samples), store.size_samples(GROUP, (b"k", None)));
 }

@@ -20,7 +20,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use stored::StoredRange;
 
 /// The number of bytes that one measurement reads on a node, divided evenly among its ranges.
 const BUDGET_BYTES: usize = 64 << 20;
@@ -156,7 +155,8 @@ impl Overview {
                 continue;
             };
             let is_measured = range.span().overlap(wanted).is_none_or(|scope| {
-                let rows = StoredRange::capture(&self.store, group);
+                // A node that stops must be the only owner of its store, so only the probe is kept.
+                let rows = self.store.upgrade().and_then(|store| store.probe(group));
                 rows.is_some_and(|rows| measure(&rows, range.span(), scope, budget, &mut sums).is_ok())
             });
             measured.extend(is_measured.then_some(group));

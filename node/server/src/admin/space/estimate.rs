@@ -38,7 +38,7 @@ pub(super) trait RangeRows {
     /// Estimates the stored rows of the keys in `span`.
     fn stored(&self, span: Span<'_>) -> Result<Stored, Aborted>;
     /// Returns samples of the rows in `span`, in any order.
-    fn samples(&self, span: Span<'_>) -> Vec<Sample>;
+    fn samples(&self, span: Span<'_>) -> Result<Vec<Sample>, Aborted>;
 }
 
 /// The store's estimate of some keys. It includes deleted rows, and its sizes may be compressed ones.
@@ -131,7 +131,7 @@ pub(super) fn measure(
     let mut samples = rows.samples(Span {
         start: &first.0,
         end: scope.end,
-    });
+    })?;
     samples.sort_unstable_by(|one, other| one.key.cmp(&other.key));
     // Each stop takes one page, and about as many again may begin where a prefix ends.
     walk.skim(first, &stops(&samples, count), count, budget / 4 / count)?;

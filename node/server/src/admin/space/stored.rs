@@ -8,25 +8,7 @@ use flotilla_kv::members::{self, member_rows};
 use flotilla_kv::record::Record;
 use flotilla_kv::split::rows_of;
 use flotilla_kv::state::{COUNTERS, Counters, user_key};
-use multiraft::GroupId;
-use std::sync::Weak;
-use store_redb::{Aborted, Head, Probe, Store};
-
-/// The rows of one local replica.
-pub(super) struct StoredRange<'a> {
-    /// The reference is weak, because a node that stops must be the only owner of its store.
-    store: &'a Weak<Store>,
-    group: GroupId,
-    probe: Probe,
-}
-
-impl<'a> StoredRange<'a> {
-    /// Captures the rows of `group`. Returns `None` if the store does not have the group.
-    pub(super) fn capture(store: &'a Weak<Store>, group: GroupId) -> Option<StoredRange<'a>> {
-        let probe = store.upgrade()?.probe(group)?;
-        Some(StoredRange { store, group, probe })
-    }
-}
+use store_redb::{Aborted, Head, Probe};
 
 /// Describes the key whose row has the key `row` and starts with `head`.
 fn size_of_key(row: &[u8], head: &Head) -> KeySize {
@@ -39,17 +21,16 @@ fn size_of_key(row: &[u8], head: &Head) -> KeySize {
     }
 }
 
-impl RangeRows for StoredRange<'_> {
+impl RangeRows for Probe {
     fn totals(&self) -> Result<Option<Size>, Aborted> {
         let after = [COUNTERS, &[0]].concat();
         let mut totals = None;
-        self.probe
-            .scan_heads((COUNTERS, Some(&after[..])), 1, &mut |_, head| {
-                // The row is too long for a head only if it holds the key at which a recount continues.
-                if head.bytes.len() == head.length {
-                    totals = Counters::totals_in(&head.bytes);
-                }
-            })?;
+        self.scan_heads((COUNTERS, Some(&after[..])), 1, &mut |_, head| {
+            // The row is too long for a head only if it holds the key at which a recount continues.
+            if head.bytes.len() == head.length {
+                totals = Counters::totals_in(&head.bytes);
+            }
+        })?;
         Ok(totals.map(|(keys, bytes)| Size { keys, bytes }))
     }
 
@@ -60,36 +41,32 @@ impl RangeRows for StoredRange<'_> {
         visit: &mut dyn FnMut(&[u8], KeySize),
     ) -> Result<Option<Vec<u8>>, Aborted> {
         let [(start, end), _] = rows_of(span);
-        let next = self
-            .probe
-            .scan_heads((&start[..], Some(&end[..])), bytes_max, &mut |row, head| {
-                if let Some(key) = user_key(row) {
-                    visit(key, size_of_key(row, head));
-                }
-            })?;
+        let next = self.scan_heads((&start[..], Some(&end[..])), bytes_max, &mut |row, head| {
+            if let Some(key) = user_key(row) {
+                visit(key, size_of_key(row, head));
+            }
+        })?;
         Ok(next.as_deref().and_then(user_key).map(<[u8]>::to_vec))
     }
 
     fn stored(&self, span: Span<'_>) -> Result<Stored, Aborted> {
         let [(start, end), _] = rows_of(span);
-        let own = self.probe.estimate((&start[..], Some(&end[..])))?;
+        let own = self.estimate((&start[..], Some(&end[..])))?;
         let (start, end) = member_rows(span);
         Ok(Stored {
             rows: Size {
                 keys: own.rows,
                 bytes: own.bytes,
             },
-            member_bytes: self.probe.estimate((&start[..], Some(&end[..])))?.bytes,
+            member_bytes: self.estimate((&start[..], Some(&end[..])))?.bytes,
         })
     }
 
-    fn samples(&self, span: Span<'_>) -> Vec<Sample> {
+    fn samples(&self, span: Span<'_>) -> Result<Vec<Sample>, Aborted> {
         let [own, _] = rows_of(span);
         let mut samples = Vec::new();
         for (start, end) in [own, member_rows(span)] {
-            let store = self.store.upgrade();
-            let found = store.and_then(|store| store.size_samples(self.group, (&start[..], Some(&end[..]))));
-            for sample in found.unwrap_or_default() {
+            for sample in self.size_samples((&start[..], Some(&end[..])))? {
                 let own_key = user_key(&sample.start).map(<[u8]>::to_vec);
                 let is_member = own_key.is_none();
                 let key = own_key.or_else(|| members::split(&sample.start).map(|(key, ..)| key));
@@ -100,6 +77,6 @@ impl RangeRows for StoredRange<'_> {
                 }));
             }
         }
-        samples
+        Ok(samples)
     }
 }

@@ -95,7 +95,7 @@ impl RangeRows for Model {
         Ok(stored)
     }
 
-    fn samples(&self, span: Span<'_>) -> Vec<Sample> {
+    fn samples(&self, span: Span<'_>) -> Result<Vec<Sample>, Aborted> {
         let mut samples = Vec::new();
         let mut unsampled = 0;
         for (key, (facts, _)) in self.within(span) {
@@ -112,7 +112,7 @@ impl RangeRows for Model {
                 samples.push(sample(facts.member_bytes / COMPRESSION, true));
             }
         }
-        samples
+        Ok(samples)
     }
 }
 
