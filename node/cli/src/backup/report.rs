@@ -180,8 +180,12 @@ impl Reporter {
             }
         }
         backup_note::update(client, &old, &new).await?;
-        if seen.has_verified {
-            backup_note::note_verification(client, &self.name).await?;
+        // A cluster rejects this until its upgrade is final, but the faults are recorded and their warnings matter.
+        if seen.has_verified
+            && let Err(rejected) = backup_note::note_verification(client, &self.name).await
+        {
+            let why = rejected.message;
+            warnings.push(format!("cannot record the time of this verification: {why}"));
         }
         warnings.retain(|warning| self.warned.insert(warning.clone()));
         Ok(Some(warnings))
