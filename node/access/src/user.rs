@@ -125,7 +125,7 @@ impl User {
     pub fn sees_all_keys(&self) -> bool {
         let rights = &self.rights;
         self.has(Right::Snapshot)
-            || (rights.allows_all_keys(KeyAccess::Metadata) && rights.allows_all_databases())
+            || (rights.allows_all_keys(KeyAccess::Read) && rights.allows_all_databases())
     }
 
     /// Returns the rules that recreate this user, as `ACL LIST` shows them after the name.

@@ -15,6 +15,7 @@ fn only_a_user_who_may_see_all_keys_gets_their_names() {
     for (name, rights, sees_keys) in [
         ("watcher", "--role viewer", false),
         ("team", "--role operator --rules '~team:* +@all'", false),
+        ("writer", "--role viewer --rules '%W~* +@all'", false),
         ("reader", "--role viewer --rules '~* +get'", true),
         ("saver", "--role backup", true),
     ] {
