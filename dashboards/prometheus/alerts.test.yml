@@ -587,8 +587,8 @@ tests:
   - name: a certificate has 31, 29 and 6 days left, and is renewed
     interval: 1m
     input_series:
-      - {series: 'flotilla_tls_certificate_expiry_timestamp_seconds{job="flotilla",instance="a",certificate="node"}', values: 2678400 2505600 518400 63072000}
-      - {series: 'flotilla_tls_certificate_expiry_timestamp_seconds{job="flotilla",instance="a",certificate="ca"}', values: 315360000x3}
+      - {series: 'flotilla_tls_certificate_expiry_timestamp_seconds{job="flotilla",instance="a",certificate="node"}', values: 2678400 2505600 518400 63072000 60}
+      - {series: 'flotilla_tls_certificate_expiry_timestamp_seconds{job="flotilla",instance="a",certificate="ca"}', values: 315360000x4}
     alert_rule_test:
       - {eval_time: 0m, alertname: FlotillaCertificateEnds}
       - eval_time: 1m
@@ -613,6 +613,19 @@ tests:
               description: "After the certificate expires, new connections that need it fail."
               runbook_url: docs/operating/runbooks.md#flotillacertificateends
       - {eval_time: 3m, alertname: FlotillaCertificateEnds}
+      - eval_time: 4m
+        alertname: FlotillaCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a, certificate: node}
+            exp_annotations:
+              summary: "The node certificate of a expires in less than 30 days"
+              description: "After the certificate expires, new connections that need it fail."
+              runbook_url: docs/operating/runbooks.md#flotillacertificateends
+          - exp_labels: {severity: critical, job: flotilla, instance: a, certificate: node}
+            exp_annotations:
+              summary: "The node certificate of a has expired"
+              description: "After the certificate expires, new connections that need it fail."
+              runbook_url: docs/operating/runbooks.md#flotillacertificateends
 
   - name: a transaction stays open on one node and is then resolved, while those of another node end in time
     interval: 1m

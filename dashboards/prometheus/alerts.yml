@@ -440,7 +440,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in less than 7 days"
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} {{ if lt $value 0.0 }}has expired{{ else }}expires in less than 7 days{{ end }}"
           description: "After the certificate expires, new connections that need it fail."
           runbook_url: docs/operating/runbooks.md#flotillacertificateends
 

@@ -16,19 +16,25 @@ pub enum Kind {
     /// The check belongs to `/readyz?settled`, which also runs all checks of `/readyz`. It tests that no range is
     /// still waiting for this node after its start.
     Settled,
+    /// The check never fails `/readyz`, but adds a line to its report. It is for a problem that usually affects all
+    /// nodes at once while they still serve, so that a load balancer must not remove them.
+    Warning,
 }
 
 impl Kind {
     fn name(self) -> &'static str {
         match self {
             Kind::Live => "livez",
-            Kind::Ready | Kind::Settled => "readyz",
+            Kind::Ready | Kind::Settled | Kind::Warning => "readyz",
         }
     }
 
     /// Returns `true` if a report of this kind runs the checks of kind `other`.
     fn includes(self, other: Kind) -> bool {
-        self == other || (self, other) == (Kind::Settled, Kind::Ready)
+        match other {
+            Kind::Ready | Kind::Warning => self != Kind::Live,
+            Kind::Live | Kind::Settled => self == other,
+        }
     }
 }
 
@@ -58,10 +64,13 @@ pub struct Health {
 pub struct Report {
     /// Whether every check passed.
     pub passed: bool,
-    /// One line per check, `[+]name ok` or `[-]name failed: why`, then a verdict.
+    /// One line per check, `[+]name ok` or `[-]name failed: why`, then a verdict. A warning appears as
+    /// `[!]name warning: why`.
     pub text: String,
     /// The name and the error of each check that failed.
     pub failures: Vec<(&'static str, String)>,
+    /// The problems that the checks of [`Kind::Warning`] have found.
+    pub warnings: Vec<String>,
 }
 
 impl Health {
@@ -100,6 +109,7 @@ impl Health {
             passed: true,
             text: String::new(),
             failures: Vec::new(),
+            warnings: Vec::new(),
         };
         if kind.includes(Kind::Ready) {
             self.note(&mut report, Kind::Ready, "started", self.started_answer());
@@ -130,8 +140,9 @@ impl Health {
     }
 
     fn note(&self, report: &mut Report, kind: Kind, name: &'static str, answer: Result<(), String>) {
-        // A scrape does not run the checks of `Kind::Settled`, so their metric would go stale.
-        if kind != Kind::Settled {
+        // A scrape does not run the checks of `Kind::Settled`, so their metric would go stale. A warning has
+        // no metric either, because a value of 0 means that the endpoint fails.
+        if matches!(kind, Kind::Live | Kind::Ready) {
             self.metrics.health(kind.name(), name, answer.is_ok());
         }
         match answer {
@@ -140,6 +151,10 @@ impl Health {
                 "[+]{name} skipped: the node is drained, but it is not stopping and still serves clients"
             ),
             Ok(()) => writeln!(report.text, "[+]{name} ok"),
+            Err(why) if kind == Kind::Warning => {
+                report.warnings.push(why.clone());
+                writeln!(report.text, "[!]{name} warning: {why}")
+            }
             Err(why) => {
                 report.passed = false;
                 report.failures.push((name, why.clone()));
@@ -206,6 +221,26 @@ mod tests {
         );
         health.set_draining();
         assert!(!health.report(Kind::Ready).passed);
+    }
+
+    #[test]
+    fn a_warning_is_reported_but_the_node_stays_ready() {
+        let mut health = health(Ok(()));
+        health.checks.push(Check {
+            kind: Kind::Warning,
+            name: "certificate",
+            ask: Box::new(|| Err("expired".to_owned())),
+        });
+        health.set_started();
+        for kind in [Kind::Ready, Kind::Settled] {
+            let report = health.report(kind);
+            assert!(report.passed && report.failures.is_empty(), "{report:?}");
+            assert!(report.text.contains("[!]certificate warning: expired"));
+            assert_eq!(report.warnings, ["expired"]);
+        }
+        assert!(health.report(Kind::Live).warnings.is_empty());
+        let metrics = String::from_utf8(health.metrics.render()).expect("text");
+        assert!(!metrics.contains("name=\"certificate\""), "{metrics}");
     }
 
     #[test]

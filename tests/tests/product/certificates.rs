@@ -340,7 +340,7 @@ fn an_expired_certificate_is_named_until_it_is_renewed() {
     let cluster = Cluster::start(1, 1, &[]);
     let dir = cluster.dir.path();
     let node = &cluster.nodes[0];
-    let readiness = || get(node.http_port, "/readyz").expect("a response");
+    let readiness = || get(node.http_port, "/readyz?verbose").expect("a response");
     // A node rejects a certificate that has expired before it is loaded, which can happen on a busy machine.
     let usual = node.metric(EXPIRY);
     wait_until("the node uses a short-lived certificate", || {
@@ -357,11 +357,13 @@ fn an_expired_certificate_is_named_until_it_is_renewed() {
     });
     let (status, checks) = readiness();
     assert!(
-        status == 503 && checks.contains("[-]certificate failed: this node's certificate has expired"),
+        status == 200 && checks.contains("[!]certificate warning: this node's certificate has expired"),
         "{checks}"
     );
 
     renew(dir, node, tls::LEAF_LIFETIME);
-    wait_until("the node is ready again", || readiness().0 == 200);
+    wait_until("the warning is gone", || {
+        readiness().1.contains("[+]certificate ok")
+    });
     assert!(get_with(node, &dir.join("ca.crt"), &dir.join("client")).0);
 }

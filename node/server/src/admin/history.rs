@@ -28,6 +28,8 @@ const LOOK: Duration = Duration::from_secs(5);
 const MARKS: usize = 12;
 /// The maximum number of groups whose follower progress is queried in one sample.
 const ASKED_MAX: usize = 512;
+/// The interval at which a lasting warning of `/readyz` is logged again.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The statistics that this node samples periodically.
 pub(crate) struct History {
@@ -39,8 +41,8 @@ pub(crate) struct History {
     pub(super) disk_bytes: u64,
     /// The failures of the `/readyz` check of the data files.
     pub(super) failed_checks: Vec<String>,
-    /// Whether the node's certificate had expired at the last check.
-    is_expired: bool,
+    /// The time at which the warnings of `/readyz` were last logged, or `None` if there are none.
+    warned: Option<Instant>,
     /// The heat map of the last 15 minutes. `hours` covers the last six hours.
     pub(super) minutes: Heat,
     pub(super) hours: Heat,
@@ -60,7 +62,7 @@ impl Default for History {
             behind: BTreeMap::new(),
             disk_bytes: 0,
             failed_checks: Vec::new(),
-            is_expired: false,
+            warned: None,
             minutes: Heat::new(10),
             hours: Heat::new(240),
             minutes_curve: Curve::new(10),
@@ -169,9 +171,9 @@ impl Overview {
             let this = self.clone();
             let look = move || {
                 let disk = rustix::fs::statvfs(&this.options.data_dir);
-                let failures = this.health.report(Kind::Ready).failures;
-                this.log_expiry(&failures);
-                let failed = failures.iter().filter(|(name, _)| *name == "data");
+                let report = this.health.report(Kind::Ready);
+                this.log_warnings(&report.warnings);
+                let failed = report.failures.iter().filter(|(name, _)| *name == "data");
                 let mut history = this.history();
                 // Exclude reserved blocks, so that the usage matches `df`.
                 let blocks = |disk: &StatVfs| {
@@ -197,12 +199,16 @@ impl Overview {
         }
     }
 
-    /// Logs an error if the `failures` of the readiness checks show that the certificate has just expired.
-    fn log_expiry(&self, failures: &[(&str, String)]) {
-        let expired = failures.iter().find(|(name, _)| *name == "certificate");
-        let was_expired = std::mem::replace(&mut self.history().is_expired, expired.is_some());
-        if let Some((_, why)) = expired.filter(|_| !was_expired) {
-            tracing::error!(target: LOG_TARGET, node = self.node.0, "{why}");
+    /// Logs the `warnings` of `/readyz` as errors, unless they were logged recently.
+    fn log_warnings(&self, warnings: &[String]) {
+        let mut history = self.history();
+        if warnings.is_empty() {
+            history.warned = None;
+        } else if history.warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            history.warned = Some(Instant::now());
+            for warning in warnings {
+                tracing::error!(target: LOG_TARGET, node = self.node.0, "{warning}");
+            }
         }
     }
 

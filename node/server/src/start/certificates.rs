@@ -12,7 +12,7 @@ use transport_quic::{Credentials, Transport};
 
 /// The node logs a warning if a certificate expires within this time.
 const SOON: Duration = Duration::from_secs(30 * 24 * 3600);
-/// The reason why a node with an expired certificate is not ready.
+/// The warning of a node whose certificate has expired.
 const EXPIRED: &str = "this node's certificate has expired, so other nodes and the command line cannot connect: \
      renew it as docs/operating/certificates.md describes";
 
@@ -65,8 +65,10 @@ pub(super) fn note_expiry_of(metrics: &Metrics, which: &'static str, certificate
     }
 }
 
-/// Returns the readiness check that fails once the node's certificate has expired. The links that are up keep
-/// working, so the node would otherwise look well while it refuses every new connection that needs TLS.
+/// Returns the check that warns once the node's certificate has expired.
+///
+/// The node stays ready, because its links keep working. Certificates usually expire together, so a load balancer
+/// would otherwise remove every node of a cluster that still serves. If the links break, the check `leaders` fails.
 pub(super) fn expiry_check(metrics: &Metrics) -> Check {
     let expiry = metrics.tls.node_expiry.clone();
     let is_valid = move || {
@@ -78,7 +80,7 @@ pub(super) fn expiry_check(metrics: &Metrics) -> Check {
         Err(EXPIRED.to_owned())
     };
     Check {
-        kind: Kind::Ready,
+        kind: Kind::Warning,
         name: "certificate",
         ask: Box::new(is_valid),
     }
