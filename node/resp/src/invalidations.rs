@@ -4,13 +4,15 @@ use crate::protocol::reply::{Protocol, Reply};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// The size of the waiting keys in bytes at which they are replaced by the invalidation of all keys.
+/// The size of the waiting keys in bytes at which further ones are replaced by the invalidation of all keys.
 const BYTES_MAX: usize = 256 << 10;
+/// The size of the keys in a mailbox at which its connection must send them, so that they stay below `BYTES_MAX`.
+const URGENT_BYTES: usize = BYTES_MAX / 4;
 
-/// The news that a client has not been sent yet.
+/// A set of invalidations for one client.
 #[derive(Default)]
 pub(crate) struct Invalidations {
     keys: BTreeSet<Bytes>,
@@ -26,19 +28,16 @@ impl Invalidations {
         !self.has_all_keys && self.keys.is_empty()
     }
 
-    /// Adds `key`, or all keys for `None`.
+    /// Adds `key`, or all keys for `None`. The earlier names are kept in either case, because Redisson ignores the
+    /// invalidation of all keys.
     pub(crate) fn add(&mut self, key: Option<&[u8]>) {
         match key {
-            _ if self.has_all_keys => {}
             Some(key) if self.keys.contains(key) => {}
             Some(key) if self.bytes < BYTES_MAX => {
                 self.bytes += size_of::<Bytes>() + key.len();
                 self.keys.insert(Bytes::copy_from_slice(key));
             }
-            _ => {
-                self.keys = BTreeSet::new();
-                self.has_all_keys = true;
-            }
+            _ => self.has_all_keys = true,
         }
     }
 
@@ -56,18 +55,19 @@ impl Invalidations {
     /// Writes the messages. In RESP2, the connection must have a subscription.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         let keys = self.keys.iter().map(|key| &key[..]);
-        if self.has_all_keys {
-            begin_message(reply);
-            reply.null();
-        } else if self.has_read_keys {
+        if self.has_read_keys {
             for key in keys {
                 begin_message(reply);
                 reply.array(1);
                 reply.bulk(key);
             }
-        } else if !self.keys.is_empty() {
+        } else if !self.has_all_keys && !self.keys.is_empty() {
             begin_message(reply);
             reply.keys(keys);
+        }
+        if self.has_all_keys {
+            begin_message(reply);
+            reply.null();
         }
     }
 }
@@ -90,12 +90,25 @@ pub(crate) struct Mailbox {
 }
 
 impl Mailbox {
-    /// Changes the waiting invalidations, and signals `wake`.
+    fn waiting(&self) -> MutexGuard<'_, Invalidations> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the waiting invalidations. Signals `wake` if they are the first ones, or urgent.
     pub(crate) fn post(&self, wake: &Notify, change: impl FnOnce(&mut Invalidations)) {
-        change(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-        if !self.has_any.swap(true, Ordering::AcqRel) {
+        let mut waiting = self.waiting();
+        change(&mut waiting);
+        let is_urgent = waiting.bytes >= URGENT_BYTES;
+        drop(waiting);
+        let had_any = self.has_any.swap(true, Ordering::AcqRel);
+        if !had_any || is_urgent {
             wake.notify_one();
         }
+    }
+
+    /// Returns `true` if so many keys are waiting that the names of further ones may soon be lost.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.has_any() && self.waiting().bytes >= URGENT_BYTES
     }
 
     #[inline]
@@ -106,6 +119,6 @@ impl Mailbox {
     #[inline]
     pub(crate) fn take(&self) -> Option<Invalidations> {
         let has_any = self.has_any() && self.has_any.swap(false, Ordering::AcqRel);
-        has_any.then(|| std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner)))
+        has_any.then(|| std::mem::take(&mut *self.waiting()))
     }
 }

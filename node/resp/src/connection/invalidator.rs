@@ -75,19 +75,22 @@ impl Invalidator {
     }
 
     /// Sends the invalidations that the client has not received since its latest reply, once they have waited for
-    /// `WAIT_MAX`. `next_reply` is the sequence number of the first unwritten reply.
+    /// `WAIT_MAX` or are many. `next_reply` is the sequence number of the first unwritten reply.
     fn send_ahead(&mut self, state: &mut SessionState, next_reply: u64, out: &mut BytesMut) {
         let must_repeat = self.sent_before != Some(next_reply);
         if !must_repeat && !state.client.invalidations.has_any() {
             return;
         }
         let now = Instant::now();
-        if now < *self.deadline.get_or_insert(now + WAIT_MAX) {
+        let deadline = *self.deadline.get_or_insert(now + WAIT_MAX);
+        // A new leader invalidates thousands of keys within the wait, and commands often wait just then.
+        if now < deadline && !state.client.invalidations.is_urgent() {
             return;
         }
         let latest = state.client.invalidations.take().unwrap_or_default();
+        // The repetitions come last, because the mailbox of a REDIRECT target may lack the room for all names.
         let is_sent = match &self.oldest {
-            Some((_, oldest)) if must_repeat => send(&[oldest, &self.newer, &latest], state, out),
+            Some((_, oldest)) if must_repeat => send(&[&latest, oldest, &self.newer], state, out),
             _ => send(&[&latest], state, out),
         };
         self.newer.merge(&latest);

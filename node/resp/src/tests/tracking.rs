@@ -3,6 +3,7 @@
 use super::{Rig, words};
 use crate::{Client, RespOptions, Standing};
 use flotilla_kv::{Span, database};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -66,6 +67,41 @@ fn an_invalidation_passes_a_waiting_command_and_follows_each_earlier_reply() {
     rig.service.release(0);
     assert_eq!(rig.after_timers(), format!(":1 {}", messages("ab")));
     assert_eq!(rig.change("c"), messages("c"));
+}
+
+/// Invalidates 10,000 cached keys while a command waits, and advances the connection after each `step` of them.
+/// Returns the number of keys that the client has received by name, and the `words` of the output.
+fn invalidate_many(step: usize) -> (usize, String) {
+    let mut rig = tracking("");
+    let keys: Vec<String> = (0..10_000).map(|number| format!("k{number}")).collect();
+    for some in keys.chunks(1000) {
+        rig.send(&format!("EXISTS {}\n", some.join(" ")));
+    }
+    rig.service.hold();
+    let mut output = rig.send("INCR z\n");
+    for some in keys.chunks(step) {
+        for key in some {
+            rig.node.notifier.trackers.invalidate(key.as_bytes());
+        }
+        output += &rig.turn();
+    }
+    output += &rig.after_timers();
+    let names = output.split_whitespace().filter(|word| word.starts_with('k'));
+    (names.collect::<BTreeSet<_>>().len(), words(&output))
+}
+
+#[test]
+fn many_keys_are_invalidated_by_name_while_a_command_waits() {
+    let (named, output) = invalidate_many(250);
+    assert_eq!(named, 10_000);
+    assert!(!output.contains(ALL_KEYS));
+}
+
+#[test]
+fn a_client_that_falls_behind_gets_the_first_names_and_then_all_keys() {
+    let (named, output) = invalidate_many(10_000);
+    assert!((5000..10_000).contains(&named), "{named}");
+    assert!(output.ends_with(ALL_KEYS));
 }
 
 #[test]
