@@ -94,7 +94,8 @@ fn copy_arguments(context: &Context, count: usize, values: &MultiValue) -> Resul
 fn append(context: &Context, buffer: &mut Vec<u8>, argument: &LuaValue) -> Result<bool> {
     match (argument, number_of(argument)) {
         (LuaValue::String(text), _) => context.append(buffer, &text.as_bytes())?,
-        (_, Some(number)) => context.append(buffer, format_double(number).as_bytes())?,
+        // The sum turns -0 into 0, as Redis does, because INCRBY would reject `-0`.
+        (_, Some(number)) => context.append(buffer, format_double(number + 0.0).as_bytes())?,
         _ => return Ok(false),
     }
     Ok(true)

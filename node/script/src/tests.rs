@@ -177,6 +177,8 @@ fn arguments_keep_their_bounds_however_many_there_are() {
     with_fixture(|fixture| {
         let reply = fixture.run("return redis.call('join', '', 'a', 12, '', 0.1, '')");
         assert_eq!(reply.unwrap(), r#"",a,12,,0.1,""#);
+        let negative_zero = fixture.run("return redis.call('join', 'a', -tonumber('0'))");
+        assert_eq!(negative_zero.unwrap(), r#""a,0""#);
         let source = "local t = {}
             for i = 1, 300 do
               t[i] = i
