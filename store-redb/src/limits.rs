@@ -182,12 +182,16 @@ pub(crate) const REPLAY_TIME: Duration = Duration::from_secs(10);
 /// to the `cold` table.
 pub(crate) const SPILL_READ_BYTES: u64 = 1 << 20;
 
-/// The memory that a start may spend on checkpointed entries, however small the memtables are. It is small in tests,
-/// so that a few entries exceed it.
+/// The memory that a start may spend on entries before it drops checkpointed ones, however small the memtables
+/// are. It is small in tests, so that a few entries exceed it.
 pub(crate) const RESTORED_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 
-/// The size that the log may reach between two checkpoints, however small the memtables and the cache are.
+/// The memory that the entries between two cuts may need at a start, however small the memtables and the cache
+/// are.
 pub(crate) const CUT_BYTES_MIN: u64 = 64 << 20;
+
+/// The approximate memory that a start spends on an entry in addition to its bytes in the log.
+pub(crate) const RESTORED_ENTRY_OVERHEAD: u64 = 96;
 
 /// The maximum number of incoming snapshots that are staged at the same time.
 pub(crate) const STAGINGS_MAX: usize = 16;

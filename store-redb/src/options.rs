@@ -3,8 +3,8 @@
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
     BLOCK_BYTES, CUT_BYTES_MIN, CUT_SHARE, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RESTORED_BYTES_MIN,
-    RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS,
-    SNAPSHOT_SECONDS,
+    RESTORED_ENTRY_OVERHEAD, RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN,
+    SEGMENTS, SNAPSHOT_SECONDS,
 };
 use multiraft::{NodeId, Space};
 use std::fs::File;
@@ -182,15 +182,18 @@ impl Options {
         self.cache_bytes.min(REDB_CACHE_BYTES)
     }
 
-    /// Returns the size of the log since the last cut at which a checkpoint starts. A start after a crash holds those
-    /// entries in memory, so a store with little memory does not wait for its share of a large ring.
-    pub(crate) fn log_bytes_per_cut(&self) -> u64 {
-        let memory = self.memtable_bytes.saturating_mul(2).max(self.cache_bytes as u64);
-        memory.max(CUT_BYTES_MIN).min(self.ring_bytes / CUT_SHARE)
+    /// Returns `true` if this many `entries` and `log_bytes` since the last cut require a checkpoint.
+    ///
+    /// A start after a crash holds those entries in memory, so a store with little memory does not wait for its
+    /// share of a large ring.
+    pub(crate) fn is_log_long(&self, entries: u64, log_bytes: u64) -> bool {
+        let memory = log_bytes + entries * RESTORED_ENTRY_OVERHEAD;
+        let memory_max = self.memtable_bytes.saturating_mul(2).max(self.cache_bytes as u64);
+        log_bytes >= self.ring_bytes / CUT_SHARE || memory >= memory_max.max(CUT_BYTES_MIN)
     }
 
-    /// Returns the most memory that a start spends on entries which the checkpoint already reflects. After a clean
-    /// stop, there are few others, so they may also take the memory of the cache, which is still empty.
+    /// Returns the memory for entries above which a start drops those that the checkpoint reflects. After a clean
+    /// stop, nothing is applied again, so the entries may also take the memory of the cache.
     pub(crate) fn restored_bytes_max(&self, was_closed: bool) -> u64 {
         let cache_bytes = if was_closed { self.cache_bytes as u64 } else { 0 };
         self.memtable_bytes

@@ -90,8 +90,9 @@ impl Engine {
 
     fn is_cut_due(&self) -> bool {
         let log_bytes = self.checkpoints.log_bytes_since_cut.load(Ordering::Relaxed);
+        let entries = self.checkpoints.entries_since_cut.load(Ordering::Relaxed);
         self.active_bytes() >= self.memtable_limit()
-            || log_bytes >= self.options.log_bytes_per_cut()
+            || self.options.is_log_long(entries, log_bytes)
             || self.is_ring_crowded()
     }
 
@@ -126,6 +127,7 @@ impl Engine {
         let mut cuts = lock(&self.checkpoints.cuts);
         if is_first {
             cuts.log_bytes = self.checkpoints.log_bytes_since_cut.swap(0, Ordering::Relaxed);
+            cuts.entries = self.checkpoints.entries_since_cut.swap(0, Ordering::Relaxed);
             *lock(&self.checkpoints.last_cut) = CutMoment::now(self.counters.loads.load(Ordering::Relaxed));
         }
         assert_eq!(

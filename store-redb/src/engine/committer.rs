@@ -198,6 +198,9 @@ impl Engine {
         self.checkpoints
             .log_bytes_since_cut
             .fetch_add(record.bytes.len() as u64, Ordering::Relaxed);
+        self.checkpoints
+            .entries_since_cut
+            .fetch_add(record.entries.len() as u64, Ordering::Relaxed);
         if let Some(tap) = &self.options.on_commit {
             tap(CommitSample {
                 sync,

@@ -5,8 +5,9 @@
 //! crash tore, and the log ends there. If there is evidence that the record was acknowledged, the store is
 //! damaged and recovery fails. See section 5 of `DESIGN.md`.
 //!
-//! A running node holds few entries in memory, whereas its log can have gigabytes. A start must hold the entries that
-//! it applies again. Of the older ones, which only lagging peers need, it holds the newest and truncates the rest.
+//! A running node holds few entries in memory, whereas its log can have gigabytes. A start must hold the
+//! entries that it applies again. Only lagging peers need the older ones, so the start holds the newest of those
+//! in the memory that is left, and truncates the rest.
 
 use super::pair::{Pair, identity_row, write_tables};
 use crate::database::order::each_row;
@@ -218,10 +219,12 @@ struct FoundGroup {
     entries: VecDeque<Entry>,
 }
 
-/// The entries that the replay holds in memory although the checkpoint reflects them.
-struct CheckpointedEntries {
-    /// The group, the last index and the memory of each sequence of entries, in the order in which they were read.
-    sequences: VecDeque<(GroupId, Index, u64)>,
+/// The memory that the entries of the replay take.
+struct EntryMemory {
+    /// The checkpointed entries, which may be dropped. Each element has the group, the last index and the memory
+    /// of a sequence of entries, and the oldest comes first.
+    droppable: VecDeque<(GroupId, Index, u64)>,
+    /// The memory of all entries that were read and not dropped.
     bytes: u64,
     bytes_max: u64,
 }
@@ -247,7 +250,7 @@ struct Scan<'a> {
     at: Position,
     incarnation: u64,
     groups: BTreeMap<GroupId, FoundGroup>,
-    checkpointed: CheckpointedEntries,
+    memory: EntryMemory,
     lifecycle: Lifecycle,
     /// The key ranges and slots that the group rows in the state file refer to.
     rows: Vec<Piece>,
@@ -288,8 +291,8 @@ impl<'a> Scan<'a> {
             at: tail,
             incarnation: 0,
             groups: BTreeMap::new(),
-            checkpointed: CheckpointedEntries {
-                sequences: VecDeque::new(),
+            memory: EntryMemory {
+                droppable: VecDeque::new(),
                 bytes: 0,
                 bytes_max: options.restored_bytes_max(header.is_closed),
             },
@@ -343,8 +346,9 @@ impl<'a> Scan<'a> {
             let first = found.log.cold.map_or(index, |(first, _)| first);
             found.log.cold = Some((first, index));
             if index <= found.log.checkpointed {
-                self.count_checkpointed(group, index, bytes);
+                self.memory.droppable.push_back((group, index, bytes));
             }
+            self.count_memory(bytes);
             Ok(())
         })?;
         // The stored rows already cover the cold entries.
@@ -354,16 +358,14 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Records that checkpointed entries of `group` up to `last` take `bytes`, and drops the oldest such entries
-    /// while they take too much memory.
-    fn count_checkpointed(&mut self, group: GroupId, last: Index, bytes: u64) {
-        let held = &mut self.checkpointed;
-        held.sequences.push_back((group, last, bytes));
-        held.bytes += bytes;
-        while held.bytes > held.bytes_max
-            && let Some((group, last, bytes)) = held.sequences.pop_front()
+    /// Adds `bytes` to the memory of the entries, and drops the oldest checkpointed entries while it is too large.
+    fn count_memory(&mut self, bytes: u64) {
+        let memory = &mut self.memory;
+        memory.bytes += bytes;
+        while memory.bytes > memory.bytes_max
+            && let Some((group, last, bytes)) = memory.droppable.pop_front()
         {
-            held.bytes -= bytes;
+            memory.bytes -= bytes;
             if let Some(found) = self.groups.get_mut(&group) {
                 found.drop_through(last);
             }
@@ -605,11 +607,13 @@ impl<'a> Scan<'a> {
         found.cut(from);
         let checkpointed = found.log.checkpointed;
         let mut checkpointed_bytes = 0;
+        let mut all_bytes = 0;
         for (index, offset, bytes) in &write.entries {
             let entry = read_entry(write.group, *index, bytes)?;
             if *index >= from {
                 let length = u32::try_from(bytes.len()).map_err(|_| Malformed("an entry is too long"))?;
                 let placed = EntryLocation::in_ring(at.sequence, at.offset + u64::from(*offset), length);
+                all_bytes += memory_of(&entry);
                 if *index <= checkpointed {
                     checkpointed_bytes += memory_of(&entry);
                 }
@@ -618,8 +622,11 @@ impl<'a> Scan<'a> {
         }
         if checkpointed_bytes > 0 {
             let last = found.log.last();
-            self.count_checkpointed(write.group, last, checkpointed_bytes);
+            self.memory
+                .droppable
+                .push_back((write.group, last, checkpointed_bytes));
         }
+        self.count_memory(all_bytes);
         Ok(())
     }
 

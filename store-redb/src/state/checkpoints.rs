@@ -18,6 +18,8 @@ pub(crate) struct Checkpoints {
     /// The number of bytes written to the log since the last cut. The cut of a lazy checkpoint counts only
     /// while that checkpoint runs.
     pub(crate) log_bytes_since_cut: AtomicU64,
+    /// The number of entries in `log_bytes_since_cut`, without those from before the start of the store.
+    pub(crate) entries_since_cut: AtomicU64,
     /// The moment of the last cut, or of the start of the store. No other lock is taken while this one is held.
     pub(crate) last_cut: Mutex<CutMoment>,
 }
@@ -43,6 +45,7 @@ impl Checkpoints {
             cuts: Mutex::new(Cuts::default()),
             cut_ready: Condvar::new(),
             log_bytes_since_cut: AtomicU64::new(log_bytes),
+            entries_since_cut: AtomicU64::new(0),
             last_cut: Mutex::new(CutMoment::now(0)),
         }
     }
@@ -63,6 +66,8 @@ pub(crate) struct Cuts {
     pub(crate) is_requested: bool,
     /// The value that `Checkpoints::log_bytes_since_cut` had just before the current cut.
     pub(crate) log_bytes: u64,
+    /// The value that `Checkpoints::entries_since_cut` had just before the current cut.
+    pub(crate) entries: u64,
     pub(crate) lazy: LazyCheckpoints,
     /// The cost of a durable commit that a test assumes, so that a small store writes lazy checkpoints.
     pub(crate) simulated_commit_bytes: u64,

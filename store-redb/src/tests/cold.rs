@@ -69,8 +69,7 @@ fn a_start_truncates_the_kept_entries_that_exceed_its_memory() {
 }
 
 #[test]
-fn a_start_holds_the_newest_checkpointed_entries_of_the_ring_and_all_later_ones() {
-    const WRITES: usize = 75;
+fn a_start_holds_all_entries_after_the_checkpoint_and_older_ones_as_far_as_they_fit() {
     let open = |disk: &Arc<SimDisk>| {
         let sizes = Options {
             ring_bytes: 8 << 20,
@@ -79,28 +78,46 @@ fn a_start_holds_the_newest_checkpointed_entries_of_the_ring_and_all_later_ones(
         Node::of(Store::open_on(Arc::clone(disk) as _, IDENTITY, sizes).unwrap())
     };
     let value = "v".repeat(20_000);
-    let write = |node: &mut Node| {
-        for _ in 0..WRITES {
+    let write = |node: &mut Node, writes: usize| {
+        for _ in 0..writes {
             node.write(GROUP, 1, &[put("key", &value)], 0);
             node.commit();
         }
     };
-    let disk = Arc::new(SimDisk::new());
-    let mut node = open(&disk);
-    node.found(GROUP, replica(GROUP));
-    write(&mut node);
-    node.checkpoint();
-    write(&mut node);
-    assert_eq!(
-        node.store.stats().spilled,
-        0,
-        "INVALID: the entries left the ring"
-    );
-    let node = open(&kill(node, &disk));
-    let log = &node.restored[0].restored;
-    let checkpointed = log.entries.len() - WRITES;
     let fitting = RESTORED_BYTES_MIN as usize / value.len();
-    assert!((fitting - 1..=fitting).contains(&checkpointed), "{checkpointed}");
-    assert_eq!(log.truncated.index.next(), log.entries[0].id.index);
-    assert_eq!(log.entries[checkpointed - 1].id.index, log.applied);
+    for later in [fitting / 2, fitting + 10] {
+        let disk = Arc::new(SimDisk::new());
+        let mut node = open(&disk);
+        node.found(GROUP, replica(GROUP));
+        write(&mut node, fitting + 10);
+        node.checkpoint();
+        write(&mut node, later);
+        let spilled = node.store.stats().spilled;
+        assert_eq!(spilled, 0, "INVALID: the entries left the ring");
+        let node = open(&kill(node, &disk));
+        let log = &node.restored[0].restored;
+        let held = log.entries.len();
+        assert!(
+            ((fitting - 1).max(later)..=fitting.max(later)).contains(&held),
+            "{held}"
+        );
+        assert_eq!(log.truncated.index.next(), log.entries[0].id.index);
+        assert_eq!(log.entries[held - later].id.index, log.applied.next());
+    }
+}
+
+#[test]
+fn short_entries_start_a_checkpoint_before_a_start_would_lack_the_memory_for_them() {
+    let small = Options {
+        cache_bytes: 128 << 20,
+        ..Options::new(1)
+    };
+    assert!(!small.is_log_long(1000, 100 << 20));
+    assert!(small.is_log_long(1_000_000, 50 << 20));
+    let large = Options {
+        cache_bytes: 2 << 30,
+        ..small
+    };
+    assert!(!large.is_log_long(5_000_000, 250 << 20));
+    assert!(large.is_log_long(1000, 256 << 20));
 }
