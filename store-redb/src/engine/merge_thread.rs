@@ -136,7 +136,7 @@ impl Engine {
             if choices.is_empty() {
                 return Ok(eagerness >= GarbageThreshold::Short && self.has_freed_pages() && self.sweep()?);
             }
-            if eagerness == GarbageThreshold::NearLimit && self.spare() < geometry.merge_reserve() {
+            if eagerness == GarbageThreshold::NearLimit && self.is_almost_short() {
                 // While a pin holds the inputs of these merges, they would take the last space and free none.
                 self.abort_pins_of_replaced_data(geometry.step_bytes());
             }
@@ -146,18 +146,35 @@ impl Engine {
     }
 
     /// Returns the amount of garbage that is worth a merge now.
-    ///
-    /// Garbage must go before the disk is short. If it went only then, each merge would make the space ample,
-    /// the next writes would use that space up, and clients would be rejected in every round.
     fn garbage_threshold(&self, version: &Version, is_idle: bool) -> GarbageThreshold {
-        let takes_spare_space = || version.garbage().iter().sum::<u64>() > self.spare() / SPARE_PER_GARBAGE;
         match self.disk_space() {
-            Space::Ample if self.is_near_limit() && takes_spare_space() => GarbageThreshold::NearLimit,
+            Space::Ample if self.is_garbage_urgent(version) => GarbageThreshold::NearLimit,
             Space::Ample if is_idle => GarbageThreshold::Idle,
             Space::Ample => GarbageThreshold::Busy,
             Space::Short => GarbageThreshold::Short,
             Space::Low | Space::Gone => GarbageThreshold::Desperate,
         }
+    }
+
+    /// Returns `true` if garbage must be merged away although disk space is still ample.
+    ///
+    /// If garbage went only once the disk is short, each merge would make the space ample, the next writes
+    /// would use that space up, and clients would be rejected in every round.
+    fn is_garbage_urgent(&self, version: &Version) -> bool {
+        if !self.is_near_limit() {
+            return false;
+        }
+        // A pin keeps the inputs of a merge on the disk. Rewriting whole partitions for a little garbage would
+        // therefore use up the spare space, and end a backup that had enough of it.
+        if self.snapshots.pins.is_any_open() && !self.is_almost_short() {
+            return false;
+        }
+        version.garbage().iter().sum::<u64>() > self.spare() / SPARE_PER_GARBAGE
+    }
+
+    /// Returns `true` if a few merge steps whose inputs stay pinned would make disk space short.
+    fn is_almost_short(&self) -> bool {
+        self.spare() < self.geometry().merge_reserve()
     }
 
     /// Returns the merge that a scan has requested, if it is time for one.

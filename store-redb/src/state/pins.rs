@@ -117,6 +117,11 @@ impl Pins {
         pin
     }
 
+    /// Returns `true` if any pin has been neither dropped nor aborted.
+    pub(crate) fn is_any_open(&self) -> bool {
+        self.live().iter().any(|pin| !pin.is_aborted())
+    }
+
     /// Returns the pins that have not been dropped.
     pub(crate) fn live(&self) -> Vec<Arc<PinState>> {
         lock(&self.0).iter().filter_map(Weak::upgrade).collect()

@@ -204,7 +204,7 @@ fn a_disk_can_be_filled_and_emptied_again_and_again() {
 }
 
 #[test]
-fn garbage_is_merged_away_before_any_write_is_rejected() {
+fn garbage_is_merged_away_before_any_write_is_rejected_unless_it_is_pinned() {
     let disk = SmallDisk::new(64 * MIB);
     let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     let mut random = Random(1);
@@ -221,13 +221,19 @@ fn garbage_is_merged_away_before_any_write_is_rejected() {
     assert!(garbage > 15_000, "a twentieth is not worth a merge: {garbage}");
     let step = || {
         // Simulate clients that take all space that becomes free, except for a few pages.
-        disk.resize(disk.used() + lone.store.engine().needed() + 12 * PAGE);
+        disk.resize(disk.used() + lone.store.engine().needed() + 14 * PAGE);
         lone.store.look_at_space();
         assert_eq!(space_of(&lone), Space::Ample);
         lone.store.tidy_once()
     };
-    assert!((0..10_000).any(|_| !step()), "the merge thread never rests");
-    let left = lone.store.run_stats().garbage_bytes;
+    let garbage_left = || {
+        assert!((0..10_000).any(|_| !step()), "the merge thread never rests");
+        lone.store.run_stats().garbage_bytes
+    };
+    let pin = lone.state.pin(GROUP, (b"", None));
+    assert_eq!(garbage_left(), garbage, "a merge of pinned rows frees nothing");
+    drop(pin);
+    let left = garbage_left();
     assert!(left < garbage / 3, "{left} of {garbage} bytes");
     assert_eq!(disk.refused(), 0);
 }
