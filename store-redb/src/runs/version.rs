@@ -171,9 +171,26 @@ impl Version {
     pub(crate) fn holds_more_than(&self, newer: &Version, tolerated: u64) -> bool {
         // The rows of format 2 are read through a transaction of redb, which holds every page of its commit.
         let holds_commit = self.legacy.is_some() && !std::ptr::eq(self, newer);
-        let mut counted: BTreeSet<u64> = newer.parts().map(|part| part.extent.object.id).collect();
-        let replaced = self.parts().filter(|part| counted.insert(part.extent.object.id));
-        holds_commit || replaced.map(|part| part.extent.bytes()).sum::<u64>() > tolerated
+        // A merge passes large values on to its output, so those of a replaced extent may still be needed.
+        let added = newer.extents_missing_from(self);
+        let added_values = added.iter().flat_map(|extent| &extent.large);
+        let needed_values: BTreeSet<u64> = added_values.map(|value| value.id).collect();
+        let mut bytes = 0;
+        for extent in self.extents_missing_from(newer) {
+            let replaced = extent
+                .large
+                .iter()
+                .filter(|value| !needed_values.contains(&value.id));
+            bytes += extent.object.bytes + replaced.map(|value| value.bytes).sum::<u64>();
+        }
+        holds_commit || bytes > tolerated
+    }
+
+    /// Returns each extent of this version that `other` does not reference.
+    fn extents_missing_from(&self, other: &Version) -> Vec<&Extent> {
+        let mut seen: BTreeSet<u64> = other.parts().map(|part| part.extent.object.id).collect();
+        let extents = self.parts().map(|part| &*part.extent);
+        extents.filter(|extent| seen.insert(extent.object.id)).collect()
     }
 
     fn parts(&self) -> impl Iterator<Item = &Part> {

@@ -288,6 +288,28 @@ fn merges_and_sweeps_do_not_wait_until_all_dead_objects_are_deleted() {
 }
 
 #[test]
+fn an_old_version_is_not_charged_for_the_large_values_that_a_merge_has_kept() {
+    let mut node = node_with_memtables(128 << 20);
+    let newest = |node: &Node| Arc::clone(&node.store.engine().runs.view().unwrap().version);
+    let merge_all = |node: &mut Node| {
+        checkpoint(node);
+        node.store.engine().report_litter(Bytes::new());
+        assert_eq!(tidy_step(&node.store, false), Some(Task::Merge));
+    };
+    node.state.put(GROUP, b"large", Bytes::from(vec![7; 200_000]));
+    node.state.put(GROUP, b"small", Bytes::from_static(b"one"));
+    checkpoint(&mut node);
+    let old = newest(&node);
+    node.state.put(GROUP, b"small", Bytes::from_static(b"two"));
+    merge_all(&mut node);
+    assert!(old.holds_more_than(&newest(&node), 0));
+    assert!(!old.holds_more_than(&newest(&node), 100_000));
+    node.state.delete(GROUP, b"large");
+    merge_all(&mut node);
+    assert!(old.holds_more_than(&newest(&node), 100_000));
+}
+
+#[test]
 fn a_scrubber_pass_ends_although_the_node_crashes_after_every_few_slices() {
     let mut disk = Arc::new(SimDisk::new());
     let (mut store, _staging) = staged(&disk);
