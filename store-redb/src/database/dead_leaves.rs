@@ -12,8 +12,10 @@
 //!   write lock.
 //! * The commit holds the row, and the row is as large as the leaf to which the branch points. So that leaf
 //!   holds no other row.
-//! * The transaction deletes the row. A stand-in may stay in redb's cache for older read transactions, which
-//!   do not ask for the row either. redb drops it from there before it reuses the page.
+//! * redb never merges such a leaf with a neighbour, and keeps the checksum of a leaf that it does not rewrite.
+//!   So no byte of a stand-in is written.
+//! * The transaction deletes the row, or the store fails. A stand-in may stay in redb's cache for older read
+//!   transactions, which do not ask for the row either. redb drops it from there before it reuses the page.
 //!
 //! The stored pages do not change, so the scrubber and a recovery see the real leaves.
 

@@ -241,12 +241,65 @@ fn reads_to_free_one_in(step: usize) -> u64 {
     }
     assert!(node.store.run_stats().stored_bytes < 2_100_000);
     assert_no_leaked_pages(&node.store);
-    let crashed = one_disk::split(Arc::new(disk.crash(1))).unwrap();
-    assert!(
-        check_pages(crashed.state, &options).unwrap(),
-        "redb had to repair the file"
-    );
+    assert_pages_survive_a_crash(&disk, 1, &options);
     reads
+}
+
+/// Asserts that redb finds all its pages intact after the crash that `seed` selects.
+fn assert_pages_survive_a_crash(disk: &SimDisk, seed: u64, options: &Options) {
+    let crashed = one_disk::split(Arc::new(disk.crash(seed))).unwrap();
+    let is_intact = check_pages(crashed.state, options).unwrap();
+    assert!(is_intact, "redb had to repair the file");
+}
+
+/// The pages of the crash proof are too small for stand-ins. Here full pages lie beside partial ones, some objects
+/// die before they are durable, and redb reuses the leaves for which it got stand-ins.
+#[test]
+fn pages_that_are_freed_unread_can_be_reused_in_any_order() {
+    const ROUNDS: u64 = 24;
+    let disk = Arc::new(SimDisk::new());
+    // This is the smallest memtable with which pages fill a leaf.
+    let options = Options {
+        memtable_bytes: 2 << 20,
+        ..options(1)
+    };
+    let mut node = Node::open_on(Arc::clone(&disk), options.clone());
+    let mut random = Random::new(1);
+    let mut values: Vec<Option<Bytes>> = vec![None; 40];
+    for round in 0..ROUNDS {
+        if round == ROUNDS / 2 {
+            node.store.upgrade_format();
+        }
+        for _ in 0..12 {
+            let key = random.index(values.len());
+            let length = [0, 100, 5_000, 20_000, 40_000, 100_000][random.index(6)];
+            let mask: u8 = [0x0f, 0xff][random.index(2)];
+            let value: Bytes = (0..length).map(|_| random.any() as u8 & mask).collect();
+            if value.is_empty() {
+                node.state.delete(GROUP, &[key as u8]);
+                values[key] = None;
+            } else {
+                node.state.put(GROUP, &[key as u8], value.clone());
+                values[key] = Some(value);
+            }
+        }
+        checkpoint(&mut node);
+        for _ in 0..random.below(8) {
+            tidy_step(&node.store, random.one_in(4));
+        }
+        for (key, value) in (0_u8..).zip(&values) {
+            assert!(
+                node.state.get(GROUP, &[key]) == *value,
+                "round {round}, key {key}"
+            );
+        }
+        if round % 4 == 3 {
+            assert_pages_survive_a_crash(&disk, round, &options);
+        }
+    }
+    while node.store.tidy_once() {}
+    assert!(node.store.run_stats().merges > 3, "INVALID: too few objects died");
+    assert_no_leaked_pages(&node.store);
 }
 
 #[test]
