@@ -173,10 +173,13 @@ pub(crate) const RESERVE_SHARE: u64 = 8;
 /// records that arrive during a checkpoint.
 pub(crate) const CUT_SHARE: u64 = 4;
 
-/// A checkpoint starts when a start after a crash would repeat this many reads of the disk, and they have taken at
-/// least `REPLAY_TIME`. A disk with 3,000 reads a second reaches both limits together.
+/// A checkpoint starts when a start after a crash could need this many reads of the disk, which is ten seconds of
+/// work for a disk with 3,000 reads a second.
 pub(crate) const REPLAY_READS_MAX: u64 = 30_000;
-pub(crate) const REPLAY_TIME: Duration = Duration::from_secs(10);
+
+/// The least time between two cuts for `REPLAY_READS_MAX`. Without it, a fast node would flush small memtables
+/// many times a second.
+pub(crate) const REPLAY_CUT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A checkpoint reads the entries that start within this many bytes of the ring together, when it copies them
 /// to the `cold` table.

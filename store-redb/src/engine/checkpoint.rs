@@ -19,7 +19,7 @@ use super::transaction::Publication;
 use crate::database::tables::{COLD, GROUPS, StorageFailure, TOMBSTONES, cold_key, group_key, seal};
 use crate::format::codec::put_varint;
 use crate::format::span::Places;
-use crate::limits::{CUT_SHARE, PAGE_BYTES, REPLAY_READS_MAX, REPLAY_TIME, SPACE_INTERVAL};
+use crate::limits::{CUT_SHARE, PAGE_BYTES, REPLAY_CUT_INTERVAL, REPLAY_READS_MAX, SPACE_INTERVAL};
 use crate::locks::lock;
 use crate::log::index::LogIndex;
 use crate::log::index::plan::CheckpointPlan;
@@ -96,17 +96,25 @@ impl Engine {
             || self.is_ring_crowded()
     }
 
-    /// Requests a checkpoint if a start after a crash would have to read the disk for too long.
+    /// Requests a checkpoint if a start after a crash could need `reads_max` reads of the disk.
     ///
-    /// Such a start applies the entries since the last checkpoint again, and repeats their loads. Those are at most
-    /// all loads since the cut, and about one for each row in the memtables. The disk has served them since the cut,
-    /// so a disk that was fast enough needs no checkpoint yet.
-    pub(crate) fn limit_replay(&self, now: Instant) {
+    /// Such a start applies the entries since the last checkpoint again, and finds nothing in any cache. So the
+    /// blocks that were cached count as well. Queries read blocks too, but are not repeated, so the estimate is
+    /// limited to one read for each write. An entry counts as a write even if it changes no row.
+    pub(crate) fn limit_replay(&self, reads_max: u64, now: Instant) {
         let cut = *lock(&self.checkpoints.last_cut);
-        let loads = self.counters.loads.load(Ordering::Relaxed) - cut.loads;
-        if loads.min(self.active_size().entries) >= REPLAY_READS_MAX && now >= cut.at + REPLAY_TIME {
+        let block_reads = self.block_reads().saturating_sub(cut.block_reads);
+        let entries = self.checkpoints.entries_since_cut.load(Ordering::Relaxed);
+        let writes = entries.max(self.active_size().entries);
+        let stored_pages = self.runs.shape().bytes / PAGE_BYTES;
+        let reads = block_reads.min(writes).min(stored_pages);
+        if reads >= reads_max && now >= cut.at + REPLAY_CUT_INTERVAL {
             self.want_cut();
         }
+    }
+
+    fn block_reads(&self) -> u64 {
+        self.runs.hits.load(Ordering::Relaxed) + self.runs.misses.load(Ordering::Relaxed)
     }
 
     /// Records the group rows (applied index, descriptor and other metadata) that `worker` submits for the
@@ -128,7 +136,7 @@ impl Engine {
         if is_first {
             cuts.log_bytes = self.checkpoints.log_bytes_since_cut.swap(0, Ordering::Relaxed);
             cuts.entries = self.checkpoints.entries_since_cut.swap(0, Ordering::Relaxed);
-            *lock(&self.checkpoints.last_cut) = CutMoment::now(self.counters.loads.load(Ordering::Relaxed));
+            *lock(&self.checkpoints.last_cut) = CutMoment::now(self.block_reads());
         }
         assert_eq!(
             cuts.id, cut,
@@ -370,7 +378,7 @@ impl Engine {
                 drop(cuts);
                 if waited.timed_out() {
                     self.start_early_checkpoint();
-                    self.limit_replay(Instant::now());
+                    self.limit_replay(REPLAY_READS_MAX, Instant::now());
                     self.finish_lazy_checkpoints();
                 }
             }

@@ -24,17 +24,17 @@ pub(crate) struct Checkpoints {
     pub(crate) last_cut: Mutex<CutMoment>,
 }
 
-/// A time, and the number of loads that had completed by then.
+/// A time, and the number of blocks that had been read by then, whether they were cached or not.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CutMoment {
     pub(crate) at: Instant,
-    pub(crate) loads: u64,
+    pub(crate) block_reads: u64,
 }
 
 impl CutMoment {
-    pub(crate) fn now(loads: u64) -> CutMoment {
+    pub(crate) fn now(block_reads: u64) -> CutMoment {
         let at = Instant::now();
-        CutMoment { at, loads }
+        CutMoment { at, block_reads }
     }
 }
 

@@ -3,16 +3,18 @@
 use super::node::{self, put, replica};
 use super::reads::{GROUPS, Node};
 use super::world::{IDENTITY, Sink, options};
-use crate::limits::{REPLAY_READS_MAX, REPLAY_TIME};
+use crate::limits::REPLAY_CUT_INTERVAL;
+use crate::locks::lock;
+use crate::runs::hash_of;
 use crate::shutdown::wait_until;
 use crate::testing::{RunBug, with_run_bug};
 use crate::{Options, SimDisk, Store};
 use bytes::Bytes;
-use multiraft::{GroupId, LoadId, RaftStorage};
+use multiraft::{GroupId, LoadId};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const GROUP: GroupId = GROUPS[0];
 
@@ -128,27 +130,74 @@ fn a_scan_seeks_its_runs_together() {
     assert_eq!(scan(), Ok(Vec::from_iter(0..2 * RUNS)));
 }
 
-#[test]
-fn a_checkpoint_starts_once_many_writes_have_waited_long_for_the_disk() {
-    let opened = Instant::now();
+/// Returns a store with 32 rows of 2 kB, which are cached and were stored before the last cut.
+fn with_cached_rows() -> Node {
     let mut node = Node::open_with(Options {
         memtable_bytes: 16 << 20,
         ..options(1)
     });
-    let late = Instant::now() + REPLAY_TIME;
-    let is_due = |node: &Node, loads, now| {
-        let engine = node.store.engine();
-        engine.counters.loads.store(loads, Ordering::Relaxed);
-        engine.limit_replay(now);
-        node.store.storage(0).cut_wanted().is_some()
-    };
-    assert!(!is_due(&node, REPLAY_READS_MAX, late), "only reads have waited");
-    for key in 0..REPLAY_READS_MAX {
-        node.state.put(GROUP, &key.to_be_bytes(), Bytes::new());
+    for key in 0..32 {
+        let noise = (0..250).flat_map(|part| hash_of(&[key, part]).to_be_bytes());
+        node.state.put(GROUP, &[key], noise.collect());
     }
-    assert!(!is_due(&node, REPLAY_READS_MAX - 1, late), "the rows were cached");
-    assert!(!is_due(&node, REPLAY_READS_MAX, opened), "the disk is fast");
-    assert!(is_due(&node, REPLAY_READS_MAX, late));
+    store(&mut node, &[], "");
+    read_rows(&node, 32);
+    store(&mut node, &[], "");
+    node
+}
+
+fn read_rows(node: &Node, count: u8) {
+    assert!((0..count).all(|key| node.state.get(GROUP, &[key]).is_some()));
+}
+
+fn overwrite_rows(node: &mut Node, count: u8) {
+    for key in 0..count {
+        node.state.put(GROUP, &[key], Bytes::new());
+    }
+}
+
+/// Returns `true` if a limit of `reads_max` on the replay starts a checkpoint after `delay`.
+fn starts_checkpoint(node: &Node, reads_max: u64, delay: Duration) -> bool {
+    let engine = node.store.engine();
+    let cut = lock(&engine.checkpoints.last_cut).at;
+    engine.limit_replay(reads_max, cut + delay);
+    engine.cut_wanted(0).is_some()
+}
+
+#[test]
+fn overwrites_of_cached_rows_start_a_checkpoint_because_a_replay_reads_them_from_the_disk() {
+    let mut node = with_cached_rows();
+    read_rows(&node, 32);
+    assert!(
+        !starts_checkpoint(&node, 8, REPLAY_CUT_INTERVAL),
+        "queries are not repeated"
+    );
+    overwrite_rows(&mut node, 32);
+    assert!(
+        !starts_checkpoint(&node, 32, REPLAY_CUT_INTERVAL),
+        "the rows have fewer pages"
+    );
+    assert!(
+        !starts_checkpoint(&node, 8, Duration::ZERO),
+        "the last cut is recent"
+    );
+    assert!(starts_checkpoint(&node, 8, REPLAY_CUT_INTERVAL));
+}
+
+#[test]
+fn writes_that_read_nothing_start_no_checkpoint() {
+    let mut node = with_cached_rows();
+    overwrite_rows(&mut node, 32);
+    assert!(!starts_checkpoint(&node, 8, REPLAY_CUT_INTERVAL));
+}
+
+#[test]
+fn entries_that_only_read_start_a_checkpoint() {
+    let node = with_cached_rows();
+    read_rows(&node, 8);
+    let entries = &node.store.engine().checkpoints.entries_since_cut;
+    entries.store(8, Ordering::Relaxed);
+    assert!(starts_checkpoint(&node, 8, REPLAY_CUT_INTERVAL));
 }
 
 #[test]
