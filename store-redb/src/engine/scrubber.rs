@@ -30,6 +30,8 @@ const PACED_INTERVAL_MIN: Duration = Duration::from_secs(10);
 const BOOKMARK_RATE: u64 = 64 << 10;
 /// The usual time after which a running pass asks for a commit that stores its bookmark.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// The scrubber pauses while a read of another thread has been running for this long.
+const STALLED_READ_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the bytes per second at which to read a store of this size. A pass takes at most half of its
 /// `interval`, which leaves the other half for restarts and for a busy disk.
@@ -309,6 +311,12 @@ impl Engine {
         let interval = interval.max(Duration::from_secs(self.state.allocator_bytes() / BOOKMARK_RATE));
         let mut bookmarked = Instant::now();
         while !self.is_stopping() {
+            // Unlike a read through the page cache, a direct read cannot be killed. If it hung too, the process
+            // could not finish its exit, and would keep its ports and its files.
+            if self.guard.read_wait() >= Some(STALLED_READ_TIME) {
+                self.rest_from_scrubbing(STALLED_READ_TIME);
+                continue;
+            }
             let began = Instant::now();
             let slice = self.scrub_once(slice_bytes);
             if bookmarked.elapsed() >= interval || slice.is_last && self.stored_bookmark().is_some() {
