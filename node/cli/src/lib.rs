@@ -126,7 +126,7 @@ enum Command {
     /// Show what fills the disks: the keys and bytes by database and by prefix, and the largest keys.
     ///
     /// A prefix ends at a key's first `:` or `/`. Each node reads a limited amount of its data, and estimates the
-    /// rest, so a large string can be missed. Exits with code 5 if a range could not be measured.
+    /// rest, so it can miss a key of a few MiB. Exits with code 5 if a range could not be measured.
     Space(space::SpaceArguments),
     /// Inspect the transactions that span several ranges.
     #[command(subcommand)]

@@ -9,8 +9,8 @@
 //! compression, so they serve only as weights. The range counts its keys and bytes exactly, and the part of these
 //! totals that the pages do not explain is divided by the weights.
 //!
-//! A large collection fills whole parts of the store's runs, so the catalogue also names the keys of such
-//! collections. A large string is found only if a page happens to include it.
+//! A large collection fills whole parts of the store's runs, and a string of a MiB or more on the disk gets a part of
+//! its own, so the catalogue also names such keys. A smaller key is found only if a page happens to include it.
 
 use super::report::{KeySize, Size, Sums};
 use flotilla_kv::{Span, database};
@@ -23,6 +23,8 @@ const BYTES_PER_STOP: usize = 512 << 10;
 /// The least and the greatest number of stops in a range.
 const STOPS_MIN: usize = 2;
 const STOPS_MAX: usize = 64;
+/// The largest size of a single row that is taken as typical of the keys after it, in bytes.
+const LONE_ROW_BYTES_MAX: u64 = 4096;
 
 /// The rows of one range at one moment. All keys are user keys in their stored form.
 pub(super) trait RangeRows {
@@ -54,8 +56,6 @@ pub(super) struct Stored {
 pub(super) struct Sample {
     pub(super) key: Vec<u8>,
     pub(super) bytes: u64,
-    /// Whether the rows are members of a collection.
-    pub(super) is_member: bool,
 }
 
 /// Keys of one database that the walk has skipped.
@@ -66,6 +66,8 @@ struct Gap {
     prefix: Option<Vec<u8>>,
     /// The presumed size of these keys, in proportion to the other gaps.
     weight: Size,
+    /// The part of the weight's bytes that these keys have even if none of them is large.
+    ordinary_bytes: u64,
 }
 
 impl Gap {
@@ -84,9 +86,21 @@ struct Tail {
     prefix: Option<Vec<u8>>,
     /// The number of these keys, and the size of their own rows.
     rows: Size,
+    /// The size of the largest of these rows, in bytes.
+    largest_bytes: u64,
 }
 
 impl Tail {
+    /// Returns the typical size of these rows, or `None` if there are none. The largest is left out, because one
+    /// large string would otherwise multiply the weight of the next gap.
+    fn typical_bytes(&self) -> Option<u64> {
+        match self.rows.keys {
+            0 => None,
+            1 => Some(self.rows.bytes.min(LONE_ROW_BYTES_MAX)),
+            keys => Some((self.rows.bytes - self.largest_bytes) / (keys - 1)),
+        }
+    }
+
     /// Returns `true` if `key`, whose prefix is `prefix`, belongs with these keys.
     fn continues_at(&self, key: &[u8], prefix: Option<&[u8]>) -> bool {
         self.database == database::split(key).0 && self.prefix.as_deref() == prefix
@@ -135,7 +149,7 @@ pub(super) fn measure(
     samples.sort_unstable_by(|one, other| one.key.cmp(&other.key));
     // Each stop takes one page, and about as many again may begin where a prefix ends.
     walk.skim(first, &stops(&samples, count), count, budget / 4 / count)?;
-    walk.read_collections(&samples, count)?;
+    walk.read_large_keys(&samples, count)?;
     let scales = match totals {
         Some(totals) if scope == bounds => walk.scales_for(totals),
         // The totals cover more than the scope, so they show only which share of the stored rows is not deleted.
@@ -196,11 +210,12 @@ impl Walk<'_> {
                 tail = Tail {
                     database: database::split(key).0,
                     prefix: prefix.map(<[u8]>::to_vec),
-                    rows: Size::default(),
+                    ..Tail::default()
                 };
             }
             tail.rows.keys += 1;
             tail.rows.bytes += facts.row_bytes;
+            tail.largest_bytes = tail.largest_bytes.max(facts.row_bytes);
             self.read += facts.size();
             self.sums.add_key(key, facts);
         })?;
@@ -252,18 +267,18 @@ impl Walk<'_> {
                 Some(end) => self.read_page(end, page_bytes)?,
                 None => None,
             };
-            self.add_gap(start, end, shared, tail.rows)?;
+            self.add_gap(start, end, shared, tail.typical_bytes())?;
         }
         Ok(())
     }
 
-    /// Records a gap. `before` is the size of the rows of the comparable keys that were read just before it.
+    /// Records a gap. `row_bytes` is the typical size of the comparable rows that were read just before it.
     fn add_gap(
         &mut self,
         start: Vec<u8>,
         end: Option<Vec<u8>>,
         prefix: Option<Vec<u8>>,
-        before: Size,
+        row_bytes: Option<u64>,
     ) -> Result<(), Aborted> {
         let mut gap = Gap {
             start,
@@ -271,23 +286,24 @@ impl Walk<'_> {
             prefix,
             // After a page of deleted rows, the store's estimate presumably describes more of them.
             weight: Size::default(),
+            ordinary_bytes: 0,
         };
-        if let Some(row_bytes) = before.bytes.checked_div(before.keys) {
+        if let Some(row_bytes) = row_bytes {
             let stored = self.rows.stored(gap.span())?;
             let keys = stored.rows.keys.max(1);
-            // The average is not affected by compression, but it misses rare large values.
-            let bytes = (keys * row_bytes).max(stored.rows.bytes) + stored.member_bytes;
+            // The typical size is not affected by compression, but it misses rare large values.
+            gap.ordinary_bytes = keys * row_bytes;
+            let bytes = gap.ordinary_bytes.max(stored.rows.bytes) + stored.member_bytes;
             gap.weight = Size { keys, bytes };
         }
         self.gaps.push(gap);
         Ok(())
     }
 
-    /// Reads the keys of up to `count` skipped collections that have the most `samples`, and takes them out of the
-    /// weights of their gaps.
-    fn read_collections(&mut self, samples: &[Sample], count: usize) -> Result<(), Aborted> {
+    /// Reads up to `count` skipped keys with the largest `samples`, and takes them out of the weights of their gaps.
+    fn read_large_keys(&mut self, samples: &[Sample], count: usize) -> Result<(), Aborted> {
         let mut sampled = BTreeMap::<&[u8], u64>::new();
-        for sample in samples.iter().filter(|sample| sample.is_member) {
+        for sample in samples {
             *sampled.entry(&sample.key).or_default() += sample.bytes;
         }
         let mut sampled: Vec<_> = sampled.into_iter().collect();
@@ -306,8 +322,9 @@ impl Walk<'_> {
                 self.read += facts.size();
                 self.sums.add_key(key, facts);
             })?;
-            let member_bytes = rows.stored(span)?.member_bytes;
-            gap.weight.bytes = gap.weight.bytes.saturating_sub(member_bytes).max(gap.weight.keys);
+            let stored = rows.stored(span)?;
+            let bytes = stored.rows.bytes + stored.member_bytes;
+            gap.weight.bytes = gap.weight.bytes.saturating_sub(bytes).max(gap.ordinary_bytes);
         }
         Ok(())
     }

@@ -68,12 +68,10 @@ impl RangeRows for Probe {
         for (start, end) in [own, member_rows(span)] {
             for sample in self.size_samples((&start[..], Some(&end[..])))? {
                 let own_key = user_key(&sample.start).map(<[u8]>::to_vec);
-                let is_member = own_key.is_none();
                 let key = own_key.or_else(|| members::split(&sample.start).map(|(key, ..)| key));
                 samples.extend(key.map(|key| Sample {
                     key,
                     bytes: sample.bytes,
-                    is_member,
                 }));
             }
         }

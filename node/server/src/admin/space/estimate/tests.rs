@@ -76,7 +76,8 @@ impl RangeRows for Model {
             if bytes_max == 0 {
                 return Ok(Some(key.clone()));
             }
-            bytes_max = bytes_max.saturating_sub(facts.row_bytes as usize);
+            // Like the store, the model reads only the start of a long value.
+            bytes_max = bytes_max.saturating_sub(facts.row_bytes.min(4096) as usize);
             self.passed.set(self.passed.get() + 1);
             if *is_live {
                 visit(key, *facts);
@@ -99,17 +100,16 @@ impl RangeRows for Model {
         let mut samples = Vec::new();
         let mut unsampled = 0;
         for (key, (facts, _)) in self.within(span) {
-            let sample = |bytes, is_member| Sample {
+            let sample = |bytes| Sample {
                 key: key.clone(),
                 bytes,
-                is_member,
             };
             unsampled += facts.row_bytes / COMPRESSION;
             if unsampled >= SAMPLE_BYTES {
-                samples.push(sample(std::mem::take(&mut unsampled), false));
+                samples.push(sample(std::mem::take(&mut unsampled)));
             }
             if facts.member_bytes > 0 {
-                samples.push(sample(facts.member_bytes / COMPRESSION, true));
+                samples.push(sample(facts.member_bytes / COMPRESSION));
             }
         }
         Ok(samples)
@@ -199,6 +199,21 @@ fn a_large_range_is_estimated_from_a_part_of_its_keys() {
         (&largest.key[..], largest.elements),
         ("user:0177777", Some(900_000))
     );
+}
+
+#[test]
+fn large_strings_are_found_and_do_not_distort_the_prefixes() {
+    let mut model = Model::default();
+    model.numbered("event:", 60_000, 200);
+    model.numbered("user:", 30_000, 200);
+    // The first one is on the first page, near its end.
+    for prefix in ["event:010000", "event:030000", "event:047777"] {
+        model.numbered(prefix, 1, 6 << 20);
+    }
+    let space = model.measured(b"", BUDGET);
+    let large = space.largest.iter().filter(|key| key.bytes == 6 << 20);
+    assert_eq!(large.count(), 3, "{:?}", space.largest);
+    assert_near(size_of_prefix(&space, b"user:"), 30_000, 200, 1);
 }
 
 #[test]
