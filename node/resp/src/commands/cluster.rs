@@ -109,7 +109,9 @@ fn write_description(reply: &mut Reply<'_>, node: &Node, subcommand: &str, is_tl
                 "some slots have no node that can be reached through this kind of port: try again".to_owned()
             }
         };
-        return reply.error(format!("CLUSTERDOWN {reason}"));
+        // With CLUSTERDOWN, redis-py 4.3 would not ask the next node, and later versions would report that cluster
+        // mode is disabled.
+        return reply.error(format!("LOADING {reason}"));
     };
     match subcommand {
         "nodes" => reply.verbatim(&node_lines(&shards, node.service.node())),

@@ -233,7 +233,7 @@ async fn slots_are_not_assigned_before_all_nodes_have_the_option() {
     let mut gateways = Gateways::start(2).await;
     let replies = gateways.ask_all("CLUSTER SLOTS").await;
     assert!(
-        replies[0].starts_with("-CLUSTERDOWN node 3 does not accept"),
+        replies[0].starts_with("-LOADING node 3 does not accept"),
         "{replies:?}"
     );
     assert_eq!(replies[2], "-ERR This instance has cluster support disabled");
@@ -255,7 +255,7 @@ async fn a_node_that_is_cut_off_redirects_the_clients_that_would_return() {
         gateways
             .ask(0, "CLUSTER SLOTS")
             .await
-            .starts_with("-CLUSTERDOWN this node is cut off")
+            .starts_with("-LOADING this node is cut off")
     );
     assert!(
         gateways
