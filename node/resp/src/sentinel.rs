@@ -226,16 +226,19 @@ impl Sentinel {
 
     /// Divides the slots among the nodes, unless they have nodes already.
     pub(crate) async fn add_slots(&self) {
-        // Slots do not move to a node that becomes ready later, and nodes often start together.
-        self.wait_until(|roster| roster.is_current && (roster.are_all_ready() || roster.choices.has_slots()))
-            .await;
+        self.wait_until(|roster| {
+            roster.may_divide_slots() || (roster.is_current && roster.choices.has_slots())
+        })
+        .await;
+        self.roster().add_slots(now());
         if !self.roster().is_current {
             return;
         }
-        self.roster().choices.add_slots(now());
         // A node that does not know its slots would list all keys.
         let slots = self.roster().choices.assignments.excerpt(None);
         self.call_all(Request::Inform(slots)).await;
+        // A node that has returned meanwhile suspends the choices until its decisions are fetched.
+        self.await_current().await;
     }
 
     async fn call(&self, peer: NodeId, request: Request) -> Option<Bytes> {

@@ -105,6 +105,7 @@ fn write_description(reply: &mut Reply<'_>, node: &Node, subcommand: &str, is_tl
             Some(NodeId(id)) => {
                 format!("node {id} does not accept cluster clients: set resp.cluster on all nodes")
             }
+            None if !roster.choices.has_slots() => "the slots are not divided yet: try again".to_owned(),
             None => {
                 "some slots have no node that can be reached through this kind of port: try again".to_owned()
             }

@@ -18,6 +18,10 @@ const CONTACT_AGE_MAX: u64 = 3;
 /// has probably been cut off, and must not announce itself as the node of every service.
 pub(super) const DOUBTFUL_ROUNDS: u64 = 24;
 
+/// The number of rounds after a start for which a node divides the slots only if all nodes are ready. Nodes that
+/// start together become ready one by one, and the first one would otherwise get all slots, and keep them.
+pub(super) const STARTING_ROUNDS: u64 = 20;
+
 /// The latest report of a node.
 struct Entry {
     report: Report,
@@ -36,6 +40,8 @@ pub(crate) struct Roster {
     contact_rounds: u64,
     /// The number of consecutive rounds in which this node has served clients, but was in doubt.
     doubtful_rounds: u64,
+    /// The number of rounds since the start that have updated the choices.
+    current_rounds: u64,
     /// The shares that other nodes have assigned since the last round. They must not move yet, because the
     /// decision may be newer than the report of their node.
     spared: BTreeSet<Share>,
@@ -55,6 +61,7 @@ impl Roster {
             entries: BTreeMap::new(),
             contact_rounds: 0,
             doubtful_rounds: 0,
+            current_rounds: 0,
             spared: BTreeSet::new(),
             digest: choices.assignments.digest(),
             is_current: false,
@@ -120,15 +127,18 @@ impl Roster {
         self.members - 1
     }
 
-    /// Returns `true` if every node of the cluster is ready.
-    pub(super) fn are_all_ready(&self) -> bool {
-        let choices = &self.choices;
-        choices
-            .candidates
-            .keys()
-            .filter(|node| choices.is_ready(**node))
-            .count()
-            == self.members
+    /// Returns `true` if this node should not wait for other nodes to become ready before it divides the slots.
+    pub(super) fn may_divide_slots(&self) -> bool {
+        let candidates = self.choices.candidates.keys();
+        let ready = candidates.filter(|node| self.choices.is_ready(**node)).count();
+        self.is_current && (ready == self.members || self.current_rounds > STARTING_ROUNDS)
+    }
+
+    /// Divides the slots among the nodes, unless they have nodes already or some nodes are still starting.
+    pub(super) fn add_slots(&mut self, now: u64) {
+        if self.may_divide_slots() {
+            self.choices.add_slots(now);
+        }
     }
 
     /// Returns the entries that are at most `age` rounds old.
@@ -159,6 +169,7 @@ impl Roster {
         }
         self.is_current = !is_cut_off && (is_sure || self.doubtful_rounds > DOUBTFUL_ROUNDS);
         if self.is_current {
+            self.current_rounds += 1;
             self.update_choices(now);
         }
         self.spared.clear();

@@ -2,7 +2,7 @@
 
 use super::announcer::{Announcer, SWITCH_CHANNEL};
 use super::assignments::NAMES_MAX;
-use super::roster::{DOUBTFUL_ROUNDS, Roster, SILENT_ROUNDS};
+use super::roster::{DOUBTFUL_ROUNDS, Roster, SILENT_ROUNDS, STARTING_ROUNDS};
 use super::wire::{Address, Extension, Report};
 use crate::client::Client;
 use crate::slots::SlotSet;
@@ -312,6 +312,28 @@ fn a_node_keeps_all_its_slots_and_services_until_it_loses_all_of_them() {
             let blocks: Vec<u64> = after.values().map(|slots| slots.share_of(64)).collect();
             assert_eq!(blocks, [16; 4], "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn slots_wait_for_nodes_that_start_together_but_not_for_one_that_stays_unready() {
+    for (ready_nodes, rounds) in [(3, 1), (2, STARTING_ROUNDS)] {
+        let mut cluster = Cluster::new(3);
+        for node in 1..=3 {
+            cluster.start(node);
+            cluster.member(node).standing = Standing::Reserve;
+        }
+        // A client asks for the slots all the time, while the nodes become ready one by one.
+        for node in 1..=ready_nodes {
+            cluster.run(3);
+            cluster.member(1).roster.add_slots(0);
+            assert!(cluster.slots(1).is_empty());
+            cluster.member(node).standing = Standing::Ready;
+        }
+        cluster.run(rounds);
+        cluster.member(1).roster.add_slots(0);
+        cluster.settle();
+        assert_eq!(cluster.slots(1).len() as u64, ready_nodes);
     }
 }
 
