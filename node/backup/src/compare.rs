@@ -419,6 +419,8 @@ impl Comparison {
             // A key that may expire later in the cluster may already have expired in the source.
             (None, Some(stored)) if self.is_deadline_right(Some(horizon_ms), stored.deadline) => None,
             (None, Some(_)) => Some(Mismatch::Surplus),
+            // Two estimates of one deadline may lie on different sides of the horizon.
+            (Some(dumped), None) if self.is_deadline_right(dumped.deadline, Some(horizon_ms)) => None,
             (Some(_), None) if self.settings.entry_of(key, &value?.payload).is_ok() => {
                 Some(Mismatch::Missing)
             }

@@ -6,6 +6,10 @@
 //! Notifications can be lost, so they only keep the final work small. The proof is a comparison of all keys,
 //! which copies those again that differ. `import finish` always makes it. It also runs in the background
 //! after a known gap, such as a restart of the follower.
+//!
+//! A comparison proves nothing about a key that is written after it was compared. So `import finish` repeats
+//! the comparison if the source has counted a change meanwhile. That counter also moves for harmless reasons,
+//! such as a write to another database, so a comparison that finds no difference is always the last one.
 
 use super::control::POLL_INTERVAL;
 use super::finish::{FinishRequest, Halt};
@@ -38,6 +42,13 @@ const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// the number of such periods that a finish waits for.
 const QUIET_TIME: Duration = Duration::from_millis(300);
 const QUIET_ATTEMPTS: usize = 5;
+
+/// The number of comparisons after which a finish gives up, if each has found keys to copy.
+const COMPARISONS_MAX: usize = 3;
+
+/// The warning for changes that the source has counted, and that no compared key has shown.
+const UNSEEN_CHANGES: &str = "the source has counted changes during the comparison, although no key differed; \
+    check with CLIENT LIST that no application still writes the moved keys there";
 
 /// The warning that a follower shows before it uses this method.
 pub(super) const METHOD_WARNING: &str = "the source is a replica or refuses PSYNC, so the follower relies on its \
@@ -234,14 +245,45 @@ impl Subscriber {
         Ok(comparison)
     }
 
-    /// Compares all keys, and copies those again that differ.
+    /// Gives the cluster the final state of the source, and returns the verdict of the last comparison.
     async fn verify(
         &mut self,
         target: &mut FencedTarget,
         request: &mut FinishRequest,
     ) -> Result<Verdict, Halt> {
-        let mut writes = self.subscription.writes().others;
+        let mut comparisons = 0;
+        loop {
+            let counter = block_in_place(|| self.reader.change_counter())?;
+            let writes = self.subscription.writes().others;
+            let (mut verdict, repaired) = self.repair_all(target, request).await?;
+            comparisons += 1;
+            self.await_quiet(writes, target, request).await?;
+            if repaired.is_some() {
+                // pace: A short comparison could otherwise fall between two writes of an application.
+                sleep(QUIET_TIME).await;
+            }
+            if verdict.error().is_some() || block_in_place(|| self.reader.change_counter())? == counter {
+                return Ok(verdict);
+            }
+            let Some(difference) = repaired else {
+                verdict.warnings.push(UNSEEN_CHANGES.to_owned());
+                return Ok(verdict);
+            };
+            if comparisons == COMPARISONS_MAX {
+                return Err(still_written(&difference.to_string()));
+            }
+        }
+    }
+
+    /// Compares all keys, and copies those again that differ. Returns the verdict, and one of the copied
+    /// keys.
+    async fn repair_all(
+        &mut self,
+        target: &mut FencedTarget,
+        request: &mut FinishRequest,
+    ) -> Result<(Verdict, Option<Difference>), Halt> {
         self.copy_all(target, request).await?;
+        let mut repaired = None;
         let start = self.compare_all(target, false, &request.progress);
         let mut comparison = start.await.map_err(Halt::Refused)?;
         while !comparison.verdict.is_full()
@@ -249,6 +291,7 @@ impl Subscriber {
         {
             request.tick()?;
             self.check_when_due()?;
+            repaired = repaired.or_else(|| differences.first().cloned());
             for _ in 0..RECHECKS {
                 if !differences.is_empty() {
                     self.enqueue(differences.clone());
@@ -258,25 +301,35 @@ impl Subscriber {
             }
             comparison.verdict.differences.extend(differences);
         }
-        // Keys that were copied at different moments fit together only if the source has stopped changing.
+        Ok((comparison.verdict, repaired))
+    }
+
+    /// Copies changed keys until no further write is announced, beginning with the count `writes`. Keys that
+    /// were copied at different moments fit together only if the source has stopped changing.
+    async fn await_quiet(
+        &mut self,
+        mut writes: u64,
+        target: &mut FencedTarget,
+        request: &mut FinishRequest,
+    ) -> Result<(), Halt> {
         for _ in 0..QUIET_ATTEMPTS {
             self.copy_all(target, request).await?;
             if self.copied.others == writes {
-                return Ok(comparison.verdict);
+                return Ok(());
             }
             writes = self.copied.others;
             // pace: A source that has stopped changing gives no signal.
             sleep(QUIET_TIME).await;
         }
-        let message = format!(
-            "the source is still being written, as by `{}`",
-            describe(&self.copied)
-        );
-        let hint = "the keys stay fenced; stop all writes to the source, and repeat this command";
-        Err(Halt::Refused(
-            Error::new(ErrorKind::Conflict, message).with_hint(hint),
-        ))
+        Err(still_written(&format!("it has run `{}`", describe(&self.copied))))
     }
+}
+
+/// Returns the refusal for a source that keeps changing, as `evidence` shows.
+fn still_written(evidence: &str) -> Halt {
+    let message = format!("the source is still being written: {evidence}");
+    let hint = "the keys stay fenced; stop all writes to the source, and repeat this command";
+    Halt::Refused(Error::new(ErrorKind::Conflict, message).with_hint(hint))
 }
 
 fn report_link(target: &FencedTarget, problem: Option<&Error>) {
@@ -303,6 +356,9 @@ pub(super) async fn watch(
     late: &mut LateWrites,
     warn: fn(&str),
 ) {
+    if seen.others + seen.deletions == 0 {
+        warn("the source has sent no notification so far, so late writes may not be reported");
+    }
     while Instant::now() < deadline {
         let has_gap = subscription.has_gap();
         let writes = subscription.writes();

@@ -195,6 +195,17 @@ impl KeyReader {
         Ok(totals)
     }
 
+    /// Returns a number that changes with each write to any database, even with one that sends no
+    /// notification. It also changes when a shard saves its keys, and when a key expires on a replica.
+    pub(crate) fn change_counter(&mut self) -> Result<u64> {
+        let mut sum = 0;
+        for link in &mut self.links {
+            let info = link.connection.info("persistence")?;
+            sum += info.number("rdb_changes_since_last_save").unwrap_or(0);
+        }
+        Ok(sum)
+    }
+
     /// Fails if the keys that were read may be incomplete or outdated, because a slot has moved or because
     /// the source is a replica that has lost its primary.
     pub(crate) fn check_current(&mut self) -> Result<()> {

@@ -274,6 +274,20 @@ fn a_source_without_psync_and_notifications_is_complete_after_the_finish() {
     ] {
         assert_fails(&verified, 4, text);
     }
+
+    // These keys never change again, so each is equal as soon as it is copied.
+    let (running, stopped) = channel::<()>();
+    let mut link = connect(source.port);
+    let application = std::thread::spawn(move || {
+        for number in (0_u32..).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
+            ask::<()>(&mut link, &format!("SET job{number} 1"), b"");
+            // pace: The load must leave processor time for the cluster.
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        }
+    });
+    assert_fails(&site.run("import finish"), 4, "is still being written");
+    drop(running);
+    application.join().expect("the load succeeds");
     ok(&site, "import finish");
     assert_same(source.port, port(&site));
 }
