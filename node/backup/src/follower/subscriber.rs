@@ -251,12 +251,15 @@ impl Subscriber {
         target: &mut FencedTarget,
         request: &mut FinishRequest,
     ) -> Result<Verdict, Halt> {
+        block_in_place(|| self.source.check_not_replaced()).map_err(Halt::Refused)?;
+        let lag_warning = block_in_place(|| self.source.await_primary()).map_err(Halt::Refused)?;
         let mut comparisons = 0;
         loop {
             let counter = block_in_place(|| self.reader.change_counter())?;
             let writes = self.subscription.writes().others;
             let (mut verdict, repaired) = self.repair_all(target, request).await?;
             comparisons += 1;
+            verdict.warnings.extend(lag_warning.clone());
             self.await_quiet(writes, target, request).await?;
             if repaired.is_some() {
                 // pace: A short comparison could otherwise fall between two writes of an application.

@@ -101,7 +101,8 @@ pub(crate) struct KeyReader {
     /// Whether the source has PEXPIRETIME, as Redis has since 7.0. Otherwise deadlines are computed from
     /// PTTL.
     pub(crate) has_exact_deadlines: bool,
-    /// The IDs of the servers' processes, which change with a restart or a failover.
+    /// The IDs of the servers' processes and of their replication streams. They change with a restart or a
+    /// failover, even with one of a replica's primary.
     pub(crate) processes: String,
     /// The most by which the clock of a shard is ahead of this machine's, in milliseconds. It may be
     /// negative.
@@ -122,6 +123,7 @@ impl KeyReader {
                 .map(|time| (time / 1000).cast_signed());
             clock_ahead_ms = clock_ahead_ms.max(time_ms.map(|time| time - now_ms().cast_signed()));
             processes += info.text("run_id");
+            processes += connection.info("replication")?.text("master_replid");
             links.push(ShardLink {
                 shard,
                 connection,

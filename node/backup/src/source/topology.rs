@@ -9,9 +9,18 @@ use super::connection::{InfoFields, SourceConnection, attribute};
 use crate::{Error, ErrorKind, Result};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 /// The number of slots of a Redis Cluster.
 const SLOT_COUNT: u16 = 16_384;
+
+/// The seconds since its last acknowledgement up to which a replica counts as connected. It sends one each
+/// second.
+const CONNECTED_LAG_SECONDS: u64 = 1;
+
+/// The time for which a replica may lack writes of its primary, and the interval at which it is checked.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The slots of a shard, as intervals with inclusive bounds. A server outside a Redis Cluster has none.
 pub(crate) type Slots = Vec<(u16, u16)>;
@@ -114,7 +123,7 @@ impl Source {
     fn shards_according_to(&self, server: Server) -> Result<Vec<Shard>> {
         let mut connection = SourceConnection::open(&server)?;
         if connection.info("cluster")?.text("cluster_enabled") != "1" {
-            let replicas = replicas_in(&connection.info("replication")?);
+            let replicas = replicas_in(&connection.info("replication")?, u64::MAX);
             self.known().replicas.extend(replicas);
             let slots = Slots::new();
             return Ok(vec![Shard { server, slots }]);
@@ -160,7 +169,8 @@ impl Source {
             return Ok(());
         }
         let own = SourceConnection::open(&self.server)?.info("replication")?;
-        for address in known.difference(&replicas_in(&own)) {
+        // A primary that is cut off still lists its replicas for a minute.
+        for address in known.difference(&replicas_in(&own, CONNECTED_LAG_SECONDS)) {
             let replica = self.server.at(address.clone());
             // A replica that has stopped takes no writes.
             let Ok(other) = SourceConnection::open(&replica).and_then(|mut link| link.info("replication"))
@@ -177,6 +187,39 @@ impl Source {
             }
         }
         Ok(())
+    }
+
+    /// Waits until a source that is a replica has all writes that its primary has now. Returns a warning if
+    /// that primary cannot be queried. A replica reports its link as up for a minute after it is cut off.
+    pub(crate) fn await_primary(&self) -> Result<Option<String>> {
+        let mut connection = self.shards()?[0].connect()?;
+        let own = connection.info("replication")?;
+        let Ok(port) = own.text("master_port").parse::<u16>() else {
+            return Ok(None);
+        };
+        let primary = self.server.at((own.text("master_host").to_owned(), port));
+        let goal = SourceConnection::open(&primary)
+            .and_then(|mut link| link.info("replication"))
+            .ok()
+            .filter(|other| other.text("master_replid") == own.text("master_replid"))
+            .and_then(|other| other.number("master_repl_offset"));
+        if goal.is_none() {
+            return Ok(Some(format!(
+                "the source is a replica, and may lack the last writes of its primary {primary}, which could \
+                 not be queried"
+            )));
+        }
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        while connection.info("replication")?.number("slave_repl_offset") < goal {
+            if deadline <= Instant::now() {
+                let message = format!("the source {} lags behind its primary {primary}", self.server);
+                return Err(Error::new(ErrorKind::Conflict, message)
+                    .with_hint("the keys stay fenced; let the replica catch up, and repeat this command"));
+            }
+            // pace: A replica gives no signal when it has reached an offset.
+            std::thread::sleep(CATCH_UP_INTERVAL);
+        }
+        Ok(None)
     }
 }
 
@@ -215,11 +258,14 @@ impl Shard {
     }
 }
 
-/// Returns the replicas in the section `replication` of INFO. A follower announces no port, and is left out.
-fn replicas_in(info: &InfoFields) -> BTreeSet<Address> {
+/// Returns the replicas in the section `replication` of INFO that have acknowledged the stream within
+/// `lag_seconds_max`. A follower announces no port, and is left out.
+fn replicas_in(info: &InfoFields, lag_seconds_max: u64) -> BTreeSet<Address> {
     let address_in = |field: &String| {
         let port: u16 = attribute(field, "port")?.parse().ok()?;
-        Some((attribute(field, "ip")?.to_owned(), port)).filter(|_| port > 0)
+        let lag_seconds: u64 = attribute(field, "lag")?.parse().ok()?;
+        let host = attribute(field, "ip")?;
+        (port > 0 && lag_seconds <= lag_seconds_max).then(|| (host.to_owned(), port))
     };
     info.0.values().filter_map(address_in).collect()
 }

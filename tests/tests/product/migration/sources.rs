@@ -306,7 +306,11 @@ fn a_replica_is_followed_and_the_copy_survives_the_loss_of_its_keys() {
     });
     let site = start(1);
     let follower = follow(&site, &replica.url());
+    // The pause also holds back the writes of the primary, while the link stays up.
+    replica.run("CLIENT PAUSE 600000 WRITE");
     primary.run("INCR a");
+    assert_fails(&site.run("import finish"), 4, "lags behind its primary");
+    replica.run("CLIENT UNPAUSE");
     wait_until("the follower has copied the key again", || {
         ok(&site, "import status").contains("applied 1 write")
     });
