@@ -173,8 +173,13 @@ pub fn compare<'a>(
     progress: &'a Progress,
 ) -> LocalBoxFuture<'a, Result<Verdict>> {
     Box::pin(async move {
-        let reader = block_in_place(|| KeyReader::open(source))?;
+        let reader = block_in_place(|| KeyReader::open(source))?.able()?;
         let mut comparison = Comparison::start(cluster, reader, settings, depth, progress).await?;
+        if !comparison.reader.has_exact_deadlines {
+            let warning = "the source lacks or refuses PEXPIRETIME, so a key that expires later in the cluster \
+                           counts as equal, even if the source has deleted it";
+            comparison.verdict.warnings.push(warning.to_owned());
+        }
         while !comparison.verdict.is_full()
             && let Some(mut differences) = comparison.next().await?
         {
