@@ -15,7 +15,7 @@ mod stored;
 use crate::cut::Cluster;
 use crate::import::{Settings, has_level_10};
 use crate::rows::RowClient;
-use crate::source::{DumpedValue, KeyCount, KeyReader, ScanCursor, Source};
+use crate::source::{DumpedValue, HEARTBEAT_KEY, KeyCount, KeyReader, ScanCursor, Source};
 use crate::{Error, ErrorKind, Progress, Result};
 use bytes::Bytes;
 use digest::KeyDigest;
@@ -377,6 +377,7 @@ impl Comparison {
             .settings
             .target_of(database)
             .expect("only imported databases have passes");
+        names.retain(|name| name != HEARTBEAT_KEY);
         names.sort();
         names.dedup();
         let mut differences = Vec::new();

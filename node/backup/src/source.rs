@@ -36,6 +36,10 @@ pub(crate) use topology::{Shard, Slots};
 use crate::{Error, ErrorKind};
 use std::io;
 
+/// The key into which ElastiCache keeps writing the time. It is copied once, and its changes are ignored,
+/// because they never stop.
+pub(crate) const HEARTBEAT_KEY: &str = "ElastiCacheMasterReplicationTimestamp";
+
 /// Returns the error for a failed `action` on a local file.
 pub(crate) fn cannot(action: &str, error: &io::Error) -> Error {
     let message = format!("cannot {action}: {error}");

@@ -5,6 +5,7 @@
 //!
 //! Each shard announces only its own keys, so each gets a connection and a thread.
 
+use super::HEARTBEAT_KEY;
 use super::connection::{SILENCE_MAX, SourceConnection};
 use super::reply::Reply;
 use super::topology::Source;
@@ -179,7 +180,8 @@ impl Notification {
             event,
             key,
         };
-        Some(notification).filter(|notification| notification.event != "keymiss")
+        let is_change = notification.event != "keymiss" && notification.key != HEARTBEAT_KEY;
+        is_change.then_some(notification)
     }
 }
 
@@ -219,6 +221,7 @@ mod tests {
         assert_eq!(parsed("__keyevent@12__:lpush", "a__:b"), expected);
         assert_eq!(parsed("__keyspace@12__:a__:b", "lpush"), expected);
         assert_eq!(parsed("__keyevent@0__:keymiss", "a"), None);
+        assert_eq!(parsed("__keyevent@0__:set", HEARTBEAT_KEY), None);
         assert_eq!(parsed("__keychain@0__:set", "a"), None);
     }
 }
