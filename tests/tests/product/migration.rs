@@ -132,6 +132,12 @@ fn suits_redis_6(command: &[Vec<u8>]) -> bool {
         .any(|word| word.ends_with(b"CLAIM") || word == b"ZRANGESTORE")
 }
 
+/// Returns `false` for a BITFIELD that may fail for an overflow. Redis then extends the string without
+/// replicating that, so `import finish` would find a difference.
+fn is_replicated_exactly(command: &[Vec<u8>]) -> bool {
+    !command.iter().any(|word| word.eq_ignore_ascii_case(b"FAIL"))
+}
+
 fn move_under_load(program: &str) {
     let source = RedisServer::filled(program, "");
     let mut site = start(3);
@@ -145,7 +151,7 @@ fn move_under_load(program: &str) {
     let is_old = ask::<String>(&mut link, "INFO server", b"").contains("redis_version:6");
     let load = std::thread::spawn(move || {
         for command in random_commands().take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
-            if !is_old || suits_redis_6(&command) {
+            if is_replicated_exactly(&command) && (!is_old || suits_redis_6(&command)) {
                 let _ = redis::Cmd::new().arg(command).exec(&mut link);
             }
             for line in [
