@@ -249,7 +249,8 @@ impl Comparison {
             let horizon_ms = comparison.horizon_ms();
             in_cluster = Some(stored::count(&comparison.rows, &settings, horizon_ms).await?);
         } else {
-            let warning = "the keys of the cluster were neither counted nor listed, because its upgrade to 0.1.4 is incomplete";
+            let warning = "the keys of the cluster were neither counted nor listed, because its upgrade to \
+                           0.1.4 is incomplete";
             comparison.verdict.warnings.push(warning.to_owned());
         }
         if let Some(refusal) = &comparison.reader.refusal {
