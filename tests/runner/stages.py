@@ -34,7 +34,8 @@ def _modules(names: str) -> str:
 # Every test of the workspace is in exactly one of these sets, because CLUSTER and UNITS take what the others leave.
 COSTS = "(binary_id(flotilla-tests::product) & test(/^costs::long_run_/))"
 FIRST_PROTOCOL = "(package(flotilla-tests) & test(/long_run_.*first_release/))"
-GO_AND_JAVA = "(binary_id(flotilla-tests::product) & test(/::long_run_go_and_java/))"
+GO = "(binary_id(flotilla-tests::product) & test(/^failover::writers::long_run_go_/))"
+JAVA = "(binary_id(flotilla-tests::product) & test(/^failover::writers::long_run_java_/))"
 BACKUPS = _modules("backup_age backup_repositories backups export_import migration restores watches")
 CLIENTS = _modules(
     "applications client_memory clients collections failover job_queues redis_blocking redis_clients "
@@ -160,8 +161,9 @@ _ALL = [
     Stage("release", "release", "the build and the installation of the README", _release),
     _area("cluster", "operation, faults and old data, on the release build", CLUSTER, TEST_TOOLS),
     _area("backups", "backups, feeds and moves from Redis, on the release build", BACKUPS, [*TEST_TOOLS, "old-servers"]),
-    _area("clients", "Redis clients and job queues, on the release build", f"{CLIENTS} - {GO_AND_JAVA}", TEST_TOOLS),
-    _area("go-java", "the Sentinel and cluster clients of Go and Java, on the release build", GO_AND_JAVA, ["go-java"]),
+    _area("clients", "Redis clients and job queues, on the release build", f"{CLIENTS} - {GO} - {JAVA}", TEST_TOOLS),
+    _area("go", "the Sentinel and cluster clients of go-redis, on the release build", GO, ["go"]),
+    _area("java", "the Sentinel and cluster clients of Java, on the release build", JAVA, ["java"]),
     Stage("suites", "release", "the test suites of redis-py and Django", _suites, [builds.release], ["redis", "suites"]),
     *(
         Stage(f"costs-{part}", "release", f"the costliest requests, part {part}", partial(_costs, part=part), [builds.release])

@@ -112,6 +112,11 @@ PROMETHEUS = Machine(
 )
 GIT = Machine("git", "git")
 NODE_CLIENTS = Npm("node-clients", "tests/clients")
+# Debian 12 and 13 lack go-redis 9. Unstable keeps only its latest version, so raise this one if apt does not find it.
+GO_REDIS = (
+    "golang-github-redis-go-redis-dev=9.17.2-1 golang-github-cespare-xxhash-v2-dev "
+    "golang-github-dgryski-go-rendezvous-dev"
+)
 
 # Each of these tests runs clients of Python, Node.js and PHP.
 THREE_LANGUAGES = ["clients::", "failover::clients_with_a_user_and_tls", "tls_ports::clients_of_other_languages"]
@@ -218,10 +223,16 @@ GROUPS = [
         {"NODE_PATH": str(NODE_CLIENTS.modules)},
     ),
     Group(
-        "go-java",
-        "go-redis, Jedis and Lettuce",
-        [GoProgram("go-writer", "tests/clients/go"), Maven("java-clients", "tests/clients/java/pom.xml")],
-        tests("failover::writers::long_run_go_and_java"),
+        "go",
+        "go-redis",
+        [GoProgram("go-writer", "tests/clients/go", GO_REDIS)],
+        tests("failover::writers::long_run_go_"),
+    ),
+    Group(
+        "java",
+        "Jedis and Lettuce",
+        [Maven("java-clients", "tests/clients/java/pom.xml")],
+        tests("failover::writers::long_run_java_"),
     ),
     Group("php", "PHP with phpredis", [Machine("php", "php-cli php-redis", has_phpredis)], tests(*THREE_LANGUAGES)),
     Group("sidekiq", "Ruby with Sidekiq", [Machine("ruby sidekiq", "ruby-sidekiq")], tests("job_queues::sentinel::")),

@@ -1,4 +1,4 @@
-"""The sources of tools: the machine, conda-forge, PyPI, npm, and the registries of Cargo, Go and Maven.
+"""The sources of tools: the machine, Debian unstable, conda-forge, PyPI, npm, and the registries of Cargo and Maven.
 
 Each tool that is not the machine's has a directory of its own. The directory's file `installed` is written
 last, and holds the pinned versions. So an interrupted or outdated installation is detected and replaced.
@@ -276,28 +276,33 @@ class Npm(Pinned):
 
 
 GO = Conda("go", "go-nocgo==1.26.3")
+DEBIAN = Permission(lambda: apt.debian_mirror() is not None, "It needs a machine whose apt uses Debian's archive.")
 
 
 class GoProgram(Pinned):
-    """The program in a folder of the repository, built with the modules of its go.sum."""
+    """The program in a folder of the repository, built with the Go libraries in `packages` of Debian unstable."""
 
-    def __init__(self, name: str, folder: str) -> None:
+    def __init__(self, name: str, folder: str, packages: str) -> None:
         sources = "".join(file.read_text() for file in sorted((REPOSITORY / folder).iterdir()))
-        super().__init__(name, GO.stamp + sources, name)
+        super().__init__(name, f"{GO.stamp}{packages}\n{sources}", name)
         self.name = name
         self.folder = folder
+        self.packages = packages.split()
 
     def describe(self) -> str:
-        return f"{self.folder} with its Go modules"
+        return f"{self.folder} with {', '.join(self.packages)} from Debian unstable"
 
     def prerequisites(self) -> list[Tool]:
-        return [GO]
+        return [DEBIAN, GO]
 
     def fill(self) -> None:
-        # Go makes its cache of modules read-only by default, so that the directory could not be deleted.
-        options = ["-modcacherw", "-buildvcs=false", "-o", str(self.programs[self.name])]
-        env = {"GOPATH": str(CACHE / "go"), "GOTOOLCHAIN": "local", "CGO_ENABLED": "0"}
-        run(GO.directory / "bin/go", "build", *options, env=env, cwd=REPOSITORY / self.folder)
+        apt.unpack_from_unstable(self.packages, self.directory)
+        # Debian lays its libraries out for Go's mode without modules, in which the program must lie beside them.
+        gopath = self.directory / "usr/share/gocode"
+        source = gopath / "src" / self.name
+        shutil.copytree(REPOSITORY / self.folder, source)
+        env = {"GOPATH": str(gopath), "GO111MODULE": "off", "GOTOOLCHAIN": "local", "CGO_ENABLED": "0"}
+        run(GO.directory / "bin/go", "build", "-buildvcs=false", "-o", self.programs[self.name], env=env, cwd=source)
 
 
 JAVA = Machine("java javac mvn", "default-jdk-headless maven")

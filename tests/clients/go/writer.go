@@ -24,8 +24,8 @@ func connect(kind string, ports string) redis.UniversalClient {
 	if kind == "sentinel" {
 		return redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "mymaster", SentinelAddrs: addresses})
 	}
-	// The client does not ask for the slots when a connection fails, and its default interval is a minute.
-	return redis.NewClusterClient(&redis.ClusterOptions{Addrs: addresses, ClusterStateReloadInterval: 5 * time.Second})
+	// The client does not ask for the slots when a connection fails, but version 9.17 does so every ten seconds.
+	return redis.NewClusterClient(&redis.ClusterOptions{Addrs: addresses})
 }
 
 func checkListing(ctx context.Context, client redis.UniversalClient, prefix string) {
