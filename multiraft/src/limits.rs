@@ -186,15 +186,15 @@ pub const TAIL_BYTES_PER_GROUP_MIN: usize = 64 << 10;
 /// however many groups it leads.
 pub(crate) const WAKES_PER_HEARTBEAT_MAX: u32 = 8;
 
-/// The most quiescent leaders that a worker with patient node leases wakes in one heartbeat interval because a
-/// node has returned.
+/// The most leaders that a worker with patient node leases has awake at once because a node has returned.
 pub(crate) const RETURN_WAKES_MAX: usize = 256;
 
 /// The most elections that a worker with patient node leases runs at once.
 pub(crate) const ELECTIONS_MAX: usize = 1024;
 
-/// The number of longest election timeouts after which an election no longer counts towards [`ELECTIONS_MAX`].
-pub(crate) const ELECTION_PLACE_TIMEOUTS: u32 = 2;
+/// The number of longest election timeouts after which a group no longer counts towards [`RETURN_WAKES_MAX`] or
+/// [`ELECTIONS_MAX`]. A group may never become quiescent, for example if it has a learner and keeps writing.
+pub(crate) const AWAKE_TIMEOUTS: u32 = 2;
 
 /// The interval at which a worker asks the network for its free capacity while appends wait for a full link.
 pub(crate) const DEFERRED_POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -11,7 +11,7 @@
 
 use super::{IdHasher, Worker};
 use crate::group::Group;
-use crate::limits::{ELECTION_PLACE_TIMEOUTS, ELECTIONS_MAX};
+use crate::limits::{AWAKE_TIMEOUTS, ELECTIONS_MAX};
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
@@ -52,8 +52,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn review_elections(&mut self) {
         let now = self.moment.now;
         let options = &self.options.replica;
-        // A group may never become quiescent, for example if it has a learner and keeps writing.
-        let longest = options.election_timeout_max * ELECTION_PLACE_TIMEOUTS;
+        let longest = options.election_timeout_max * AWAKE_TIMEOUTS;
         self.elections
             .started
             .retain(|_, started| now - *started < longest);

@@ -5,11 +5,12 @@
 //! group quiesces.
 //!
 //! A leader needs a few rounds of heartbeats to bring a returning replica up to date. If thousands did that at once, their
-//! responses would come so late that they would step down. A worker with patient node leases therefore wakes only
-//! [`RETURN_WAKES_MAX`] quiescent leaders in each heartbeat interval. The others keep serving without that replica.
+//! responses would come so late that they would step down. A worker with patient node leases therefore has only
+//! [`RETURN_WAKES_MAX`] such leaders awake at once, so a slow node wakes them more slowly. The others keep serving
+//! without that replica.
 
 use super::Worker;
-use crate::limits::RETURN_WAKES_MAX;
+use crate::limits::{AWAKE_TIMEOUTS, RETURN_WAKES_MAX};
 use crate::machine::StateMachine;
 use crate::neighbours::{Neighbours, Presence};
 use crate::network::RaftNetwork;
@@ -31,6 +32,8 @@ pub(super) struct PeerLiveness {
     /// For each node that has come back, the quiescent leaders that have not been notified yet. No list is empty.
     /// A list outlasts a further loss of its node, so that a node that is lost often still reaches every leader.
     returned: BTreeMap<NodeId, Vec<GroupId>>,
+    /// The leaders that were woken for such a node and may still be awake, with the time at which they were woken.
+    woken: Vec<(GroupId, Instant)>,
 }
 
 #[derive(Debug)]
@@ -228,7 +231,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Notifies the next quiescent leaders of the nodes that have come back.
     fn wake_for_returns(&mut self) {
         let now = self.moment.now;
-        let mut room = RETURN_WAKES_MAX;
+        let longest = self.options.replica.election_timeout_max * AWAKE_TIMEOUTS;
+        self.liveness.woken.retain(|(id, woken)| {
+            let replica = self.groups.get(id).map(|group| group.replica());
+            now - *woken < longest && replica.is_some_and(|replica| !replica.is_resting())
+        });
+        let mut room = RETURN_WAKES_MAX - self.liveness.woken.len();
         self.liveness.returned.retain(|node, leaders| {
             if is_down(&self.liveness.nodes, *node) {
                 return true;
@@ -239,6 +247,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 if let Some(group) = self.groups.get_mut(&id) {
                     let report = |replica: &mut Replica| set_support(replica, now, *node, true);
                     self.node_leases.pass(&mut self.busy, (id, &mut **group), report);
+                    self.liveness.woken.push((id, now));
                 }
             }
             !leaders.is_empty()

@@ -60,15 +60,18 @@ fn a_node_that_fails_wakes_no_leader_and_its_return_wakes_few_at_a_time() {
     trio.pass(SECOND);
 
     trio.cut_off.clear();
-    let mut followed = 0;
-    for _ in 0..100 {
-        trio.pass(STEP);
-        let has_leader = |group: &u64| trio.status(2, GroupId(*group)).leader.is_some();
-        let earlier = std::mem::replace(&mut followed, (1..=GROUPS).filter(has_leader).count());
-        assert!(
-            followed <= earlier + RETURN_WAKES_MAX,
-            "{followed} after {earlier}"
-        );
+    for step in 0..200 {
+        trio.clock.now.set((trio.clock.now() + STEP).0);
+        for node in 0..NODES {
+            // The slow disk of the returning node keeps the leaders awake for several intervals.
+            if node != 2 || step % 40 == 0 {
+                trio.nodes[node].disk.sync();
+            }
+            trio.turn(node);
+            trio.deliver(node);
+        }
+        let awake = GROUPS - trio.counters(0).resting;
+        assert!(awake <= RETURN_WAKES_MAX as u64, "{awake} leaders are awake");
     }
     trio.pass(SECOND);
     assert!((1..=GROUPS).all(|group| trio.is_applied_everywhere(GroupId(group))));
@@ -116,7 +119,11 @@ fn a_returning_node_that_is_lost_in_each_interval_still_reaches_every_leader() {
             .all(|group| trio.status(2, *group).leader.is_none())
     );
     trio.cut_off.clear();
-    for _ in 0..15 {
+    // Each fifth of the leaders may stay awake for twelve intervals.
+    for _ in 0..60 {
+        if waiting.is_empty() {
+            break;
+        }
         trio.nodes[2].neighbours.interrupt();
         trio.pass(10 * STEP);
         waiting.retain(|group| trio.status(2, *group).leader.is_none());
