@@ -76,7 +76,13 @@ impl CommandCost {
         }
         let each = self.seconds / self.commands.max(1.0);
         let applying = each * entries as f64;
-        let jobs = (applying / (each + JOB_TIME_SOFT.as_secs_f64())).floor() + 1.0;
+        let per_job = each + JOB_TIME_SOFT.as_secs_f64();
+        // This runs for every proposal, and on x86-64 `floor` is a call of a library function.
+        let jobs = if applying < per_job {
+            1.0
+        } else {
+            (applying / per_job).floor() + 1.0
+        };
         let seconds = applying + jobs * self.fixed;
         Demand {
             entries,
@@ -114,6 +120,9 @@ impl Demand {
 
     /// Returns the seconds for which the demand of the `others` delays this demand of one group.
     fn delay(self, others: Demand) -> f64 {
+        if others.seconds <= others.turn {
+            return others.seconds; // The others need at most one job each.
+        }
         // The groups take turns, so the others run at most one job each for each job of this group.
         let jobs = self.seconds / self.turn.max(f64::MIN_POSITIVE);
         others.seconds.min(jobs.max(1.0) * others.turn)
@@ -192,11 +201,14 @@ impl AdmissionControl {
         };
         let cost = group.cost.unwrap_or(self.cost);
         let own = cost.demand(appended + 1);
-        let wait = own.delay(self.total.minus(group.demand)) + own.seconds - cost.fixed;
         // Holding must not shrink the batches, so one job is always filled, and so is the next one if the
         // fixed cost dominates.
         let is_one_job = own.seconds <= own.turn;
-        is_one_job || wait <= SHORT_WAIT.max(2.0 * cost.fixed)
+        if is_one_job {
+            return true;
+        }
+        let wait = own.delay(self.total.minus(group.demand)) + own.seconds - cost.fixed;
+        wait <= SHORT_WAIT.max(2.0 * cost.fixed)
     }
 
     /// Recomputes all demands from the numbers of unapplied entries, and discards the idle groups.
