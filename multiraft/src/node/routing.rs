@@ -96,12 +96,15 @@ impl Route {
             .deadlines
             .until(deadline(began, self.timeout), &mut written)
             .await;
-        let attempt = result(outcome.ok_or(Error::Unknown)?).map_err(Miss::from);
-        let response = match attempt.and_then(unless_shed) {
+        let attempt = match result(outcome.ok_or(Error::Unknown)?) {
             Ok(response) => match lock(written.attachment()).answer.take() {
                 Some(answer) => return Ok(answer),
-                None => response,
+                None => unless_shed(response),
             },
+            Err(failure) => Err(Miss::from(failure)),
+        };
+        let response = match attempt {
+            Ok(response) => response,
             Err(miss) => {
                 let request = Request::Write(self.group);
                 Box::pin(self.travel(request, payload, began, Some(miss)))
