@@ -97,8 +97,8 @@ fn rows_take_much_less_space_in_format_4_in_whatever_order_they_arrive() {
     for is_in_order in [false, true] {
         let [old, new] = [false, true].map(|is_upgraded| {
             let mut subject = Subject::new(is_upgraded);
-            for round in 0..40 {
-                let key = |row| {
+            for round in 0..40_u64 {
+                let key = |row: u64| {
                     if is_in_order {
                         100 * round + row
                     } else {

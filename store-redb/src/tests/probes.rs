@@ -2,8 +2,8 @@
 
 use super::node::{Node, put, replica};
 use super::pins::{CHILD, GROUP, LAYERED, layered};
-use super::world::options;
-use crate::{Options, SimDisk};
+use super::world::{IDENTITY, options};
+use crate::{Options, SimDisk, Store};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -35,10 +35,12 @@ fn a_probe_visits_the_newest_rows_whatever_its_limit_is() {
 
 #[test]
 fn a_probe_estimates_spans_within_a_run_and_counts_the_memtables() {
-    let mut node = Node::open_with(Options {
+    let sizes = Options {
         memtable_bytes: 16 << 20,
         ..options(1)
-    });
+    };
+    let store = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, sizes).unwrap();
+    let mut node = Node::of(store);
     node.found(GROUP, replica(GROUP));
     for hundred in 0..20 {
         let row = |number: u32| put(&format!("k{hundred:02}{number:02}"), &"v".repeat(60));

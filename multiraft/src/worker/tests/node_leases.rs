@@ -280,7 +280,7 @@ fn bound_followers_replace_a_leader_whose_node_keeps_asking_for_pledges() {
 
 #[test]
 fn beats_do_not_renew_the_lease_of_a_leader_whose_clock_was_paused() {
-    let mut trio = Trio::with_node_leases(1, 0..3);
+    let trio = Trio::with_node_leases(1, 0..3);
     assert!(trio.holds_lease(GROUP));
     // The nodes share the test's clock, so the test carries one request by hand, and gives each side its own time.
     let options = trio.options.replica.clone();

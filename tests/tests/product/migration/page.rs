@@ -20,7 +20,7 @@ pub(super) struct Operator {
 impl Operator {
     /// Starts a cluster for the Redis that listens on `source_port`.
     pub(super) fn start(source_port: u16) -> Operator {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = tempfile::tempdir().expect("a temporary directory");
         Operator {
             dev: Dev::start(folder.path(), &[]),
             source_port,
@@ -61,11 +61,11 @@ impl Operator {
         for line in blocks.flat_map(str::lines) {
             if line.contains("--follow") {
                 self.kill_follower();
-                self.follower = Some(self.shell(line).spawn().unwrap());
+                self.follower = Some(self.shell(line).spawn().expect("the shell starts"));
                 self.wait_for_writes(0);
                 continue;
             }
-            let output = self.shell(line).output().unwrap();
+            let output = self.shell(line).output().expect("the shell runs");
             assert!(output.status.success(), "{line}: {output:?}");
             printed += &String::from_utf8_lossy(&output.stdout);
         }
@@ -76,7 +76,10 @@ impl Operator {
     pub(super) fn wait_for_writes(&self, count: u64) {
         let mut first = None;
         wait_until("the follower applies writes", || {
-            let output = self.shell("flotilla import status -o json").output().unwrap();
+            let output = self
+                .shell("flotilla import status -o json")
+                .output()
+                .expect("the shell runs");
             let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
             let status = &status["items"][0];
             let is_following =
@@ -96,7 +99,7 @@ impl Operator {
     /// Asserts that the follower exits without an error. Its source must have stopped.
     pub(super) fn assert_follower_succeeds(&mut self) {
         let mut follower = self.follower.take().expect("the page starts a follower");
-        assert!(follower.wait().unwrap().success());
+        assert!(follower.wait().expect("the follower was started").success());
     }
 }
 
