@@ -1,6 +1,6 @@
 # Recording rules and alerts for Flotilla. Each cluster is one job, whose name must contain "flotilla".
 # A critical alert means that clients are affected or data is at risk, and should page. A warning can wait until morning.
-# Each alert has a runbook in docs/operating/runbooks.md, and a test in alerts.test.yml.
+# Each alert has a runbook in docs/operating/runbooks.md, and a test in alerts.test.yml or alerts.days.test.yml.
 #
 # All rules are in one file and one group, because an alert whose recording rule is not loaded would silently never fire.
 groups:

@@ -5,6 +5,11 @@ use super::{path, read, run};
 use std::collections::BTreeSet;
 use std::process::Command;
 
+const ALERT_TESTS: [&str; 2] = [
+    "dashboards/prometheus/alerts.test.yml",
+    "dashboards/prometheus/alerts.days.test.yml",
+];
+
 #[test]
 fn prometheus_and_alertmanager_take_their_files() {
     let check = |tool: &str, words: &[&str], file: &str| {
@@ -22,8 +27,8 @@ fn prometheus_and_alertmanager_take_their_files() {
 
 #[test]
 fn alerts_fire_when_they_should_and_not_otherwise() {
-    let tests = path("dashboards/prometheus/alerts.test.yml");
-    let done = run(Command::new("promtool").args(["test", "rules"]).arg(tests));
+    let tests = ALERT_TESTS.map(path);
+    let done = run(Command::new("promtool").args(["test", "rules"]).args(tests));
     done.unwrap_or_else(|said| panic!("{said}"));
 }
 
@@ -68,7 +73,7 @@ fn lacks(alerts: &str, tests: &str, runbooks: &str) -> Vec<String> {
 #[test]
 fn each_alert_has_its_tests_and_its_runbook() {
     let alerts = read("dashboards/prometheus/alerts.yml");
-    let tests = read("dashboards/prometheus/alerts.test.yml");
+    let tests = ALERT_TESTS.map(read).concat();
     let runbooks = read("docs/operating/runbooks.md");
     assert_eq!(lacks(&alerts, &tests, &runbooks), Vec::<String>::new());
     let new = format!("{alerts}- alert: FlotillaNew\n  description: New.\n");
