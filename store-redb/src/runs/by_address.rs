@@ -21,6 +21,9 @@ use redb::TableHandle;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// The bytes that redb puts between two full pages of an object whose leaves are neighbours, as most are.
+const LEAF_HEADER_BYTES: usize = 16;
+
 impl Runs {
     /// Returns the block at `place` of an object, or `None` if the caller must read it through redb. With
     /// [`Access::CacheOnly`], it does not wait for the disk. It fails only on an I/O error.
@@ -50,17 +53,28 @@ impl Runs {
         place: Range<usize>,
         access: Access,
     ) -> Result<Option<Block>, StorageFailure> {
-        let mut stored = vec![0; place.len()];
-        for (page, within, at) in object.pieces(place.clone()) {
+        let mut stored: Vec<u8> = Vec::with_capacity(place.len() + LEAF_HEADER_BYTES);
+        let mut pieces = object.pieces(place.clone()).peekable();
+        while let Some((page, within, at)) = pieces.next() {
             let Some(address) = addresses.get(page) else {
                 return Ok(None);
             };
+            // Up to a third of the blocks continue in the next page. Read both pieces at once if possible,
+            // because a network volume limits the number of reads.
+            let neighbour = address + (object.page_bytes + LEAF_HEADER_BYTES) as u64;
+            let next = pieces.next_if(|_| addresses.get(page + 1) == Some(neighbour));
+            let end = at + within.len();
+            let next_bytes = next.map_or(0, |(_, rest, _)| LEAF_HEADER_BYTES + rest.len());
+            stored.resize(end + next_bytes, 0);
             let offset = address + within.start as u64;
-            let out = &mut stored[at..][..within.len()];
+            let out = &mut stored[at..];
             if access != Access::CacheOnly {
                 self.file.read_at(offset, out)?;
             } else if !self.file.read_cached(offset, out) {
                 return Ok(None);
+            }
+            if next_bytes > 0 {
+                stored.drain(end..end + LEAF_HEADER_BYTES);
             }
         }
         Ok(Some(Block::decode_owned(object.id, place.start, stored)?))

@@ -213,6 +213,30 @@ fn a_sweep_reads_no_page_of_the_data() {
     assert!(disk.reads() - before < 16, "{} reads", disk.reads() - before);
 }
 
+#[test]
+fn a_block_in_two_neighbouring_pages_takes_one_read() {
+    let disk = Arc::new(SimDisk::new());
+    let options = Options {
+        memtable_bytes: 128 << 20,
+        ..options(1)
+    };
+    let mut node = Node::open_on(Arc::clone(&disk), options);
+    let mut random = Random::new(1);
+    let values = Vec::from_iter((0..4000).map(|_| random_bytes(&mut random, 1000)));
+    for (key, value) in (0_u32..).zip(&values) {
+        node.state.put(GROUP, &key.to_be_bytes(), value.clone());
+    }
+    checkpoint(&mut node);
+    let before = disk.reads();
+    // A block holds five rows, so this reads 800 blocks. About 245 of them continue in the next page.
+    for (key, value) in (0_u32..).zip(values).step_by(5) {
+        let found = node.state.get(GROUP, &key.to_be_bytes());
+        assert!(found == Some(value), "key {key}");
+    }
+    let reads = disk.reads() - before;
+    assert!((800..980).contains(&reads), "{reads} reads for 800 blocks");
+}
+
 /// Stores 40 values of six full pages each, deletes one in `step` of them, and checks the others. Returns the
 /// number of disk reads that freeing the space took.
 fn reads_to_free_one_in(step: usize) -> u64 {
