@@ -1200,8 +1200,10 @@ impl Generator {
         command
     }
 
+    /// Returns a command of another kind. It is never AUTH, because Redis 8.6 sends no reply to a wrong password
+    /// while earlier replies of the pipeline are pending.
     fn other(&mut self) -> Words {
-        match self.below(12) {
+        match self.below(10) {
             0 => vec![b"ECHO".to_vec(), self.value()],
             1 => vec![b"PING".to_vec(), self.value()],
             2 => words(&["PING"]),
@@ -1213,10 +1215,8 @@ impl Generator {
             4 => vec![b"nosuchcommand".to_vec(), self.value(), self.value()],
             5 => words(&["DBSIZE"]),
             6 => vec![b"SCAN".to_vec(), self.value()],
-            7 => vec![b"AUTH".to_vec(), b"secret".to_vec()],
-            8 => vec![b"AUTH".to_vec(), b"nobody".to_vec(), self.value()],
-            9 => words(&["TIME"]),
-            10 => vec![b"CLIENT".to_vec(), b"NOSUCH".to_vec()],
+            7 => words(&["TIME"]),
+            8 => vec![b"CLIENT".to_vec(), b"NOSUCH".to_vec()],
             _ => vec![b"GET".to_vec(), self.key()],
         }
     }

@@ -10,7 +10,8 @@ const TEMPLATES: &[&str] = &[
     "LPOP|RPOP $list [$i]",
     "LLEN $list",
     "LINDEX $list $i",
-    "LSET $list $i $m",
+    // Redis 8.6 uses only the low 32 bits of this index.
+    "LSET $list 0|1|2|7|64|150|-1|-2|-5|-64|-150|2147483647|x $m",
     "LRANGE $list $i $i",
     "LRANGE $list 0 -1",
     "LTRIM $list 0|1|2|-100 -1|-2|100|$i",
