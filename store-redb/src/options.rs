@@ -2,9 +2,9 @@
 
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
-    BLOCK_BYTES, CUT_BYTES_MIN, CUT_SHARE, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RESTORED_BYTES_MIN,
-    RESTORED_ENTRY_OVERHEAD, RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN,
-    SEGMENTS, SNAPSHOT_SECONDS,
+    BLOCK_BYTES, CUT_BYTES_MIN, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RESTORED_BYTES_MIN,
+    RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS,
+    SNAPSHOT_SECONDS,
 };
 use multiraft::{NodeId, Space};
 use std::fs::File;
@@ -182,23 +182,30 @@ impl Options {
         self.cache_bytes.min(REDB_CACHE_BYTES)
     }
 
-    /// Returns `true` if this many `entries` and `log_bytes` since the last cut require a checkpoint.
+    /// Returns the memory that the entries since the last cut may need at a start, if the memtables and the cache
+    /// now hold `held_bytes`.
     ///
-    /// A start after a crash holds those entries in memory, so a store with little memory does not wait for its
-    /// share of a large ring.
-    pub(crate) fn is_log_long(&self, entries: u64, log_bytes: u64) -> bool {
-        let memory = log_bytes + entries * RESTORED_ENTRY_OVERHEAD;
-        let memory_max = self.memtable_bytes.saturating_mul(2).max(self.cache_bytes as u64);
-        log_bytes >= self.ring_bytes / CUT_SHARE || memory >= memory_max.max(CUT_BYTES_MIN)
+    /// A start after a crash holds those entries in place of the memtables and the cache, which are still empty.
+    /// The limit follows their use and not only their capacity, because overwrites of a few keys fill neither.
+    /// The added half stands for redb's cache, the buffers of a checkpoint and the allocator's gaps.
+    pub(crate) fn entry_memory_max(&self, held_bytes: u64) -> u64 {
+        let capacity = self.memtable_bytes.saturating_mul(2).max(self.cache_bytes as u64);
+        let used = CUT_BYTES_MIN + held_bytes + held_bytes / 2;
+        used.min(capacity).max(CUT_BYTES_MIN)
     }
 
-    /// Returns the memory for entries above which a start drops those that the checkpoint reflects. After a clean
-    /// stop, nothing is applied again, so the entries may also take the memory of the cache.
-    pub(crate) fn restored_bytes_max(&self, was_closed: bool) -> u64 {
-        let cache_bytes = if was_closed { self.cache_bytes as u64 } else { 0 };
-        self.memtable_bytes
-            .saturating_add(cache_bytes)
-            .max(RESTORED_BYTES_MIN)
+    /// Returns the memory for entries above which a start drops those that the checkpoint reflects.
+    ///
+    /// After a clean stop, nothing is applied again, so the entries may take the memory of the memtables and the
+    /// cache. After a crash, they get at most `stored_bytes`, because a node with little data may never have filled
+    /// its memtables. A snapshot of that data is smaller than the entries.
+    pub(crate) fn restored_bytes_max(&self, was_closed: bool, stored_bytes: u64) -> u64 {
+        let bytes = if was_closed {
+            self.memtable_bytes.saturating_add(self.cache_bytes as u64)
+        } else {
+            self.memtable_bytes.min(stored_bytes)
+        };
+        bytes.max(RESTORED_BYTES_MIN)
     }
 
     /// Checks the number of workers and the sizes of the log. Returns a description of the first problem.

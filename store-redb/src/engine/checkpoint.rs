@@ -90,10 +90,18 @@ impl Engine {
 
     fn is_cut_due(&self) -> bool {
         let log_bytes = self.checkpoints.log_bytes_since_cut.load(Ordering::Relaxed);
-        let entries = self.checkpoints.entries_since_cut.load(Ordering::Relaxed);
+        let entry_memory = self.checkpoints.entry_memory_since_cut.load(Ordering::Relaxed);
         self.active_bytes() >= self.memtable_limit()
-            || self.options.is_log_long(entries, log_bytes)
+            || self.is_log_long(log_bytes, entry_memory)
             || self.is_ring_crowded()
+    }
+
+    /// Returns `true` if records of `log_bytes`, whose entries would take `entry_memory` at a start, require a
+    /// durable checkpoint.
+    pub(super) fn is_log_long(&self, log_bytes: u64, entry_memory: u64) -> bool {
+        let held_bytes = self.memtable_bytes() + self.runs.cache_used_bytes();
+        log_bytes >= self.options.ring_bytes / CUT_SHARE
+            || entry_memory >= self.options.entry_memory_max(held_bytes)
     }
 
     /// Requests a checkpoint if a start after a crash could need `reads_max` reads of the disk.
@@ -136,6 +144,7 @@ impl Engine {
         if is_first {
             cuts.log_bytes = self.checkpoints.log_bytes_since_cut.swap(0, Ordering::Relaxed);
             cuts.entries = self.checkpoints.entries_since_cut.swap(0, Ordering::Relaxed);
+            cuts.entry_memory = self.checkpoints.entry_memory_since_cut.swap(0, Ordering::Relaxed);
             *lock(&self.checkpoints.last_cut) = CutMoment::now(self.block_reads());
         }
         assert_eq!(

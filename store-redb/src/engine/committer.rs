@@ -10,7 +10,7 @@
 use super::Engine;
 use crate::error::AmendError;
 use crate::format::header::Position;
-use crate::limits::{BLOCK_BYTES, RECORD_BYTES_MAX};
+use crate::limits::{BLOCK_BYTES, RECORD_BYTES_MAX, RESTORED_ENTRY_OVERHEAD};
 use crate::locks::lock;
 use crate::log::queue::ring_bytes;
 use crate::log::record::RECORD_OVERHEAD_MAX;
@@ -201,6 +201,14 @@ impl Engine {
         self.checkpoints
             .entries_since_cut
             .fetch_add(record.entries.len() as u64, Ordering::Relaxed);
+        let entry_memory: u64 = record
+            .entries
+            .iter()
+            .map(|entry| u64::from(entry.length) + RESTORED_ENTRY_OVERHEAD)
+            .sum();
+        self.checkpoints
+            .entry_memory_since_cut
+            .fetch_add(entry_memory, Ordering::Relaxed);
         if let Some(tap) = &self.options.on_commit {
             tap(CommitSample {
                 sync,

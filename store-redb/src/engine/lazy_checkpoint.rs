@@ -18,11 +18,12 @@ impl Engine {
     pub(super) fn may_be_lazy(&self, bytes: u64) -> bool {
         let cuts = lock(&self.checkpoints.cuts);
         let log_bytes = cuts.log_bytes + self.checkpoints.log_bytes_since_cut.load(Ordering::Relaxed);
-        let entries = cuts.entries + self.checkpoints.entries_since_cut.load(Ordering::Relaxed);
+        let entry_memory =
+            cuts.entry_memory + self.checkpoints.entry_memory_since_cut.load(Ordering::Relaxed);
         let commit_bytes = self.state.allocator_bytes().max(cuts.simulated_commit_bytes);
         cuts.lazy.bytes + bytes < 2 * commit_bytes
             && !cuts.is_requested
-            && !self.options.is_log_long(entries, log_bytes)
+            && !self.is_log_long(log_bytes, entry_memory)
             && !self.is_ring_crowded()
             && self.is_space_ample()
     }
@@ -34,6 +35,8 @@ impl Engine {
         log_bytes.fetch_add(cuts.log_bytes, Ordering::Relaxed);
         let entries = &self.checkpoints.entries_since_cut;
         entries.fetch_add(cuts.entries, Ordering::Relaxed);
+        let entry_memory = &self.checkpoints.entry_memory_since_cut;
+        entry_memory.fetch_add(cuts.entry_memory, Ordering::Relaxed);
         cuts.lazy.bytes += bytes;
         cuts.lazy.since.get_or_insert_with(Instant::now);
         for (worker, rows) in rows.iter_mut().enumerate() {

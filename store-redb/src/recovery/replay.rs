@@ -60,11 +60,14 @@ impl Recovery {
         let header = pair.log.header();
         let read_holds = ReadHolds::default();
         let transaction = read_holds.begin_read(&pair.database).map_err(open_error)?;
-        let mut scan = Scan::new(&pair.log, &header, &pair.remembered, options)?;
-        scan.load(&transaction)?;
-        scan.run()?;
         let has_runs = has_runs(&identity_row(&pair.database).map_err(open_error)?);
         let runs = Runs::load(&pair.state, transaction, has_runs, options.cache_bytes).map_err(open_error)?;
+        let entry_bytes_max = options.restored_bytes_max(header.is_closed, runs.shape().bytes);
+        let mut scan = Scan::new(&pair.log, &header, &pair.remembered, entry_bytes_max)?;
+        let reading = read_holds.begin_read(&pair.database).map_err(open_error)?;
+        scan.load(&reading)?;
+        drop(reading);
+        scan.run()?;
         let memories = open_memories(&runs, &scan.groups, options.workers)?;
         let rows = std::mem::take(&mut scan.rows);
         let (mut index, ring, groups) = scan.finish()?;
@@ -268,7 +271,7 @@ impl<'a> Scan<'a> {
         file: &'a LogFile,
         header: &'a Header,
         remembered: &IdentityRow,
-        options: &Options,
+        entry_bytes_max: u64,
     ) -> Result<Scan<'a>, OpenError> {
         let tail = match remembered.tail.sequence.cmp(&header.first.sequence) {
             Ordering::Less => return Err(older_state(header.first.sequence)),
@@ -294,7 +297,7 @@ impl<'a> Scan<'a> {
             memory: EntryMemory {
                 droppable: VecDeque::new(),
                 bytes: 0,
-                bytes_max: options.restored_bytes_max(header.is_closed),
+                bytes_max: entry_bytes_max,
             },
             lifecycle: Lifecycle::default(),
             rows: Vec::new(),

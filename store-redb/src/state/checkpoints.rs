@@ -20,6 +20,8 @@ pub(crate) struct Checkpoints {
     pub(crate) log_bytes_since_cut: AtomicU64,
     /// The number of entries in `log_bytes_since_cut`, without those from before the start of the store.
     pub(crate) entries_since_cut: AtomicU64,
+    /// The memory in bytes that a start after a crash would spend on the entries in `entries_since_cut`.
+    pub(crate) entry_memory_since_cut: AtomicU64,
     /// The moment of the last cut, or of the start of the store. No other lock is taken while this one is held.
     pub(crate) last_cut: Mutex<CutMoment>,
 }
@@ -46,6 +48,7 @@ impl Checkpoints {
             cut_ready: Condvar::new(),
             log_bytes_since_cut: AtomicU64::new(log_bytes),
             entries_since_cut: AtomicU64::new(0),
+            entry_memory_since_cut: AtomicU64::new(0),
             last_cut: Mutex::new(CutMoment::now(0)),
         }
     }
@@ -68,6 +71,8 @@ pub(crate) struct Cuts {
     pub(crate) log_bytes: u64,
     /// The value that `Checkpoints::entries_since_cut` had just before the current cut.
     pub(crate) entries: u64,
+    /// The value that `Checkpoints::entry_memory_since_cut` had just before the current cut.
+    pub(crate) entry_memory: u64,
     pub(crate) lazy: LazyCheckpoints,
     /// The cost of a durable commit that a test assumes, so that a small store writes lazy checkpoints.
     pub(crate) simulated_commit_bytes: u64,

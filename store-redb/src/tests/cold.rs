@@ -3,9 +3,10 @@
 use super::lone::{GROUP, SingleGroupStore};
 use super::node::{Node, kill, put, replica, rows};
 use super::world::{IDENTITY, command, options};
-use crate::limits::RESTORED_BYTES_MIN;
+use crate::limits::{CUT_BYTES_MIN, RESTORED_BYTES_MIN};
 use crate::{Options, SimDisk, Store};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 #[test]
 fn entries_that_arrive_during_a_flush_are_not_copied() {
@@ -107,17 +108,39 @@ fn a_start_holds_all_entries_after_the_checkpoint_and_older_ones_as_far_as_they_
 }
 
 #[test]
-fn short_entries_start_a_checkpoint_before_a_start_would_lack_the_memory_for_them() {
-    let small = Options {
-        cache_bytes: 128 << 20,
+fn overwrites_of_one_key_start_a_checkpoint_before_their_entries_outgrow_the_running_store() {
+    let sizes = Options {
+        ring_bytes: 8 << 20,
+        ..options(1)
+    };
+    let disk = Arc::new(SimDisk::new());
+    let mut node = Node::of(Store::open_on(disk, IDENTITY, sizes).unwrap());
+    node.found(GROUP, replica(GROUP));
+    node.write(GROUP, 1, &[put("key", "value")], 0);
+    node.commit();
+    let engine = node.store.engine();
+    let entry_memory = &engine.checkpoints.entry_memory_since_cut;
+    let counted = entry_memory.load(Ordering::Relaxed);
+    assert!(
+        (100..1000).contains(&counted),
+        "padding takes no memory: {counted}"
+    );
+    assert!(engine.cut_wanted(0).is_none());
+    entry_memory.store(CUT_BYTES_MIN, Ordering::Relaxed);
+    assert!(engine.cut_wanted(0).is_some());
+}
+
+#[test]
+fn the_memory_for_the_entries_of_a_start_follows_the_memory_in_use() {
+    let sizes = Options {
+        memtable_bytes: 128 << 20,
+        cache_bytes: 384 << 20,
         ..Options::new(1)
     };
-    assert!(!small.is_log_long(1000, 100 << 20));
-    assert!(small.is_log_long(1_000_000, 50 << 20));
-    let large = Options {
-        cache_bytes: 2 << 30,
-        ..small
-    };
-    assert!(!large.is_log_long(5_000_000, 250 << 20));
-    assert!(large.is_log_long(1000, 256 << 20));
+    assert_eq!(sizes.entry_memory_max(0), CUT_BYTES_MIN);
+    assert_eq!(sizes.entry_memory_max(64 << 20), 128 << 20);
+    assert_eq!(sizes.entry_memory_max(512 << 20), 384 << 20);
+    assert_eq!(sizes.restored_bytes_max(false, 0), RESTORED_BYTES_MIN);
+    assert_eq!(sizes.restored_bytes_max(false, 1 << 40), 128 << 20);
+    assert_eq!(sizes.restored_bytes_max(true, 0), 512 << 20);
 }
