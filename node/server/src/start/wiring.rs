@@ -28,6 +28,7 @@ use flotilla_request::requests::{LevelCheck, Requests, Wiring};
 use flotilla_request::view::View;
 use flotilla_resp::RespCounters;
 use flotilla_service::memory::ClientMemory;
+use flotilla_service::peers::PeerTable;
 use flotilla_service::slow::SlowLog;
 use flotilla_telemetry::metrics::Metrics;
 use flotilla_telemetry::stages::WriteTrace;
@@ -97,6 +98,8 @@ pub(super) struct ClusterInfo {
     pub(super) unknown_nodes: Arc<UnknownNodes>,
     /// The latest heartbeat from each of the other nodes.
     pub(super) heartbeats: watch::Sender<Heartbeats>,
+    /// The record of how recently each of the other nodes has responded.
+    pub(super) peers: Arc<PeerTable>,
     /// This node's own faults, which it reports in its heartbeats.
     pub(super) fitness: Arc<Fitness>,
     /// The learners and recent moves of ranges, which this node adds to its usage report for the scheduler.
@@ -106,8 +109,14 @@ pub(super) struct ClusterInfo {
 }
 
 impl ClusterInfo {
-    /// Returns `true` if `node` is a suitable leader: its state is `Joined`, and it has reported no faults.
+    /// Returns `true` if `node` is a suitable leader: its state is `Joined`, it responds to heartbeats, and it
+    /// has reported no faults.
     pub(super) fn may_lead(&self, node: NodeId) -> bool {
+        // The link to a node that hangs stays up for seconds, and a transfer to that node would block the
+        // range's writes for an election timeout.
+        if self.peers.peers().missing().contains(&node.0) {
+            return false;
+        }
         let node_list = self.node_list.borrow();
         let heartbeats = self.heartbeats.borrow();
         let mut nodes = node_list.news.iter().flat_map(|news| &news.nodes);
@@ -155,7 +164,7 @@ impl ClusterInfo {
     ) -> Arc<Heartbeater> {
         Arc::new(Heartbeater {
             heard: self.heartbeats.clone(),
-            peers: Arc::default(),
+            peers: self.peers.clone(),
             cluster_file: cluster_file.clone(),
             transport: Arc::downgrade(transport),
             store: Arc::downgrade(store),
@@ -464,4 +473,36 @@ fn peer_list(transport: &Arc<Transport>) -> flotilla_request::requests::PeerList
         let links = transport.upgrade().map(|transport| transport.links());
         links.into_iter().flatten().map(|link| link.peer).collect()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flotilla_meta::{Member, News, NodeRecord};
+
+    #[test]
+    fn a_node_that_has_missed_a_round_of_heartbeats_is_no_suitable_leader() {
+        let members = [NodeId(2), NodeId(3)];
+        let record = |node| NodeRecord {
+            member: Member::expected(node, "127.0.0.1:7400"),
+            file: None,
+            state: NodeState::Joined,
+            since: 0,
+        };
+        let cluster_info = ClusterInfo::default();
+        cluster_info.node_list.send_modify(|node_list| {
+            node_list.news = Some(News {
+                nodes: members.map(record).into(),
+                meta: None,
+            });
+        });
+        let after_round = || {
+            cluster_info.peers.begin_round(&members);
+            cluster_info.peers.on_response(NodeId(2), None);
+            members.map(|node| cluster_info.may_lead(node))
+        };
+        assert_eq!(after_round(), [true, true]);
+        assert_eq!(after_round(), [true, true]);
+        assert_eq!(after_round(), [true, false]);
+    }
 }
