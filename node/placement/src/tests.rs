@@ -352,17 +352,21 @@ fn a_node_with_a_slow_network_gets_replicas_but_no_leaders() {
     node(&mut busy, 2).unfit = described(Fault::SlowNetwork as u8);
     assert_eq!(format_steps(&plan(&busy).steps), ["2: 3 leads"]);
 
-    let mut short = with(cluster(&["a", "b", "c"]), &[&[1, 3]]);
-    let repairs = format_steps(&plan(&short).steps);
-    assert!(!repairs.is_empty());
-    node(&mut short, 2).unfit = described(Fault::SlowNetwork as u8);
-    assert_eq!(format_steps(&plan(&short).steps), repairs);
+    let mut damaged = with_a_lost_replica();
+    node(&mut damaged, 2).unfit = described(Fault::SlowNetwork as u8);
+    assert_eq!(format_steps(&plan(&damaged).steps), ["2: 4 -> 2"]);
+}
+
+/// Returns a cluster whose only range has lost its replica on node 4. Only node 2 can take a new one.
+fn with_a_lost_replica() -> ClusterState {
+    let mut cluster_state = with(cluster(&["a", "b", "c", "b"]), &[&[1, 3, 4]]);
+    node(&mut cluster_state, 4).health = Health::Dead;
+    cluster_state
 }
 
 #[test]
 fn a_cluster_whose_nodes_are_all_slow_to_apply_still_repairs_and_uses_a_new_node() {
-    let short = with(cluster(&["a", "b", "c"]), &[&[1, 3]]);
-    for mut overloaded in [short, uneven()] {
+    for mut overloaded in [with_a_lost_replica(), uneven()] {
         for id in 1..=3 {
             node(&mut overloaded, id).unfit = described(Fault::SlowApply as u8);
         }
