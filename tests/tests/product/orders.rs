@@ -249,6 +249,8 @@ fn arguments(command: &str, usage: &str) -> &'static [&'static str] {
         "dev" | "start" | "completions" => &[],
         // These need a stopped node. `recover.rs` and `files.rs` run them.
         _ if command.starts_with("debug") => &[],
+        // This needs a running Redis. The tests in `migration` run it.
+        "import verify" => &[],
         "man" => &["--dir pages"],
         "cert ca" | "cert client" => &["--dir new"],
         "cert node" => &["--dir new --id 9"],
