@@ -71,6 +71,9 @@ pub struct Notes {
     /// The feature level that the commands in the logs require. Nodes with a lower level are rejected.
     #[serde(default)]
     rules: u16,
+    /// The feature level whose commands this node has begun to propose. It never exceeds `rules`.
+    #[serde(default)]
+    used_rules: u16,
     /// The most recent process starts of this node.
     #[serde(default)]
     starts: Vec<Start>,
@@ -261,6 +264,7 @@ impl ClusterFile {
                 meta: None,
                 met: BTreeMap::new(),
                 rules: 0,
+                used_rules: 0,
                 starts: Vec::new(),
                 spreads: false,
                 given_up: None,
@@ -278,7 +282,7 @@ impl ClusterFile {
             path,
             node,
             rules: notes.rules.into(),
-            used_level: BASE_LEVEL.into(),
+            used_level: notes.used_rules.max(BASE_LEVEL).into(),
             holds_level: AtomicBool::new(false),
             unwritten: Mutex::default(),
             notes: Mutex::new(notes),
@@ -384,13 +388,17 @@ impl ClusterFile {
         self.used_level.load(Ordering::Relaxed) >= level
     }
 
-    /// Lets this process propose commands of `level`, which the cluster must already require.
+    /// Lets this node propose commands of `level`, which the cluster must already require. The file records that,
+    /// because a restarted node would otherwise reject those commands until it has exchanged heartbeats.
     pub(crate) fn start_using(&self, level: u16) {
         assert!(
             self.needed_level() >= level,
             "a level is required before it is used"
         );
         self.used_level.store(level, Ordering::Relaxed);
+        if let Err(error) = self.change(|notes| notes.used_rules = level) {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the feature level in use");
+        }
     }
 
     /// Keeps the feature level from rising until the operator finalizes the upgrade. Call it before the first
@@ -986,6 +994,16 @@ mod tests {
             assert_eq!(cluster_file.lock().format, FORMAT);
             assert!(!cluster_file.may_be_too_old(NodeId(2)));
         }
+    }
+
+    #[test]
+    fn a_restarted_node_uses_the_level_that_it_used_before() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        assert!(open().need_rules(CURRENT_LEVEL));
+        assert!(!open().uses_level(CURRENT_LEVEL), "the level is only required");
+        open().start_using(CURRENT_LEVEL);
+        assert!(open().uses_level(CURRENT_LEVEL));
     }
 
     #[test]

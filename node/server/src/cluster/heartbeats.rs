@@ -142,15 +142,20 @@ impl Heartbeater {
                 drop(tokio::task::spawn_blocking(move || file.need_rules(CURRENT_LEVEL)).await)
             }
             LevelStep::Use => {
-                if let Some(store) = self.store.upgrade() {
-                    store.upgrade_format();
-                }
-                file.start_using(CURRENT_LEVEL);
+                self.upgrade_store();
+                drop(tokio::task::spawn_blocking(move || file.start_using(CURRENT_LEVEL)).await);
                 tracing::info!(
                     feature_level = CURRENT_LEVEL,
                     "all nodes support the newest feature level, so this node uses it"
                 );
             }
+        }
+    }
+
+    /// Lets the store write its newest format.
+    fn upgrade_store(&self) {
+        if let Some(store) = self.store.upgrade() {
+            store.upgrade_format();
         }
     }
 
@@ -219,6 +224,10 @@ impl Heartbeater {
 
     /// Raises the feature level when all nodes support it, and then keeps older nodes out.
     async fn follow_levels(&self) {
+        if self.cluster_file.uses_level(CURRENT_LEVEL) {
+            // The previous process may have stopped before its store recorded the new format.
+            self.upgrade_store();
+        }
         let mut interval = every(LEVEL_INTERVAL);
         let started = Instant::now();
         loop {

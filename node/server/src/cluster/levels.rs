@@ -8,7 +8,7 @@
 //! 1. If none of them knows an older node, this node *requires* the level. It records that durably, and rejects older
 //!    nodes. Its heartbeats make the others do the same.
 //! 2. If all of them require the level, and none still has a link to an older node, this node *uses* the level. It
-//!    then also lets its store write the newest format.
+//!    records that too, so it uses the level at once after a restart. It also lets its store write the newest format.
 //!
 //! With `upgrade.hold`, a node *holds* the upgrade. It reports that it is not ready for the level, as it does while it
 //! knows an older node, so no node that has a link to it takes the first step. The hold is not stored, because the
