@@ -99,8 +99,9 @@ impl Rounds {
         let [first, second] = [1, 2].map(|at| TestedGateway::at(cluster.nodes[at].resp_port));
         for node in [&first, &second] {
             let mut pair = Pair::connect(redis, node);
-            wait_until("the node knows that all nodes support collections", || {
-                pair.ask(&words(&["SREM", "set:1", "m"]))[1] == b":0\r\n"
+            wait_until("the node uses the newest feature level", || {
+                let [theirs, ours] = pair.ask(&words(&["ZRANK", "zset:1", "m", "WITHSCORE"]));
+                theirs == ours
             });
         }
         Rounds::new(redis, [&first, &second], sequence)

@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 
 /// How long to wait for all groups to elect leaders before failing.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait for the meta group's list of nodes once all groups have leaders. The cluster is usable without
-/// that list, which may never arrive if the disk is full.
-const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for the meta group's list of nodes and for the newest feature level, once all groups have
+/// leaders. The cluster is usable without them, and may never get them if the disk is full.
+const SETTLING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval while waiting for leaders.
 const LOOK: Duration = Duration::from_millis(2);
 /// Upper limits for each node's log ring, memtables and cache, because the nodes share one machine. The log is
@@ -146,8 +146,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until only members of the cluster run, and each knows the leader of every group. Returns `false` if a
-    /// signal arrives first.
+    /// Waits until only members of the cluster run, and each knows the leader of every group and accepts all
+    /// commands. Returns `false` if a signal arrives first.
     fn wait_until_ready(&mut self, signals: &Signals) -> Result<bool, Failure> {
         let started = Instant::now();
         let mut led_since = None;
@@ -156,7 +156,8 @@ impl Cluster {
             let has_node_list = self.nodes.iter().any(Node::has_node_list);
             self.stop_removed_nodes()?;
             if self.knows_leaders() {
-                if has_node_list || led_since.get_or_insert_with(Instant::now).elapsed() > NODE_LIST_TIMEOUT {
+                let is_settled = has_node_list && self.nodes.iter().all(Node::has_settled_level);
+                if is_settled || led_since.get_or_insert_with(Instant::now).elapsed() > SETTLING_TIMEOUT {
                     return Ok(true);
                 }
             } else if started.elapsed() > LEADERS_TIMEOUT {

@@ -19,6 +19,7 @@ use crate::start::{certificates, disk, ports, unjoined};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::NodeOptions;
 use flotilla_engine::runtime::Runtime;
+use flotilla_kv::feature_level::CURRENT_LEVEL;
 use flotilla_meta::fault::Fault;
 use flotilla_request::requests::Requests;
 use flotilla_request::view::View;
@@ -170,6 +171,11 @@ impl Node {
     /// Returns `true` if this node has received the meta group's list of nodes since it started.
     pub(crate) fn has_node_list(&self) -> bool {
         self.cluster_info.node_list.borrow().version > 0
+    }
+
+    /// Returns `true` if this node uses the newest feature level, or holds the cluster at an older one.
+    pub(crate) fn has_settled_level(&self) -> bool {
+        self.cluster_file.uses_level(CURRENT_LEVEL) || self.cluster_file.held_level().is_some()
     }
 
     /// Returns `true` if this node knows that `node` has left the cluster.
