@@ -177,7 +177,7 @@ impl Sentinel {
         let first = chosen(&self.roster());
         let is_unchanged = async {
             match first {
-                Some(node) => self.is_still_fit(node, name).await,
+                Some(node) => self.is_still_fit(node, self.request_about(name)).await,
                 None => false,
             }
         };
@@ -188,17 +188,17 @@ impl Sentinel {
         // The new node may not have noticed the failure yet.
         let last = chosen(&self.roster());
         if let Some(node) = last.filter(|_| last != first) {
-            drop(timeout(INFORM_TIMEOUT, self.is_still_fit(node, name)).await);
+            drop(timeout(INFORM_TIMEOUT, self.is_still_fit(node, self.request_about(name))).await);
         }
     }
 
-    /// Informs `node` about the service `name`. Returns `true` if it responds that it is ready, or with the
-    /// standing for which it was chosen.
-    async fn is_still_fit(&self, node: NodeId, name: &str) -> bool {
+    /// Sends `request` to `node`. Returns `true` if it responds that it is ready, or with the standing for which
+    /// it was chosen.
+    async fn is_still_fit(&self, node: NodeId, request: Request) -> bool {
         let report = if node == self.service.node() {
             Some(self.report())
         } else {
-            let response = self.call(node, self.request_about(name)).await;
+            let response = self.call(node, request).await;
             response.and_then(|bytes| Report::decode(&bytes))
         };
         report.is_some_and(|report| match report.standing {
@@ -224,8 +224,12 @@ impl Sentinel {
         self.call_all(self.request_about(name)).await;
     }
 
-    /// Divides the slots among the nodes, unless they have nodes already.
-    pub(crate) async fn add_slots(&self) {
+    /// Divides the slots among the nodes, unless they have nodes already. Then waits until each of those nodes
+    /// responds to a new call, or until slots have moved.
+    ///
+    /// A client asks for the slots as soon as a connection breaks, which is before the nodes notice the failure.
+    /// With the previous slots it would back off for seconds, or keep them for good if the node restarts quickly.
+    pub(crate) async fn confirm_slots(&self) {
         self.wait_until(|roster| {
             roster.may_divide_slots() || (roster.is_current && roster.choices.has_slots())
         })
@@ -234,11 +238,31 @@ impl Sentinel {
         if !self.roster().is_current {
             return;
         }
-        // A node that does not know its slots would list all keys.
-        let slots = self.roster().choices.assignments.excerpt(None);
-        self.call_all(Request::Inform(slots)).await;
+        let slots_of = |roster: &Roster| roster.choices.assignments.slots();
+        let first = slots_of(&self.roster());
+        let are_unchanged = async {
+            for node in first.keys() {
+                if !self.is_still_fit(*node, self.request_about_slots()).await {
+                    return false;
+                }
+            }
+            true
+        };
+        tokio::select! {
+            true = are_unchanged => {}
+            () = self.wait_until(|roster| slots_of(roster) != first) => {}
+        }
+        let last = slots_of(&self.roster());
+        if last != first {
+            self.call_all(self.request_about_slots()).await;
+        }
         // A node that has returned meanwhile suspends the choices until its decisions are fetched.
         self.await_current().await;
+    }
+
+    /// Returns the call that passes the assignment of the slots on. A node needs it to list the right keys.
+    fn request_about_slots(&self) -> Request {
+        Request::Inform(self.roster().choices.assignments.excerpt(None))
     }
 
     async fn call(&self, peer: NodeId, request: Request) -> Option<Bytes> {

@@ -69,14 +69,15 @@ fn cluster(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// Executes a subcommand that describes the nodes. Returns a task if the node does not know the slots yet.
+/// Executes a subcommand that describes the nodes. Returns a task if the reply needs the other nodes.
 fn describe(call: &mut Call<'_>, subcommand: &'static str) -> Option<Work> {
     let node = call.node;
     let is_tls = call.session.client.is_tls;
     let roster = node.sentinel.roster();
     let is_known = roster.is_current && roster.choices.shards(is_tls).is_some();
     drop(roster);
-    if is_known || call.is_queued {
+    // CLUSTER INFO names no node, so it need not wait until the nodes are confirmed.
+    if (is_known && subcommand == "info") || call.is_queued {
         write_description(&mut call.reply(), node, subcommand, is_tls);
         return None;
     }
@@ -84,7 +85,7 @@ fn describe(call: &mut Call<'_>, subcommand: &'static str) -> Option<Work> {
     Some(Work::Task(Task::new(Class::Alone, 0, move |node, ticket| {
         let node = node.clone();
         tokio::spawn(async move {
-            node.sentinel.add_slots().await;
+            node.sentinel.confirm_slots().await;
             task::answer(&ticket, protocol, |reply| {
                 write_description(reply, &node, subcommand, is_tls)
             });

@@ -189,6 +189,22 @@ async fn all_nodes_describe_the_same_slots() {
 }
 
 #[tokio::test]
+async fn a_question_about_the_slots_waits_until_a_master_that_has_just_failed_is_replaced() {
+    let mut gateways = Gateways::start(3).await;
+    assert!(gateways.ask(0, "CLUSTER SLOTS").await.contains("node3"));
+    let failed = &gateways.rigs[2].service;
+    failed.listen(Box::new(|_, respond| respond(None)));
+
+    // No round has passed since the failure, so the other gateways have not noticed it.
+    let mut reply = gateways.rigs[0].send("CLUSTER SLOTS\n");
+    while reply.is_empty() {
+        gateways.run_rounds().await;
+        reply = gateways.rigs[0].turn();
+    }
+    assert!(reply.contains("node2") && !reply.contains("node3"), "{reply}");
+}
+
+#[tokio::test]
 async fn the_masters_together_report_each_key_and_subscriber_once() {
     let mut gateways = Gateways::start(3).await;
     let whole = [gateways.ask(0, "KEYS *").await];
