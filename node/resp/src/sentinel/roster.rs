@@ -18,8 +18,8 @@ const CONTACT_AGE_MAX: u64 = 3;
 /// has probably been cut off, and must not announce itself as the node of every service.
 pub(super) const DOUBTFUL_ROUNDS: u64 = 24;
 
-/// The number of rounds after a start for which a node divides the slots only if all nodes are ready. Nodes that
-/// start together become ready one by one, and the first one would otherwise get all slots, and keep them.
+/// The number of rounds for which a node waits for all nodes to become ready, after a start or an outage. They
+/// become ready one by one, and the first one would otherwise get all slots and services, and keep them.
 pub(super) const STARTING_ROUNDS: u64 = 20;
 
 /// The latest report of a node.
@@ -42,8 +42,10 @@ pub(crate) struct Roster {
     doubtful_rounds: u64,
     /// The number of rounds since the start that have updated the choices.
     current_rounds: u64,
-    /// The shares that other nodes have assigned since the last round. They must not move yet, because the
-    /// decision may be newer than the report of their node.
+    /// The number of further rounds in which a node that is in contact keeps its clients, even if it is not ready.
+    grace_rounds: u64,
+    /// The shares that must not move in this round. They include those that other nodes have assigned since the
+    /// last round, because the decision may be newer than the report of their node.
     spared: BTreeSet<Share>,
     /// The digest of the assignments at the end of the last round.
     pub(super) digest: u64,
@@ -62,6 +64,7 @@ impl Roster {
             contact_rounds: 0,
             doubtful_rounds: 0,
             current_rounds: 0,
+            grace_rounds: 0,
             spared: BTreeSet::new(),
             digest: choices.assignments.digest(),
             is_current: false,
@@ -129,9 +132,12 @@ impl Roster {
 
     /// Returns `true` if this node should not wait for other nodes to become ready before it divides the slots.
     pub(super) fn may_divide_slots(&self) -> bool {
+        self.is_current && (self.are_all_ready() || self.current_rounds > STARTING_ROUNDS)
+    }
+
+    fn are_all_ready(&self) -> bool {
         let candidates = self.choices.candidates.keys();
-        let ready = candidates.filter(|node| self.choices.is_ready(**node)).count();
-        self.is_current && (ready == self.members || self.current_rounds > STARTING_ROUNDS)
+        candidates.filter(|node| self.choices.is_ready(**node)).count() == self.members
     }
 
     /// Divides the slots among the nodes, unless they have nodes already or some nodes are still starting.
@@ -171,6 +177,8 @@ impl Roster {
         if self.is_current {
             self.current_rounds += 1;
             self.update_choices(now);
+        } else {
+            self.grace_rounds = STARTING_ROUNDS;
         }
         self.spared.clear();
         self.digest = self.choices.assignments.digest();
@@ -183,10 +191,20 @@ impl Roster {
             .collect();
         let had_old_node = self.choices.has_old_node;
         self.choices.has_old_node = reports.values().any(|report| report.extension.is_none());
+        let in_contact: BTreeSet<NodeId> = reports.keys().copied().collect();
         reports.retain(|_, report| !matches!(report.standing, Standing::CutOff(_)));
         self.choices.candidates = reports;
         if had_old_node && !self.choices.has_old_node {
             self.choices.adopt_services(now);
+        }
+        if self.are_all_ready() {
+            self.grace_rounds = 0;
+        }
+        if self.grace_rounds > 0 {
+            self.grace_rounds -= 1;
+            let shares = self.choices.assignments.all();
+            let kept = shares.filter(|(_, node)| in_contact.contains(node));
+            self.spared.extend(kept.map(|(share, _)| share));
         }
         self.choices.reassign(&self.spared, now);
     }

@@ -230,6 +230,31 @@ fn a_node_that_returns_from_a_partition_moves_nothing_while_its_links_return_one
 }
 
 #[test]
+fn nodes_keep_their_clients_while_they_become_ready_one_by_one_after_an_outage_of_all() {
+    let mut cluster = Cluster::new(3);
+    cluster.member(1).roster.choices.add_slots(0);
+    let before = cluster.settle();
+    let slots = cluster.slots(1);
+    (1..=3).for_each(|node| cluster.isolate(node));
+    cluster.run(SILENT_ROUNDS);
+    (1..=3).for_each(|node| cluster.member(node).standing = cut_off());
+    cluster.run(SETTLING_ROUNDS);
+
+    cluster.cuts.clear();
+    cluster.member(3).standing = Standing::Reserve;
+    for node in 1..=2 {
+        cluster.member(node).standing = Standing::Ready;
+        cluster.run(4);
+    }
+    assert_eq!(cluster.ask(1), before);
+    assert_eq!(cluster.slots(1), slots);
+
+    // Node 3 does not become ready.
+    cluster.run(STARTING_ROUNDS);
+    assert_moved_from(3, &before, &cluster.settle());
+}
+
+#[test]
 fn a_minority_that_still_serves_chooses_among_itself_only_after_a_long_time() {
     let mut cluster = Cluster::new(5);
     cluster.settle();
