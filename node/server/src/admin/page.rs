@@ -4,7 +4,7 @@
 //! Iterating over thousands of ranges takes milliseconds, so that work runs off the gateways' thread.
 
 use super::feeds::FeedSummary;
-use super::heat::rounded;
+use super::heat::{border_text, rounded};
 use super::inquiry::{Question, Responses};
 use super::space::{Size, Space, SpaceQuery};
 use super::stats::Stats;
@@ -81,7 +81,7 @@ impl Overview {
         })
     }
 
-    pub(crate) async fn ranges_json(self: Arc<Self>) -> Option<String> {
+    pub(crate) async fn ranges_json(self: Arc<Self>, shows_keys: bool) -> Option<String> {
         let (used, verdict) = tokio::join!(self.all_used(true), self.monitor.recent());
         let write = move || {
             let range = |range: &RangeDescriptor| {
@@ -97,8 +97,8 @@ impl Overview {
                 let homes: BTreeSet<u64> = range.replicas.values().map(|node| node.0).collect();
                 json!({
                     "id": range.group.0,
-                    "start": escape_key(&range.start),
-                    "end": range.end.as_deref().map(escape_key),
+                    "start": border_text(&range.start, shows_keys),
+                    "end": range.end.as_deref().map(|end| border_text(end, shows_keys)),
                     "leader": leader,
                     "homes": homes,
                     "replicas": replicas(&verdict, id),
@@ -110,12 +110,12 @@ impl Overview {
                 })
             };
             let ranges: Vec<Value> = self.view.routes().descriptors().map(range).collect();
-            json!({ "ranges": ranges }).to_string()
+            json!({ "ranges": ranges, "showsKeys": shows_keys }).to_string()
         };
         tokio::task::spawn_blocking(write).await.ok()
     }
 
-    pub(crate) fn heat_json(&self, of_hours: bool) -> Value {
+    pub(crate) fn heat_json(&self, of_hours: bool, shows_keys: bool) -> Value {
         let ranges = self.known_ranges();
         let history = self.history();
         (if of_hours {
@@ -123,7 +123,7 @@ impl Overview {
         } else {
             &history.minutes
         })
-        .json(&ranges)
+        .json(&ranges, shows_keys)
     }
 
     /// Returns `true` if the page may name keys. It may have no login, so it never shows keys that are too sensitive
@@ -243,8 +243,9 @@ impl PageSource for Overview {
         self.monitor.refresh();
     }
 
-    fn ranges(self: Arc<Self>) -> PendingJson {
-        Box::pin(self.ranges_json())
+    fn ranges(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson {
+        let shows_keys = self.shows_keys(sees_keys);
+        Box::pin(self.ranges_json(shows_keys))
     }
 
     fn requests(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson {
@@ -267,7 +268,7 @@ impl PageSource for Overview {
         Box::pin(async { Some(self.timeline_json().await) })
     }
 
-    fn heat(&self, of_hours: bool) -> String {
-        self.heat_json(of_hours).to_string()
+    fn heat(&self, of_hours: bool, sees_keys: SeesKeys) -> String {
+        self.heat_json(of_hours, self.shows_keys(sees_keys)).to_string()
     }
 }

@@ -36,7 +36,7 @@ pub(crate) trait PageSource: Send + Sync {
     /// Starts to update the verdict on the cluster's health, unless it is recent.
     fn refresh_verdict(&self);
     /// Returns the table of ranges.
-    fn ranges(self: Arc<Self>) -> PendingJson;
+    fn ranges(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson;
     /// Returns the figures of commands and users, the slow requests and the hot keys.
     fn requests(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson;
     /// Returns the sizes of the keys that have the stored prefix `within`.
@@ -44,7 +44,7 @@ pub(crate) trait PageSource: Send + Sync {
     /// Returns the recent restarts, elections and administrative changes.
     fn timeline(self: Arc<Self>) -> PendingJson;
     /// Returns the heat map of the last hours if `of_hours` is set, or else of the last minutes. May block.
-    fn heat(&self, of_hours: bool) -> String;
+    fn heat(&self, of_hours: bool, sees_keys: SeesKeys) -> String;
 }
 
 /// The data source and the access setting of the web page. The default value has no data source.
@@ -139,11 +139,11 @@ async fn cluster(State(source): PageState) -> Response {
     json(source.cluster().await)
 }
 
-async fn ranges(State(source): PageState) -> Response {
+async fn ranges(State(source): PageState, Extension(sees_keys): Extension<SeesKeys>) -> Response {
     let Some(source) = source else {
         return json(None);
     };
-    json(source.ranges().await)
+    json(source.ranges(sees_keys).await)
 }
 
 async fn requests(State(source): PageState, Extension(sees_keys): Extension<SeesKeys>) -> Response {
@@ -178,7 +178,11 @@ async fn timeline(State(source): PageState) -> Response {
     json(source.timeline().await)
 }
 
-async fn heat(State(source): PageState, RawQuery(query): RawQuery) -> Response {
+async fn heat(
+    State(source): PageState,
+    Extension(sees_keys): Extension<SeesKeys>,
+    RawQuery(query): RawQuery,
+) -> Response {
     let of_hours = match query.as_deref() {
         None | Some("span=minutes") => false,
         Some("span=hours") => true,
@@ -190,7 +194,7 @@ async fn heat(State(source): PageState, RawQuery(query): RawQuery) -> Response {
                 .into_response();
         }
     };
-    let write = move || Some(source?.heat(of_hours));
+    let write = move || Some(source?.heat(of_hours, sees_keys));
     json(tokio::task::spawn_blocking(write).await.ok().flatten())
 }
 

@@ -12,6 +12,7 @@ fn only_a_user_who_may_see_all_keys_gets_their_names() {
     let admin = Cli::new(&cluster, 0);
     admin.eventually(&format!("kv put {KEY} value"));
     admin.eventually("user add first --no-password --if-not-exists");
+    admin.eventually("range split --at secret:");
     for (name, rights, sees_keys) in [
         ("watcher", "--role viewer", false),
         ("team", "--role operator --rules '~team:* +@all'", false),
@@ -34,18 +35,31 @@ fn only_a_user_who_may_see_all_keys_gets_their_names() {
             text(&curl.output().expect("curl runs").stdout)
         };
         // The ID is that of the prefix `secret:`.
-        for path in ["space.json", "space.json?prefix=c2VjcmV0Og", "requests.json"] {
+        for (path, field) in [
+            ("space.json", "\"databases\""),
+            ("space.json?prefix=c2VjcmV0Og", "\"databases\""),
+            ("requests.json", "\"slow\""),
+            ("ranges.json", "\"start\""),
+            ("heat.json", "\"start\""),
+        ] {
             let mut document = String::new();
             wait_until(path, || {
                 // The slow log keeps only the latest requests.
                 admin.ok(&format!("kv put {KEY} value"));
                 document = page(path);
-                document.contains("\"databases\"") || document.contains("\"slow\"")
+                document.contains(field)
             });
             assert_eq!(
                 document.contains("secret"),
                 sees_keys,
                 "{name} {path}: {document}"
+            );
+        }
+        for path in ["cluster.json", "timeline.json"] {
+            let document = page(path);
+            assert!(
+                document.starts_with('{') && !document.contains("secret"),
+                "{document}"
             );
         }
 
