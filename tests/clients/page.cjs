@@ -207,11 +207,11 @@ async function commandsAndUsersShow(page) {
     await Promise.allSettled([shop.get('50:w'), shop.del('50:w'), shop.incr('50:w')])
     const figures = async (table) => Object.fromEntries((await rows(page, table)).map(([name, ...cells]) => [name, cells]))
     const [commands, users] = [await figures('commands'), await figures('users')]
-    for (const [calls, , median, p99] of [commands.GET, commands.SET, users.default, users.shop]) {
+    for (const [calls, , , median, p99] of [commands.GET, commands.SET, users.default, users.shop]) {
       assert.notEqual(calls, '0')
       assert.match(`${median} ${p99}`, /^[\d.]+ (µs|ms|s) [\d.]+ (µs|ms|s)$/)
     }
-    for (const [, errors] of [commands.DEL, commands.INCR, users.shop]) assert.notEqual(errors, '0')
+    for (const [, , errors] of [commands.DEL, commands.INCR, users.shop]) assert.notEqual(errors, '0')
   })
   shop.disconnect()
   await until('the timeline has the starts and the change', async () => {
@@ -342,10 +342,30 @@ async function spaceShows(page) {
   await until('all prefixes are back', async () => assert.deepEqual(await counts('prefixes'), prefixes))
 }
 
+// A user who may not see keys gets placeholders for the borders. A login would need another cluster, so the page is given them.
+async function hiddenBordersLeaveTheIds(page) {
+  const id = await until('the key is located', () => locate('user:1'))
+  await page.route('**/ranges.json', async (route) => {
+    const { ranges } = await (await route.fetch()).json()
+    const hidden = ranges.map((range) => ({ ...range, start: range.start && '(hidden)', end: range.end && '(hidden)' }))
+    await route.fulfill({ json: { ranges: hidden, showsKeys: false } })
+  })
+  await until('the heat map names ranges', async () => assert.match(await page.textContent('#keys'), /^(range \d+)+$/))
+  for (const [text, found] of [['user:1', []], [`${id}`, [id]]]) {
+    await page.fill('#search', text)
+    assert.deepEqual(await ids(page), found)
+  }
+  await page.focus('#plot')
+  await page.keyboard.press('Enter')
+  assert.equal(await page.textContent('#found'), '1 of 16 ranges')
+  await page.unrouteAll({ behavior: 'wait' })
+}
+
 async function fresh(page) {
   await dataComesFirst(page)
   await forwardedWritesAreInWords(page)
   await spaceShows(page)
+  await hiddenBordersLeaveTheIds(page)
 }
 
 async function unfoldInKeyOrder(page) {
@@ -377,7 +397,7 @@ async function few(page) {
     assert.equal(await state(page), 'wrong')
     assert.equal((await ids(page)).length, 19)
     assert.deepEqual(new Set((await rows(page, 'ranges')).map((row) => row.at(-1))), new Set(['under-replicated']))
-    assert.match((await rows(page, 'nodes'))[0].at(-1), /must not stop: the cluster needs it for a majority/)
+    assert.match(await page.textContent('#node-notes'), /Node 1: .*must not stop, because the cluster needs it for a majority/)
     assert.deepEqual(await page.locator('#ranges .dead').allTextContents(), Array(19).fill('3'))
   })
   await lossIsInTheTimeline(page)

@@ -3,7 +3,7 @@
 
 import { showCommands } from './commands.js'
 import { $, child, fillRow, head, place, showTable, sync, write } from './elements.js'
-import { DAY, clamp, clock, duration, fineLatency, latency, percent, rate, several, size, whole } from './format.js'
+import { DAY, HIDDEN_KEYS, clamp, clock, duration, fineLatency, latency, percent, rate, several, size, whole } from './format.js'
 import { showRequests } from './requests.js'
 import { onSpacePathChange, showSpace, spacePath } from './space.js'
 import { showTimeline } from './timeline.js'
@@ -23,6 +23,7 @@ const radio = (name, which = ':checked') => document.querySelector(`[name=${name
 const sum = (items, of) => items.reduce((total, item) => total + of(item), 0)
 
 let cluster = null, ranges = [], heat = null, requests = null // as the node told them
+let showsKeys = true // if false, the borders of ranges are only placeholders
 let answered = 0, failure = '' // when it last told all, and why it has not since
 let listed = [], picked = null // ranges in the table; picked: a row of the heat map
 let order = {} // { by, sign } once a column was chosen; until then, the busiest ranges come first
@@ -31,7 +32,10 @@ let cursor = null // in the heat map: { slot, row }
 
 // ---- Keys
 
-const keysOf = (span) => `${span.start || '(start)'} to ${span.end ?? '(end)'}`
+const keysOf = (span) => (showsKeys ? `${span.start || '(start)'} to ${span.end ?? '(end)'}` : HIDDEN_KEYS)
+const rangesOf = (row) => (row.ranges > 1 ? `${row.ranges} ranges, starting with range ${row.first}` : `Range ${row.first}`)
+// Describes a row of the heat map.
+const nameOf = (row) => (showsKeys ? keysOf(row) : rangesOf(row).toLowerCase())
 
 // A key in the escaped form as a string of one character a byte: such strings compare as the node compares keys.
 function bytesOf(key) {
@@ -110,11 +114,11 @@ function stateOf({ live, stats, member }) {
 }
 
 function notesOf({ stats }) {
-  if (!stats) return ['']
+  if (!stats) return ''
   const refused = Object.entries(stats.refused).map(([why, count]) => (why === 'unknown' ? `${several(count, 'request')} with an unknown outcome` : `${whole(count)} refused: ${REFUSALS[why] ?? why.replaceAll('_', ' ')}`))
   const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} quarantined`, ...refused,
-    stats.rangesNeedingIt && 'must not stop: the cluster needs it for a majority']
-  return [notes.filter(Boolean).join('; '), 'warn', `${stats.version} ${stats.commit}`.replace(' unknown', '')]
+    stats.rangesNeedingIt && 'must not stop, because the cluster needs it for a majority']
+  return notes.filter(Boolean).join('; ')
 }
 
 // The time until the node refuses writes, if its disk keeps filling at the same rate.
@@ -129,7 +133,8 @@ function forecastOf({ stats }) {
 }
 
 const labelsOf = (node) => Object.entries(node.labels).map((label) => label.join('='))
-const lagOf = (node) => Math.max(...cluster.nodes.map((leader) => leader.stats?.behind[node.id] ?? 0))
+// The lag of a silent node is unknown unless a leader reports it.
+const lagOf = (node) => Math.max(...cluster.nodes.map((leader) => leader.stats?.behind[node.id] ?? (node.stats ? 0 : -Infinity)))
 const endOf = (stats) => Math.min(stats.certificateEnds || Infinity, stats.caEnds || Infinity)
 const NODES = [
   { name: 'Node', cell: (node) => [`${node.id} · ${node.address}`, '', labelsOf(node).join(' ')] },
@@ -147,11 +152,14 @@ const NODES = [
   measure('Lag', lagOf, whole, { floor: 1000, ofOthers: true }),
   measure('Clock offset', (stats) => Math.abs(stats.clockAheadSeconds), latency, { warn: 0.25 }),
   measure('Cert. expiry', (stats) => (cluster.now - endOf(stats)) / 1000, (past) => (past > 0 ? 'expired' : duration(-past)), { warn: -30 * DAY, bad: -7 * DAY }),
-  { name: 'Notes, version', kind: 'words', cell: notesOf },
+  { name: 'Version', cell: ({ stats }) => (stats ? [stats.version, '', stats.commit.replace('unknown', '')] : [null, 'dim']) },
 ]
 
 function showNodes() {
   sync($('nodes').tBodies[0], 'tr', cluster.nodes, (node) => node.id, (row, node) => fillRow(row, NODES, node))
+  // The notes are below the table, because its last column is out of sight in a narrow window.
+  const notes = cluster.nodes.filter(notesOf).map((node) => `Node ${node.id}: ${notesOf(node)}`)
+  sync($('node-notes'), 'li', notes, String, write)
   const choices = [['', 'Any node'], ...cluster.nodes.map(({ id }) => [`on ${id}`, `On node ${id}`]),
     ...cluster.nodes.map(({ id }) => [`led ${id}`, `Led by node ${id}`])]
   sync($('node'), 'option', choices, ([value]) => value, (option, [value, text]) => {
@@ -198,8 +206,8 @@ const amount = (name, field, words) => ({
 })
 const RANGES = [
   { name: 'Range', kind: 'number', sort: (range) => range.id, cell: (range) => [range.id] },
-  { name: 'From', kind: 'key', sort: (range) => range.at, hint: keysOf, cell: ({ start }) => (start ? [start] : ['(start)', 'dim']) },
-  { name: 'Up to', kind: 'key', hint: keysOf, cell: ({ end }) => (end === null ? ['(end)', 'dim'] : [end]) },
+  { name: 'From', kind: 'key', sort: (range) => range.at, hint: keysOf, cell: ({ start }) => (start ? [start, showsKeys ? '' : 'dim'] : ['(start)', 'dim']) },
+  { name: 'Up to', kind: 'key', hint: keysOf, cell: ({ end }) => (end === null ? ['(end)', 'dim'] : [end, showsKeys ? '' : 'dim']) },
   { name: 'Leader', kind: 'number', sort: (range) => range.leader ?? -1, cell: (range) => [range.leader] },
   { name: 'On nodes', hint: (range) => range.homes.map((id) => `node ${id}: ${replicaState(range, id).replace('_', ' ')}`).join('\n'),
     cell: (range) => [range.homes.map((id) => [id, replicaTone(replicaState(range, id))])] },
@@ -225,8 +233,10 @@ function locate(key) {
 
 // "10" may be a key as well as an id: both are found.
 function search(text) {
+  const named = ranges.find((range) => String(range.id) === text)
+  if (!showsKeys) return named ? [[named], `Range ${text} has this ID.`] : [[], `No range has this ID. ${HIDDEN_KEYS}.`]
   try {
-    const holder = ranges[locate(text)], named = ranges.find((range) => String(range.id) === text)
+    const holder = ranges[locate(text)]
     const found = ranges.filter((range) => range === holder || range === named)
     return [found, `${named ? `Range ${text} has this ID. ` : ''}Range ${holder.id} holds this key.`]
   } catch (error) {
@@ -237,7 +247,10 @@ function search(text) {
 function filter() {
   const only = radio('only').value, [how, node] = $('node').value.split(' ')
   let found = ranges.slice()
-  if (picked) {
+  if (picked && !showsKeys) {
+    const first = ranges.findIndex((range) => range.id === picked.first)
+    found = first < 0 ? [] : ranges.slice(first, first + picked.ranges)
+  } else if (picked) {
     const last = picked.end === null ? null : ranges[locate(picked.end)]
     found = ranges.slice(locate(picked.start), last ? last.at + (last.start !== picked.end) : undefined)
   }
@@ -245,7 +258,7 @@ function filter() {
   if (only === 'troubled') found = found.filter(gravity)
   if (only === 'hot') found = found.filter((range) => load(range) >= 0.05).sort((a, b) => load(b) - load(a)).slice(0, HOT)
   const part = found.length < ranges.length ? `${whole(found.length)} of ` : ''
-  return [found, `${part}${several(ranges.length, 'range')}${picked ? `, keys ${keysOf(picked)}` : ''}`]
+  return [found, `${part}${several(ranges.length, 'range')}${picked && showsKeys ? `, keys ${keysOf(picked)}` : ''}`]
 }
 
 function listRanges() {
@@ -256,6 +269,7 @@ function listRanges() {
   listed = empty && foldsEmpty ? found.filter((range) => !isFoldable(range)) : found
   listed.sort(column ? (a, b) => order.sign * (column.sort(a) - column.sort(b)) : busiestFirst)
   write($('found'), words)
+  $('search').placeholder = showsKeys ? 'Key or range ID' : 'Range ID'
   $('reset').hidden = !isFiltered
   $('fold').hidden = !empty
   write($('fold'), `${foldsEmpty ? 'Show' : 'Hide'} ${several(empty, 'empty range')}`)
@@ -341,14 +355,14 @@ function showHeat() {
   }
   Object.assign($('heat'), { width: SLOTS, height: image.height }).getContext('2d').putImageData(image, 0, 0)
   write($('most'), UNITS[what](most))
-  write($('hottest'), most ? `Highest load: ${keysOf(rows[totals.indexOf(Math.max(...totals))])}` : 'No activity in this period')
+  write($('hottest'), most ? `Highest load: ${nameOf(rows[totals.indexOf(Math.max(...totals))])}` : 'No activity in this period')
   showAxes()
   showTip()
 }
 
 function showAxes() {
   const { rows, columns, columnSeconds } = heat, every = Math.ceil(rows.length / 22)
-  const named = rows.map((row, at) => [row.start || '(start)', at]).filter(([, at]) => at % every === 0 && at + every <= rows.length)
+  const named = rows.map((row, at) => [showsKeys ? row.start || '(start)' : `range ${row.first}`, at]).filter(([, at]) => at % every === 0 && at + every <= rows.length)
   sync($('keys'), 'span', named, place, (label, [text, at]) => {
     Object.assign(label, { className: 'key', title: text }).style.top = share(at, rows.length)
     write(child(label, 0, 'bdi'), text)
@@ -368,7 +382,7 @@ function showTip() {
   if (!row) return
   const column = heat.columns.find(({ at }) => slotOf(at) === cursor.slot), count = heat.rows.length
   const values = column ? [clock(column.at), ...Object.entries(UNITS).map(([what, words]) => words(column[what][cursor.row]))] : ['No data for this time']
-  write($('tip'), [row.ranges > 1 ? `${row.ranges} ranges, starting with range ${row.first}` : `Range ${row.first}`, keysOf(row), ...values].join('\n'))
+  write($('tip'), [rangesOf(row), ...(showsKeys ? [keysOf(row)] : []), ...values].join('\n'))
   Object.assign($('cursor').style, { left: share(cursor.slot, SLOTS), top: share(cursor.row, count), width: share(1, SLOTS), height: share(1, count) })
   // On the side of the cell where there is more room.
   const sides = (at, all) => (at < all / 2 ? [share(at + 1, all), 'auto'] : ['auto', share(all - at, all)])
@@ -436,6 +450,7 @@ async function refresh(span) {
   const [ofCluster, ofRanges, ofRequests, ofSpace, ofTimeline, ofHeat] = answers.map((answer) => answer.value)
   cluster = ofCluster ?? cluster
   ranges = ofRanges?.ranges.map((range, at) => Object.assign(range, { at })) ?? ranges
+  showsKeys = ofRanges?.showsKeys ?? showsKeys
   requests = ofRequests ?? requests
   if (ofHeat) heat = { ...ofHeat, span, asked: Date.now() }
   if (cluster) [showCounts, showNodes, showRoundTrips, showOperations, renewRanges, showHeat].forEach((show) => show())

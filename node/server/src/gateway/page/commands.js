@@ -1,6 +1,6 @@
 // Shows the rates, errors and latencies in `requests.json`, by command and by user.
 
-import { $, head, showTable, write } from './elements.js'
+import { $, BAR, head, showTable, write } from './elements.js'
 import { fineLatency, percent, rate } from './format.js'
 
 // A single call in a minute must not look like none.
@@ -11,7 +11,8 @@ const percentile = (name, field) => ({
   cell: ({ [field]: seconds }) => (seconds === null ? [null, 'dim'] : [fineLatency(seconds)]),
 })
 const FIGURES = [
-  { name: 'Calls/s', kind: 'number share', share: (row) => row.share, cell: (row) => [someRate(row.callsPerSecond)] },
+  { name: 'Calls/s', kind: 'number', cell: (row) => [someRate(row.callsPerSecond)] },
+  BAR,
   {
     name: 'Errors/s',
     kind: 'number',

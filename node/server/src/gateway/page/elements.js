@@ -56,6 +56,9 @@ export function fillRow(row, columns, item) {
   })
 }
 
+// A column without text, which draws the `share` of each item as a bar.
+export const BAR = { name: '', kind: 'share', share: (item) => item.share, cell: () => [''] }
+
 // Fills the body of a table, and hides the table while it has no rows.
 export function showTable(id, columns, items, keyOf) {
   $(id).parentNode.hidden = !items.length

@@ -1,7 +1,7 @@
 // Formats numbers, sizes and times for display.
 
 export const DAY = 86400
-export const HIDDEN_KEYS = 'Keys are hidden: log.keys is false, or your user may not see all keys'
+export const HIDDEN_KEYS = 'Keys are hidden, because your user may not see all keys or log.keys is false'
 
 export const clamp = (value, most) => Math.max(0, Math.min(most, value))
 
@@ -9,7 +9,7 @@ const digits = (value) => value.toFixed(value < 9.95 && value % 1 ? 1 : 0)
 export const whole = (value) => value.toLocaleString('en')
 export const rate = (value) => (value < 0.05 ? '0' : value < 10 ? value.toFixed(1) : whole(Math.round(value)))
 export const several = (count, what) => `${whole(count)} ${what}${count === 1 ? '' : 's'}`
-export const percent = (part) => `${Math.round(part * 100)} %`
+export const percent = (part) => (part > 0 && part < 0.005 ? '< 1 %' : `${Math.round(part * 100)} %`)
 export const clock = (ms) => new Date(ms).toLocaleTimeString('en-GB')
 export const latency = (seconds) => (Math.abs(seconds) < 1 ? `${digits(seconds * 1000)} ms` : `${digits(seconds)} s`)
 // Formats a latency that may be far below a millisecond.

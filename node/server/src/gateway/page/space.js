@@ -1,7 +1,7 @@
 // Shows `space.json`: the keys and bytes by database and by prefix, and the largest keys.
 // A click on a prefix divides that prefix at its next separator.
 
-import { $, head, place, showTable, sync, write } from './elements.js'
+import { $, BAR, head, place, showTable, sync, write } from './elements.js'
 import { HIDDEN_KEYS, duration, percent, several, size, whole } from './format.js'
 
 let trail = [] // the prefixes that were clicked, the outermost first
@@ -10,7 +10,8 @@ let askAgain = () => {}
 const SIZES = [
   { name: 'Keys', kind: 'number', cell: (part) => [whole(part.keys)] },
   { name: 'Size', kind: 'number', cell: (part) => [size(part.bytes)] },
-  { name: 'Share', kind: 'number share', share: (part) => part.share, cell: (part) => [percent(part.share)] },
+  { name: 'Share', kind: 'number', cell: (part) => [percent(part.share)] },
+  BAR,
 ]
 const DATABASES = [{ name: 'Database', cell: (database) => [database.name] }, ...SIZES]
 const PREFIXES = [
@@ -54,10 +55,11 @@ function showMeasuring() {
 }
 
 function noteOf({ total, isEstimate, ageMs, hidesKeys, ranges, measuredRanges }) {
+  if (!measuredRanges) return 'Nothing can be measured while no range has a leader.'
   const sentences = [
+    measuredRanges !== ranges && `Not reliable: the nodes measured ${several(measuredRanges, 'range')} instead of ${whole(ranges)}`,
     `${isEstimate ? 'About ' : ''}${several(total.keys, 'key')} with ${size(total.bytes)} in one replica, before compression`,
     `Measured ${duration(ageMs / 1000)} ago`,
-    measuredRanges !== ranges && `Not reliable: the nodes measured ${several(measuredRanges, 'range')} instead of ${whole(ranges)}`,
     hidesKeys && HIDDEN_KEYS,
   ]
   return `${sentences.filter(Boolean).join('. ')}.`
@@ -82,6 +84,7 @@ export function showSpace({ space }, path) {
   showTable('largest', LARGEST, space.largest, place)
   $('sizes').inert = false
   write($('space-note'), noteOf(space))
+  $('space-note').className = space.measuredRanges === space.ranges ? '' : 'warn'
 }
 
 head('databases', DATABASES)
