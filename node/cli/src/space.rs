@@ -35,6 +35,10 @@ pub(super) fn run(arguments: &SpaceArguments, format: Format) -> Result<(), Fail
     let within = KeyFormat::Escaped
         .read_stored(prefix)
         .map_err(|why| Failure::new(Code::Usage, why))?;
+    if within.is_empty() && !prefix.is_empty() {
+        let message = format!("cannot measure `{prefix}`: the keys of database 0 have no common prefix");
+        return Err(Failure::new(Code::Usage, message).hint("omit --prefix, and read the row of database 0"));
+    }
     let started = Instant::now();
     let mut space = with_client(&arguments.connection, async |client| {
         measure(&client, &within, started, format).await
@@ -42,7 +46,10 @@ pub(super) fn run(arguments: &SpaceArguments, format: Format) -> Result<(), Fail
     if format == Format::Table {
         space.prefixes.truncate(LISTED_PREFIXES);
     }
-    output::print(&render(&space, format));
+    // A report of no range would claim that the cluster is empty.
+    if space.measured_ranges > 0 {
+        output::print(&render(&space, format));
+    }
     if space.measured_ranges == space.ranges && space.ranges > 0 {
         return Ok(());
     }

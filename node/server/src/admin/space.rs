@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The number of bytes that one measurement reads on a node, divided evenly among its ranges.
+/// The number of bytes that one measurement reads on a node.
 const BUDGET_BYTES: usize = 64 << 20;
 /// The least budget of a range, in bytes.
 const RANGE_BUDGET_BYTES_MIN: usize = 32 << 10;
@@ -85,6 +85,15 @@ impl Measurements {
     }
 }
 
+/// Returns the budget of a range with `bytes`, if `count` ranges with `all_bytes` are measured. One half of the node's
+/// budget is divided by size, because large ranges have more prefixes to find. The other half is divided evenly,
+/// because a size may be unknown or outdated.
+fn range_budget(bytes: u64, all_bytes: u64, count: usize) -> usize {
+    let half = BUDGET_BYTES / 2;
+    let share = (bytes as f64 / all_bytes.max(1) as f64).min(1.0);
+    (half / count.max(1) + (half as f64 * share) as usize).max(RANGE_BUDGET_BYTES_MIN)
+}
+
 impl Overview {
     /// Returns the result for `query`, or `None` if there is none yet. Starts a measurement if one is due.
     pub(super) fn measured_space(self: &Arc<Self>, query: &SpaceQuery) -> Option<Space> {
@@ -140,20 +149,23 @@ impl Overview {
             end: end.as_deref(),
         };
         let loads = self.loads.rates();
-        let has_data = |group: &&GroupId| {
+        let bytes_of = |group: GroupId| loads.get(&group).and_then(|load| load.bytes);
+        let has_data = |group: &GroupId| {
             let is_wanted = self
                 .view
-                .of(**group)
+                .of(*group)
                 .is_some_and(|range| range.span().overlap(wanted).is_some());
-            is_wanted && loads.get(*group).is_none_or(|load| load.bytes != Some(0))
+            is_wanted && bytes_of(*group) != Some(0)
         };
-        let budget = (BUDGET_BYTES / led.iter().filter(has_data).count().max(1)).max(RANGE_BUDGET_BYTES_MIN);
+        let with_data: Vec<GroupId> = led.iter().copied().filter(has_data).collect();
+        let all_bytes: u64 = with_data.iter().filter_map(|group| bytes_of(*group)).sum();
         let mut sums = Sums::new(within);
         let mut measured = Vec::new();
         for &group in led.iter().take_while(|_| !self.health.is_stopping()) {
             let Some(range) = self.view.of(group) else {
                 continue;
             };
+            let budget = range_budget(bytes_of(group).unwrap_or(0), all_bytes, with_data.len());
             let is_measured = range.span().overlap(wanted).is_none_or(|scope| {
                 // A node that stops must be the only owner of its store, so only the probe is kept.
                 let rows = self.store.upgrade().and_then(|store| store.probe(group));

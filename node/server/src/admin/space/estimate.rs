@@ -233,7 +233,7 @@ impl Walk<'_> {
         page_bytes: usize,
     ) -> Result<(), Aborted> {
         let mut page = Some(first);
-        while let Some((start, tail)) = page {
+        while let Some((mut start, tail)) = page {
             let prefix = self.sums.prefix_of(&start);
             let has_keys = tail.rows.keys > 0;
             let continues = has_keys && tail.continues_at(&start, prefix);
@@ -256,8 +256,10 @@ impl Walk<'_> {
                 if spare > 0 {
                     spare -= 1;
                     end = Some(after);
-                } else {
-                    shared = None;
+                } else if let Some(known) = shared.take() {
+                    // No page is left for the keys after this prefix, but its own keys can still be estimated.
+                    self.add_gap(start, Some(after.clone()), Some(known), tail.typical_bytes())?;
+                    start = after;
                 }
             }
             if stop.is_some_and(|stop| end.as_deref() == Some(*stop)) {

@@ -228,6 +228,20 @@ fn a_large_prefix_is_found_behind_keys_that_each_have_their_own() {
 }
 
 #[test]
+fn a_prefix_that_a_page_has_found_is_estimated_after_the_spare_pages_are_used_up() {
+    let mut model = Model::default();
+    for tenant in 0..40 {
+        model.numbered(&format!("tenant{tenant:02}:"), 3000, 100);
+    }
+    model.fill(8000, 100, |number| {
+        database::key(2, format!("limit:{number:06}").as_bytes()).into_owned()
+    });
+    let space = model.measured(b"", BUDGET);
+    let prefix = database::key(2, b"limit:").into_owned();
+    assert_near(size_of_prefix(&space, &prefix), 8000, 100, 1);
+}
+
+#[test]
 fn a_deleted_prefix_disappears_before_the_store_has_merged_it_away() {
     let mut model = Model::default();
     model.numbered("cache:", 50_000, 400);
