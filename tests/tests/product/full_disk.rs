@@ -633,9 +633,10 @@ fn a_move_to_a_full_disk_is_reported_and_completes_when_there_is_space() {
         wait_until(order, || say(&cluster, order).0);
     }
     let mut connection = connect(cluster.nodes[0].resp_port).expect("a ready node takes connections");
+    let value = large_value();
     for key in 0..200 {
         let mut set = redis::cmd("SET");
-        set.arg(key).arg(vec![b'x'; 100_000]);
+        set.arg(key).arg(&value[..100_000]);
         wait_until("a write", || set.exec(&mut connection).is_ok());
     }
     cluster.nodes[1].spawn();
