@@ -127,7 +127,7 @@ impl Engine {
         match now {
             Space::Ample => {}
             // Even an idle store merges a few small runs now and then, which must not end a long backup.
-            Space::Short => self.abort_pins_of_replaced_data(self.geometry().step_bytes()),
+            Space::Short => self.abort_pins_of_replaced_data(self.geometry().pinned_bytes_max()),
             Space::Low | Space::Gone => self.abort_pins_of_replaced_data(0),
         }
     }

@@ -132,13 +132,19 @@ impl Engine {
             self.merge(version, vec![choice])?;
             lock(&self.merge_work).littered_pause = Some(began + began.elapsed() * SCAN_MERGE_SHARE);
         } else {
-            let choices = self.next_batch(&version, eagerness);
+            let choices = if self.yields_to_pins(&version, eagerness) {
+                let mut choices = self.next_batch(&version, GarbageThreshold::Busy);
+                choices.retain(Choice::is_crowded);
+                choices
+            } else {
+                self.next_batch(&version, eagerness)
+            };
             if choices.is_empty() {
                 return Ok(eagerness >= GarbageThreshold::Short && self.has_freed_pages() && self.sweep()?);
             }
             if eagerness == GarbageThreshold::NearLimit && self.is_almost_short() {
                 // While a pin holds the inputs of these merges, they would take the last space and free none.
-                self.abort_pins_of_replaced_data(geometry.step_bytes());
+                self.abort_pins_of_replaced_data(geometry.pinned_bytes_max());
             }
             self.merge(version, choices)?;
         }
@@ -170,6 +176,17 @@ impl Engine {
             return false;
         }
         version.garbage().iter().sum::<u64>() > self.spare() / SPARE_PER_GARBAGE
+    }
+
+    /// Returns `true` if all merges that can wait should do so until the open pins are dropped.
+    ///
+    /// On a full disk, merging pinned runs aborts their pins, and a backup then has to start over. That is worth
+    /// it only if the merges free enough space for the backup to keep its progress the next time.
+    fn yields_to_pins(&self, version: &Version, eagerness: GarbageThreshold) -> bool {
+        eagerness != GarbageThreshold::Desperate
+            && self.is_almost_short()
+            && self.snapshots.pins.is_any_open()
+            && version.garbage().iter().sum::<u64>() < self.geometry().merge_reserve()
     }
 
     /// Returns `true` if a few merge steps whose inputs stay pinned would make disk space short.

@@ -79,6 +79,12 @@ impl Geometry {
         8 * self.extent_bytes
     }
 
+    /// Returns how much replaced data a pin may hold on a full disk. That exceeds one step, because a merge may
+    /// be running when the pin is taken.
+    pub(crate) fn pinned_bytes_max(self) -> u64 {
+        2 * self.step_bytes()
+    }
+
     /// Returns how much a merge may write in one step if disk space is no concern.
     pub(crate) fn merge_budget_max(self) -> u64 {
         2 * self.partition_bytes

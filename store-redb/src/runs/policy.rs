@@ -79,6 +79,11 @@ impl Choice {
         self.older().is_empty()
     }
 
+    /// Returns `true` if the partition has so many runs that writes will soon be throttled.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.partition.runs.len() >= RUNS_MAX
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.inputs().iter().map(|run| run.bytes).sum()
     }
@@ -187,10 +192,9 @@ impl Version {
             .into_iter()
             .flatten()
             .collect();
-        let is_crowded = |choice: &Choice| choice.partition.runs.len() >= RUNS_MAX;
         due.sort_by_key(|(choice, garbage)| match eagerness {
             GarbageThreshold::Short | GarbageThreshold::Desperate => (*garbage, 0),
-            GarbageThreshold::NearLimit => (u64::from(is_crowded(choice)), *garbage),
+            GarbageThreshold::NearLimit => (u64::from(choice.is_crowded()), *garbage),
             GarbageThreshold::Busy | GarbageThreshold::Idle => (choice.partition.runs.len() as u64, *garbage),
         });
         let best: Vec<Choice> = due
@@ -199,7 +203,7 @@ impl Version {
             .take(count)
             .map(|(mut choice, _)| {
                 let may_postpone = matches!(eagerness, GarbageThreshold::Busy | GarbageThreshold::NearLimit);
-                if may_postpone && is_crowded(&choice) {
+                if may_postpone && choice.is_crowded() {
                     let sizes = Vec::from_iter(choice.inputs().iter().map(|run| run.bytes));
                     choice.count = shortcut(&sizes, choice.count).unwrap_or(choice.count);
                 }

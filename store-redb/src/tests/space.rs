@@ -203,8 +203,8 @@ fn a_disk_can_be_filled_and_emptied_again_and_again() {
     }
 }
 
-#[test]
-fn garbage_is_merged_away_before_any_write_is_rejected_unless_it_is_pinned() {
+/// Returns a store with the keys below 1,200, of which every twentieth is deleted but not merged away.
+fn with_a_little_garbage() -> (Arc<SmallDisk>, SingleGroupStore) {
     let disk = SmallDisk::new(64 * MIB);
     let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     let mut random = Random(1);
@@ -217,6 +217,12 @@ fn garbage_is_merged_away_before_any_write_is_rejected_unless_it_is_pinned() {
     (1..1200).step_by(20).for_each(|key| lone.write(key, 0));
     lone.checkpoint();
     work(&mut lone);
+    (disk, lone)
+}
+
+#[test]
+fn garbage_is_merged_away_before_any_write_is_rejected_unless_it_is_pinned() {
+    let (disk, lone) = with_a_little_garbage();
     let garbage = lone.store.run_stats().garbage_bytes;
     assert!(garbage > 15_000, "a twentieth is not worth a merge: {garbage}");
     let step = || {
@@ -235,6 +241,29 @@ fn garbage_is_merged_away_before_any_write_is_rejected_unless_it_is_pinned() {
     drop(pin);
     let left = garbage_left();
     assert!(left < garbage / 3, "{left} of {garbage} bytes");
+    assert_eq!(disk.refused(), 0);
+}
+
+#[test]
+fn a_full_disk_aborts_a_pin_only_to_free_much_garbage() {
+    let (disk, mut lone) = with_a_little_garbage();
+    let pin = lone.state.pin(GROUP, (b"", None));
+    let survives_merges = |store: &Store| {
+        let step = || {
+            // Leave less space than a few merge steps need.
+            disk.resize(disk.used() + store.engine().needed() + 8 * PAGE);
+            store.look_at_space();
+            store.tidy_once()
+        };
+        assert!((0..10_000).any(|_| !step()), "the merge thread never rests");
+        super::pins::read(&pin, b"", None).is_ok()
+    };
+    assert!(survives_merges(&lone.store));
+    disk.resize(64 * MIB);
+    lone.store.look_at_space();
+    (2..1200).step_by(4).for_each(|key| lone.write(key, 0));
+    lone.checkpoint();
+    assert!(!survives_merges(&lone.store));
     assert_eq!(disk.refused(), 0);
 }
 
