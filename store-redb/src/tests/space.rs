@@ -296,7 +296,15 @@ fn a_file_system_without_holes_can_be_filled_and_emptied() {
     let stats = (lone.store.stats(), lone.store.run_stats());
     assert!(!stats.1.can_return_space, "{stats:?}");
     assert_eq!(disk.refused(), 0, "{stats:?}");
-    assert_eq!(space_of(&lone), Space::Ample, "{stats:?}");
+    // The free pages count only if the disk could also fill the unwritten end of the file. Whether redb has cut
+    // that end off by now depends on where its last pages happen to lie.
+    let engine = lone.store.engine();
+    let unwritten = stats.0.redb_bytes.saturating_sub(engine.space.used());
+    disk.resize(disk.used() + unwritten + engine.commit_reserve() + PAGE);
+    lone.store.look_at_space();
+    let (space, room) = engine.disk_room();
+    assert_eq!(space, Space::Ample, "{stats:?}");
+    assert!(room > Some(3 * MIB / 2), "{room:?} bytes of room: {stats:?}");
 }
 
 #[test]
