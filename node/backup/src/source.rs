@@ -22,6 +22,7 @@ mod snapshot;
 mod survey;
 mod tls;
 mod topology;
+mod x509v1;
 
 pub use address::Server;
 pub(crate) use connection::{SILENCE_MAX, SourceConnection};
@@ -50,9 +51,12 @@ pub(crate) fn cannot(action: &str, error: &io::Error) -> Error {
     }
 }
 
-/// Decodes `bytes` as a reply and as the nodes of a Redis Cluster. Returns `true` if they are one of these.
+/// Decodes `bytes` as a reply, as the nodes of a Redis Cluster and as a certificate. Returns `true` if they
+/// are one of these.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn decode_reply(bytes: &[u8]) -> bool {
     let nodes = str::from_utf8(bytes).ok().and_then(topology::parse_nodes);
-    reply::read(&mut &bytes[..]).is_ok() || nodes.is_some_and(|nodes| !nodes.is_empty())
+    reply::read(&mut &bytes[..]).is_ok()
+        || nodes.is_some_and(|nodes| !nodes.is_empty())
+        || x509v1::V1Certificate::parse(bytes).is_some()
 }

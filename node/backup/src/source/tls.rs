@@ -1,13 +1,18 @@
 //! The settings for TLS with a source, and the check of its certificate.
 //!
 //! The rules of the web reject certificates that are common for Redis. So the check also accepts a
-//! self-signed certificate that is itself given as the CA, and a name that is only in the common name. A node
-//! of a Redis Cluster may have the name in the URL, because nodes often announce only their IP addresses.
+//! self-signed certificate that is itself given as the CA, a name that is only in the common name, and X.509
+//! version 1 (`x509v1.rs`). A node of a Redis Cluster may have the name in the URL, because nodes often
+//! announce only their IP addresses.
 
+use super::x509v1::V1Certificate;
 use crate::{Error, ErrorKind, Result};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+    verify_tls13_signature_with_raw_key,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -95,7 +100,7 @@ pub(super) fn explain(error: &io::Error) -> String {
             "check the dates of its certificate"
         }
         Some(rustls::Error::InvalidCertificate(_)) => {
-            "check that --source-ca names its CA, and that its certificate has X.509 version 3"
+            "check that --source-ca names the CA that has signed its certificate"
         }
         _ => "check that the port has TLS, and whether it needs --source-cert",
     };
@@ -124,6 +129,12 @@ struct SourceVerifier {
 
 /// Checks that `certificate` is for `name`. Its common name counts only if it has no other names.
 fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), rustls::Error> {
+    if V1Certificate::parse(certificate).is_some() {
+        if has_common_name(certificate, &name.to_str()) {
+            return Ok(());
+        }
+        return Err(CertificateError::NotValidForName.into());
+    }
     match verify_server_name(&ParsedCertificate::try_from(certificate)?, name) {
         Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
             presented,
@@ -150,6 +161,33 @@ fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
         .any(|anchor| anchor.subject.windows(width).any(is_named))
 }
 
+impl SourceVerifier {
+    /// Checks the dates of `certificate`, and that it is either given as the CA or signed by a trusted one.
+    fn check_issuer(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        let is_given = self.given.iter().any(|given| given[..] == certificate[..]);
+        let algorithms = self.algorithms.all;
+        if let Some(old) = V1Certificate::parse(certificate) {
+            old.check_dates(now)?;
+            if is_given || self.roots.roots.iter().any(|ca| old.is_issued_by(ca, algorithms)) {
+                return Ok(());
+            }
+            return Err(CertificateError::UnknownIssuer.into());
+        }
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)
+        {
+            // The dates are checked first, so any other problem implies that they are right.
+            Err(rustls::Error::InvalidCertificate(problem)) if is_given && !is_outdated(&problem) => Ok(()),
+            outcome => outcome,
+        }
+    }
+}
+
 impl ServerCertVerifier for SourceVerifier {
     fn verify_server_cert(
         &self,
@@ -159,19 +197,7 @@ impl ServerCertVerifier for SourceVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let parsed = ParsedCertificate::try_from(end_entity)?;
-        let is_given = self.given.iter().any(|given| given[..] == end_entity[..]);
-        match verify_server_cert_signed_by_trust_anchor(
-            &parsed,
-            &self.roots,
-            intermediates,
-            now,
-            self.algorithms.all,
-        ) {
-            // The dates are checked first, so any other problem implies that they are right.
-            Err(rustls::Error::InvalidCertificate(problem)) if is_given && !is_outdated(&problem) => {}
-            outcome => outcome?,
-        }
+        self.check_issuer(end_entity, intermediates, now)?;
         let has_url_name = |name: &ServerName<'_>| check_name(end_entity, name).is_ok();
         if !self.accepts_any_name && !self.url_name.as_ref().is_some_and(has_url_name) {
             check_name(end_entity, server_name)?;
@@ -185,7 +211,20 @@ impl ServerCertVerifier for SourceVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        let Some(old) = V1Certificate::parse(certificate) else {
+            return verify_tls12_signature(message, certificate, signature, &self.algorithms);
+        };
+        let is_valid = self.algorithms.mapping.iter().any(|(scheme, algorithms)| {
+            *scheme == signature.scheme
+                && algorithms
+                    .iter()
+                    .any(|algorithm| old.has_signed(*algorithm, message, signature.signature()))
+        });
+        if is_valid {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
     }
 
     fn verify_tls13_signature(
@@ -194,7 +233,12 @@ impl ServerCertVerifier for SourceVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        match V1Certificate::parse(certificate) {
+            Some(old) => {
+                verify_tls13_signature_with_raw_key(message, &old.public_key(), signature, &self.algorithms)
+            }
+            None => verify_tls13_signature(message, certificate, signature, &self.algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
