@@ -288,6 +288,7 @@ impl Subscriber {
         request: &mut FinishRequest,
     ) -> Result<(Verdict, Option<Difference>), Halt> {
         self.copy_all(target, request).await?;
+        let mut writes = self.copied.others;
         let mut repaired = None;
         let start = self.compare_all(target, false, &request.progress);
         let mut comparison = start.await.map_err(Halt::Refused)?;
@@ -296,6 +297,11 @@ impl Subscriber {
         {
             request.tick()?;
             self.check_when_due()?;
+            // A source that is still in use is refused now, because its writes would slow every batch down.
+            if self.subscription.writes().others != writes {
+                self.await_quiet(writes, target, request).await?;
+                writes = self.copied.others;
+            }
             repaired = repaired.or_else(|| differences.first().cloned());
             for _ in 0..RECHECKS {
                 if !differences.is_empty() {
