@@ -2,6 +2,7 @@
 
 use super::connection::{SourceConnection, attribute};
 use super::keys::KeyReader;
+use super::reply::Reply;
 use super::topology::Source;
 use crate::Result;
 use crate::import::Settings;
@@ -52,6 +53,7 @@ impl SourceSurvey {
         let replication = connection.info("replication")?;
         if let Some(backlog @ ..BACKLOG_BYTES_MIN) = replication.number("repl_backlog_size")
             && replication.text("role") == "master"
+            && has_psync(connection)?
         {
             self.warnings.insert(format!(
                 "the source keeps only {} KiB of writes for a follower that resumes with PSYNC: raise its repl-backlog-size",
@@ -77,4 +79,10 @@ impl SourceSurvey {
         }
         Ok(())
     }
+}
+
+/// Returns `false` if the server hides PSYNC. Without arguments, the command starts nothing.
+fn has_psync(connection: &mut SourceConnection) -> Result<bool> {
+    let reply = connection.attempt(&[b"PSYNC"])?;
+    Ok(!matches!(reply, Reply::Error(error) if error.contains("unknown command")))
 }
