@@ -66,7 +66,7 @@ use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_telemetry::log;
 use output::Format;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 
 /// The width at which help text is wrapped in a wide terminal.
@@ -263,7 +263,7 @@ fn is_version(text: &str) -> bool {
 
 fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<OsString> = arguments.collect();
-    let arguments = match parse(words.iter().cloned()) {
+    let arguments = match parse_hiding_logins(&words) {
         Ok(arguments) => arguments,
         Err(error) if error.use_stderr() && wants_json(&words) => {
             let failure = misused(&error);
@@ -285,6 +285,24 @@ fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
             failure.exit_code()
         }
     }
+}
+
+/// Parses `words`, and returns an error that shows no password of a URL. clap repeats a word that it rejects,
+/// so the error comes from a second attempt without the logins.
+fn parse_hiding_logins(words: &[OsString]) -> Result<Arguments, clap::Error> {
+    parse(words.iter().cloned()).map_err(|error| {
+        let hidden = words
+            .iter()
+            .map(|word| without_login(word).map_or_else(|| word.clone(), OsString::from));
+        parse(hidden).err().unwrap_or(error)
+    })
+}
+
+/// Returns `word` with dots for its user and its password, if it has a URL with a login.
+fn without_login(word: &OsStr) -> Option<String> {
+    let (scheme, rest) = word.to_str()?.split_once("://")?;
+    let (_, host) = rest.rsplit_once('@')?;
+    Some(format!("{scheme}://...@{host}"))
 }
 
 fn parse(words: impl Iterator<Item = OsString>) -> Result<Arguments, clap::Error> {

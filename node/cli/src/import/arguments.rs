@@ -308,6 +308,7 @@ mod tests {
     use super::*;
     use crate::{Arguments, Command};
     use clap::Parser;
+    use std::ffi::OsString;
 
     fn action(line: &str) -> Result<Action, Failure> {
         let words = ["flotilla", "import"].into_iter().chain(line.split(' '));
@@ -354,5 +355,15 @@ mod tests {
             .err()
             .expect("there is no such file");
         assert!(failure.message.starts_with("cannot read ...@old:6379"));
+        for flag in ["--database=", "--follow="] {
+            let words = ["flotilla", "import", &format!("{flag}redis://:S3CRET@old")].map(OsString::from);
+            let error = crate::parse_hiding_logins(&words)
+                .err()
+                .map(|error| error.to_string());
+            assert!(
+                error.is_some_and(|text| text.contains("redis://...@old") && !text.contains("S3CRET")),
+                "{flag}"
+            );
+        }
     }
 }
