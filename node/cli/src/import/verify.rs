@@ -56,6 +56,10 @@ fn render(verdict: &Verdict, is_complete: bool, format: Format) -> String {
         text.extend(count.cluster.map(|keys| format!(", {keys} in the cluster")));
         text.push('\n');
     }
+    let mut counts = verdict.counts.values();
+    if counts.any(|count| count.cluster.is_some_and(|keys| keys != count.source)) {
+        text += "the numbers include keys that have just expired or changed, or that were skipped\n";
+    }
     let compared = counted(verdict.compared_keys as usize, "key");
     let rest = if is_complete {
         ""
