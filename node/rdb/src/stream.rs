@@ -5,7 +5,7 @@
 //! encodings only add fields.
 
 use crate::error::Error;
-use crate::input::Input;
+use crate::input::{Input, STRING_BYTES_MAX};
 use crate::model::{Consumer, Delivery, Element, EntryId, Group, StreamCounters};
 use crate::numbers::{
     HAS_COMMON_FIELDS, IS_DELETED, STREAM_WITH_ACTIVITY, STREAM_WITH_COUNTERS, STREAM_WITH_PRODUCERS,
@@ -121,8 +121,15 @@ fn read_group(input: &mut Input<'_>, encoding: u8) -> Result<Group, Error> {
         unowned.insert(id, Delivery { id, time, count });
         Ok(())
     })?;
+    let mut name_bytes = 0;
     input.repeat(|input| {
-        let name = input.string()?;
+        let mut name = input.string()?;
+        // A group is held whole, and compressed names expand 88 times, so they share the limit of one string.
+        name_bytes += name.len() as u64;
+        if name_bytes > STRING_BYTES_MAX {
+            input.has_skipped = true;
+            name = Bytes::new();
+        }
         let seen = input.time()?;
         let mut pending = Vec::new();
         if encoding >= STREAM_WITH_ACTIVITY {

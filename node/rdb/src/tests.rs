@@ -145,3 +145,24 @@ fn joined_payloads_are_a_file_with_the_same_keys() {
     file.finish().expect("a vector accepts all bytes");
     assert_eq!(events(&bytes).unwrap(), events(&sample_file(3)).unwrap());
 }
+
+#[test]
+fn the_compressed_names_of_a_groups_consumers_cannot_fill_the_memory() {
+    // Each name has one literal byte and 30,000 matches of 264 bytes, and is followed by a time and a count.
+    let compressed = [&b"\x00a"[..], &b"\xe0\xff\x00".repeat(30_000)].concat();
+    let length = |bytes: usize| [&[0x80][..], &(bytes as u32).to_be_bytes()].concat();
+    let consumer = [
+        vec![0xc3],
+        length(compressed.len()),
+        length(1 + 264 * 30_000),
+        compressed,
+        vec![0; 9],
+    ]
+    .concat();
+    let stream = [&b"\x0f\x01k\0\0\0\0\x01\x01g\0\0\0\x0a"[..], &consumer.repeat(10)].concat();
+    let events = events(&file_of(&stream)).expect("a valid file");
+    let [.., Event::Element(group), Event::Unsupported(_)] = &events[..] else {
+        panic!("the stream is accepted");
+    };
+    assert!(group.sizes().0 <= 64 << 20);
+}
