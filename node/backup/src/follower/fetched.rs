@@ -7,13 +7,15 @@
 //! * The stored head states the *extent* of each family of parts. Outside it, the cluster has no row to
 //!   fetch.
 //! * A page serves every scan and every lookup that begins within it.
-//! * A page reads ahead, by as many rows as the batch's writes to its key are likely to need.
+//! * A page reads ahead, by as many rows as the batch's writes to its key are likely to need. A long scan
+//!   doubles its pages.
 
 use crate::rows::RowClient;
 use crate::{Error, Result};
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::head::decode_head;
+use flotilla_kv::limits::SCAN_EXAMINED_MAX;
 use flotilla_kv::program::{FetchedHead, Source};
 use flotilla_kv::query::fetch::Members;
 use flotilla_kv::spans::protocol::{WantedParts, WantedRows};
@@ -173,10 +175,28 @@ impl KnownKey {
         })
     }
 
+    /// Returns the number of rows in the known interval that a scan of `parts` continues, up to a full page.
+    fn rows_before(&self, parts: &Parts, direction: Direction) -> u32 {
+        let known = match direction {
+            Direction::Forward => self
+                .last_interval(Included(&parts.start[..]))
+                .filter(|known| known.end == parts.start),
+            Direction::Backward => self
+                .last_interval(Included(&parts.end[..]))
+                .filter(|known| known.start == parts.end),
+        };
+        let Some(known) = known else { return 0 };
+        let rows = self
+            .rows
+            .range::<[u8], _>((Included(&known.start[..]), Excluded(&known.end[..])));
+        rows.take(SCAN_EXAMINED_MAX as usize).count() as u32
+    }
+
     /// Returns the request for a page of at least `count` rows. Each further page reads ahead less, because
     /// scattered scans would otherwise fetch a large page each.
     fn request(&self, parts: Parts, direction: Direction, count: u32) -> WantedParts {
         self.misses.set(self.misses.get() + 1);
+        let count = count.max(self.rows_before(&parts, direction));
         WantedParts {
             start: parts.start,
             end: Some(parts.end),
