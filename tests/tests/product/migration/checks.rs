@@ -99,6 +99,8 @@ fn a_batch_of_jobs_takes_few_reads() {
             2,
         ),
         ("redis.call('xadd', 'stream', 'maxlen', 5000, '*', 'a', 'b')", 1),
+        // The first of these deletes most of the stream.
+        ("redis.call('xadd', 'stream', 'maxlen', 1000, '*', 'a', 'b')", 1),
         (
             "redis.call('zadd', 'due', 5000 + i, 'job' .. i) redis.call('zpopmin', 'due')",
             2,
@@ -123,18 +125,20 @@ fn a_batch_of_jobs_takes_few_reads() {
 #[test]
 fn ordinary_certificates_are_accepted_and_their_names_are_checked() {
     let site = start(1);
+    let openssl = |line: &str| {
+        let mut command = Command::new("openssl");
+        let output = command.args(line.split(' ')).current_dir(site.path("")).output();
+        assert!(output.expect("OpenSSL is installed").status.success(), "{line}");
+    };
     for name in ["own", "other"] {
-        let request = format!(
+        openssl(&format!(
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
              -addext keyUsage=digitalSignature,keyCertSign -keyout {name}.key -out {name}.crt"
-        );
-        let mut openssl = Command::new("openssl");
-        let output = openssl
-            .args(request.split(' '))
-            .current_dir(site.path(""))
-            .output();
-        assert!(output.expect("OpenSSL is installed").status.success());
+        ));
     }
+    // Without extensions, OpenSSL before 3.2 writes X.509 version 1.
+    openssl("req -new -key own.key -subj /O=shop/CN=localhost -out plain.csr");
+    openssl("x509 -req -in plain.csr -CA own.crt -CAkey own.key -set_serial 2 -out plain.crt");
     let tls_port = free_ports(1)[0][0];
     let [certificate, key] = ["own.crt", "own.key"].map(|name| site.path(name).display().to_string());
     let flags = format!(
@@ -144,16 +148,25 @@ fn ordinary_certificates_are_accepted_and_their_names_are_checked() {
     source.run("SET a 1");
     let import =
         |host: &str, flags: &str| format!("import rediss://{host}:{tls_port} --dry-run --source-ca {flags}");
-    ok(&site, &import("localhost", "own.crt"));
-    ok(&site, &import("127.0.0.1", "own.crt --source-any-name"));
-    assert_fails(
-        &site.run(&import("127.0.0.1", "own.crt")),
-        6,
-        "add --source-any-name",
-    );
-    assert_fails(
-        &site.run(&import("localhost", "other.crt --source-any-name")),
-        6,
-        "check that --source-ca",
-    );
+    let plain = site.path("plain.crt").display().to_string();
+    for change in [
+        "PING",
+        &format!("CONFIG SET tls-cert-file {plain}"),
+        "CONFIG SET tls-protocols TLSv1.2",
+    ] {
+        source.run(change);
+        ok(&site, &import("localhost", "own.crt"));
+        ok(&site, &import("127.0.0.1", "own.crt --source-any-name"));
+        assert_fails(
+            &site.run(&import("127.0.0.1", "own.crt")),
+            6,
+            "add --source-any-name",
+        );
+        // This CA has the same name, but another key.
+        assert_fails(
+            &site.run(&import("localhost", "other.crt --source-any-name")),
+            6,
+            "check that --source-ca",
+        );
+    }
 }

@@ -140,6 +140,36 @@ impl Drop for Applications {
     }
 }
 
+/// A thread that repeats a command until it is dropped. `NUMBER` in the command stands for a counter.
+struct Writes(Option<(Sender<()>, JoinHandle<()>)>);
+
+impl Writes {
+    fn start(port: u16, line: &'static str) -> Writes {
+        let (running, stopped) = channel::<()>();
+        let mut link = connect(port);
+        let thread = std::thread::spawn(move || {
+            for number in (0_u32..).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
+                ask::<()>(&mut link, &line.replace("NUMBER", &number.to_string()), b"");
+                // pace: The load must leave processor time for the cluster.
+                std::thread::sleep(std::time::Duration::from_millis(5));
+            }
+        });
+        Writes(Some((running, thread)))
+    }
+}
+
+impl Drop for Writes {
+    fn drop(&mut self) {
+        if let Some((running, thread)) = self.0.take() {
+            drop(running);
+            assert!(
+                thread.join().is_ok() || std::thread::panicking(),
+                "the load fails"
+            );
+        }
+    }
+}
+
 /// Waits until BullMQ has done `count` further jobs.
 fn wait_for_jobs(folder: &Path, count: usize) {
     let done = || {
@@ -276,18 +306,9 @@ fn a_source_without_psync_and_notifications_is_complete_after_the_finish() {
     }
 
     // These keys never change again, so each is equal as soon as it is copied.
-    let (running, stopped) = channel::<()>();
-    let mut link = connect(source.port);
-    let application = std::thread::spawn(move || {
-        for number in (0_u32..).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
-            ask::<()>(&mut link, &format!("SET job{number} 1"), b"");
-            // pace: The load must leave processor time for the cluster.
-            std::thread::sleep(std::time::Duration::from_millis(5));
-        }
-    });
+    let application = Writes::start(source.port, "SET jobNUMBER 1");
     assert_fails(&site.run("import finish"), 4, "is still being written");
-    drop(running);
-    application.join().expect("the load succeeds");
+    drop(application);
     ok(&site, "import finish");
     assert_same(source.port, port(&site));
 }
@@ -325,4 +346,70 @@ fn a_replica_is_followed_and_the_copy_survives_the_loss_of_its_keys() {
     );
     assert!(ok(&site, "import finish --force").contains("not compared"));
     assert_same(primary.port, port(&site));
+}
+
+#[test]
+fn a_finish_without_psync_refuses_a_busy_source_but_ignores_a_heartbeat() {
+    let flags = format!("{HOSTED} --notify-keyspace-events EA --repl-backlog-size 1mb");
+    let source = RedisServer::start(REDIS_7_0, &flags, None);
+    let site = start(1);
+    let fill = b"for i = 1, 3000 do redis.call('set', 'k' .. i, i) end";
+    ask::<()>(&mut connect(source.port), "EVAL KEY 0", fill);
+    let checked = site.run(&format!("import {} --dry-run", source.url()));
+    assert!(
+        checked.code == Some(0) && !checked.stderr.contains("repl-backlog-size"),
+        "{checked:?}"
+    );
+    let _follower = follow(&site, &source.url());
+
+    let _heartbeat = Writes::start(source.port, "INCR ElastiCacheMasterReplicationTimestamp");
+    let application = Writes::start(source.port, "INCR jobs");
+    assert_fails(&site.run("import finish"), 4, "it has run `incrby jobs`");
+    drop(application);
+    ok(&site, "import finish");
+    let jobs = |port| ask::<u64>(&mut connect(port), "GET jobs", b"");
+    assert_eq!(jobs(port(&site)), jobs(source.port));
+}
+
+#[test]
+fn a_comparison_reports_what_the_user_may_not_read() {
+    let source = RedisServer::start(REDIS_7_0, "", None);
+    let site = start(1);
+    source.run("SET a 1; ACL SETUSER mover on >secret ~* +@all -pexpiretime");
+    let url = format!("redis://mover:secret@127.0.0.1:{}", source.port);
+    ok(&site, &format!("import {url}"));
+    let verified = site.run(&format!("import verify {url}"));
+    assert!(
+        verified.code == Some(0) && verified.stderr.contains("refuses PEXPIRETIME"),
+        "{verified:?}"
+    );
+    source.run("ACL SETUSER mover -dump");
+    assert_fails(&site.run(&format!("import verify {url}")), 75, "refuses DUMP");
+}
+
+#[test]
+fn a_finish_without_psync_notices_a_failover_and_an_emptied_replica() {
+    let old = RedisServer::start(REDIS_7_0, "", None);
+    let new = RedisServer::start(REDIS_7_0, &format!("--replicaof 127.0.0.1 {}", old.port), None);
+    let site = start(1);
+    old.run("MSET a 1 b 2 c 3; WAIT 1 30000; ACL SETUSER default -psync");
+    let follower = follow(&site, &old.url());
+    new.run("REPLICAOF NO ONE; INCR a");
+    wait_until("the old primary has lost its replica", || {
+        info(&old, "INFO replication").contains("connected_slaves:0")
+    });
+    assert_fails(&site.run("import finish"), 4, "has failed over to");
+    drop(follower);
+
+    // The process is the same, but it now has the keys of a primary that has started empty.
+    let empty = RedisServer::start(REDIS_7_0, "", None);
+    old.run(&format!("REPLICAOF 127.0.0.1 {}", empty.port));
+    wait_until("the replica has synchronized", || {
+        info(&old, "INFO replication").contains("master_link_status:up")
+    });
+    assert_fails(
+        &site.run(&format!("import --follow {}", old.url())),
+        4,
+        "has 0 keys, but the copy has 3",
+    );
 }
