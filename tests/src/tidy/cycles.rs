@@ -31,10 +31,14 @@ pub(super) fn check(files: &BTreeMap<String, String>) -> Vec<String> {
         .map(|(file, text)| (module_of(file), product_code(text)))
         .filter(|(module, _)| !module.iter().any(|name| is_test(name)))
         .collect();
+    let imports: BTreeMap<ItemPath, Vec<ItemPath>> = modules
+        .iter()
+        .map(|(module, code)| (module.clone(), imported_paths(code)))
+        .collect();
     let mut edges: BTreeMap<(ItemPath, ItemPath), String> = BTreeMap::new();
     for (module, code) in &modules {
         for path in paths(code).iter().filter_map(|path| absolute(module, path)) {
-            let target = resolve(path, &modules);
+            let target = resolve(path, &imports);
             let depth = module.iter().zip(&target).take_while(|(a, b)| a == b).count();
             if let (Some(from), Some(to)) = (module.get(..=depth), target.get(..=depth))
                 && modules.contains_key(to)
@@ -95,6 +99,14 @@ fn paths(code: &str) -> Vec<ItemPath> {
     found
 }
 
+/// Returns the paths in the `use` declarations of `code`.
+fn imported_paths(code: &str) -> Vec<ItemPath> {
+    let declarations = code.split("use ").skip(1);
+    declarations
+        .flat_map(|rest| paths(rest.split_inclusive(';').next().unwrap_or_default()))
+        .collect()
+}
+
 /// Resolves a path that starts with `crate` or `super` in `module`. Returns `None` for any other path.
 fn absolute(module: &[String], path: &[String]) -> Option<ItemPath> {
     if path.first()? == "crate" {
@@ -105,24 +117,23 @@ fn absolute(module: &[String], path: &[String]) -> Option<ItemPath> {
     (levels > 0).then(|| [parent, &path[levels..]].concat())
 }
 
-/// Follows re-exports, and returns the path through the module that defines the item.
-fn resolve(path: ItemPath, modules: &BTreeMap<ItemPath, String>) -> ItemPath {
+/// Follows re-exports, and returns the path through the module that defines the item. `imports` maps each
+/// module to the paths in its `use` declarations.
+fn resolve(path: ItemPath, imports: &BTreeMap<ItemPath, Vec<ItemPath>>) -> ItemPath {
     let depth = (1..=path.len())
-        .take_while(|end| modules.contains_key(&path[..*end]))
+        .take_while(|end| imports.contains_key(&path[..*end]))
         .count();
     let module = &path[..depth];
     let item = path.get(depth);
-    let declarations = modules
+    let in_child = imports
         .get(module)
         .into_iter()
-        .flat_map(|code| code.split("use ").skip(1));
-    let imports = declarations.flat_map(|rest| paths(rest.split_inclusive(';').next().unwrap_or_default()));
-    let in_child = imports
+        .flatten()
         .filter(|import| import.len() > 1 && import.last() == item)
-        .map(|import| [module, &import].concat())
-        .find(|defined| modules.contains_key(&defined[..=depth]));
+        .map(|import| [module, import.as_slice()].concat())
+        .find(|defined| imports.contains_key(&defined[..=depth]));
     match in_child {
-        Some(defined) => resolve(defined, modules),
+        Some(defined) => resolve(defined, imports),
         None => path,
     }
 }

@@ -37,7 +37,10 @@ fn anchor_of(line: &str) -> Option<String> {
 
 /// Returns the paths of the manual's pages that `text` names but that do not exist below `root`.
 pub(super) fn missing_pages<'a>(root: &Path, text: &'a str) -> Vec<&'a str> {
-    let words = text.split(|char: char| !char.is_ascii_alphanumeric() && !"/-_.".contains(char));
+    let is_separator = |char: char| !char.is_ascii_alphanumeric() && !"/-_.".contains(char);
+    // Few lines name a page, and searching a line is much faster than splitting it.
+    let lines = text.lines().filter(|line| line.contains("docs/"));
+    let words = lines.flat_map(|line| line.split(is_separator));
     let paths = words.map(|word| word.trim_end_matches('.'));
     let pages = paths.filter(|path| path.starts_with("docs/") && path.ends_with(".md"));
     pages.filter(|page| !root.join(page).exists()).collect()

@@ -12,21 +12,21 @@ pub(super) struct Function {
 /// Returns the text with comments, strings and characters replaced by blanks. Line breaks are kept.
 pub(super) fn code_only(text: &str) -> String {
     let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
+    let mut out = bytes.to_vec();
     let mut at = 0;
     while at < bytes.len() {
-        let end = literal_end(bytes, at);
-        if end == at {
-            out.push(bytes[at]);
+        // Tests are compiled without optimization, so skip the bytes that start no comment and no literal.
+        if !matches!(bytes[at], b'/' | b'"' | b'\'' | b'r' | b'b') {
             at += 1;
-        } else {
-            out.extend(
-                bytes[at..end]
-                    .iter()
-                    .map(|byte| if *byte == b'\n' { b'\n' } else { b' ' }),
-            );
-            at = end;
+            continue;
         }
+        let end = literal_end(bytes, at);
+        for byte in &mut out[at..end] {
+            if *byte != b'\n' {
+                *byte = b' ';
+            }
+        }
+        at = end.max(at + 1);
     }
     String::from_utf8_lossy(&out).into_owned()
 }
