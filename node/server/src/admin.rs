@@ -61,14 +61,14 @@ use history::History;
 use inquiry::Question;
 use multiraft::host::Rafts;
 use multiraft::{GroupId, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 use store_redb::Store;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use transport_quic::Transport;
+use transport_quic::{LinkState, Transport};
 
 /// The handles to all parts of this node that administration needs. Implements `Admin` for the native
 /// gateway.
@@ -140,9 +140,24 @@ impl Overview {
         self.view.routes().descriptors().cloned().collect()
     }
 
-    /// Returns every node that has not left. Until the meta group has responded, only their IDs and addresses
-    /// are known.
+    /// Returns every node that has not left. That includes the linked nodes that are missing from an outdated
+    /// list of members, because this node has accepted them while the meta group was out of reach.
     fn members(&self) -> Vec<Member> {
+        let mut members = self.listed_members();
+        let listed: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
+        let links = self.transport.upgrade().map(|transport| transport.links());
+        for link in links.unwrap_or_default() {
+            let is_up = matches!(link.state, LinkState::Up { .. });
+            if is_up && !listed.contains(&link.peer) && !self.cluster_file.has_left(link.peer) {
+                members.push(Member::expected(link.peer, &link.address));
+            }
+        }
+        members
+    }
+
+    /// Returns the members according to the latest list. Until the meta group has responded, only their IDs
+    /// and addresses are known.
+    fn listed_members(&self) -> Vec<Member> {
         if let Some(news) = &self.node_list.borrow().news {
             let there = news.nodes.iter().filter(|node| node.state != NodeState::Left);
             return there.map(|node| node.member.clone()).collect();

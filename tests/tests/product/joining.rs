@@ -295,9 +295,13 @@ fn long_run_a_returning_node_serves_with_a_member_that_it_has_never_met() {
     // After a restart, node 4 has no list of nodes that it could pass on.
     cluster.nodes[3].kill();
     cluster.nodes[2..].iter_mut().for_each(Node::spawn);
-    wait_until("nodes 3 and 4 serve the range", || {
-        command(&cluster.nodes[3], &["GET", "key"]).as_deref() == Some("value")
-    });
+    for node in &cluster.nodes[2..] {
+        // A node also serves in its first seconds, before it has decided whether it is cut off.
+        node.wait_ready();
+        wait_until("nodes 3 and 4 serve the range", || {
+            command(node, &["GET", "key"]).as_deref() == Some("value")
+        });
+    }
 }
 
 #[test]

@@ -104,11 +104,17 @@ fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
     // may be learners that never elect a leader.
     let is_complete = |range: &RangeHealth| range.states.keys().all(answered);
     let electing = count(&|range| range.service == Service::NoLeader && is_complete(range));
-    let lost = count(&|range| range.service == Service::NoMajority);
+    // Clients need no meta group, so a node that reaches the leaders of all ranges can serve them without it.
+    let count_ranges = |wanted: &dyn Fn(&RangeHealth) -> bool| {
+        let ranges = verdict.ranges.iter().filter(|range| wanted(range));
+        let ids = ranges.flat_map(|range| &range.ids);
+        ids.filter(|id| **id != META).count()
+    };
+    let is_lost = |range: &RangeHealth| range.service == Service::NoMajority;
     // A range is out of reach only if none of its nodes answered, because any of them could relay a request
     // to the leader.
     let out_of_reach =
-        count(&|range| range.service == Service::Unknown && !range.states.keys().any(answered));
+        count_ranges(&|range| range.service == Service::Unknown && !range.states.keys().any(answered));
     // If this node reaches fewer than half of the nodes, it may itself be cut off, so ranges without a
     // majority then count against its readiness.
     let has_replica = |node: &u64| verdict.ranges.iter().any(|range| range.states.contains_key(node));
@@ -116,10 +122,10 @@ fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
         .facts
         .members()
         .filter(|(id, _)| !answered(id) && has_replica(id));
-    let is_isolated = missing.count() > verdict.live_nodes().0 || lost == all;
+    let is_isolated = missing.count() > verdict.live_nodes().0 || count(&is_lost) == all;
     let held_against = match stage {
         Stage::Connecting => unserved,
-        _ if is_isolated => out_of_reach + lost,
+        _ if is_isolated => out_of_reach + count_ranges(&is_lost),
         Stage::Starting => out_of_reach + electing,
         Stage::Running => out_of_reach,
     };

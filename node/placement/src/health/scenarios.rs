@@ -312,6 +312,14 @@ fn ranges_without_a_majority_leave_the_connected_nodes_ready() {
 }
 
 #[test]
+fn a_minority_of_the_nodes_is_ready_if_it_serves_every_range() {
+    let mut cluster = Cluster::new(5, &[&[3, 4, 5]]).down(1).down(2).down(5).asking(3);
+    cluster.replicas(1).voters = (1..=5).collect();
+    assert!(is_ready(&cluster, Stage::Starting) && is_ready(&cluster, Stage::Running));
+    assert!(!is_ready(&cluster.down(4), Stage::Running));
+}
+
+#[test]
 fn a_node_without_a_route_table_is_not_ready() {
     let mut facts = Cluster::new(4, &[&[1, 2, 3]]).asking(4).facts();
     assert!(Readiness::of(&judge(facts.clone()), Stage::Starting).is_ready());
