@@ -58,5 +58,5 @@ pub(crate) fn decode_reply(bytes: &[u8]) -> bool {
     let nodes = str::from_utf8(bytes).ok().and_then(topology::parse_nodes);
     reply::read(&mut &bytes[..]).is_ok()
         || nodes.is_some_and(|nodes| !nodes.is_empty())
-        || x509v1::V1Certificate::parse(bytes).is_some()
+        || x509v1::V1Certificate::parse(&bytes.into()).is_some()
 }

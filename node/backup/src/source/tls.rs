@@ -5,7 +5,7 @@
 //! version 1 (`x509v1.rs`). A node of a Redis Cluster may have the name in the URL, because nodes often
 //! announce only their IP addresses.
 
-use super::x509v1::V1Certificate;
+use super::x509v1::{V1Certificate, has_signed};
 use crate::{Error, ErrorKind, Result};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -218,7 +218,7 @@ impl ServerCertVerifier for SourceVerifier {
             *scheme == signature.scheme
                 && algorithms
                     .iter()
-                    .any(|algorithm| old.has_signed(*algorithm, message, signature.signature()))
+                    .any(|algorithm| has_signed(&old.key, *algorithm, message, signature.signature()))
         });
         if is_valid {
             Ok(HandshakeSignatureValid::assertion())
@@ -234,9 +234,7 @@ impl ServerCertVerifier for SourceVerifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         match V1Certificate::parse(certificate) {
-            Some(old) => {
-                verify_tls13_signature_with_raw_key(message, &old.public_key(), signature, &self.algorithms)
-            }
+            Some(old) => verify_tls13_signature_with_raw_key(message, &old.key, signature, &self.algorithms),
             None => verify_tls13_signature(message, certificate, signature, &self.algorithms),
         }
     }

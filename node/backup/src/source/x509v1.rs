@@ -6,62 +6,60 @@
 
 use chrono::NaiveDateTime;
 use rustls::CertificateError;
-use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime};
+use rustls::pki_types::{
+    CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
+};
 use std::ops::RangeInclusive;
-
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const SEQUENCE: u8 = 0x30;
+use webpki::{RawPublicKeyEntity, anchor_from_trusted_cert, spki_for_anchor};
+use yasna::tags::{TAG_GENERALIZEDTIME, TAG_UTCTIME};
+use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader};
 
 /// The fields of a certificate of version 1.
-pub(super) struct V1Certificate<'c> {
-    /// The whole element that the issuer has signed.
-    signed: &'c [u8],
-    algorithm: &'c [u8],
-    signature: &'c [u8],
-    issuer: &'c [u8],
-    /// The first and the last valid second since 1970.
-    validity: RangeInclusive<i64>,
-    /// The whole element with the subject's public key.
-    key: &'c [u8],
+pub(super) struct V1Certificate {
+    /// The encoding of the fields that the issuer has signed.
+    signed: Vec<u8>,
+    fields: SignedFields,
+    signature: Vec<u8>,
+    /// The subject's public key.
+    pub(super) key: SubjectPublicKeyInfoDer<'static>,
 }
 
-impl<'c> V1Certificate<'c> {
-    /// Parses a certificate in DER. Returns `None` if it is malformed or has another version.
-    pub(super) fn parse(mut der: &'c [u8]) -> Option<V1Certificate<'c>> {
-        let whole = element(&mut der, SEQUENCE)?;
-        let mut rest = whole;
-        let mut fields = element(&mut rest, SEQUENCE)?;
-        let signed = &whole[..whole.len() - rest.len()];
-        // Later versions have their number before the serial number.
-        element(&mut fields, INTEGER)?;
-        let algorithm = element(&mut fields, SEQUENCE)?;
-        let issuer = element(&mut fields, SEQUENCE)?;
-        let mut dates = element(&mut fields, SEQUENCE)?;
-        let _subject = element(&mut fields, SEQUENCE)?;
-        let _repeated_algorithm = element(&mut rest, SEQUENCE)?;
+/// The signed fields that webpki does not return.
+struct SignedFields {
+    algorithm: Vec<u8>,
+    issuer: Vec<u8>,
+    /// The first and the last valid second since 1970.
+    validity: RangeInclusive<i64>,
+}
+
+impl V1Certificate {
+    /// Parses a certificate. Returns `None` if it is malformed or has another version.
+    pub(super) fn parse(certificate: &CertificateDer<'_>) -> Option<V1Certificate> {
+        // This also checks the lengths of all fields, which can overflow in yasna when it skips a field.
+        let key = spki_for_anchor(&anchor_from_trusted_cert(certificate).ok()?);
+        let parsed = yasna::parse_der(certificate, |whole| {
+            whole.read_sequence(|parts| {
+                let (fields, signed) = parts.next().read_with_buffer(read_signed_fields)?;
+                let _repeated_algorithm = parts.next().read_der()?;
+                Ok((fields, signed.to_vec(), parts.next().read_tagged_der()?))
+            })
+        });
+        let (fields, signed, bits) = parsed.ok()?;
         Some(V1Certificate {
             signed,
-            algorithm,
-            signature: bits(&mut rest)?,
-            issuer,
-            validity: seconds(&mut dates)?..=seconds(&mut dates)?,
-            key: fields,
+            fields,
+            // A string of bits begins with the number of its unused bits.
+            signature: bits.value().strip_prefix(&[0])?.to_vec(),
+            key,
         })
-    }
-
-    pub(super) fn public_key(&self) -> SubjectPublicKeyInfoDer<'c> {
-        SubjectPublicKeyInfoDer::from(self.key)
     }
 
     /// Fails unless the certificate is valid at the time `now`.
     pub(super) fn check_dates(&self, now: UnixTime) -> Result<(), CertificateError> {
         let now = now.as_secs().cast_signed();
-        if now < *self.validity.start() {
+        if now < *self.fields.validity.start() {
             Err(CertificateError::NotValidYet)
-        } else if now > *self.validity.end() {
+        } else if now > *self.fields.validity.end() {
             Err(CertificateError::Expired)
         } else {
             Ok(())
@@ -75,69 +73,66 @@ impl<'c> V1Certificate<'c> {
         ca: &TrustAnchor<'_>,
         algorithms: &[&dyn SignatureVerificationAlgorithm],
     ) -> bool {
-        let key: &[u8] = &ca.subject_public_key_info;
-        let has_signed = |algorithm: &dyn SignatureVerificationAlgorithm| {
-            algorithm.signature_alg_id()[..] == *self.algorithm
-                && verify(algorithm, key, self.signed, self.signature).is_some()
-        };
         ca.name_constraints.is_none()
-            && ca.subject[..] == *self.issuer
-            && algorithms.iter().any(|algorithm| has_signed(*algorithm))
-    }
-
-    /// Returns `true` if the certificate's key has made this `signature` of `message` with `algorithm`.
-    pub(super) fn has_signed(
-        &self,
-        algorithm: &dyn SignatureVerificationAlgorithm,
-        message: &[u8],
-        signature: &[u8],
-    ) -> bool {
-        let mut rest = self.key;
-        element(&mut rest, SEQUENCE).is_some_and(|key| verify(algorithm, key, message, signature).is_some())
+            && ca.subject[..] == self.fields.issuer[..]
+            && algorithms.iter().any(|algorithm| {
+                algorithm.signature_alg_id()[..] == self.fields.algorithm[..]
+                    && has_signed(&spki_for_anchor(ca), *algorithm, &self.signed, &self.signature)
+            })
     }
 }
 
-/// Returns `Some` if `signature` is that of `message`. `key` is the content of a `SubjectPublicKeyInfo`.
-fn verify(
+/// Returns `true` if `key` has made this `signature` of `message` with `algorithm`.
+pub(super) fn has_signed(
+    key: &SubjectPublicKeyInfoDer<'_>,
     algorithm: &dyn SignatureVerificationAlgorithm,
-    mut key: &[u8],
     message: &[u8],
     signature: &[u8],
-) -> Option<()> {
-    if algorithm.public_key_alg_id()[..] != *element(&mut key, SEQUENCE)? {
-        return None;
-    }
-    algorithm
-        .verify_signature(bits(&mut key)?, message, signature)
-        .ok()
+) -> bool {
+    RawPublicKeyEntity::try_from(key)
+        .is_ok_and(|key| key.verify_signature(algorithm, message, signature).is_ok())
 }
 
-/// Consumes the next element of `input`, and returns its content if it has this `tag`.
-fn element<'c>(input: &mut &'c [u8], tag: u8) -> Option<&'c [u8]> {
-    let (length, rest) = match input.strip_prefix(&[tag])? {
-        [length @ 0..=0x7f, rest @ ..] => (u16::from(*length), rest),
-        [0x81, length, rest @ ..] => (u16::from(*length), rest),
-        [0x82, high, low, rest @ ..] => (u16::from_be_bytes([*high, *low]), rest),
-        _ => return None,
+fn read_signed_fields(reader: BERReader<'_, '_>) -> ASN1Result<SignedFields> {
+    reader.read_sequence(|fields| {
+        // Later versions fail here, because their number comes first.
+        let _serial_number = fields.next().read_bigint_bytes()?;
+        let algorithm = fields.next().read_tagged_der()?.value().to_vec();
+        let issuer = fields.next().read_tagged_der()?.value().to_vec();
+        let validity = fields.next().read_sequence(|dates| {
+            let first = read_seconds(dates.next())?;
+            let last = read_seconds(dates.next())?;
+            Ok(first..=last)
+        })?;
+        let _subject = fields.next().read_der()?;
+        let _key = fields.next().read_der()?;
+        Ok(SignedFields {
+            algorithm,
+            issuer,
+            validity,
+        })
+    })
+}
+
+/// Reads a time in either form, and returns it in seconds since 1970.
+fn read_seconds(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
+    let has_century = reader.lookahead_tag()? == TAG_GENERALIZEDTIME;
+    let tag = if has_century {
+        TAG_GENERALIZEDTIME
+    } else {
+        TAG_UTCTIME
     };
-    let (content, rest) = rest.split_at_checked(usize::from(length))?;
-    *input = rest;
-    Some(content)
-}
-
-/// Consumes a string of bits that consists of whole bytes, and returns them.
-fn bits<'c>(input: &mut &'c [u8]) -> Option<&'c [u8]> {
-    element(input, BIT_STRING)?.strip_prefix(&[0])
-}
-
-/// Consumes a time, and returns it in seconds since 1970.
-fn seconds(input: &mut &[u8]) -> Option<i64> {
-    let (century, digits) = match element(input, UTC_TIME) {
-        Some(digits @ [b'0'..=b'4', ..]) => ("20", digits),
-        Some(digits) => ("19", digits),
-        None => ("", element(input, GENERALIZED_TIME)?),
+    let digits = reader.read_tagged_implicit(tag, read_text)?;
+    let century = match digits.as_bytes() {
+        _ if has_century => "",
+        [b'0'..=b'4', ..] => "20",
+        _ => "19",
     };
-    let text = format!("{century}{}", str::from_utf8(digits).ok()?);
-    let time = NaiveDateTime::parse_from_str(&text, "%Y%m%d%H%M%SZ").ok()?;
-    Some(time.and_utc().timestamp())
+    NaiveDateTime::parse_from_str(&format!("{century}{digits}"), "%Y%m%d%H%M%SZ")
+        .map(|time| time.and_utc().timestamp())
+        .map_err(|_| ASN1Error::new(ASN1ErrorKind::Invalid))
+}
+
+fn read_text(reader: BERReader<'_, '_>) -> ASN1Result<String> {
+    Ok(String::from_utf8_lossy(&reader.read_bytes()?).into_owned())
 }
