@@ -14,6 +14,7 @@ pub(crate) mod guard;
 pub(crate) mod overlay;
 pub(crate) mod system;
 
+use crate::limits::BLOCK_BYTES;
 use direct::DirectFile;
 use rustix::fs::fstatvfs;
 use rustix::io::Errno;
@@ -314,6 +315,13 @@ impl Disk for FileDisk {
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        // To write a part of a block, such as redb's header, the kernel first reads the block. That read
+        // cannot be killed, so a hung disk would keep the process from exiting. An ordinary read can be
+        // killed, and leaves the block in the page cache. Ignore its error, because the write then repeats
+        // the read.
+        if (data.len() as u64) < BLOCK_BYTES {
+            let _ = self.scattered().read_at(&mut [0], offset);
+        }
         self.file.write_all_at(data, offset)
     }
 
