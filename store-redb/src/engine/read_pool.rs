@@ -18,13 +18,15 @@ use multiraft::{Completion, LoadId};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::thread::Scope;
+use std::time::Instant;
 
 impl Engine {
     /// Queues a background read (a load) for `worker`, and returns its ID at once.
     pub(crate) fn request_load(&self, worker: usize, load: Load) -> LoadId {
+        let now = Instant::now();
         let mut loads = lock(&self.loads);
         let id = loads.push(worker, load);
-        self.wake_loader(loads);
+        self.wake_loader(loads, now);
         id
     }
 
@@ -67,8 +69,8 @@ impl Engine {
         }
     }
 
-    fn wake_loader(&self, mut loads: MutexGuard<'_, Loads>) {
-        let wakes = loads.add_thread();
+    fn wake_loader(&self, mut loads: MutexGuard<'_, Loads>, now: Instant) {
+        let wakes = loads.add_thread(now);
         drop(loads);
         if wakes {
             self.load_work.notify_one();
@@ -77,17 +79,19 @@ impl Engine {
 
     /// Runs the oldest queued background read (load). Returns `false` if there is none.
     pub(crate) fn load_once(&self) -> bool {
+        let began = Instant::now();
         let mut loads = lock(&self.loads);
-        let Some((id, worker, load)) = loads.start() else {
+        let Some((id, worker, load)) = loads.start(began) else {
             return false;
         };
-        self.wake_loader(loads);
+        self.wake_loader(loads, began);
         READS_SCATTERED.set(matches!(load, Load::Key(_)));
         // Ignore errors, because the worker repeats the read and reports any damage then.
         let _ = self.load(worker, load);
         READS_SCATTERED.set(false);
         self.counters.loads.fetch_add(1, Ordering::Relaxed);
-        let woken = lock(&self.loads).finish(id);
+        let ended = Instant::now();
+        let woken = lock(&self.loads).finish(id, ended);
         for worker in woken {
             self.complete(worker, Completion::Checkpointed { rows: Vec::new() });
         }
@@ -186,8 +190,9 @@ impl Engine {
     fn work_off_loads(&self) {
         while !self.is_stopping() {
             self.load_once();
+            let now = Instant::now();
             let mut loads = lock(&self.loads);
-            if loads.waiting.is_empty() || loads.awake > loads.threads_wanted() {
+            if loads.waiting.is_empty() || loads.awake > loads.threads_wanted(now) {
                 loads.awake -= 1;
                 return;
             }

@@ -4,6 +4,8 @@
 //! Loads start in order, but complete in any order. A worker learns of them in two ways: the ID up to which all
 //! loads have completed, and a list of its own loads that have completed beyond that ID. A worker that ignores the
 //! list only waits longer.
+//!
+//! Callers read the clock before they lock the queue, which all workers and all threads of the pool share.
 
 use super::cold_keys::KeyLoad;
 use crate::limits::LOAD_THREADS;
@@ -140,16 +142,16 @@ impl Loads {
     }
 
     /// Marks the oldest queued load as running, and returns it with its ID and its worker.
-    pub(crate) fn start(&mut self) -> Option<(LoadId, usize, Load)> {
+    pub(crate) fn start(&mut self, now: Instant) -> Option<(LoadId, usize, Load)> {
         let (id, load) = self.waiting.pop_front()?;
-        self.running.insert(id, Instant::now());
+        self.running.insert(id, now);
         Some((id, self.open[&id].worker, load))
     }
 
     /// Records that the running load `id` has completed. Returns the workers that the caller must wake.
-    pub(crate) fn finish(&mut self, id: LoadId) -> Vec<usize> {
+    pub(crate) fn finish(&mut self, id: LoadId, now: Instant) -> Vec<usize> {
         let began = self.running.remove(&id).expect("the load was started");
-        self.average = (self.average * (AVERAGE_OVER - 1) + began.elapsed()) / AVERAGE_OVER;
+        self.average = (self.average * (AVERAGE_OVER - 1) + now.duration_since(began)) / AVERAGE_OVER;
         let owner = self.close(id);
         let ended = self.ended();
         let mut woken = Vec::new();
@@ -204,20 +206,20 @@ impl Loads {
 
     /// Returns the number of threads that should be awake. A running load counts as soon as it has become slow,
     /// because a few such loads would otherwise occupy all threads of a disk that is usually fast.
-    pub(crate) fn threads_wanted(&self) -> usize {
+    pub(crate) fn threads_wanted(&self, now: Instant) -> usize {
         let oldest = self.running.first_key_value();
-        let running = oldest.map_or(Duration::ZERO, |(_, began)| began.elapsed());
+        let running = oldest.map_or(Duration::ZERO, |(_, began)| now.duration_since(*began));
         let threads = self.average.max(running).as_micros() / TIME_PER_THREAD.as_micros();
         (threads as usize).clamp(2, LOAD_THREADS)
     }
 
     /// Returns `true` if the queued reads need one more thread of the read pool, which the caller must then
     /// wake.
-    pub(crate) fn add_thread(&mut self) -> bool {
+    pub(crate) fn add_thread(&mut self, now: Instant) -> bool {
         // A thread that is awake but has no load is about to take one, so no other thread is needed.
         let is_needed = !self.waiting.is_empty()
             && self.awake <= self.running.len()
-            && self.awake < self.threads_wanted();
+            && self.awake < self.threads_wanted(now);
         self.awake += usize::from(is_needed);
         self.wakeups += usize::from(is_needed);
         is_needed
