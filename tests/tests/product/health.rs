@@ -56,7 +56,12 @@ fn a_node_that_waits_for_a_snapshot_is_not_ready_and_no_other_node_may_stop() {
     let (code, status) = wait_for_status(&cluster, 1, "3 of 3 live");
     assert!(code == 5 && !status.contains("any one node may stop"), "{status}");
     let (code, refusal) = run(&cluster, 1, "node safe-to-stop 2");
-    assert!(code == 5 && refusal.contains("range 2"), "{refusal}");
+    // The list of ranges ends with range 2. It also has the meta group, because no range relies on a restarted
+    // node until that node has caught up.
+    assert!(
+        code == 5 && refusal.contains(" 2 would have no majority"),
+        "{refusal}"
+    );
     assert_ne!(run(&cluster, 1, "node drain 2 --dry-run").0, 0);
     let (code, checks) = readyz(&cluster, 3);
     assert!(code == 503 && checks.contains("[-]caught_up"), "{checks}");
