@@ -320,9 +320,10 @@ impl Totals {
         let placement = options.placement.as_ref();
         let may_move = placement.is_some_and(|placement| placement.has_room(options.nodes));
         let may_die = placement.is_some_and(|placement| placement.death.is_some());
+        let reads_due = if options.load.reads == 0 { 0 } else { 3 };
         let demands = [
             ("writes", self.writes, 20),
-            ("reads", self.reads, 3),
+            ("reads", self.reads, reads_due),
             ("elections", self.elections, options.groups),
             ("crashes", self.crashes, due(options.crashes)),
             ("partitions", self.partitions, due(options.partitions)),
