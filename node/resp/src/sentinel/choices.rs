@@ -210,11 +210,17 @@ impl Choices {
                 None => moving.push(share),
             }
         }
-        for share in moving {
+        let mut receivers: Vec<NodeId> = Vec::new();
+        for _ in &moving {
             if let Some((node, count)) = counts.iter_mut().min_by_key(|(_, count)| **count) {
                 *count += 1;
-                self.assignments.assign(share, *node, now);
+                receivers.push(*node);
             }
+        }
+        // Each node gets consecutive blocks, because CLUSTER SLOTS repeats a master for each of its ranges.
+        receivers.sort_unstable();
+        for (share, node) in moving.into_iter().zip(receivers) {
+            self.assignments.assign(share, node, now);
         }
     }
 }

@@ -341,6 +341,17 @@ fn a_node_keeps_all_its_slots_and_services_until_it_loses_all_of_them() {
 }
 
 #[test]
+fn the_slots_of_a_failed_node_move_in_consecutive_runs() {
+    let mut cluster = Cluster::new(3);
+    cluster.member(1).roster.choices.add_slots(0);
+    cluster.settle();
+    cluster.running.remove(&2);
+    cluster.settle();
+    let ranges: Vec<_> = cluster.slots(1).into_values().flat_map(SlotSet::ranges).collect();
+    assert_eq!(ranges, [0..=8191, 8192..=16_383]);
+}
+
+#[test]
 fn slots_wait_for_nodes_that_start_together_but_not_for_one_that_stays_unready() {
     for (ready_nodes, rounds) in [(3, 1), (2, STARTING_ROUNDS)] {
         let mut cluster = Cluster::new(3);
