@@ -110,6 +110,17 @@ impl Question {
             }
             self.write(reply, &guess, own, roster.peers());
         } else {
+            self.decline(reply);
+        }
+    }
+
+    /// Writes a reply after which the client asks the next Sentinel.
+    fn decline(&self, reply: &mut Reply<'_>) {
+        // redis-rb 4, which Sidekiq 6 uses, gives up at any error, and asks this node first again at its next
+        // attempt. It sends no name of its library.
+        if self.subcommand == "get-master-addr-by-name" && self.client.facts().library.is_empty() {
+            reply.null_array();
+        } else {
             reply.error(NO_NODE);
         }
     }
@@ -123,7 +134,7 @@ impl Question {
             .map(|name| choices.service(name, is_tls))
             .collect();
         let Some(masters) = masters.filter(|_| choices.all(is_tls).next().is_some()) else {
-            return reply.error(NO_NODE);
+            return self.decline(reply);
         };
         let write_service = |reply: &mut Reply<'_>, at: usize| {
             let replicas = choices.replicas(masters[at].0, is_tls).len();

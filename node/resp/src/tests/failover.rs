@@ -279,6 +279,10 @@ async fn a_node_that_is_cut_off_redirects_the_clients_that_would_return() {
             .await
             .contains("cluster_state:fail")
     );
+    let question = "SENTINEL GET-MASTER-ADDR-BY-NAME shop";
+    assert_eq!(gateways.ask(0, question).await, "*-1", "redis-rb 4 needs null");
+    gateways.ask(0, "CLIENT SETINFO lib-name ioredis").await;
+    assert!(gateways.ask(0, question).await.starts_with("-LOADING"));
     for (library, reply) in [("node-redis", "+OK -MOVED 12182 node2:6380"), ("redis-py", "+OK")] {
         let mut rig = gateways.connect(0);
         let commands = format!("CLIENT SETINFO lib-name {library}\nGET foo\n");
