@@ -158,6 +158,16 @@ impl Sentinel {
         self.wait_until(|roster| roster.is_current).await;
     }
 
+    /// Waits until this node is current. If one of the services `names` is new, it also waits for the nodes that are
+    /// still starting, because each node learns of its own readiness first, and would choose itself.
+    pub(crate) async fn await_candidates(&self, names: &[String], is_tls: bool) {
+        self.wait_until(|roster| {
+            let has_node = |name: &String| roster.choices.service(name, is_tls).is_some();
+            roster.may_assign() || (roster.is_current && names.iter().all(has_node))
+        })
+        .await;
+    }
+
     /// Records that `client` has asked for the service `name`, and assigns a node to the service if it has none.
     pub(crate) fn add_service(&self, name: &str, client: &Arc<Client>) {
         let mut roster = self.roster();
@@ -230,10 +240,8 @@ impl Sentinel {
     /// A client asks for the slots as soon as a connection breaks, which is before the nodes notice the failure.
     /// With the previous slots it would back off for seconds, or keep them for good if the node restarts quickly.
     pub(crate) async fn confirm_slots(&self) {
-        self.wait_until(|roster| {
-            roster.may_divide_slots() || (roster.is_current && roster.choices.has_slots())
-        })
-        .await;
+        self.wait_until(|roster| roster.may_assign() || (roster.is_current && roster.choices.has_slots()))
+            .await;
         self.roster().add_slots(now());
         if !self.roster().is_current {
             return;

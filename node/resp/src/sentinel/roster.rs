@@ -130,8 +130,8 @@ impl Roster {
         self.members - 1
     }
 
-    /// Returns `true` if this node should not wait for other nodes to become ready before it divides the slots.
-    pub(super) fn may_divide_slots(&self) -> bool {
+    /// Returns `true` if this node should not wait for other nodes to become ready before it assigns new shares.
+    pub(super) fn may_assign(&self) -> bool {
         self.is_current && (self.are_all_ready() || self.current_rounds > STARTING_ROUNDS)
     }
 
@@ -142,7 +142,7 @@ impl Roster {
 
     /// Divides the slots among the nodes, unless they have nodes already or some nodes are still starting.
     pub(super) fn add_slots(&mut self, now: u64) {
-        if self.may_divide_slots() {
+        if self.may_assign() {
             self.choices.add_slots(now);
         }
     }

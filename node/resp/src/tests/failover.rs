@@ -51,7 +51,11 @@ impl Gateways {
 
     /// Lets the gateways exchange their reports and their decisions. Without heartbeats, they poll each other.
     async fn run_rounds(&mut self) {
-        for _ in 0..10 {
+        self.run_some_rounds(10).await;
+    }
+
+    async fn run_some_rounds(&mut self, count: usize) {
+        for _ in 0..count {
             for rig in &self.rigs {
                 rig.node.options.sentinel.peers.begin_round(&[]);
             }
@@ -148,6 +152,34 @@ async fn listed_replicas_report_that_role_until_they_get_a_service() {
     let messages = listener.turn();
     assert!(messages.contains(&format!("{old} @ shop {new}\r")), "{messages}");
     assert!(!messages.contains("+switch-master"), "{messages}");
+}
+
+#[tokio::test]
+async fn a_new_service_waits_for_the_nodes_that_are_still_starting() {
+    let mut gateways = Gateways::start(0).await;
+    gateways.standings[1].send_replace(Standing::Reserve);
+    gateways.standings[2].send_replace(Standing::Reserve);
+    gateways.run_some_rounds(3).await;
+    let questions: Vec<String> = (0..20)
+        .map(|number| format!("SENTINEL MASTER app{number}\n"))
+        .collect();
+    let mut replies = gateways.rigs[0].send(&questions.concat());
+    gateways.run_some_rounds(1).await;
+    replies += &gateways.rigs[0].turn();
+    assert_eq!(replies, "");
+
+    gateways.standings[1].send_replace(Standing::Ready);
+    gateways.standings[2].send_replace(Standing::Ready);
+    while replies.matches("quorum").count() < 20 {
+        gateways.run_some_rounds(1).await;
+        replies += &gateways.rigs[0].turn();
+    }
+    assert!(
+        ["node1", "node2", "node3"]
+            .iter()
+            .all(|host| replies.contains(host)),
+        "{replies}"
+    );
 }
 
 #[tokio::test]
