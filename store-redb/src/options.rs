@@ -187,10 +187,9 @@ impl Options {
     ///
     /// A start after a crash holds those entries in place of the memtables and the cache, which are still empty.
     /// The limit follows their use and not only their capacity, because overwrites of a few keys fill neither.
-    /// The added half stands for redb's cache, the buffers of a checkpoint and the allocator's gaps.
     pub(crate) fn entry_memory_max(&self, held_bytes: u64) -> u64 {
         let capacity = self.memtable_bytes.saturating_mul(2).max(self.cache_bytes as u64);
-        let used = CUT_BYTES_MIN + held_bytes + held_bytes / 2;
+        let used = CUT_BYTES_MIN + held_bytes;
         used.min(capacity).max(CUT_BYTES_MIN)
     }
 

@@ -138,7 +138,7 @@ fn the_memory_for_the_entries_of_a_start_follows_the_memory_in_use() {
         ..Options::new(1)
     };
     assert_eq!(sizes.entry_memory_max(0), CUT_BYTES_MIN);
-    assert_eq!(sizes.entry_memory_max(64 << 20), 128 << 20);
+    assert_eq!(sizes.entry_memory_max(64 << 20), 96 << 20);
     assert_eq!(sizes.entry_memory_max(512 << 20), 384 << 20);
     assert_eq!(sizes.restored_bytes_max(false, 0), RESTORED_BYTES_MIN);
     assert_eq!(sizes.restored_bytes_max(false, 1 << 40), 128 << 20);
