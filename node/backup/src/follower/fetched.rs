@@ -33,6 +33,10 @@ const TRIALS_MAX: usize = 4;
 /// another trial.
 const PAGE_TRIALS_MAX: usize = 2;
 
+/// The number of writes that take longer to run than a read takes. A batch may wait once for each so many
+/// before it makes a trial, so that a large batch with a few missing pages runs only once.
+const WRITES_PER_WAIT: usize = 1024;
+
 /// The number of rows that a page reads ahead for each write to its key.
 const ROWS_PER_WRITE: u32 = 2;
 
@@ -233,6 +237,10 @@ pub(super) struct FetchedRows<'c> {
     client: &'c RowClient,
     /// The number of the current run, from 1.
     run: usize,
+    /// The number of the batch's writes.
+    writes: usize,
+    /// The number of reads that have been made instead of a trial.
+    waits: Cell<usize>,
     keys: RefCell<BTreeMap<Vec<u8>, KnownKey>>,
     missed: RefCell<BTreeSet<WantedRows>>,
     bytes_left: Cell<usize>,
@@ -240,11 +248,13 @@ pub(super) struct FetchedRows<'c> {
 }
 
 impl<'c> FetchedRows<'c> {
-    /// Returns a source that fetches at most `bytes_max` bytes.
-    pub(super) fn new(client: &'c RowClient, bytes_max: usize) -> FetchedRows<'c> {
+    /// Returns a source for a batch of so many `writes`, which fetches at most `bytes_max` bytes.
+    pub(super) fn new(client: &'c RowClient, writes: usize, bytes_max: usize) -> FetchedRows<'c> {
         FetchedRows {
             client,
             run: 0,
+            writes,
+            waits: Cell::new(0),
             keys: RefCell::default(),
             missed: RefCell::default(),
             bytes_left: Cell::new(bytes_max),
@@ -299,7 +309,7 @@ impl<'c> FetchedRows<'c> {
     }
 
     /// Returns the result of `find` for the rows of `key`. If it names rows instead, they are fetched. During
-    /// the first `trials` runs, they count as absent.
+    /// the first `trials` runs, they count as absent once the batch has used up its waits.
     fn get<T: Default>(
         &self,
         key: &[u8],
@@ -318,8 +328,11 @@ impl<'c> FetchedRows<'c> {
             },
         };
         if self.run <= trials {
-            self.missed.borrow_mut().insert(wanted);
-            return T::default();
+            if self.waits.get() >= self.writes / WRITES_PER_WAIT {
+                self.missed.borrow_mut().insert(wanted);
+                return T::default();
+            }
+            self.waits.set(self.waits.get() + 1);
         }
         self.fetch(vec![wanted]);
         look().unwrap_or_default()

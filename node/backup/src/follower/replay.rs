@@ -33,7 +33,7 @@ pub(super) fn run(client: &RowClient, writes: &[TimedWrite]) -> Result<Option<Ba
     } else {
         usize::MAX
     };
-    let mut rows = FetchedRows::new(client, bytes_max);
+    let mut rows = FetchedRows::new(client, writes.len(), bytes_max);
     for footprint in writes.iter().filter_map(|(write, _)| Footprint::of_write(write)) {
         footprint.keys().for_each(|key| rows.announce_write(key));
     }

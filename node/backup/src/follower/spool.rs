@@ -15,7 +15,7 @@
 use crate::source::{Slots, cannot};
 use crate::{Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -64,9 +64,14 @@ pub(super) enum Redo {
     #[default]
     Nothing,
     /// The changes in an encoded `Command::Install`.
-    Install(Vec<u8>),
+    Install(#[serde(serialize_with = "serialize_at_once")] Vec<u8>),
     /// The deletion of one database, or of all fenced keys.
     Clear(Option<u16>),
+}
+
+/// Serializes `bytes` with one copy instead of one call for each. Postcard encodes both forms alike.
+fn serialize_at_once<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 /// The way in which a follower learns of the source's writes.
@@ -365,7 +370,7 @@ impl Spool {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = postcard::to_extend(value, vec![FORMAT]).expect("plain data always encodes");
+    let mut bytes = postcard::to_io(value, vec![FORMAT]).expect("plain data always encodes");
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     bytes
 }
