@@ -176,7 +176,7 @@ fn keys_expire_as_in_redis() {
 fn broken_input_ends_the_connection_as_in_redis() {
     let redis = Redis::start();
     let ours = TestedGateway::start();
-    let inputs: [&[u8]; 15] = [
+    let inputs: [&[u8]; 16] = [
         b"*x\r\n",
         b"*1\r\n:1\r\n",
         b"*1\r\n$-5\r\n",
@@ -191,6 +191,7 @@ fn broken_input_ends_the_connection_as_in_redis() {
         b"quit\r\nping\r\n",
         b"ping 'a b'\r\n\"\\x51uit\"\r\n",
         b"nosuch a b\r\nQUIT\r\n",
+        b"expire a 1 \"x\\ny\\r\\n\"\r\nQUIT\r\n",
         b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n*2\r\n$3\r\nGET\r\n$1\r\na\r\nQUIT\r\n",
     ];
     for input in inputs {

@@ -236,7 +236,11 @@ fn expire_condition(call: &Call<'_>) -> Result<ExpireCondition, Refused> {
             () if call.is(at, "gt") => condition.later = true,
             () if call.is(at, "lt") => condition.earlier = true,
             () => {
-                let option = as_c_string(call.argument(at), usize::MAX);
+                let mut option = as_c_string(call.argument(at), usize::MAX);
+                // Redis removes the line breaks at the end of an error.
+                while let [rest @ .., b'\r' | b'\n'] = option {
+                    option = rest;
+                }
                 return Err(Refused::quoting("ERR Unsupported option ", option, ""));
             }
         }
