@@ -261,7 +261,10 @@ fn a_full_disk_aborts_a_pin_only_to_free_much_garbage() {
     assert!(survives_merges(&lone.store));
     disk.resize(64 * MIB);
     lone.store.look_at_space();
-    (2..1200).step_by(4).for_each(|key| lone.write(key, 0));
+    for key in (2..1200_u64).step_by(4) {
+        lone.state.delete(GROUP, &key.to_be_bytes());
+    }
+    lone.write(0, 1);
     lone.checkpoint();
     assert!(!survives_merges(&lone.store));
     assert_eq!(disk.refused(), 0);
