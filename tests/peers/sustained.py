@@ -375,6 +375,7 @@ class Benchmark:
         except subprocess.TimeoutExpired:
             raise CaseError(f"flotilla bench did not finish within {seconds:g} s; --help lists the limits") from None
         if client.returncode != 0:
+            servers.require_running()  # The server's exit code shows whether the kernel has killed it for memory.
             raise CaseError(f"flotilla bench exited with {client.returncode}: {output}\n{servers.log_tails()}")
         return dict(json.loads(output)["items"][0])
 
