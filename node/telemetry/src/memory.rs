@@ -21,12 +21,15 @@ const REDB_CACHE_MAX: u64 = 32 * MIB;
 /// The memory for the buffers of one checkpoint and one merge of runs in the state file.
 const BACKGROUND_BUFFERS: u64 = 32 * MIB;
 
-/// The automatic cache takes one part in this many of the memory limit. The operating system uses what is left over
-/// for its page cache, from which the store also reads.
-const CACHE_SHARE: u64 = 4;
+/// The automatic sizes are shares of the memory limit without a reserve, which is a quarter of the limit and at least
+/// this much. It covers the memory that does not shrink with the limit, such as `BASE` and the buffers.
+const RESERVE_MIN: u64 = 256 * MIB;
+/// The automatic cache takes one part in this many of the remaining memory. The operating system uses what is left
+/// over for its page cache, from which the store also reads.
+const CACHE_SHARE: u64 = 3;
 const CACHE_BYTES_MIN: u64 = 32 * MIB;
-/// The automatic memtables take one part in this many of the memory limit. They can grow to three times that size.
-const MEMTABLE_SHARE: u64 = 12;
+/// The automatic memtables take one part in this many of the remaining memory. They can grow to three times that size.
+const MEMTABLE_SHARE: u64 = 9;
 const MEMTABLE_BYTES_MIN: u64 = 8 * MIB;
 /// Larger memtables would reserve more disk space, and lengthen a stop and the start after a crash.
 const MEMTABLE_BYTES_MAX: u64 = 128 * MIB;
@@ -36,7 +39,8 @@ const ASSUMED_LIMIT: u64 = 1024 * MIB;
 /// Replaces each size in `storage` that is `auto` with its share of `allowed` bytes, which is 0 if it is unknown.
 pub fn choose_sizes(storage: &mut StorageOptions, allowed: u64) {
     let allowed = if allowed > 0 { allowed } else { ASSUMED_LIMIT };
-    let share = |parts: u64| allowed / parts / MIB * MIB;
+    let remaining = allowed.saturating_sub((allowed / 4).max(RESERVE_MIN));
+    let share = |parts: u64| remaining / parts / MIB * MIB;
     if storage.cache_bytes == AUTO_BYTES {
         storage.cache_bytes = share(CACHE_SHARE).max(CACHE_BYTES_MIN);
     }
@@ -198,7 +202,7 @@ fn automatic_sizes_follow_the_memory_limit_and_explicit_ones_are_kept() {
         [storage.cache_bytes / MIB, storage.memtable_bytes / MIB]
     };
     let sizes = [64, 512, 1536, 65_536, 0].map(|limit| chosen(limit, 1024, AUTO_BYTES));
-    assert_eq!(sizes, [[32, 8], [128, 42], [384, 128], [16_384, 128], [256, 85]]);
+    assert_eq!(sizes, [[32, 8], [85, 28], [384, 128], [16_384, 128], [256, 85]]);
     assert_eq!(chosen(65_536, 64, 4 * MIB), [4, 32]);
 }
 

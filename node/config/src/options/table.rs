@@ -435,7 +435,7 @@ pub const TABLE: &[OptionSpec] = &[
         doc: "The amount of applied writes to keep in memory before a checkpoint writes them to the state \
              file. A larger value means fewer checkpoints and merges. Under load, the node uses up to three \
              times this much memory. It also reserves about 0.7 times this much disk space. `auto` \
-             means a twelfth of the node's memory limit, up to 128MiB and half of `storage.ring_bytes`.",
+             means a third of the automatic `storage.cache_bytes`, up to 128MiB and half of `storage.ring_bytes`.",
         scope: Scope::Any,
         set: |o, v| {
             size_or_auto(v, MIB, 64 * 1024 * MIB).map(|n| o.storage.memtable_bytes = n.unwrap_or(AUTO_BYTES))
@@ -447,8 +447,8 @@ pub const TABLE: &[OptionSpec] = &[
         default: "auto",
         doc: "The amount of memory for reading the state file. It caches filters, indexes and blocks, in that \
              order of priority. Allow at least 0.5 % of the node's data, because reads and writes slow \
-             down if the filters and indexes do not fit. `auto` means a quarter of the node's memory limit. \
-             See docs/operating/sizing.md.",
+             down if the filters and indexes do not fit. `auto` means a quarter of the node's memory limit, \
+             or less if the limit is below 1GiB. See docs/operating/sizing.md.",
         scope: Scope::Any,
         set: |o, v| size_or_auto(v, MIB, TIB).map(|n| o.storage.cache_bytes = n.unwrap_or(AUTO_BYTES)),
     },
