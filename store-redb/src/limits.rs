@@ -189,9 +189,9 @@ pub(crate) const SPILL_READ_BYTES: u64 = 1 << 20;
 /// are. It is small in tests, so that a few entries exceed it.
 pub(crate) const RESTORED_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 32 << 20 };
 
-/// The memory that the entries between two cuts may need at a start, however small the memtables and the cache
-/// are. A running node spends about as much on requests in flight and on its buffers.
-pub(crate) const CUT_BYTES_MIN: u64 = 32 << 20;
+/// The memory that the entries between two cuts may need at a start, beyond what the memtables hold.
+/// A running node spends about as much on requests in flight and on its buffers.
+pub(crate) const CUT_MARGIN_BYTES: u64 = 32 << 20;
 
 /// The approximate memory that a start spends on an entry in addition to its bytes in the log.
 pub(crate) const RESTORED_ENTRY_OVERHEAD: u64 = 96;

@@ -2,9 +2,8 @@
 
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
-    BLOCK_BYTES, CUT_BYTES_MIN, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RESTORED_BYTES_MIN,
-    RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS,
-    SNAPSHOT_SECONDS,
+    BLOCK_BYTES, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RESTORED_BYTES_MIN, RING_BYTES_MAX,
+    RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS, SNAPSHOT_SECONDS,
 };
 use multiraft::{NodeId, Space};
 use std::fs::File;
@@ -180,17 +179,6 @@ impl Options {
 
     pub(crate) fn redb_cache_bytes(&self) -> usize {
         self.cache_bytes.min(REDB_CACHE_BYTES)
-    }
-
-    /// Returns the memory that the entries since the last cut may need at a start, if the memtables and the cache
-    /// now hold `held_bytes`.
-    ///
-    /// A start after a crash holds those entries in place of the memtables and the cache, which are still empty.
-    /// The limit follows their use and not only their capacity, because overwrites of a few keys fill neither.
-    pub(crate) fn entry_memory_max(&self, held_bytes: u64) -> u64 {
-        let capacity = self.memtable_bytes.saturating_mul(2).max(self.cache_bytes as u64);
-        let used = CUT_BYTES_MIN + held_bytes;
-        used.min(capacity).max(CUT_BYTES_MIN)
     }
 
     /// Returns the memory for entries above which a start drops those that the checkpoint reflects.

@@ -19,7 +19,9 @@ use super::transaction::Publication;
 use crate::database::tables::{COLD, GROUPS, StorageFailure, TOMBSTONES, cold_key, group_key, seal};
 use crate::format::codec::put_varint;
 use crate::format::span::Places;
-use crate::limits::{CUT_SHARE, PAGE_BYTES, REPLAY_CUT_INTERVAL, REPLAY_READS_MAX, SPACE_INTERVAL};
+use crate::limits::{
+    CUT_MARGIN_BYTES, CUT_SHARE, PAGE_BYTES, REPLAY_CUT_INTERVAL, REPLAY_READS_MAX, SPACE_INTERVAL,
+};
 use crate::locks::lock;
 use crate::log::index::LogIndex;
 use crate::log::index::plan::CheckpointPlan;
@@ -98,10 +100,12 @@ impl Engine {
 
     /// Returns `true` if records of `log_bytes`, whose entries would take `entry_memory` at a start, require a
     /// durable checkpoint.
+    ///
+    /// A start after a crash frees those entries as it refills the memtables, so they may take about as much memory
+    /// as the memtables hold now. The cache gives them no room, because the replay refills it too.
     pub(super) fn is_log_long(&self, log_bytes: u64, entry_memory: u64) -> bool {
-        let held_bytes = self.memtable_bytes() + self.runs.cache_used_bytes();
         log_bytes >= self.options.ring_bytes / CUT_SHARE
-            || entry_memory >= self.options.entry_memory_max(held_bytes)
+            || entry_memory >= CUT_MARGIN_BYTES + self.memtable_bytes()
     }
 
     /// Requests a checkpoint if a start after a crash could need `reads_max` reads of the disk.

@@ -137,12 +137,6 @@ impl Runs {
         (summaries as u64, (self.catalogue_bytes() + overhead) as u64)
     }
 
-    /// Returns the memory of everything that counts towards the cache's size. Takes no lock.
-    pub(crate) fn cache_used_bytes(&self) -> u64 {
-        let summaries = self.filters.bytes() + self.indexes.bytes();
-        self.cached_bytes() + (summaries + self.catalogue_bytes()) as u64
-    }
-
     /// Returns the bytes by which the cache must grow so that it holds all filters, or 0 if it is large enough.
     pub(crate) fn cache_shortage(&self) -> u64 {
         let filter_bytes = self.ledger.filter_bytes.load(Ordering::Relaxed);

@@ -3,7 +3,7 @@
 use super::lone::{GROUP, SingleGroupStore};
 use super::node::{Node, kill, put, replica, rows};
 use super::world::{IDENTITY, command, options};
-use crate::limits::{CUT_BYTES_MIN, RESTORED_BYTES_MIN};
+use crate::limits::{CUT_MARGIN_BYTES, RESTORED_BYTES_MIN};
 use crate::{Options, SimDisk, Store};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -126,7 +126,10 @@ fn overwrites_of_one_key_start_a_checkpoint_before_their_entries_outgrow_the_run
         "padding takes no memory: {counted}"
     );
     assert!(engine.cut_wanted(0).is_none());
-    entry_memory.store(CUT_BYTES_MIN, Ordering::Relaxed);
+    let limit = CUT_MARGIN_BYTES + engine.memtable_bytes();
+    entry_memory.store(limit - 1, Ordering::Relaxed);
+    assert!(engine.cut_wanted(0).is_none());
+    entry_memory.store(limit, Ordering::Relaxed);
     assert!(engine.cut_wanted(0).is_some());
 }
 
@@ -137,9 +140,6 @@ fn the_memory_for_the_entries_of_a_start_follows_the_memory_in_use() {
         cache_bytes: 384 << 20,
         ..Options::new(1)
     };
-    assert_eq!(sizes.entry_memory_max(0), CUT_BYTES_MIN);
-    assert_eq!(sizes.entry_memory_max(64 << 20), 96 << 20);
-    assert_eq!(sizes.entry_memory_max(512 << 20), 384 << 20);
     assert_eq!(sizes.restored_bytes_max(false, 0), RESTORED_BYTES_MIN);
     assert_eq!(sizes.restored_bytes_max(false, 1 << 40), 128 << 20);
     assert_eq!(sizes.restored_bytes_max(true, 0), 512 << 20);
