@@ -559,7 +559,8 @@ class Benchmark:
         servers = Servers(stack, volume.path, cloud.memory_limit(stack, mib << 20))
         if system.is_kvrocks:
             # Kvrocks waits for the disk on its workers, so it needs one for each client.
-            sizes = {"rocksdb.block_cache_size": mib // 4, "rocksdb.write_buffer_size": min(mib // 12, 128)}
+            cache = (mib - max(mib // 4, 256)) // 3
+            sizes = {"rocksdb.block_cache_size": max(cache, 32), "rocksdb.write_buffer_size": min(max(cache // 3, 8), 128)}
             servers.start_kvrocks(system.binary, {"workers": YCSB_CLIENTS, **sizes})
         else:
             # The scrubber's reads would count as those of the requests.
