@@ -144,7 +144,8 @@ mod tests {
 
     #[test]
     fn workers_must_fit_into_the_memory_and_the_log() {
-        assert_eq!(chosen("", 32, Some(512))[0], 1);
+        assert_eq!(chosen("", 32, Some(384))[0], 1);
+        assert_eq!(chosen("", 32, Some(512))[0], 2);
         assert_eq!(chosen("", 32, Some(1200))[0], 4);
         let ring = |size| format!("storage.ring_bytes = \"{size}\"\nstorage.memtable_bytes = \"1MiB\"\n");
         assert_eq!(chosen(&ring("16MiB"), 32, None)[0], 1);
