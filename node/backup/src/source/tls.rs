@@ -10,13 +10,16 @@ use crate::{Error, ErrorKind, Result};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{
-    WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+    CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
     verify_tls13_signature_with_raw_key,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore, SignatureScheme,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
@@ -65,9 +68,28 @@ impl TlsOptions {
             return Ok(Arc::new(builder.with_no_client_auth()));
         };
         let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, error))?;
-        let config = builder.with_client_auth_cert(certificates(chain)?, secret);
-        config.map(Arc::new).map_err(|error| unusable(chain, error))
+        let identity = certified_key(certificates(chain)?, secret, builder.crypto_provider())
+            .map_err(|error| unusable(chain, error))?;
+        let resolver = Arc::new(SingleCertAndKey::from(identity));
+        Ok(Arc::new(builder.with_client_cert_resolver(resolver)))
     }
+}
+
+/// Returns the client's `chain` with its key. Fails unless the first certificate is for that key.
+fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    secret: PrivateKeyDer<'static>,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, rustls::Error> {
+    let Some(old) = chain.first().and_then(V1Certificate::parse) else {
+        return CertifiedKey::from_der(chain, secret, provider);
+    };
+    // rustls rejects version 1 when it compares the keys, so they are compared here.
+    let key = provider.key_provider.load_private_key(secret)?;
+    if key.public_key().is_some_and(|public| public[..] != old.key[..]) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {

@@ -169,4 +169,8 @@ fn ordinary_certificates_are_accepted_and_their_names_are_checked() {
             "check that --source-ca",
         );
     }
+    source.run(&format!("CONFIG SET tls-ca-cert-file {certificate}"));
+    source.run("CONFIG SET tls-auth-clients yes");
+    let identity = "own.crt --source-cert plain.crt --source-key own.key";
+    ok(&site, &import("localhost", identity));
 }
