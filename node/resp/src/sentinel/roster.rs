@@ -177,7 +177,8 @@ impl Roster {
         if self.is_current {
             self.current_rounds += 1;
             self.update_choices(now);
-        } else {
+        } else if is_cut_off || !knows_failures {
+            // The return of a single node also suspends the choices, but it is no outage.
             self.grace_rounds = STARTING_ROUNDS;
         }
         self.spared.clear();
