@@ -116,6 +116,7 @@ impl Engine {
         let version = Arc::clone(&self.runs.view()?.version);
         let geometry = self.geometry();
         let eagerness = self.garbage_threshold(&version, is_idle);
+        let yields_to_pins = self.yields_to_pins(&version, eagerness);
         if let Some(key) = version.next_split(geometry) {
             self.writer()
                 .publish(Durability::None, |next| next.version.split_at(&self.runs, &key))?;
@@ -127,12 +128,12 @@ impl Engine {
             self.writer().publish(Durability::None, join)?;
         } else if !self.may_merge() {
             return Err(WriteError::NoSpace);
-        } else if let Some(choice) = self.take_littered(&version) {
+        } else if !yields_to_pins && let Some(choice) = self.take_littered(&version) {
             let began = Instant::now();
             self.merge(version, vec![choice])?;
             lock(&self.merge_work).littered_pause = Some(began + began.elapsed() * SCAN_MERGE_SHARE);
         } else {
-            let choices = if self.yields_to_pins(&version, eagerness) {
+            let choices = if yields_to_pins {
                 let mut choices = self.next_batch(&version, GarbageThreshold::Busy);
                 choices.retain(Choice::is_crowded);
                 choices
