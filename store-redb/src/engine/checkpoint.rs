@@ -103,9 +103,10 @@ impl Engine {
     ///
     /// A start after a crash frees those entries as it refills the memtables, so they may take about as much memory
     /// as the memtables hold now. The cache gives them no room, because the replay refills it too.
+    /// A very large file gets a larger margin, because each durable commit writes the whole allocator state.
     pub(super) fn is_log_long(&self, log_bytes: u64, entry_memory: u64) -> bool {
-        log_bytes >= self.options.ring_bytes / CUT_SHARE
-            || entry_memory >= CUT_MARGIN_BYTES + self.memtable_bytes()
+        let margin = CUT_MARGIN_BYTES.max(2 * self.state.allocator_bytes());
+        log_bytes >= self.options.ring_bytes / CUT_SHARE || entry_memory >= margin + self.memtable_bytes()
     }
 
     /// Requests a checkpoint if a start after a crash could need `reads_max` reads of the disk.
