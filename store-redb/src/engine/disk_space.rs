@@ -126,7 +126,7 @@ impl Engine {
         drop(reported);
         match now {
             Space::Ample => {}
-            // Even an idle store merges a few small runs now and then, which must not end a long backup.
+            // A merge that was running when a pin was taken must not end a long backup.
             Space::Short => self.abort_pins_of_replaced_data(self.geometry().pinned_bytes_max()),
             Space::Low | Space::Gone => self.abort_pins_of_replaced_data(0),
         }
