@@ -259,6 +259,10 @@ fn a_full_disk_aborts_a_pin_only_to_free_much_garbage() {
         super::pins::read(&pin, b"", None).is_ok()
     };
     assert!(survives_merges(&lone.store));
+    for key in (0..1200_u64).step_by(20).map(u64::to_be_bytes) {
+        lone.store.engine().report_litter(key.to_vec().into());
+        assert!(survives_merges(&lone.store), "a scan's merge must wait too");
+    }
     disk.resize(64 * MIB);
     lone.store.look_at_space();
     for key in (2..1200_u64).step_by(4) {

@@ -255,6 +255,21 @@ fn nodes_keep_their_clients_while_they_become_ready_one_by_one_after_an_outage_o
 }
 
 #[test]
+fn the_return_of_one_node_does_not_delay_the_handover_of_another() {
+    let mut cluster = Cluster::new(5);
+    cluster.settle();
+    cluster.running.remove(&5);
+    assert!(cluster.settle().contains(&2));
+
+    cluster.start(5);
+    cluster.member(5).standing = Standing::Reserve;
+    cluster.run(4);
+    cluster.member(2).standing = Standing::Reserve;
+    cluster.run(4);
+    assert!(!cluster.ask(1).contains(&2));
+}
+
+#[test]
 fn a_minority_that_still_serves_chooses_among_itself_only_after_a_long_time() {
     let mut cluster = Cluster::new(5);
     cluster.settle();
