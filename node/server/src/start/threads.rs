@@ -13,6 +13,8 @@ use std::num::NonZero;
 /// The size of the log ring that each worker needs. The workers share the ring's free space equally, two
 /// checkpoints are only guaranteed to free half of the ring, and each share must hold the largest entry.
 const RING_BYTES_PER_WORKER: u64 = 2 * PAYLOAD_BYTES_MAX as u64;
+/// The memory that additional workers always leave free, because a bulk load can exceed the node's estimate.
+const SPARE_BYTES_MIN: u64 = 128 << 20;
 /// The largest automatic number of threads that merge runs. More would only wait for redb's single writer.
 const MERGE_THREADS_MAX: usize = 4;
 
@@ -84,7 +86,8 @@ fn workers_max(options: &NodeOptions, resources: Resources) -> usize {
     let spare = resources
         .memory
         .map_or(u64::MAX, |bytes| bytes.saturating_sub(memory::needed(&alone)));
-    let by_memory = 1 + spare / 2 / memory::PER_WORKER;
+    let for_workers = (spare / 2).min(spare.saturating_sub(SPARE_BYTES_MIN));
+    let by_memory = 1 + for_workers / memory::PER_WORKER;
     let ring_bytes = options
         .storage
         .ring_bytes
@@ -145,7 +148,7 @@ mod tests {
     #[test]
     fn workers_must_fit_into_the_memory_and_the_log() {
         assert_eq!(chosen("", 32, Some(384))[0], 1);
-        assert_eq!(chosen("", 32, Some(512))[0], 2);
+        assert_eq!(chosen("", 32, Some(512))[0], 1);
         assert_eq!(chosen("", 32, Some(1200))[0], 4);
         let ring = |size| format!("storage.ring_bytes = \"{size}\"\nstorage.memtable_bytes = \"1MiB\"\n");
         assert_eq!(chosen(&ring("16MiB"), 32, None)[0], 1);
