@@ -161,7 +161,8 @@ impl Context<'_> {
     /// entry.
     ///
     /// The index never decreases, so it can serve as a version number or a fencing token. Only a
-    /// [forced removal](super::Raft::force_remove) can make a group use an index again.
+    /// [forced removal](super::Raft::force_remove) or a [founding from an export](super::Raft::found_from) can
+    /// make a group use an index again.
     pub fn index(&self) -> u64 {
         self.index
     }

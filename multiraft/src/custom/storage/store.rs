@@ -43,8 +43,8 @@ pub enum Change {
 ///
 /// The futures are polled on threads of the node, in the context of a Tokio runtime that the node owns. They
 /// may block, and they may use Tokio's I/O and timers. A connection that was created on another runtime works
-/// only while that runtime runs. `Builder::start` and dropping a `Node` block their thread, so they deadlock
-/// if it is the only thread of that runtime. Connect on first use to avoid this.
+/// only while that runtime runs. `Builder::start` and dropping a `Node` block their thread. If it is the only
+/// thread of that runtime, use `Builder::start_async` and `Node::shutdown` instead.
 ///
 /// A future is dropped before it completes only after a fatal error. The store itself is dropped when the
 /// node stops, or later if a hung call still blocks its thread.
