@@ -768,8 +768,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "log.keys",
         form: SWITCH,
         default: "true",
-        doc: "Show the first 48 bytes of hot keys and of the keys of slow requests in the log and on the \
-             status page. Values are never shown.",
+        doc: "Show hot and slow keys in the log and on the status page, and large keys, prefixes and the \
+             borders of ranges on that page. Hot and slow keys are cut to 48 bytes, and values are never \
+             shown.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|is_on| o.log.keys = is_on),
     },
@@ -803,9 +804,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "page.access",
         form: "loopback|any|none",
         default: "loopback",
-        doc: "The clients that may open the status page at /ui/ on `listen.http`. The page shows the \
-             start keys of the ranges, and has no password unless `http.login` is set. A proxy on the node's \
-             machine counts as loopback.",
+        doc: "The clients that may open the status page at /ui/ on `listen.http`. The page shows some \
+             keys if `log.keys` is true, and has no password unless `http.login` is set. A proxy on the \
+             node's machine counts as loopback.",
         scope: Scope::Any,
         set: |o, v| page_access(v).map(|access| o.page = access),
     },
