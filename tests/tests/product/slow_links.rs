@@ -161,9 +161,11 @@ impl Scenario {
 
     /// Returns whether the node has stored all values, from snapshots or from entries.
     fn has_caught_up(&self, node: &Node) -> bool {
-        let missing = self.missing_bytes() as f64;
-        let installed = node.metric("flotilla_raft_snapshots_installed_total") * missing / self.ranges as f64;
-        installed + node.metric("flotilla_storage_commit_bytes_total") >= missing
+        if self.by_snapshot {
+            node.metric("flotilla_raft_snapshots_installed_total") >= self.ranges as f64
+        } else {
+            node.metric("flotilla_storage_commit_bytes_total") >= self.missing_bytes() as f64
+        }
     }
 }
 
