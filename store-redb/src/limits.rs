@@ -189,9 +189,14 @@ pub(crate) const SPILL_READ_BYTES: u64 = 1 << 20;
 /// are. It is small in tests, so that a few entries exceed it.
 pub(crate) const RESTORED_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 32 << 20 };
 
-/// The memory that the entries between two cuts may need at a start, beyond what the memtables hold.
+/// The memory that the entries between two cuts may need at a start, even if the memtables are empty.
 /// A running node spends about as much on requests in flight and on its buffers.
 pub(crate) const CUT_MARGIN_BYTES: u64 = 32 << 20;
+
+/// The memory that the entries between two cuts may need at a start, for each byte that the memtables hold.
+/// With a factor of 1, repeated overwrites of the same keys take twice the CPU time, because most of them are
+/// flushed, merged and read back.
+pub(crate) const ENTRY_BYTES_PER_FLUSHED_BYTE: u64 = 8;
 
 /// The approximate memory that a start spends on an entry in addition to its bytes in the log.
 pub(crate) const RESTORED_ENTRY_OVERHEAD: u64 = 96;

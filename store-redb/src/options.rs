@@ -2,8 +2,9 @@
 
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
-    BLOCK_BYTES, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RESTORED_BYTES_MIN, RING_BYTES_MAX,
-    RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS, SNAPSHOT_SECONDS,
+    BLOCK_BYTES, DELETED_ROWS_MAX, ENTRY_BYTES_PER_FLUSHED_BYTE, HANG_TIME, REDB_CACHE_BYTES,
+    RESTORED_BYTES_MIN, RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN,
+    SEGMENTS, SNAPSHOT_SECONDS,
 };
 use multiraft::{NodeId, Space};
 use std::fs::File;
@@ -179,6 +180,15 @@ impl Options {
 
     pub(crate) fn redb_cache_bytes(&self) -> usize {
         self.cache_bytes.min(REDB_CACHE_BYTES)
+    }
+
+    /// Returns the memory that the entries since the last cut may need at a start, without the margin, if the
+    /// memtables now hold `held_bytes`.
+    ///
+    /// A running store needs three times `memtable_bytes`, and a replay refills only one memtable, so the entries
+    /// may take the other two. They get less while the memtables hold little, because a checkpoint is then cheap.
+    pub(crate) fn entry_memory_max(&self, held_bytes: u64) -> u64 {
+        (held_bytes * ENTRY_BYTES_PER_FLUSHED_BYTE).min(self.memtable_bytes.saturating_mul(2))
     }
 
     /// Returns the memory for entries above which a start drops those that the checkpoint reflects.

@@ -94,19 +94,18 @@ impl Engine {
         let log_bytes = self.checkpoints.log_bytes_since_cut.load(Ordering::Relaxed);
         let entry_memory = self.checkpoints.entry_memory_since_cut.load(Ordering::Relaxed);
         self.active_bytes() >= self.memtable_limit()
-            || self.is_log_long(log_bytes, entry_memory)
+            || self.is_log_long(log_bytes, entry_memory, self.memtable_bytes())
             || self.is_ring_crowded()
     }
 
     /// Returns `true` if records of `log_bytes`, whose entries would take `entry_memory` at a start, require a
-    /// durable checkpoint.
+    /// durable checkpoint while the memtables hold `held_bytes`.
     ///
-    /// A start after a crash frees those entries as it refills the memtables, so they may take about as much memory
-    /// as the memtables hold now. The cache gives them no room, because the replay refills it too.
     /// A very large file gets a larger margin, because each durable commit writes the whole allocator state.
-    pub(super) fn is_log_long(&self, log_bytes: u64, entry_memory: u64) -> bool {
+    pub(super) fn is_log_long(&self, log_bytes: u64, entry_memory: u64, held_bytes: u64) -> bool {
         let margin = CUT_MARGIN_BYTES.max(2 * self.state.allocator_bytes());
-        log_bytes >= self.options.ring_bytes / CUT_SHARE || entry_memory >= margin + self.memtable_bytes()
+        log_bytes >= self.options.ring_bytes / CUT_SHARE
+            || entry_memory >= margin + self.options.entry_memory_max(held_bytes)
     }
 
     /// Requests a checkpoint if a start after a crash could need `reads_max` reads of the disk.

@@ -21,12 +21,12 @@ impl Engine {
         let entry_memory =
             cuts.entry_memory + self.checkpoints.entry_memory_since_cut.load(Ordering::Relaxed);
         let commit_bytes = self.state.allocator_bytes().max(cuts.simulated_commit_bytes);
-        // The flush frees `bytes` of the memtables, which lowers the limit on the entries by as much. If the
-        // entries exceeded that lower limit, a durable checkpoint would follow a lazy one at once.
-        let is_log_long = self.is_log_long(log_bytes, entry_memory + bytes);
+        // The flush frees `bytes` of the memtables, which lowers the limit on the entries. If the entries
+        // exceeded that lower limit, a durable checkpoint would follow a lazy one at once.
+        let held_bytes = self.memtable_bytes().saturating_sub(bytes);
         cuts.lazy.bytes + bytes < 2 * commit_bytes
             && !cuts.is_requested
-            && !is_log_long
+            && !self.is_log_long(log_bytes, entry_memory, held_bytes)
             && !self.is_ring_crowded()
             && self.is_space_ample()
     }

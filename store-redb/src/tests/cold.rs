@@ -126,7 +126,7 @@ fn overwrites_of_one_key_start_a_checkpoint_before_their_entries_outgrow_the_run
         "padding takes no memory: {counted}"
     );
     assert!(engine.cut_wanted(0).is_none());
-    let limit = CUT_MARGIN_BYTES + engine.memtable_bytes();
+    let limit = CUT_MARGIN_BYTES + engine.options.entry_memory_max(engine.memtable_bytes());
     entry_memory.store(limit - 1, Ordering::Relaxed);
     assert!(engine.cut_wanted(0).is_none());
     entry_memory.store(limit, Ordering::Relaxed);
@@ -140,6 +140,9 @@ fn the_memory_for_the_entries_of_a_start_follows_the_memory_in_use() {
         cache_bytes: 384 << 20,
         ..Options::new(1)
     };
+    assert_eq!(sizes.entry_memory_max(0), 0);
+    assert_eq!(sizes.entry_memory_max(16 << 20), 128 << 20);
+    assert_eq!(sizes.entry_memory_max(128 << 20), 256 << 20);
     assert_eq!(sizes.restored_bytes_max(false, 0), RESTORED_BYTES_MIN);
     assert_eq!(sizes.restored_bytes_max(false, 1 << 40), 128 << 20);
     assert_eq!(sizes.restored_bytes_max(true, 0), 512 << 20);
