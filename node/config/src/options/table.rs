@@ -768,9 +768,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "log.keys",
         form: SWITCH,
         default: "true",
-        doc: "Show hot and slow keys in the log and on the status page, and large keys, prefixes and the \
-             borders of ranges on that page. Hot and slow keys are cut to 48 bytes, and values are never \
-             shown.",
+        doc: "Show hot and slow keys in the log and on the status page. The page then also shows large \
+             keys, prefixes and the borders of ranges. Hot and slow keys are cut to 48 bytes, and values are \
+             never shown.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|is_on| o.log.keys = is_on),
     },
