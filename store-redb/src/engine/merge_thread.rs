@@ -217,8 +217,9 @@ impl Engine {
         if dead.is_empty() {
             return Ok(false);
         }
-        let ids = Vec::from_iter(dead.iter().map(|object| object.id));
-        self.runs.forget_summaries(&ids);
+        for object in &dead {
+            self.runs.uncache(object.id);
+        }
         self.writer()
             .commit_lazily(|transaction| self.runs.delete_objects(transaction, &dead))?;
         self.space

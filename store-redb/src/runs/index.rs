@@ -131,6 +131,12 @@ impl BlockIndex {
         self.entries.len() + size_of_val(&*self.restarts)
     }
 
+    /// Returns the number of blocks in the extent.
+    pub(super) fn blocks(&self) -> usize {
+        let last = self.restarts.len() - 1;
+        last * RESTART_INTERVAL + self.entries_from(self.restarts[last]).count()
+    }
+
     fn entries_from(&self, restart: Restart) -> impl Iterator<Item = Entry<'_>> {
         let mut reader = Reader::new(&self.entries[restart.entry as usize..]);
         let mut end = restart.block as usize;
@@ -219,6 +225,7 @@ mod tests {
         for count in 0..200 {
             let separators: BTreeSet<_> = (0..count).map(|_| key()).chain([Vec::new()]).collect();
             let index = index_of(&separators);
+            assert_eq!(index.blocks(), separators.len());
             for key in (0..100).map(|_| key()) {
                 let block = separators.iter().filter(|separator| **separator <= key).count() - 1;
                 assert_eq!(index.block_of(&key), block);

@@ -121,12 +121,17 @@ impl Runs {
         index
     }
 
-    /// Drops the filters and indexes of the objects with these IDs.
-    pub(crate) fn forget_summaries(&self, ids: &[u64]) {
-        for id in ids {
-            self.filters.remove((*id, 0));
-            self.indexes.remove((*id, 0));
+    /// Drops what the cache holds of the object with this `id`.
+    ///
+    /// The blocks of an extent stay if its index is no longer cached. The cache is then full, and soon evicts them.
+    pub(crate) fn uncache(&self, id: u64) {
+        let blocks = self.indexes.with((id, 0), |index| index.blocks());
+        for number in 0..blocks.unwrap_or(0) {
+            self.blocks.remove((id, number as u64));
         }
+        self.filters.remove((id, 0));
+        self.indexes.remove((id, 0));
+        self.large_values.remove((id, 0));
     }
 
     /// Returns the memory that the cached filters and indexes take, and the memory of the catalogue. The

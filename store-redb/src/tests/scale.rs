@@ -188,6 +188,42 @@ fn indexes_that_exceed_the_cache_are_evicted_and_read_again() {
     assert_eq!((stats.summary_bytes, stats.catalogue_bytes), (0, 0));
 }
 
+#[test]
+fn the_cache_drops_the_rows_that_a_merge_has_replaced() {
+    // The longer values are stored outside the blocks.
+    for (rows, length) in [(2000_u64, 100), (4, 200_000)] {
+        let mut node = Node::open_with(Options {
+            cache_bytes: 16 << 20,
+            memtable_bytes: 4 << 20,
+            ..options(1)
+        });
+        let mut random = Random::new(1);
+        let keys = Vec::from_iter((0..rows).map(u64::to_be_bytes));
+        for key in &keys {
+            node.state.put(GROUP, key, random_bytes(&mut random, length));
+        }
+        checkpoint(&mut node);
+        for key in &keys {
+            while node.state.try_get(GROUP, key).is_err() {
+                assert!(node.store.load_once());
+            }
+        }
+        let cached = node.store.run_stats().cache_bytes;
+        assert!(
+            cached > rows * length as u64,
+            "INVALID: {cached} bytes are cached"
+        );
+        keys.iter().for_each(|key| node.state.delete(GROUP, key));
+        checkpoint(&mut node);
+        while node.store.tidy_once() {}
+        assert_eq!(
+            node.store.run_stats().cache_bytes,
+            0,
+            "with values of {length} bytes"
+        );
+    }
+}
+
 /// Returns a store that holds 2 MB in small pages. The rows are staged, so they need no group.
 fn staged(disk: &Arc<SimDisk>) -> (Store, crate::Staging) {
     let store = Store::open_on(Arc::clone(disk) as _, IDENTITY, options(1))
