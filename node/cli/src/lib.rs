@@ -298,11 +298,16 @@ fn parse_hiding_logins(words: &[OsString]) -> Result<Arguments, clap::Error> {
     })
 }
 
-/// Returns `word` with dots for its user and its password, if it has a URL with a login.
+/// Returns `word` with dots for the login of a URL, or for the password of `user:password@host`. Returns
+/// `None` if it has neither.
 fn without_login(word: &OsStr) -> Option<String> {
-    let (scheme, rest) = word.to_str()?.split_once("://")?;
-    let (_, host) = rest.rsplit_once('@')?;
-    Some(format!("{scheme}://...@{host}"))
+    let (before_host, host) = word.to_str()?.rsplit_once('@')?;
+    if let Some((scheme, _)) = before_host.split_once("://") {
+        return Some(format!("{scheme}://...@{host}"));
+    }
+    // The text before the colon stays, because it may begin with a flag, as in `--follow=user`.
+    let (user, _) = before_host.split_once(':')?;
+    Some(format!("{user}:...@{host}"))
 }
 
 fn parse(words: impl Iterator<Item = OsString>) -> Result<Arguments, clap::Error> {

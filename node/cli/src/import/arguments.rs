@@ -366,4 +366,23 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn a_rejected_address_without_a_scheme_shows_no_password() {
+        for (line, shown) in [
+            ("import --follow=me:S3CRET@old:6379", "'me:...@old:6379'"),
+            ("import --database :S3CRET@old", "':...@old'"),
+            ("import verify --all=me:a@b:S3CRET=@old", "'me:...@old'"),
+            ("me:S3CRET@old", "'me:...@old'"),
+            ("import --database me@old:6379", "'me@old:6379'"),
+        ] {
+            let words = ["flotilla"].into_iter().chain(line.split(' '));
+            let words: Vec<OsString> = words.map(OsString::from).collect();
+            let Err(error) = crate::parse_hiding_logins(&words) else {
+                panic!("clap accepts `{line}`");
+            };
+            let text = error.to_string();
+            assert!(text.contains(shown) && !text.contains("S3CRET"), "{text}");
+        }
+    }
 }
