@@ -160,10 +160,12 @@ impl Sentinel {
 
     /// Waits until this node is current. If one of the services `names` is new, it also waits for the nodes that are
     /// still starting, because each node learns of its own readiness first, and would choose itself.
-    pub(crate) async fn await_candidates(&self, names: &[String], is_tls: bool) {
+    ///
+    /// After `WAIT_MAX`, the caller chooses among the ready nodes, because an answer matters more than balance.
+    pub(crate) async fn await_candidates(&self, names: &[String]) {
         self.wait_until(|roster| {
-            let has_node = |name: &String| roster.choices.service(name, is_tls).is_some();
-            roster.may_assign() || (roster.is_current && names.iter().all(has_node))
+            let has_new_name = names.iter().any(|name| roster.choices.is_new(name));
+            roster.may_assign() || (roster.is_current && !has_new_name)
         })
         .await;
     }

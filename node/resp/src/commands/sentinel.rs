@@ -77,9 +77,7 @@ struct Question {
 impl Question {
     /// Assigns nodes to the services, and waits until the nodes in the answer know that.
     async fn prepare(&self, node: &Node) {
-        node.sentinel
-            .await_candidates(&self.names, self.client.is_tls)
-            .await;
+        node.sentinel.await_candidates(&self.names).await;
         if !node.sentinel.roster().is_current {
             return;
         }

@@ -72,15 +72,18 @@ impl Choices {
         self.endpoint(node, is_tls).or_else(|| self.hashed(name, is_tls))
     }
 
+    /// Returns `true` if a question about the service `name` would assign a node to it.
+    pub(super) fn is_new(&self, name: &str) -> bool {
+        !self.has_old_node && self.assignments.node_of(Share::of(name)).is_none()
+    }
+
     /// Records a client's question about the service `name`, and assigns a node to it if it has none.
     pub(crate) fn add_service(&mut self, name: &str, is_tls: bool, now: u64) {
         self.assignments.renew_name(name, now);
-        let share = Share::of(name);
-        if !self.has_old_node
-            && self.assignments.node_of(share).is_none()
+        if self.is_new(name)
             && let Some((node, _)) = self.hashed(name, is_tls)
         {
-            self.assignments.assign(share, node, now);
+            self.assignments.assign(Share::of(name), node, now);
         }
     }
 

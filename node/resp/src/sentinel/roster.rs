@@ -40,7 +40,7 @@ pub(crate) struct Roster {
     contact_rounds: u64,
     /// The number of consecutive rounds in which this node has served clients, but was in doubt.
     doubtful_rounds: u64,
-    /// The number of rounds since the start that have updated the choices.
+    /// The number of rounds since the start or the last outage that have updated the choices.
     current_rounds: u64,
     /// The number of further rounds in which a node that is in contact keeps its clients, even if it is not ready.
     grace_rounds: u64,
@@ -180,6 +180,7 @@ impl Roster {
         } else if is_cut_off || !knows_failures {
             // The return of a single node also suspends the choices, but it is no outage.
             self.grace_rounds = STARTING_ROUNDS;
+            self.current_rounds = 0;
         }
         self.spared.clear();
         self.digest = self.choices.assignments.digest();

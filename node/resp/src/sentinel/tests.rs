@@ -255,6 +255,32 @@ fn nodes_keep_their_clients_while_they_become_ready_one_by_one_after_an_outage_o
 }
 
 #[test]
+fn only_new_services_and_slots_wait_for_the_nodes_that_recover_from_an_outage() {
+    let mut cluster = Cluster::new(3);
+    cluster.run(STARTING_ROUNDS);
+    cluster.settle();
+    (1..=3).for_each(|node| cluster.isolate(node));
+    cluster.run(SILENT_ROUNDS);
+    (1..=3).for_each(|node| cluster.member(node).standing = cut_off());
+    cluster.run(SETTLING_ROUNDS);
+
+    cluster.cuts.clear();
+    cluster.member(1).standing = Standing::Ready;
+    cluster.run(4);
+    let roster = &mut cluster.member(1).roster;
+    assert!(roster.is_current);
+    assert!(!roster.may_assign(), "node 1 would get all new services");
+    assert!(names().all(|name| !roster.choices.is_new(&name)));
+    roster.add_slots(0);
+    assert!(cluster.slots(1).is_empty());
+
+    (2..=3).for_each(|node| cluster.member(node).standing = Standing::Ready);
+    cluster.run(1);
+    cluster.member(1).roster.add_slots(0);
+    assert_eq!(cluster.slots(1).len(), 3);
+}
+
+#[test]
 fn the_return_of_one_node_does_not_delay_the_handover_of_another() {
     let mut cluster = Cluster::new(5);
     cluster.settle();
