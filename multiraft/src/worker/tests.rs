@@ -28,6 +28,7 @@ mod backpressure;
 mod bars;
 mod chaos;
 mod hanging;
+mod held;
 mod leases;
 mod lifecycle;
 mod members;

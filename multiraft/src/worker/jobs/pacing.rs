@@ -69,6 +69,9 @@ pub(super) struct Pacing {
     backlogs: BTreeMap<GroupId, ApplyLag>,
     admission: AdmissionControl,
     held: HeldProposals,
+    /// The payload bytes of all held proposals. `Requests::waiting_bytes` counts a proposal only once it is
+    /// submitted, so these bytes have their own limit of the same size.
+    held_bytes: usize,
     /// The time until which recent slow queries may be the cause of a backlog.
     slow_queries_until: Instant,
     /// The time of the first standby turn since the worker last had its state.
@@ -149,6 +152,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return self.submit_proposal(id, payload, ticket);
         };
         let now = self.moment.now;
+        let bytes_max = self.options.waiting_bytes_max;
         let pacing = self.pacing();
         let held = held_count(&pacing.held, id);
         let verdict = pacing.admission.decide(id, appended + held, wait_max, now);
@@ -156,7 +160,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.refuse_proposal(verdict, ticket);
         } else if held == 0 && pacing.admission.has_room(id, appended) {
             self.submit_proposal(id, payload, ticket);
+        } else if pacing.held_bytes + payload.len() > bytes_max {
+            // The expected wait limits only the number of proposals, whatever their size.
+            self.refuse_proposal(Verdict::Retry, ticket);
         } else {
+            pacing.held_bytes += payload.len();
             pacing.held.entry(id).or_default().push_back(HeldProposal {
                 payload,
                 ticket,
@@ -190,6 +198,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     fn release_oldest(&mut self, id: GroupId, queue: &mut VecDeque<HeldProposal>) {
         while let Some(oldest) = queue.pop_front() {
             let appended = self.appended(id);
+            let bytes = oldest.payload.len();
             if oldest.until <= self.moment.now {
                 self.refuse_proposal(Verdict::Retry, oldest.ticket);
             } else if appended.is_none_or(|count| self.pacing().admission.has_room(id, count)) {
@@ -198,6 +207,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 queue.push_front(oldest);
                 break;
             }
+            self.pacing().held_bytes -= bytes;
         }
     }
 
@@ -214,6 +224,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 queue.push_back(newest);
                 break;
             }
+            self.pacing().held_bytes -= newest.payload.len();
             self.refuse_proposal(verdict, newest.ticket);
         }
     }
