@@ -133,6 +133,35 @@ fn overwrites_of_one_key_start_a_checkpoint_before_their_entries_outgrow_the_run
     assert!(engine.cut_wanted(0).is_some());
 }
 
+/// The keys take 4 MiB of the memtables, so their entries may take 32 + 8 × 4 MiB, and the load of 98 MiB needs
+/// one checkpoint. With a factor of 4 or less it needs two, and without a limit on the entries it needs none.
+#[test]
+fn overwrites_of_the_same_keys_cause_few_checkpoints() {
+    const KEYS: u64 = 256;
+    const PASSES: u64 = 25;
+    const VALUE_BYTES: usize = 16_000;
+    // The load fills neither the memtables nor a quarter of the ring, so only its entries start a checkpoint.
+    let sizes = Options {
+        ring_bytes: 512 << 20,
+        segment_bytes: 8 << 20,
+        memtable_bytes: 32 << 20,
+        ..options(1)
+    };
+    let mut lone = SingleGroupStore::open_with(Arc::new(SimDisk::new()), sizes).unwrap();
+    let mut checkpoints_after = Vec::new();
+    for write in 0..PASSES * KEYS {
+        lone.write(write % KEYS, VALUE_BYTES);
+        if lone.try_checkpoint() {
+            checkpoints_after.push(write);
+        }
+    }
+    assert_eq!(
+        checkpoints_after.len(),
+        1,
+        "checkpoints followed the writes {checkpoints_after:?}"
+    );
+}
+
 #[test]
 fn the_memory_for_the_entries_of_a_start_follows_the_memory_in_use() {
     let sizes = Options {

@@ -1,7 +1,7 @@
 //! Provides a test node with one group on one worker, whose checkpoints run only when the test asks for them.
 
 use super::world::{IDENTITY, birth, command, options, replica};
-use crate::{Disk, OpenError, Store, WorkerState, WorkerStorage};
+use crate::{Disk, OpenError, Options, Store, WorkerState, WorkerStorage};
 use bytes::Bytes;
 use multiraft::{
     BatchId, Completion, CompletionSink, Entry, EntryId, GroupId, GroupRow, GroupWrite, HardState, Index,
@@ -38,7 +38,12 @@ pub(super) struct SingleGroupStore {
 impl SingleGroupStore {
     /// Opens the store, and applies the entries that were committed before.
     pub(super) fn open(disk: Arc<dyn Disk>) -> Result<SingleGroupStore, OpenError> {
-        let opened = Store::open_on(disk, IDENTITY, options(1))?;
+        SingleGroupStore::open_with(disk, options(1))
+    }
+
+    /// Opens the store as `open` does, but with these `options`, which must have one worker.
+    pub(super) fn open_with(disk: Arc<dyn Disk>, options: Options) -> Result<SingleGroupStore, OpenError> {
+        let opened = Store::open_on(disk, IDENTITY, options)?;
         let sink = Arc::new(DurableCounter::default());
         opened.store.connect(vec![Arc::clone(&sink) as _]);
         let mut lone = SingleGroupStore {
