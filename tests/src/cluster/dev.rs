@@ -25,6 +25,11 @@ pub struct Dev {
 impl Dev {
     /// Starts the cluster in `folder`, and waits until it is ready.
     pub fn start(folder: &Path, more: &[&str]) -> Dev {
+        Dev::start_with(folder, more, |_| {})
+    }
+
+    /// Starts the cluster as `start` does, and calls `on_spawn` with its first Redis port before it is ready.
+    pub fn start_with(folder: &Path, more: &[&str], on_spawn: impl FnOnce(u16)) -> Dev {
         // Nodes use every tenth port from `base` for QUIC, and the next port for HTTP.
         let base = super::ports::free_block().start;
         let http_port = base + 1;
@@ -48,6 +53,7 @@ impl Dev {
                 let _ = sender.send(line); // fails if the test has ended
             }
         });
+        on_spawn(resp_port);
         let mut first_lines: Vec<String> = Vec::new();
         while first_lines.last().is_none_or(|line| line != "Ctrl-C stops.") {
             let Ok(line) = later_lines.recv() else {

@@ -2,7 +2,7 @@
 
 use flotilla_tests::cluster::dev::{Dev, run, succeed};
 use flotilla_tests::cluster::{flotilla, get, wait_until};
-use redis::{Commands, Connection};
+use redis::{Commands, Connection, RedisResult};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
@@ -66,6 +66,28 @@ fn three_nodes_print_only_the_banner_and_take_little_disk_space() {
 #[test]
 fn five_nodes_print_only_the_banner_and_take_little_disk_space() {
     prints_only_the_banner(5);
+}
+
+#[test]
+fn the_first_client_of_a_new_cluster_can_use_the_newest_commands() {
+    // Without the gateway's wait for the feature level, three starts in four rejected this command.
+    for _ in 0..3 {
+        let folder = tempfile::tempdir().unwrap();
+        let mut reply: Option<RedisResult<Option<(u64, f64)>>> = None;
+        let _dev = Dev::start_with(folder.path(), &[], |port| {
+            let client = redis::Client::open(("127.0.0.1", port)).unwrap();
+            wait_until("the port accepts a client", || {
+                let mut zrank = redis::cmd("ZRANK");
+                zrank.arg(&["scores", "member", "WITHSCORE"]);
+                reply = client
+                    .get_connection()
+                    .ok()
+                    .map(|mut first| zrank.query(&mut first));
+                reply.is_some()
+            });
+        });
+        assert_eq!(reply, Some(Ok(None)));
+    }
 }
 
 #[test]

@@ -388,6 +388,11 @@ impl ClusterFile {
         self.used_level.load(Ordering::Relaxed) >= level
     }
 
+    /// Returns `true` if this node uses the newest feature level, or holds the cluster at an older one.
+    pub(crate) fn has_settled_level(&self) -> bool {
+        self.uses_level(CURRENT_LEVEL) || self.held_level().is_some()
+    }
+
     /// Lets this node propose commands of `level`, which the cluster must already require. The file records that,
     /// because a restarted node would otherwise reject those commands until it has exchanged heartbeats.
     pub(crate) fn start_using(&self, level: u16) {

@@ -1,6 +1,7 @@
 //! Starts the gateways through which clients and operators reach a node.
 
 use crate::admin::{Overview, refresh};
+use crate::cluster::cluster_file::ClusterFile;
 use crate::gateway::http;
 use crate::gateway::http::{Login, Pages};
 use crate::gateway::page::Page;
@@ -15,8 +16,24 @@ use flotilla_engine::runtime::stopped;
 use flotilla_resp as resp;
 use flotilla_telemetry::metrics::Api;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+
+/// The longest time for which a new node keeps Redis clients waiting for the newest feature level. The level
+/// stays lower while a node is missing or runs the previous release.
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
+const LEVEL_POLL: Duration = Duration::from_millis(5);
+
+/// Waits until a new node has settled its feature level. Its first clients would otherwise find the commands of the
+/// previous release, because the level rises only after two rounds of heartbeats.
+async fn wait_for_level(cluster_file: &ClusterFile) {
+    let started = Instant::now();
+    while !cluster_file.has_settled_level() && started.elapsed() < LEVEL_WAIT_MAX {
+        // pace: The level has no notification, and a node waits for it only once.
+        tokio::time::sleep(LEVEL_POLL).await;
+    }
+}
 
 impl Core {
     /// Lets native clients and other nodes send requests. They are served on the network threads.
@@ -72,7 +89,15 @@ impl Core {
         gateways.spawn(http::serve(http, https, pages, until));
         let service = self.requests.service(Api::Resp);
         let resp_options = sinks::resp_options(overview, &self.resp_counters, &self.client_memory);
-        flotilla_engine::redis::spawn(gateways, resp, service, resp_options, stopping.clone());
+        let is_new = !self.is_restart();
+        let cluster_file = self.cluster_file.clone();
+        let stopping = stopping.clone();
+        gateways.spawn(async move {
+            if is_new {
+                wait_for_level(&cluster_file).await;
+            }
+            flotilla_engine::redis::spawn(&Handle::current(), resp, service, resp_options, stopping);
+        });
         Ok(())
     }
 

@@ -19,7 +19,6 @@ use crate::start::{certificates, disk, ports, unjoined};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::NodeOptions;
 use flotilla_engine::runtime::Runtime;
-use flotilla_kv::feature_level::CURRENT_LEVEL;
 use flotilla_meta::fault::Fault;
 use flotilla_request::requests::Requests;
 use flotilla_request::view::View;
@@ -175,7 +174,7 @@ impl Node {
 
     /// Returns `true` if this node uses the newest feature level, or holds the cluster at an older one.
     pub(crate) fn has_settled_level(&self) -> bool {
-        self.cluster_file.uses_level(CURRENT_LEVEL) || self.cluster_file.held_level().is_some()
+        self.cluster_file.has_settled_level()
     }
 
     /// Returns `true` if this node knows that `node` has left the cluster.
