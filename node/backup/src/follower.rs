@@ -341,7 +341,10 @@ impl Follower {
                 Intake::Notifications(Some((subscription, copied))) => {
                     subscriber::watch(subscription, copied.clone(), deadline, late, self.target.warn).await;
                 }
-                Intake::Notifications(None) => {}
+                Intake::Notifications(None) => (self.target.warn)(
+                    "late writes are not reported, because the follower has restarted; \
+                     make sure that no client still writes to the source",
+                ),
             }
             Ok(())
         })
