@@ -35,7 +35,7 @@ impl Dev {
         let http_port = base + 1;
         let resp_port = base + 42;
         let (reader, writer) = io::pipe().expect("a pipe");
-        let mut child = Command::new(flotilla())
+        let child = Command::new(flotilla())
             .args(["dev", "--quic-port", &base.to_string()])
             .args(["--http-port", &http_port.to_string()])
             .args(["--resp-port", &resp_port.to_string()])
@@ -53,23 +53,26 @@ impl Dev {
                 let _ = sender.send(line); // fails if the test has ended
             }
         });
-        on_spawn(resp_port);
-        let mut first_lines: Vec<String> = Vec::new();
-        while first_lines.last().is_none_or(|line| line != "Ctrl-C stops.") {
-            let Ok(line) = later_lines.recv() else {
-                panic!(
-                    "dev ended before it was ready: {}",
-                    child.wait().expect("our own child")
-                );
-            };
-            first_lines.push(line);
-        }
-        Dev {
+        let mut dev = Dev {
             child: Some(child),
-            first_lines,
+            first_lines: Vec::new(),
             later_lines,
             resp_port,
             http_port,
+        };
+        on_spawn(resp_port);
+        dev.read_banner();
+        dev
+    }
+
+    fn read_banner(&mut self) {
+        while self.first_lines.last().is_none_or(|line| line != "Ctrl-C stops.") {
+            let Ok(line) = self.later_lines.recv() else {
+                let mut child = self.child.take().expect("the cluster was not stopped");
+                let status = child.wait().expect("our own child");
+                panic!("dev ended before it was ready: {status}");
+            };
+            self.first_lines.push(line);
         }
     }
 

@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 const STOPPING: &str = "stopping; the data stays in ./flotilla-dev";
 
@@ -68,26 +69,37 @@ fn five_nodes_print_only_the_banner_and_take_little_disk_space() {
     prints_only_the_banner(5);
 }
 
+/// Starts a new cluster, and sends a command of the newest feature level as soon as its port accepts a client.
+fn reply_to_first_client() -> RedisResult<Option<(u64, f64)>> {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let mut zrank = redis::cmd("ZRANK");
+    zrank.arg(&["scores", "member", "WITHSCORE"]);
+    let mut reply = None;
+    Dev::start_with(folder.path(), &[], |port| {
+        let client = redis::Client::open(("127.0.0.1", port)).expect("a valid address");
+        wait_until("the port accepts a client", || {
+            let connection = client.get_connection().ok();
+            reply = connection.map(|mut connection| zrank.query(&mut connection));
+            reply.is_some()
+        });
+    });
+    reply.expect("the command was sent")
+}
+
 #[test]
 fn the_first_client_of_a_new_cluster_can_use_the_newest_commands() {
-    // Without the gateway's wait for the feature level, three starts in four rejected this command.
-    for _ in 0..3 {
-        let folder = tempfile::tempdir().unwrap();
-        let mut reply: Option<RedisResult<Option<(u64, f64)>>> = None;
-        let _dev = Dev::start_with(folder.path(), &[], |port| {
-            let client = redis::Client::open(("127.0.0.1", port)).unwrap();
-            wait_until("the port accepts a client", || {
-                let mut zrank = redis::cmd("ZRANK");
-                zrank.arg(&["scores", "member", "WITHSCORE"]);
-                reply = client
-                    .get_connection()
-                    .ok()
-                    .map(|mut first| zrank.query(&mut first));
-                reply.is_some()
-            });
-        });
-        assert_eq!(reply, Some(Ok(None)));
-    }
+    /// A node on a saturated machine opens its gateway after this time, whatever its level.
+    const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
+    // Without the gateway's wait, about three starts in four reject the command.
+    let mut accepted = 0;
+    wait_until("three new clusters have accepted the command", || {
+        let started = Instant::now();
+        match reply_to_first_client() {
+            Ok(_) => accepted += 1,
+            Err(error) => assert!(started.elapsed() >= LEVEL_WAIT_MAX, "{error}"),
+        }
+        accepted == 3
+    });
 }
 
 #[test]

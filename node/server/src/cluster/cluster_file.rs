@@ -349,6 +349,11 @@ impl ClusterFile {
         Ok(starts.split_off(starts.len().saturating_sub(STARTS_MAX)))
     }
 
+    /// Returns `true` if no earlier process has recorded its start in this file.
+    pub(crate) fn is_first_start(&self) -> bool {
+        self.lock().starts.len() <= 1
+    }
+
     /// Returns the recent starts of this node, whose log is durable up to `record`, and of the other members. Clients
     /// compare them to detect that the cluster has returned to an earlier state (`node/client/src/witness.rs`).
     pub(crate) fn start_report(&self, record: u64) -> StartReport {

@@ -39,11 +39,6 @@ impl Core {
     pub(super) fn born(&self) -> BTreeSet<GroupId> {
         self.bootstrap.born.iter().flatten().copied().collect()
     }
-
-    /// Returns `true` if this node has replicas from an earlier start.
-    pub(super) fn is_restart(&self) -> bool {
-        self.bootstrap.here.len() > self.born().len()
-    }
 }
 
 /// Waits until this node is connected to enough of `others` to form a majority with them.

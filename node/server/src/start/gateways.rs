@@ -89,12 +89,14 @@ impl Core {
         gateways.spawn(http::serve(http, https, pages, until));
         let service = self.requests.service(Api::Resp);
         let resp_options = sinks::resp_options(overview, &self.resp_counters, &self.client_memory);
-        let is_new = !self.is_restart();
         let cluster_file = self.cluster_file.clone();
         let stopping = stopping.clone();
         gateways.spawn(async move {
-            if is_new {
-                wait_for_level(&cluster_file).await;
+            if cluster_file.is_first_start() {
+                tokio::select! {
+                    () = wait_for_level(&cluster_file) => {}
+                    () = stopped(stopping.clone()) => {}
+                }
             }
             flotilla_engine::redis::spawn(&Handle::current(), resp, service, resp_options, stopping);
         });

@@ -18,7 +18,8 @@ impl Core {
         options: &NodeOptions,
         metrics: &Arc<Metrics>,
     ) -> (Arc<Health>, Arc<Monitor>) {
-        let monitor = Arc::new(Monitor::new(self.is_restart(), self.heartbeater.peers.clone()));
+        let is_restart = self.bootstrap.here.len() > self.born().len();
+        let monitor = Arc::new(Monitor::new(is_restart, self.heartbeater.peers.clone()));
         let mut checks = checks(self.host.intake(), &self.transport);
         checks.extend(monitor.checks().into_iter().chain([data_check(options)]));
         checks.push(certificates::expiry_check(metrics));
