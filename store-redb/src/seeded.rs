@@ -54,6 +54,8 @@ pub enum RunBug {
     SkipsLiveLeaves,
     /// Runs of format 4 are written to a state file that still declares format 3.
     HidesNewFormat,
+    /// A replay skips an install that is the first operation after the checkpoint of a new child's row.
+    SkipsInstallAtBeginning,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

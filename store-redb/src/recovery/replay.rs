@@ -30,6 +30,7 @@ use crate::log::record::{
 use crate::log::ring::Ring;
 use crate::options::{Identity, Options};
 use crate::runs::Runs;
+use crate::seeded::{self, RunBug};
 use crate::state::assignment::worker_of;
 use crate::state::memtable::WorkerMemtables;
 use crate::state::merge_work::MergeWork;
@@ -547,9 +548,11 @@ impl<'a> Scan<'a> {
         let Some(found) = self.live(group, replica)? else {
             return Ok(());
         };
-        // Skip an install at or before the operation that began the current log, because the group row
-        // already includes its outcome (L2).
-        if id > found.log.began && is_progress(&found.log, snapshot) {
+        // Skip an install before the operation that began the current log (L2). The install that began it is no
+        // progress. Any other install at that place counts, because a row that was written in place of a birth
+        // names the first operation of the next record, whatever that turns out to be (L6).
+        let is_skipped = id == found.log.began && seeded::is_on(RunBug::SkipsInstallAtBeginning);
+        if id >= found.log.began && !is_skipped && is_progress(&found.log, snapshot) {
             let log = GroupLog::installed(installed, id, &found.log);
             let before = std::mem::replace(&mut found.log, log);
             found.entries.clear();

@@ -216,6 +216,7 @@ impl AnyBug {
             AnyBug::Runs(RunBug::LazyCheckpointSettlesSplits) => &["[state]", "[logs]"],
             AnyBug::Runs(RunBug::PunchesReusedPages) => &["[integrity]", "Invalid page type byte 0"],
             AnyBug::Runs(RunBug::HidesNewFormat) => &["[format]"],
+            AnyBug::Runs(RunBug::SkipsInstallAtBeginning) => &["[logs]"],
             AnyBug::Runs(RunBug::SkipsLiveLeaves) => &["the checksum of a large value"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }

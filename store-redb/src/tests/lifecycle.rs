@@ -5,7 +5,7 @@ use super::node::{GroupContents, Node, append, birth_of, kill, put, replica, row
 use super::world::{IDENTITY, Sink, options, run};
 use crate::engine::committer::CommitStep;
 use crate::limits::{SNAPSHOTS_MAX, STAGED_BYTES_MAX};
-use crate::testing::{Task, assert_no_leaked_pages, stored_rows, tidy_step};
+use crate::testing::{RunBug, Task, assert_no_leaked_pages, stored_rows, tidy_step, with_run_bug};
 use crate::{Disk, NoSnapshot, SimDisk, Store};
 use bytes::Bytes;
 use multiraft::{
@@ -329,6 +329,35 @@ fn a_checkpoint_never_holds_half_a_split() {
     assert_split(&node);
     node.tidy();
     assert_split(&node);
+}
+
+/// Returns a node that has crashed twice. The first crash lost the record of the child's creation, which only a
+/// checkpoint holds. The second one followed the install of a snapshot in the child, as the log's next operation.
+fn installed_after_a_lost_creation() -> Node {
+    let disk = new_disk();
+    let mut node = split_in_memory(&disk);
+    node.checkpoint();
+    let disk = kill(node, &disk);
+    let mut node = Node::open(&disk);
+    let staging = node.stage(&[("m", "20")]);
+    node.install(CHILD, staging, EntryId::new(7, 9));
+    node.commit();
+    assert_eq!(node.is_installed, Some(true));
+    Node::open(&kill(node, &disk))
+}
+
+#[test]
+fn an_install_survives_in_the_place_of_a_lost_creation_record() {
+    let node = installed_after_a_lost_creation();
+    assert_eq!(node.groups[&CHILD].last, EntryId::new(7, 9));
+    assert_eq!(node.group(CHILD), rows(&[("m", "20")]));
+
+    let broken = with_run_bug(RunBug::SkipsInstallAtBeginning, installed_after_a_lost_creation);
+    assert_eq!(
+        broken.group(CHILD),
+        rows(RIGHT),
+        "the seeded bug loses the snapshot"
+    );
 }
 
 #[test]
