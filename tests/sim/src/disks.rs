@@ -184,6 +184,9 @@ pub(super) fn medium(
     let sizes = options.disk.sizes;
     match options.disk.kind {
         DiskKind::NodeFile => Box::new(NodeFile::new(id, sizes, bug, ledgers, rng.fork("node file"))),
-        DiskKind::Model => Box::new(Model::new(sizes.checkpoint_bytes, bug, ledgers)),
+        DiskKind::Model => {
+            let peers = (1..=options.nodes).map(NodeId).filter(|node| *node != id);
+            Box::new(Model::new(sizes.checkpoint_bytes, peers.collect(), bug, ledgers))
+        }
     }
 }

@@ -439,16 +439,19 @@ pub(super) struct Lists {
     rows: Box<dyn Rows>,
     ranges: BTreeMap<GroupId, Arc<RangeDescriptor>>,
     news: Vec<Step>,
+    /// The other nodes of the cluster.
+    peers: Vec<NodeId>,
     bug: Option<Bug>,
 }
 
 impl Lists {
     /// Creates a state machine that continues from `rows`.
-    pub(super) fn new(rows: Box<dyn Rows>, bug: Option<Bug>) -> Lists {
+    pub(super) fn new(rows: Box<dyn Rows>, peers: Vec<NodeId>, bug: Option<Bug>) -> Lists {
         Lists {
             rows,
             ranges: BTreeMap::new(),
             news: Vec::new(),
+            peers,
             bug,
         }
     }
@@ -554,6 +557,10 @@ impl StateMachine for Lists {
             "the descriptor comes with the message"
         );
         true
+    }
+
+    fn possible_hosts(&self, _group: GroupId, _replica: ReplicaId) -> Vec<NodeId> {
+        self.peers.clone()
     }
 
     fn forget(&mut self, group: GroupId) {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use flotilla_history::rng::Rng;
 use multiraft::{
     Completion, CutId, EntryId, FetchRequest, GroupId, GroupRow, Index, Install, LogBatch, Membership,
-    RaftStorage, ReplicaId, RestoredGroup, Room, SnapshotHead, SnapshotReader, Tombstone,
+    NodeId, RaftStorage, ReplicaId, RestoredGroup, Room, SnapshotHead, SnapshotReader, Tombstone,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,15 +22,23 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub(crate) struct Model {
     lanes: Vec<Lane>,
     staging: Staging,
+    /// The other nodes of the cluster, which the state machines need.
+    peers: Vec<NodeId>,
 }
 
 impl Model {
     /// Creates an empty disk, with one ledger for each worker.
-    pub(crate) fn new(checkpoint_bytes: u64, bug: Option<Bug>, ledgers: &[Ledger]) -> Model {
+    pub(crate) fn new(
+        checkpoint_bytes: u64,
+        peers: Vec<NodeId>,
+        bug: Option<Bug>,
+        ledgers: &[Ledger],
+    ) -> Model {
         let lane = |ledger: &Ledger| Lane::new(checkpoint_bytes, bug, ledger.clone());
         Model {
             lanes: ledgers.iter().map(lane).collect(),
             staging: Staging::default(),
+            peers,
         }
     }
 }
@@ -48,7 +56,7 @@ impl Medium for Model {
             Part {
                 restored,
                 storage: Box::new(lane.clone()),
-                machine: Box::new(Lists::new(Box::new(tables), contents.bug)),
+                machine: Box::new(Lists::new(Box::new(tables), self.peers.clone(), contents.bug)),
             }
         });
         RecoveredState {
