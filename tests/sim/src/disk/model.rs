@@ -72,6 +72,7 @@ impl Medium for Model {
         Box::new(Model {
             lanes: lanes.map(|(lane, ledger)| lane.copy(ledger.clone())).collect(),
             staging: Staging::default(),
+            peers: self.peers.clone(),
         })
     }
 
