@@ -332,8 +332,9 @@ fn a_checkpoint_never_holds_half_a_split() {
 }
 
 /// Returns a node that has crashed twice. The first crash lost the record of the child's creation, which only a
-/// checkpoint holds. The second one followed the install of a snapshot in the child, as the log's next operation.
-fn installed_after_a_lost_creation() -> Node {
+/// checkpoint holds. The second one followed the install of a snapshot in the child, as the log's next operation,
+/// and a write of these `commands`.
+fn installed_after_a_lost_creation(commands: &[Bytes]) -> Node {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     node.checkpoint();
@@ -343,16 +344,25 @@ fn installed_after_a_lost_creation() -> Node {
     node.install(CHILD, staging, EntryId::new(7, 9));
     node.commit();
     assert_eq!(node.is_installed, Some(true));
+    if !commands.is_empty() {
+        node.write(CHILD, 7, commands, 0);
+        node.commit();
+    }
     Node::open(&kill(node, &disk))
 }
 
 #[test]
 fn an_install_survives_in_the_place_of_a_lost_creation_record() {
-    let node = installed_after_a_lost_creation();
+    let node = installed_after_a_lost_creation(&[]);
     assert_eq!(node.groups[&CHILD].last, EntryId::new(7, 9));
     assert_eq!(node.group(CHILD), rows(&[("m", "20")]));
 
-    let broken = with_run_bug(RunBug::SkipsInstallAtBeginning, installed_after_a_lost_creation);
+    let node = installed_after_a_lost_creation(&[put("n", "21")]);
+    assert_eq!(node.group(CHILD), rows(&[("m", "20"), ("n", "21")]));
+
+    let broken = with_run_bug(RunBug::SkipsInstallAtBeginning, || {
+        installed_after_a_lost_creation(&[])
+    });
     assert_eq!(
         broken.group(CHILD),
         rows(RIGHT),
