@@ -131,7 +131,7 @@ pub(crate) struct GroupLog {
     /// Whether the log has changed since a checkpoint last wrote the group's row.
     pub(crate) is_dirty: bool,
     /// The log operation that started this log, which is a replica creation or a snapshot install. Recovery
-    /// ignores the group's earlier operations.
+    /// ignores the group's earlier operations. After [`GroupLog::of_row`], it is whichever operation comes next.
     pub(crate) began: OpId,
     /// The group's key-to-slot mapping as of `applied`.
     pub(crate) places: Arc<Places>,
