@@ -31,6 +31,9 @@ pub(super) struct Cuts {
     is_urgent: AtomicBool,
     /// The indexes of the nodes to skip because they are down.
     down: Mutex<Vec<usize>>,
+    /// The key prefixes at which to split while the test waits. The few keys in use may all be boundaries already, or
+    /// lie in ranges without a quorum.
+    fallback: Mutex<Vec<String>>,
 }
 
 /// A completed split.
@@ -52,6 +55,18 @@ impl Cuts {
     /// Sends later splits to nodes other than those at `places`.
     pub(super) fn avoid(&self, places: &[usize]) {
         *self.down.lock().expect("nobody panics here") = places.to_vec();
+    }
+
+    /// Sends the splits that the test waits for to new keys with these prefixes, if there are any.
+    pub(super) fn fall_back_on(&self, prefixes: &[String]) {
+        *self.fallback.lock().expect("nobody panics here") = prefixes.to_vec();
+    }
+
+    /// Draws a prefix of [`Self::fall_back_on`], if the test is waiting for a split.
+    fn draw_fallback(&self, rng: &mut Rng) -> Option<String> {
+        let prefixes = self.fallback.lock().expect("nobody panics here");
+        let is_needed = self.is_urgent.load(Ordering::Relaxed) && !prefixes.is_empty();
+        is_needed.then(|| rng.pick(&prefixes))
     }
 
     /// Waits until splits have gone through `nodes` different nodes since `begin`. Returns `false` if the
@@ -105,8 +120,10 @@ async fn run(record: &Record, cuts: &Cuts, ledger: &Ledger, endpoints: &[String]
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         }
-        let key = match ledger.needed_split(plan.border_changes_min()) {
-            Some(key) if turn % NEEDED_EVERY == 0 => key.into(),
+        let needed = ledger.needed_split(plan.border_changes_min());
+        let key = match (cuts.draw_fallback(&mut rng), needed) {
+            (Some(prefix), _) => format!("{prefix}{turn}").into(),
+            (None, Some(key)) if turn % NEEDED_EVERY == 0 => key.into(),
             _ => draw_key(record, &mut rng),
         };
         let begun = record.now();

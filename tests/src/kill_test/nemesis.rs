@@ -268,6 +268,8 @@ pub(super) struct ActiveFault {
     harmed_before: u64,
     /// Whether the fault was injected as intended. For example, this is `false` if a signal had no effect.
     struck: bool,
+    /// Unused key prefixes in ranges that are known to keep their quorum. Only `Kind::KillMeta` finds some.
+    pub(super) serving_prefixes: Vec<String>,
 }
 
 impl ActiveFault {
@@ -339,6 +341,7 @@ impl Nemesis {
             frozen: 0,
             harmed_before: self.network.affected_packets() + self.affected_calls(),
             struck: true,
+            serving_prefixes: Vec::new(),
             nodes,
         };
         match kind {
@@ -346,11 +349,7 @@ impl Nemesis {
             Kind::KillTwice => self.kill_twice(&mut harm),
             Kind::KillMost => self.kill(&mut harm, majority),
             Kind::KillAll => self.kill(&mut harm, self.cluster.nodes.len()),
-            Kind::KillMeta => {
-                let members = self.meta_members();
-                harm.nodes.sort_by_key(|at| !members.contains(at));
-                self.kill(&mut harm, members.len() / 2 + 1);
-            }
+            Kind::KillMeta => self.kill_most_of_meta(&mut harm),
             Kind::FreezeOne => self.freeze(&mut harm, 1),
             Kind::FreezeMost => self.freeze(&mut harm, majority),
             Kind::Isolate => self.cut(&harm, 0, true, true),

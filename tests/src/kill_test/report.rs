@@ -362,7 +362,7 @@ impl Report {
         let without_meta: u64 = without_meta.map(|fault| fault.splits).sum();
         writeln!(
             f,
-            "{count} ranges split at keys in use, in {median:.2?} (median) to {longest:.2?}; {during} of them while a fault held, \
+            "{count} ranges split, in {median:.2?} (median) to {longest:.2?}; {during} of them while a fault held, \
              {without_meta} while the meta group had no quorum"
         )?;
         let stored = self.stored as f64 / f64::from(1 << 20);

@@ -1,5 +1,6 @@
 //! Faults that involve membership. A node is drained, restarted and undrained. A node is killed while
-//! replicas move to and from it. A node loses its disk permanently, and a new node replaces it.
+//! replicas move to and from it. The meta group loses its majority. A node loses its disk permanently, and a new
+//! node replaces it.
 
 use super::{ActiveFault, Nemesis};
 use crate::cluster::{Node, get, run};
@@ -184,6 +185,39 @@ impl Nemesis {
             // pace: Poll for the replacement until `REPLACED_MAX` expires.
             std::thread::sleep(Duration::from_millis(200));
         }
+    }
+
+    /// Kills a majority of the meta group's nodes. The voters of one range are the last choice, so that some
+    /// range can split in the meantime.
+    pub(super) fn kill_most_of_meta(&mut self, harm: &mut ActiveFault) {
+        let members = self.meta_members();
+        let prefixes = self.voters_of_prefixes();
+        let (_, spared) = self.rng.pick(&prefixes);
+        harm.nodes
+            .sort_by_key(|at| (!members.contains(at), spared.contains(at)));
+        self.kill(harm, members.len() / 2 + 1);
+        for (prefix, voters) in prefixes {
+            let running = voters.iter().filter(|at| !harm.down().contains(at));
+            if running.count() > voters.len() / 2 {
+                harm.serving_prefixes.push(prefix);
+            }
+        }
+    }
+
+    /// Returns unused key prefixes from all parts of the key space, each with the indexes of its range's voters.
+    /// The voters are missing if no node can list the ranges.
+    fn voters_of_prefixes(&self) -> Vec<(String, Vec<usize>)> {
+        let nodes = &self.cluster.nodes;
+        let list = |node| orders::ranges(self.cluster.dir.path(), node).ok();
+        let listing = nodes.iter().find_map(list).unwrap_or_default();
+        let with_voters = |prefix: String| {
+            let range = Range::holding(&listing, &prefix);
+            let votes =
+                |at: &usize| range.is_some_and(|range| range.voters.contains(&(nodes[*at].id as u64)));
+            (prefix, (0..nodes.len()).filter(votes).collect())
+        };
+        let prefixes = (0..=u8::MAX).map(|digits| format!("{digits:02x}:cut-"));
+        prefixes.map(with_voters).collect()
     }
 
     /// Returns the indexes of the nodes with a replica of the meta group, the leader first. Returns all nodes
