@@ -2,9 +2,10 @@
 """What one put costs: three `flotilla start` processes and `flotilla bench` on this machine, and per operation their CPU,
 system calls, fsyncs, datagrams, bytes of log and changes of thread. Prints a Markdown table.
 
-    tests/peers/budget.py BINARY [--clients 1,64,256,1000] [--seconds 4] [--op put] [--ranges 16]
+    tests/peers/budget.py BINARY [--clients 1,64,256,1000] [--seconds 4] [--op put] [--ranges 16] [--no-perf]
 
 System calls are counted with `perf stat` (Debian's linux-perf) when it may use tracepoints; a dash stands for "not counted".
+Counting slows the nodes down, and --no-perf turns it off. --ranges may list several numbers, each for a new cluster.
 Ports 7600 to 7629 of 127.0.0.1."""
 import argparse, json, os, re, shutil, subprocess, sys, tempfile, time, urllib.request
 
@@ -110,14 +111,14 @@ def count_calls(pids, seconds):
     return {f[2].split("sys_enter_")[1]: int(f[0]) for f in fields if f[0].isdigit()}
 
 
-def measure(cluster, op, clients, seconds):
+def measure(cluster, op, clients, seconds, use_perf):
     warmup = 1
     pids = [node.pid for node in cluster.nodes]
     bench = cluster.bench(op, clients, seconds, warmup)
     time.sleep(warmup + 0.5)
     before = [cpu(p) for p in pids], sum(map(switches, pids)), datagrams(), [metrics(i) for i in range(3)]
     started = time.time()
-    calls = count_calls(pids, seconds - 1.5)
+    calls = count_calls(pids, seconds - 1.5) if use_perf else {}
     if not calls:
         time.sleep(seconds - 1.5)
     window = time.time() - started
@@ -137,6 +138,21 @@ def measure(cluster, op, clients, seconds):
             f"{grown('flotilla_requests_forwarded_total'):.2f}"]
 
 
+def print_table(arguments, ranges):
+    print(f"{DATA} in {ranges} ranges\n")
+    print("| clients | per second | p50 ms | p99 ms | user us | system us | generator us | fsyncs | log bytes | datagrams "
+          "| thread switches | futex | epoll | sends | forwarded |\n|" + "--:|" * 15)
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = Cluster(os.path.abspath(arguments.binary), directory, ranges)
+        try:
+            cluster.fill()
+            for clients in map(int, arguments.clients.split(",")):
+                row = measure(cluster, arguments.op, clients, arguments.seconds, not arguments.no_perf)
+                print("| " + " | ".join(map(str, row)) + " |", flush=True)
+        finally:
+            cluster.stop()
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
@@ -144,19 +160,10 @@ def main():
     parser.add_argument("--seconds", type=int, default=4)
     parser.add_argument("--op", default="put")
     parser.add_argument("--ranges", default="16")
+    parser.add_argument("--no-perf", action="store_true")
     arguments = parser.parse_args()
-    print(f"{DATA} in {arguments.ranges} ranges\n")
-    print("| clients | per second | p50 ms | p99 ms | user us | system us | generator us | fsyncs | log bytes | datagrams "
-          "| thread switches | futex | epoll | sends | forwarded |\n|" + "--:|" * 15)
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(os.path.abspath(arguments.binary), directory, arguments.ranges)
-        try:
-            cluster.fill()
-            for clients in map(int, arguments.clients.split(",")):
-                row = measure(cluster, arguments.op, clients, arguments.seconds)
-                print("| " + " | ".join(map(str, row)) + " |", flush=True)
-        finally:
-            cluster.stop()
+    for ranges in arguments.ranges.split(","):
+        print_table(arguments, ranges)
 
 
 if __name__ == "__main__":

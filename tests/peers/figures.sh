@@ -5,18 +5,20 @@
 # Continues after a section fails or times out, and then exits with 1.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-defaults=(applications etcd redis sustained ranges threads types slow probe cost splits idle placement pipelines transactions
-    backups cut tls restart scrape collections)
+defaults=(applications etcd redis sustained compression ranges many-ranges threads types slow probe cost splits idle placement
+    pipelines transactions backups cut tls restart scrape collections)
 
 # Sets `limit` to a section's timeout in seconds, which is at least twice its usual time, and `run` to its command.
 select_section() {
     case $1 in
-    applications) limit=2400 run=("$here/applications.py" "$FLOTILLA") ;;
+    applications) limit=2400 run=("$here/applications.py" "$FLOTILLA" --seconds 2 --settle 20 --write-clients 1000) ;;
     etcd) limit=480 run=(env CLIENTS="1 64 256" ROUNDS=3 SECONDS_EACH=3 WARMUP=1 DIR="$data" "$here/compare.sh" etcd) ;;
     redis) limit=1500 run=("$here/cost.py" "$FLOTILLA" --rounds 5) ;;
     sustained) limit=900 run=("$here/sustained.py" "$FLOTILLA" puts ycsb cold --gb 3 --settle-seconds 10 --kvrocks kvrocks
         --series "$out/sustained.csv") ;;
-    ranges) limit=240 run=("$here/splits.py" "$FLOTILLA" ranges --steps "1,16,128,2000" --seconds 8) ;;
+    compression) limit=600 run=("$here/compression.py" "$FLOTILLA") ;;
+    ranges) limit=240 run=("$here/splits.py" "$FLOTILLA" ranges --steps "1,16,128,2000" --seconds 8 --clients 1024) ;;
+    many-ranges) limit=480 run=("$here/budget.py" "$FLOTILLA" --clients 1024 --seconds 22 --ranges "1,16,500,2000" --no-perf) ;;
     threads) limit=360 run=(env FLOTILLA_WORKERS=2 "$here/cost.py" "$FLOTILLA" --cases three) ;;
     types) limit=600 run=("$here/data_types.py" "$data" types limiter bullmq large) ;;
     slow) limit=180 run=("$here/sustained.py" "$FLOTILLA" slow --settle-seconds 10) ;;

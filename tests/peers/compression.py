@@ -1,0 +1,202 @@
+#!/usr/bin/env python3
+"""Measures how well one node compresses generated JSON, and what that costs requests that miss its cache.
+
+The script compares data format 4 with format 3, which a held upgrade uses, and with Kvrocks. It needs Linux, redis-cli,
+redis-benchmark and kvrocks. TMPDIR must be on a disk. It prints progress on stderr, and Markdown tables on stdout.
+"""
+
+import argparse
+import contextlib
+import itertools
+import json
+import random
+import signal
+import statistics
+import string
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import cost
+from cost import TIMEOUT_SECONDS, program, run, servers, spread
+from data_types import RANDOM
+
+ROUNDS = 3
+REQUESTS = 60_000
+# The caches are small, so that nearly all data is in files, and most requests read a block from the page cache.
+NODE_FLAGS = ["--storage-memtable-bytes", "4MiB", "--storage-cache-bytes", "8MiB"]
+FORMAT_FLAGS = {4: [], 3: ["--upgrade-hold", "true"]}
+KVROCKS_FLAGS = ["--rocksdb.compression", "zstd", "--rocksdb.compression_start_level", 0, "--rocksdb.block_size", 16384]
+
+
+class Generator:
+    """Generates JSON documents. Their words have a Zipf distribution, like those of a natural language."""
+
+    def __init__(self) -> None:
+        self.random = random.Random(1)
+        self.words = ["".join(self.random.choices(string.ascii_lowercase, k=self.random.randint(3, 9))) for _ in range(2000)]
+        self.weights = list(itertools.accumulate(1 / rank for rank in range(1, len(self.words) + 1)))
+
+    def text(self, words: int) -> str:
+        return " ".join(self.random.choices(self.words, cum_weights=self.weights, k=words))
+
+    def time(self) -> str:
+        return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(1_800_000_000 + self.random.randrange(1_000_000)))
+
+    def session(self) -> object:
+        system = self.random.choice(["Windows NT 10.0; Win64; x64", "Macintosh; Intel Mac OS X 10_15_7", "X11; Linux x86_64"])
+        return {
+            "user_id": self.random.randrange(10_000_000),
+            "email": f"{self.text(1)}@example.com",
+            "csrf_token": self.random.randbytes(16).hex(),
+            "created_at": self.time(),
+            "last_seen_at": self.time(),
+            "user_agent": f"Mozilla/5.0 ({system}) AppleWebKit/537.36 Chrome/{self.random.randint(120, 140)}.0 Safari/537.36",
+            "locale": self.random.choice(["en-US", "en-GB", "de-DE", "ja-JP"]),
+            "cart": [{"product": self.random.randrange(5000), "quantity": self.random.randint(1, 3)} for _ in range(3)],
+        }
+
+    def log_line(self) -> object:
+        return {
+            "time": self.time(),
+            "level": self.random.choice(["info", "info", "info", "warn"]),
+            "request_id": self.random.randbytes(8).hex(),
+            "method": self.random.choice(["GET", "GET", "POST"]),
+            "path": f"/api/v1/{self.text(1)}/{self.random.randrange(100_000)}",
+            "status": self.random.choice([200, 200, 200, 404]),
+            "duration_ms": self.random.randrange(500),
+            "message": self.text(6),
+        }
+
+    def page(self, items: int) -> object:
+        return [{"id": self.random.randrange(1_000_000), "title": self.text(4), "body": self.text(22)} for _ in range(items)]
+
+
+@dataclass
+class Data:
+    """The commands that store some documents, their number, and the size of their keys and values."""
+
+    commands: bytes
+    keys: int
+    size: int
+
+    @staticmethod
+    def generate(document: Callable[[], object], megabytes: int) -> "Data":
+        commands: list[bytes] = []
+        size = 0
+        while size < megabytes * 1_000_000:
+            key = b"key:%012d" % len(commands)
+            value = json.dumps(document()).encode()
+            commands.append(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, len(value), value))
+            size += len(key) + len(value)
+        random.Random(2).shuffle(commands)
+        return Data(b"".join(commands), len(commands), size)
+
+    def send(self, port: int) -> None:
+        command = ["redis-cli", "-p", str(port), "--pipe"]
+        done = subprocess.run(command, input=self.commands, check=False, capture_output=True, timeout=TIMEOUT_SECONDS)
+        if f"errors: 0, replies: {self.keys}".encode() not in done.stdout:
+            sys.exit(f"the load failed: {(done.stderr + done.stdout).decode()[-500:]}")
+
+
+def wait_until(what: str, is_done: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not is_done():
+        if time.monotonic() > deadline:
+            sys.exit(f"timed out while waiting until {what}")
+        time.sleep(0.2)  # pace: The server works in the background.
+
+
+class Node(cost.Deployment):
+    """One node of Flotilla."""
+
+    def metric(self, name: str) -> float:
+        with cost.HTTP.open(f"http://127.0.0.1:{self.quic_port(1) + 1}/metrics", timeout=5) as response:
+            lines = response.read().decode().splitlines()
+        return next(float(line.split()[-1]) for line in lines if line.startswith(f"flotilla_storage_{name}"))
+
+    @contextlib.contextmanager
+    def filled(self, data_format: int, data: Data) -> Iterator[int]:
+        """Runs a node that holds the data, and yields its Redis port."""
+        command = [*self.node_command(1, 1, 1), *NODE_FLAGS, *FORMAT_FLAGS[data_format]]
+        with servers({self.quic_port(1) + 1: command}, cost.check_readiness):
+            data.send(self.quic_port(1) + 2)
+            wait_until("the checkpoints have ended", lambda: self.metric("memtable_bytes") < self.metric("memtable_limit"))
+            wait_until("the merges have ended", lambda: self.metric("merge_backlog_bytes") == 0)
+            yield self.quic_port(1) + 2
+
+    def ratio(self, data_format: int, data: Data) -> float:
+        """Returns the size of the data that has left the memtable, divided by the size in which it is stored."""
+        with self.filled(data_format, data):
+            return (data.size - self.metric("memtable_bytes")) / self.metric("stored_bytes")
+
+
+def kvrocks_ratio(binary: Path, port: int, data: Data) -> float:
+    """Returns the size of the data, divided by the size of Kvrocks's files after a compaction."""
+    with tempfile.TemporaryDirectory() as directory:
+        command = [binary, "--bind", "127.0.0.1", "--port", port, "--dir", directory, *KVROCKS_FLAGS]
+        with servers({port: command}, cost.connect):
+            data.send(port)
+            run("redis-cli", "-p", port, "COMPACT")
+            wait_until("the compaction has ended", lambda: "is_compacting:no" in run("redis-cli", "-p", port, "INFO"))
+            files = [file for file in Path(directory, "db").iterdir() if file.suffix in (".sst", ".blob")]
+            return data.size / sum(file.stat().st_size for file in files)
+
+
+def print_sizes(node: Node, kvrocks: Path, kinds: dict[str, Data]) -> None:
+    print("| values | bytes per key and value | format 4 | format 3 | Kvrocks |\n|---|--:|--:|--:|--:|")
+    for name, data in kinds.items():
+        print(f"storing {name}", file=sys.stderr)
+        ratios = [node.ratio(4, data), node.ratio(3, data), kvrocks_ratio(kvrocks, node.valkey_port, data)]
+        print(f"| {name} | {data.size // data.keys:,} | {' | '.join(f'{ratio:.1f}' for ratio in ratios)} |")
+
+
+def print_rates(node: Node, sessions: Data, value: str) -> None:
+    loads = {"GET": ["GET", f"key:{RANDOM}"], "SET": ["SET", f"key:{RANDOM}", value]}
+    rates: dict[tuple[str, int], list[float]] = {key: [] for key in itertools.product(loads, FORMAT_FLAGS)}
+    for number, data_format in itertools.product(range(ROUNDS), FORMAT_FLAGS):
+        print(f"round {number + 1}, format {data_format}", file=sys.stderr)
+        with node.filled(data_format, sessions) as port:
+            for name, command in loads.items():
+                table = run("redis-benchmark", "--csv", "-p", port, "-c", 32, "-r", sessions.keys, "-n", REQUESTS, *command)
+                rates[name, data_format].append(float(table.splitlines()[-1].rsplit('","', 7)[1]))
+    print("\n| sessions, 32 clients | format 4, requests/s | format 3, requests/s | ratio |\n|---|--:|--:|--:|")
+    for name in loads:
+        new, old = rates[name, 4], rates[name, 3]
+        ratios = [ours / theirs for ours, theirs in zip(new, old, strict=True)]
+        print(f"| {name} | {statistics.median(new):,.0f} | {statistics.median(old):,.0f} | {spread(ratios, 2)} |")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=program, metavar="BINARY")
+    parser.add_argument("--kvrocks", type=program, default="kvrocks", help="default: kvrocks")
+    parser.add_argument("--megabytes", type=int, default=80, help="the size of each kind of data; default: 80")
+    parser.add_argument("--port", type=int, default=7500, help="the first of 13 ports on 127.0.0.1; default: 7500")
+    arguments = parser.parse_args()
+    if arguments.megabytes < 20:
+        parser.error("--megabytes must be at least 20, so that the data exceeds the caches")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped by SIGTERM"))
+    generator = Generator()
+    documents: dict[str, Callable[[], object]] = {
+        "sessions": generator.session,
+        "log lines": generator.log_line,
+        "small pages": partial(generator.page, 90),
+        "large pages": partial(generator.page, 450),
+    }
+    kinds = {name: Data.generate(document, arguments.megabytes) for name, document in documents.items()}
+    print(f"Each kind of data has {arguments.megabytes} MB. The first table divides that by the stored size.\n")
+    with tempfile.TemporaryDirectory() as certs:
+        cost.create_certificates(arguments.binary, certs)
+        node = Node(arguments.binary, Path(certs), arguments.kvrocks, arguments.port)
+        print_sizes(node, arguments.kvrocks, kinds)
+        print_rates(node, kinds["sessions"], json.dumps(generator.session()))
+
+
+if __name__ == "__main__":
+    main()
