@@ -56,6 +56,8 @@ KVROCKS_SETTINGS: dict[str, object] = {
     "rocksdb.wal_ttl_seconds": 0,
     "rocksdb.wal_size_limit_mb": 0,
 }
+# These are the sizes that Kvrocks gets. By default, the cache of a node on a large machine would hold all the data.
+CACHE_FLAGS = ["--storage-cache-bytes=256MiB", "--storage-memtable-bytes=128MiB"]
 YCSB_CLIENTS = 32
 YCSB_READ_PERCENTS = {"C": 100, "B": 95, "A": 50}
 CLOUD_LATENCY_US = 1000
@@ -418,7 +420,7 @@ class Benchmark:
     def loaded_cases(self, system: System, gb: float) -> None:
         label = f"{gb:g} GB, values of {self.options.value} B"
         with ExitStack() as stack:
-            servers = self.start(stack, system)
+            servers = self.start(stack, system, 1, CACHE_FLAGS)
             keys = self.puts(system, servers, gb, f"random puts, {label}")
             for name, case in (("ycsb", self.ycsb), ("cold", self.cold), ("delete", self.delete)):
                 if name in self.options.cases:
