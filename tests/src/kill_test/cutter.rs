@@ -1,5 +1,8 @@
 //! Continuously splits ranges at the keys that clients use, through every node and during all faults. A split
 //! that is refused or lost is retried at another key. The run counts the successful ones.
+//!
+//! A split that the test waits for goes to an unused key instead. The few keys in use may all be boundaries
+//! already, or lie in ranges without a quorum.
 
 use super::Plan;
 use super::record::Record;
@@ -31,9 +34,8 @@ pub(super) struct Cuts {
     is_urgent: AtomicBool,
     /// The indexes of the nodes to skip because they are down.
     down: Mutex<Vec<usize>>,
-    /// The key prefixes at which to split while the test waits. The few keys in use may all be boundaries already, or
-    /// lie in ranges without a quorum.
-    fallback: Mutex<Vec<String>>,
+    /// Those of the [`unused_prefixes`] whose ranges are known to have a quorum during the current fault.
+    serving: Mutex<Vec<String>>,
 }
 
 /// A completed split.
@@ -57,16 +59,19 @@ impl Cuts {
         *self.down.lock().expect("nobody panics here") = places.to_vec();
     }
 
-    /// Sends the splits that the test waits for to new keys with these prefixes, if there are any.
-    pub(super) fn fall_back_on(&self, prefixes: &[String]) {
-        *self.fallback.lock().expect("nobody panics here") = prefixes.to_vec();
+    /// Limits the splits that the test waits for to these prefixes. An empty list removes the limit.
+    pub(super) fn prefer(&self, prefixes: &[String]) {
+        *self.serving.lock().expect("nobody panics here") = prefixes.to_vec();
     }
 
-    /// Draws a prefix of [`Self::fall_back_on`], if the test is waiting for a split.
-    fn draw_fallback(&self, rng: &mut Rng) -> Option<String> {
-        let prefixes = self.fallback.lock().expect("nobody panics here");
-        let is_needed = self.is_urgent.load(Ordering::Relaxed) && !prefixes.is_empty();
-        is_needed.then(|| rng.pick(&prefixes))
+    /// Draws the prefix for a split that the test waits for.
+    fn draw_unused_prefix(&self, rng: &mut Rng) -> String {
+        let serving = self.serving.lock().expect("nobody panics here");
+        if serving.is_empty() {
+            rng.pick(&unused_prefixes())
+        } else {
+            rng.pick(&serving)
+        }
     }
 
     /// Waits until splits have gone through `nodes` different nodes since `begin`. Returns `false` if the
@@ -120,10 +125,10 @@ async fn run(record: &Record, cuts: &Cuts, ledger: &Ledger, endpoints: &[String]
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         }
-        let needed = ledger.needed_split(plan.border_changes_min());
-        let key = match (cuts.draw_fallback(&mut rng), needed) {
-            (Some(prefix), _) => format!("{prefix}{turn}").into(),
-            (None, Some(key)) if turn % NEEDED_EVERY == 0 => key.into(),
+        let is_urgent = cuts.is_urgent.load(Ordering::Relaxed);
+        let key = match ledger.needed_split(plan.border_changes_min()) {
+            _ if is_urgent => format!("{}{turn}", cuts.draw_unused_prefix(&mut rng)).into(),
+            Some(key) if turn % NEEDED_EVERY == 0 => key.into(),
             _ => draw_key(record, &mut rng),
         };
         let begun = record.now();
@@ -161,6 +166,11 @@ async fn run(record: &Record, cuts: &Cuts, ledger: &Ledger, endpoints: &[String]
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
+}
+
+/// Returns key prefixes from all parts of the key space, which no client uses.
+pub(super) fn unused_prefixes() -> Vec<String> {
+    (0..=u8::MAX).map(|digits| format!("{digits:02x}:cut-")).collect()
 }
 
 /// Draws the key at which to split next.

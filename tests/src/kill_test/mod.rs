@@ -338,7 +338,7 @@ fn inject_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Neme
     let before = record.answered();
     let harm = nemesis.inject(kind);
     cuts.avoid(harm.down());
-    cuts.fall_back_on(&harm.serving_prefixes);
+    cuts.prefer(&harm.serving_prefixes);
     let holds = record.now();
     let lasts = nemesis.while_between(low, high);
     std::thread::sleep(lasts); // pace: Keep the fault active for its planned duration.
@@ -347,7 +347,7 @@ fn inject_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Neme
     let splits = cuts.since(holds);
     let happened = nemesis.heal(&harm) && has_split;
     cuts.avoid(&[]);
-    cuts.fall_back_on(&[]);
+    cuts.prefer(&[]);
     let healed = record.now();
     let back = probe::wait_for_recovery(record, &nemesis.cluster, RANGES);
     Fault {

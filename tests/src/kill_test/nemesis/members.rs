@@ -5,6 +5,7 @@
 use super::{ActiveFault, Nemesis};
 use crate::cluster::{Node, get, run};
 use crate::kill_test::UP_MAX;
+use crate::kill_test::cutter::unused_prefixes;
 use crate::kill_test::orders::{self, Range, number, run_command};
 use crate::kill_test::tuning::ALWAYS;
 use std::collections::BTreeSet;
@@ -204,7 +205,7 @@ impl Nemesis {
         }
     }
 
-    /// Returns unused key prefixes from all parts of the key space, each with the indexes of its range's voters.
+    /// Returns the [`unused_prefixes`], each with the indexes of its range's voters.
     /// The voters are missing if no node can list the ranges.
     fn voters_of_prefixes(&self) -> Vec<(String, Vec<usize>)> {
         let nodes = &self.cluster.nodes;
@@ -216,8 +217,7 @@ impl Nemesis {
                 |at: &usize| range.is_some_and(|range| range.voters.contains(&(nodes[*at].id as u64)));
             (prefix, (0..nodes.len()).filter(votes).collect())
         };
-        let prefixes = (0..=u8::MAX).map(|digits| format!("{digits:02x}:cut-"));
-        prefixes.map(with_voters).collect()
+        unused_prefixes().into_iter().map(with_voters).collect()
     }
 
     /// Returns the indexes of the nodes with a replica of the meta group, the leader first. Returns all nodes
