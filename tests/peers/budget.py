@@ -164,6 +164,7 @@ def main():
     arguments = parser.parse_args()
     for ranges in arguments.ranges.split(","):
         print_table(arguments, ranges)
+        print()
 
 
 if __name__ == "__main__":

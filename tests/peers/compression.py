@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures how well one node compresses generated JSON, and what that costs requests that miss its cache.
+"""Measures how well one node compresses generated JSON, and what that costs reads that miss its cache.
 
 The script compares data format 4 with format 3, which a held upgrade uses, and with Kvrocks. It needs Linux, redis-cli,
 redis-benchmark and kvrocks. TMPDIR must be on a disk. It prints progress on stderr, and Markdown tables on stdout.
@@ -156,20 +156,18 @@ def print_sizes(node: Node, kvrocks: Path, kinds: dict[str, Data]) -> None:
         print(f"| {name} | {data.size // data.keys:,} | {' | '.join(f'{ratio:.1f}' for ratio in ratios)} |")
 
 
-def print_rates(node: Node, sessions: Data, value: str) -> None:
-    loads = {"GET": ["GET", f"key:{RANDOM}"], "SET": ["SET", f"key:{RANDOM}", value]}
-    rates: dict[tuple[str, int], list[float]] = {key: [] for key in itertools.product(loads, FORMAT_FLAGS)}
-    for number, data_format in itertools.product(range(ROUNDS), FORMAT_FLAGS):
-        print(f"round {number + 1}, format {data_format}", file=sys.stderr)
-        with node.filled(data_format, sessions) as port:
-            for name, command in loads.items():
-                table = run("redis-benchmark", "--csv", "-p", port, "-c", 32, "-r", sessions.keys, "-n", REQUESTS, *command)
-                rates[name, data_format].append(float(table.splitlines()[-1].rsplit('","', 7)[1]))
-    print("\n| sessions, 32 clients | format 4, requests/s | format 3, requests/s | ratio |\n|---|--:|--:|--:|")
-    for name in loads:
-        new, old = rates[name, 4], rates[name, 3]
-        ratios = [ours / theirs for ours, theirs in zip(new, old, strict=True)]
-        print(f"| {name} | {statistics.median(new):,.0f} | {statistics.median(old):,.0f} | {spread(ratios, 2)} |")
+def read_rate(node: Node, data_format: int, data: Data) -> float:
+    print(f"reading from format {data_format}", file=sys.stderr)
+    with node.filled(data_format, data) as port:
+        table = run("redis-benchmark", "--csv", "-p", port, "-c", 32, "-r", data.keys, "-n", REQUESTS, "GET", f"key:{RANDOM}")
+    return float(table.splitlines()[-1].rsplit('","', 7)[1])
+
+
+def print_read_rates(node: Node, sessions: Data) -> None:
+    rounds = [(read_rate(node, 4, sessions), read_rate(node, 3, sessions)) for _ in range(ROUNDS)]
+    new, old = (statistics.median(rates) for rates in zip(*rounds, strict=True))
+    ratio = spread([ours / theirs for ours, theirs in rounds], 2)
+    print(f"\n32 clients read {new:,.0f} sessions a second from format 4, and {old:,.0f} from format 3. The ratio is {ratio}.")
 
 
 def main() -> None:
@@ -190,12 +188,12 @@ def main() -> None:
         "large pages": partial(generator.page, 450),
     }
     kinds = {name: Data.generate(document, arguments.megabytes) for name, document in documents.items()}
-    print(f"Each kind of data has {arguments.megabytes} MB. The first table divides that by the stored size.\n")
+    print(f"Each kind of data has {arguments.megabytes} MB. The table divides that by the stored size.\n")
     with tempfile.TemporaryDirectory() as certs:
         cost.create_certificates(arguments.binary, certs)
         node = Node(arguments.binary, Path(certs), arguments.kvrocks, arguments.port)
         print_sizes(node, arguments.kvrocks, kinds)
-        print_rates(node, kinds["sessions"], json.dumps(generator.session()))
+        print_read_rates(node, kinds["sessions"])
 
 
 if __name__ == "__main__":

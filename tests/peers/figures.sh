@@ -38,8 +38,8 @@ select_section() {
     deletes) limit=900 run=("$here/sustained.py" "$FLOTILLA" puts delete --gb 3 --settle-seconds 10) ;;
     cloud) limit=900 run=("$here/sustained.py" "$FLOTILLA" cloud --seconds 10 --load-seconds 180 --settle-seconds 20
         --kvrocks kvrocks) ;;
-    library) limit=2700 run=(env ROUNDS=3 SECONDS_EACH=1 IDLE=3 "$here/raft.sh" writers batches groups) ;;
-    library-real) limit=5400 run=(env CPUS="0,1" DATA="$data" "$here/raft.sh" real) ;;
+    library) limit=900 run=(env RUNTIMES=current-thread CPUS="0,1" ROUNDS=3 SECONDS_EACH=1 IDLE=3 "$here/raft.sh" writers batches groups) ;;
+    library-real) limit=1800 run=(env RUNTIMES=current-thread CPUS="0,1" ROUNDS=3 DATA="$data" "$here/raft.sh" real) ;;
     *) echo "unknown section $1: use ${defaults[*]}, deletes, cloud, library or library-real" >&2 && exit 2 ;;
     esac
 }
