@@ -186,6 +186,8 @@ impl Merger {
                 Ok(answer) => return Ok((into, answer)),
                 Err(why) => why,
             };
+            // The routes may lack the neighbour, and a request that names a group does not refresh them.
+            self.view.miss(into);
             let merged = self.client.merged(vec![into]).await;
             match merged.map_err(|why| why.to_string())?.first() {
                 Some((_, successor)) => into = *successor,
@@ -570,6 +572,13 @@ mod tests {
             let handed = merger.hand_over(RIGHT, GroupId(2), &frozen(), 9).await;
             assert!(matches!(handed, Err(MergeFailure::Superseded)), "{handed:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_neighbour_that_cannot_be_found_is_looked_up_in_the_map() {
+        let merger = merger(|_| Outcome::Refused(Refusal::NoSuchGroup));
+        assert!(merger.resume(RIGHT, GroupId(2)).await.is_err());
+        assert_eq!(merger.view.take_missed(2), [GroupId(2)]);
     }
 
     #[test]
