@@ -617,7 +617,11 @@ impl Chain {
     fn mix(&mut self, cuts: &[Cut], opened: &Model) -> Result<(), String> {
         let cuts: Vec<&Cut> = cuts.iter().filter(|cut| cut.is_open).collect();
         let mut random = self.random.fork();
-        let [state, log] = [(); 2].map(|()| cuts[random.index(cuts.len())]);
+        let moments = [(); 2].map(|()| random.index(cuts.len()));
+        let [state, log] = moments.map(|moment| cuts[moment]);
+        // The torn write of a later log can overwrite a record that the state file needs. If that write has
+        // also lost its header, nothing shows that the log is newer, and the store reports damage.
+        let may_look_damaged = moments[1] > moments[0] && !log.remains.is_certain();
         let mut model = opened.clone();
         model.acknowledge_until(log.acknowledged);
         let model = model.when_submitted(log.submitted.max(state.submitted));
@@ -630,6 +634,7 @@ impl Chain {
                 Ok(true)
             }
             Err(OpenError::Corrupt(what)) if what.contains("is older than") => Ok(false),
+            Err(OpenError::Corrupt(what)) if may_look_damaged && what.contains("follows it") => Ok(false),
             Err(error) => Err(error.to_string()),
         };
         if quietly(start).map_err(|message| format!("[pair] {message}"))? {
