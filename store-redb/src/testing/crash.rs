@@ -621,7 +621,7 @@ impl Chain {
         let [state, log] = moments.map(|moment| cuts[moment]);
         // The torn write of a later log can overwrite a record that the state file needs. If that write has
         // also lost its header, nothing shows that the log is newer, and the store reports damage.
-        let may_look_damaged = moments[1] > moments[0] && !log.remains.is_certain();
+        let may_look_damaged = moments[1] > moments[0] && log.remains.may_tear_log();
         let mut model = opened.clone();
         model.acknowledge_until(log.acknowledged);
         let model = model.when_submitted(log.submitted.max(state.submitted));

@@ -8,7 +8,7 @@
 
 use super::random::Random;
 use crate::disk::Disk;
-use crate::limits::{LOG_AT, MARKER_AT};
+use crate::limits::{LOG_AT, LOG_RING_AT, MARKER_AT};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -576,6 +576,14 @@ impl Remains {
     /// Returns `true` if there are no unsynced changes, so a crash has only one possible outcome.
     pub fn is_certain(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    /// Returns `true` if a write to the log's ring is unsynced, so a crash can tear it.
+    pub(super) fn may_tear_log(&self) -> bool {
+        let ring = LOG_RING_AT..MARKER_AT;
+        self.pending
+            .iter()
+            .any(|change| matches!(change, Change::Write(at, _) if ring.contains(at)))
     }
 
     fn everything(&self) -> Contents {
