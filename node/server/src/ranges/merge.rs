@@ -575,7 +575,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_neighbour_that_cannot_be_found_is_looked_up_in_the_map() {
+    async fn a_neighbour_that_cannot_be_found_is_recorded_as_missed() {
         let merger = merger(|_| Outcome::Refused(Refusal::NoSuchGroup));
         assert!(merger.resume(RIGHT, GroupId(2)).await.is_err());
         assert_eq!(merger.view.take_missed(2), [GroupId(2)]);
