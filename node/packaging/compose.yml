@@ -12,7 +12,7 @@ include:
   - ../../dashboards/compose.yml
 
 x-container: &container
-  image: flotilla:0.1.4
+  image: flotilla:0.1.5
   pull_policy: never
   read_only: true
   cap_drop: [ALL]
