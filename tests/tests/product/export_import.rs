@@ -3,6 +3,7 @@
 
 use crate::restores::tools::{Backup, Site, now_ms, record};
 use redis::Commands;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -140,4 +141,48 @@ fn a_failure_leaves_neither_keys_nor_a_file() {
     assert_eq!(fs::read_to_string(site.path("out/keys")).unwrap(), "earlier");
     assert_eq!(fs::read_dir(site.path("out")).unwrap().count(), 1);
     site.fails("export --at 2026-12-26T14:02:00Z", 2, "--repository");
+}
+
+#[test]
+fn an_export_that_has_stopped_is_not_imported() {
+    let site = Site::start(1, &[]);
+    // Lines of 128 bytes end exactly where a pipe is full.
+    let text = lines(6000, &"v".repeat(86));
+    assert_eq!(text.len(), 6000 * 128);
+    fs::write(site.path("in.jsonl"), &text).unwrap();
+    site.ok("import in.jsonl");
+    for signal in [Signal::TERM, Signal::KILL] {
+        let mut export = site.spawn("export");
+        let mut pipe = export.0.stdout.take().unwrap();
+        let mut output = vec![0];
+        pipe.read_exact(&mut output).unwrap();
+        kill_process(Pid::from_child(&export.0), signal).unwrap();
+        assert!(!export.0.wait().unwrap().success());
+        pipe.read_to_end(&mut output).unwrap();
+        fs::write(site.path("cut"), output).unwrap();
+        site.fails("import cut --replace --yes", 2, "not complete");
+    }
+
+    let value = "v".repeat(300_000);
+    let records = ["a", "b"].map(|key| record(0, key, Some(&value), None));
+    let backup = site.write_backup("r", &Backup::full(1, records), 1000);
+    let part = backup.id.path(&backup.contents.parts[1].name);
+    fs::remove_file(site.path("r").join(part)).unwrap();
+    let redirect = |line: &str| {
+        let file = fs::File::create(site.path("redirected")).unwrap();
+        site.command(line).stdout(file).status().unwrap().success()
+    };
+    for line in ["export --repository r", "export --repository missing"] {
+        let piped = site.command(line).output().unwrap();
+        fs::write(site.path("piped"), piped.stdout).unwrap();
+        let input = fs::File::open(site.path("piped")).unwrap();
+        assert!(!site.command("import").stdin(input).status().unwrap().success());
+        assert!(!redirect(line));
+        site.fails("import redirected", 2, "check that the export has finished");
+    }
+    fs::write(site.path("empty"), "").unwrap();
+    site.ok("import empty");
+    site.fails("import cut empty --replace --yes", 4, "empty is empty");
+    assert!(redirect("export"));
+    assert!(fs::read_to_string(site.path("redirected")).unwrap() == text);
 }

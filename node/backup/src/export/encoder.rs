@@ -1,5 +1,6 @@
 //! Encodes the entries of an export in one of its forms.
 
+use super::sink::LINE_END;
 use crate::lines::Entry;
 use crate::lines::plain::CollectionWriter;
 use crate::{Error, ErrorKind, Result};
@@ -123,10 +124,14 @@ impl Encoder {
         self.output.end()
     }
 
-    /// Returns the output so far, if it has at least `bytes_min` bytes.
+    /// Returns the output so far, if it has at least `bytes_min` bytes. It holds back the end of the last line,
+    /// so that the output is malformed if the export stops here.
     pub(super) fn take(&mut self, bytes_min: usize) -> Option<Vec<u8>> {
         match &mut self.output {
-            Output::Lines(_, out) => (out.len() >= bytes_min).then(|| std::mem::take(out)),
+            Output::Lines(_, out) => (out.len() >= bytes_min).then(|| {
+                let held = out.split_off(out.len().saturating_sub(LINE_END.len()));
+                std::mem::replace(out, held)
+            }),
             Output::Rdb(writer) => (writer.buffered() >= bytes_min).then(|| writer.take()),
         }
     }

@@ -41,6 +41,10 @@ pub(super) enum Line {
 
 /// Decodes a line that is not blank. `database` applies if the line names none. The error says what is wrong.
 pub(super) fn line(line: &[u8], database: u16) -> Result<Line, String> {
+    // An export to a file ends with zeros until it is complete (`export/sink.rs`).
+    if line.ends_with(&[0]) {
+        return Err("the line ends with a zero byte: check that the export has finished".to_owned());
+    }
     let text = std::str::from_utf8(line).map_err(|error| {
         let at = error.valid_up_to();
         format!(

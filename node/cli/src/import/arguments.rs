@@ -251,13 +251,15 @@ impl ImportOptions {
         match &self.files[..] {
             [] if io::stdin().is_terminal() => Err(Failure::new(Code::Usage, "there is no input to import")
                 .hint("name a file, or pass `-` to type the lines")),
-            [] => Ok(vec![open(Path::new("-"))?]),
-            files => files.iter().map(|path| open(path)).collect(),
+            [] => Ok(vec![open(Path::new("-"), self.replace)?]),
+            files => files.iter().map(|path| open(path, self.replace)).collect(),
         }
     }
 }
 
-fn open(path: &Path) -> Result<Input, Failure> {
+/// Opens an input. An export that fails at its start leaves no bytes, so an empty input is accepted only if it is a
+/// regular file, and if the import deletes no keys.
+fn open(path: &Path, replaces: bool) -> Result<Input, Failure> {
     let (name, file) = if path == Path::new("-") {
         ("standard input".to_owned(), copy_to_file(io::stdin().lock()))
     } else {
@@ -280,6 +282,15 @@ fn open(path: &Path) -> Result<Input, Failure> {
             _ => failure,
         }
     })?;
+    let is_piped = path == Path::new("-") || !path.is_file();
+    let is_empty = file
+        .metadata()
+        .is_ok_and(|found| found.is_file() && found.len() == 0);
+    if is_empty && (is_piped || replaces) {
+        let message = format!("{name} is empty, so it has no key to import");
+        return Err(Failure::new(Code::Conflict, message)
+            .hint("nothing was changed; check that the command which writes this input has succeeded"));
+    }
     Ok(Input { file, name })
 }
 
@@ -351,7 +362,7 @@ mod tests {
                 "{line}"
             );
         }
-        let failure = open(Path::new("me:S3CRET@old:6379"))
+        let failure = open(Path::new("me:S3CRET@old:6379"), false)
             .err()
             .expect("there is no such file");
         assert!(failure.message.starts_with("cannot read ...@old:6379"));
