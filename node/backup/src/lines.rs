@@ -20,7 +20,7 @@ mod text;
 
 pub(crate) use assembler::Assembler;
 pub use assembler::Item;
-pub use reader::{Ending, Place, ReadError, read};
+pub use reader::{Place, ReadError, read};
 pub use text::as_utf8;
 
 use crate::pieces;

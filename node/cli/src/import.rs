@@ -85,9 +85,6 @@ async fn copy(arguments: &ImportOptions, source: Option<Source>, format: Format)
         };
         interruptible("the import", hint, write).await?;
     }
-    if summary.is_limited && format != Format::Json {
-        warn("the input lacks the keys beyond the limit of `kv scan`; use `flotilla export` instead");
-    }
     Ok(report)
 }
 
@@ -223,7 +220,6 @@ fn render(import: &Import, survey: &SourceSurvey, is_dry: bool, format: Format) 
             "keys": summary.entries,
             "bytes": summary.bytes,
             "expired": summary.expired,
-            "inputIsLimited": summary.is_limited,
             "dryRun": is_dry,
             "skipped": skipped.collect::<Vec<_>>(),
             "leftBehind": left_behind.collect::<Vec<_>>(),

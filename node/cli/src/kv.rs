@@ -351,7 +351,7 @@ struct ScanParameters {
 
 type Row = (Bytes, Option<Bytes>);
 
-/// Runs `kv scan`. `is_all` says whether the output must be complete, because it serves as an export.
+/// Runs `kv scan`. `is_all` says whether the output must be complete.
 fn list_keys(what: &ScanParameters, is_all: bool, shared: &Shared, output: Format) -> Result<(), Failure> {
     let mut list = List::new(what.values, shared.key_format, output);
     let scanned = shared.with_client(async |client| {
@@ -360,7 +360,7 @@ fn list_keys(what: &ScanParameters, is_all: bool, shared: &Shared, output: Forma
     output::write(list.flush().as_bytes());
     let (next, omitted) = scanned?;
     match omitted.failure(shared.key_format) {
-        // Fail before the end of a JSON document, so that `import` does not take it for complete.
+        // Fail before the end of a JSON document, so that a program does not take it for complete.
         Some(failure) if is_all => return Err(failure),
         lack => {
             output::write(list.end(next.as_deref()).as_bytes());

@@ -195,8 +195,7 @@ enum Command {
     ///
     /// A JSON line is an object such as `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, as
     /// `flotilla export` writes it. The database and the deadline, in milliseconds since 1970, are optional.
-    /// `keyBase64` and `valueBase64` take bytes that are not UTF-8. The output of `flotilla kv scan -o json`
-    /// is accepted too.
+    /// `keyBase64` and `valueBase64` take bytes that are not UTF-8.
     ///
     /// The whole input is checked first. Nothing is written if a line is malformed (exit code 2), a key is
     /// not supported or exceeds a limit of the cluster (4), or an RDB file is damaged (71) or too new (73).

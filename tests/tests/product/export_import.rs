@@ -41,7 +41,9 @@ fn keys_go_in_and_come_out_unchanged() {
         site.ok("kv scan --prefix 1 --all -o json"),
     )
     .unwrap();
-    assert_eq!(site.json("import scan.json --database 7")["keys"], 75);
+    site.fails("import scan.json --database 7", 2, "flotilla export");
+    site.ok("export --prefix 1 --file part.jsonl");
+    assert_eq!(site.json("import part.jsonl --database 7")["keys"], 75);
     let copies = site.ok("export --database 7").replace(":7,", ":0,");
     assert_eq!(copies, site.ok("export --prefix 1"));
 

@@ -23,8 +23,6 @@ pub struct Summary {
     pub bytes: u64,
     /// The number of entries that are left out because their deadline has passed.
     pub expired: u64,
-    /// Whether an input is a document of `kv scan` that its `--limit` has cut short.
-    pub is_limited: bool,
     /// Whether there is a collection to write.
     pub has_collections: bool,
     /// Whether a collection has several pieces, so that it must be staged or fenced.
@@ -86,7 +84,6 @@ impl Import {
                 }
                 Ok(())
             })?;
-            import.summary.is_limited |= report.is_limited;
             for (database, keys) in report.left_behind {
                 *import.left_behind.entry(database).or_default() += keys;
             }

@@ -1,7 +1,7 @@
 //! Reads one file of an import, in whichever format it has.
 
 use crate::cut::Scope;
-use crate::lines::{self, Assembler, Ending, Item, Place, ReadError};
+use crate::lines::{self, Assembler, Item, Place, ReadError};
 use crate::target::Limits;
 use crate::{Error, ErrorKind, Result, mirror};
 use flotilla_rdb::{self as rdb, Event};
@@ -60,8 +60,6 @@ type TakeItem<'t> = &'t mut dyn FnMut(Option<Place>, Item) -> Result<()>;
 /// The facts about an input that its items do not show.
 #[derive(Debug, Default)]
 pub(crate) struct InputReport {
-    /// Whether the input is a document of `kv scan` that its `--limit` has cut short.
-    pub(crate) is_limited: bool,
     /// The number of keys in each database that the settings leave out.
     pub(crate) left_behind: BTreeMap<u16, u64>,
 }
@@ -108,7 +106,7 @@ impl Input {
             settings.limits.value_bytes,
             |place, item| take(Some(place), item),
         );
-        let ending = outcome.map_err(|error| match error {
+        outcome.map_err(|error| match error {
             ReadError::Io(error) => self.unreadable(&error),
             ReadError::Malformed(place, problem) => {
                 Error::new(ErrorKind::Usage, format!("{}, {place}: {problem}", self.name))
@@ -116,10 +114,7 @@ impl Input {
             }
             ReadError::Caller(error) => error,
         })?;
-        Ok(InputReport {
-            is_limited: ending == Ending::Limited,
-            ..InputReport::default()
-        })
+        Ok(InputReport::default())
     }
 
     fn read_rdb(&self, settings: &Settings, take: TakeItem<'_>) -> Result<InputReport> {

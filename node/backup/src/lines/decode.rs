@@ -18,7 +18,7 @@ const QUOTED_CHARS_MAX: usize = 40;
 /// The fields of one key. `null` counts as absent, because tools that go through a table write it for empty cells.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", expecting = "a JSON object")]
-pub(super) struct Fields {
+struct Fields {
     database: Option<Value>,
     key: Option<Value>,
     key_base64: Option<Value>,
@@ -73,7 +73,7 @@ pub(super) fn line(line: &[u8], database: u16) -> Result<Line, String> {
 }
 
 /// Returns the message of a JSON error without its line, which the caller reports.
-pub(super) fn syntax_problem(error: &serde_json::Error) -> String {
+fn syntax_problem(error: &serde_json::Error) -> String {
     if error.is_eof() {
         return "the object is not complete: check that the file was not cut short, and that no text contains a \
                 line break other than `\\n`"
@@ -127,7 +127,7 @@ impl Fields {
     }
 
     /// Checks the fields, and returns their entry. `database` applies if the fields name none.
-    pub(super) fn into_entry(mut self, database: u16) -> Result<Entry, String> {
+    fn into_entry(mut self, database: u16) -> Result<Entry, String> {
         let database = self.database.as_ref().map_or(Ok(database), database_of)?;
         let key = bytes_of("key", self.key.take(), self.key_base64.take())?;
         let (value, collection) = self.take_content()?;
@@ -181,7 +181,7 @@ fn deadline_of(value: &Value) -> Result<u64, String> {
 fn bytes_of(name: &str, plain: Option<Value>, base64: Option<Value>) -> Result<Bytes, String> {
     match (plain, base64) {
         (Some(Value::String(text)), None) => Ok(text.into()),
-        (Some(other), None) => scanned_bytes(&other).ok_or_else(|| wrong(name, "a string in quotes", &other)),
+        (Some(other), None) => Err(wrong(name, "a string in quotes", &other)),
         (None, Some(encoded)) => {
             let decoded = encoded.as_str().and_then(|text| STANDARD.decode(text).ok());
             let expected = "a string in standard base64 with padding";
@@ -193,19 +193,6 @@ fn bytes_of(name: &str, plain: Option<Value>, base64: Option<Value>) -> Result<B
         )),
         (None, None) => Err(format!("the field `{name}` or `{name}Base64` is missing")),
     }
-}
-
-/// Decodes `{"utf8":TEXT}` or `{"hex":DIGITS}`, which is how `flotilla kv scan -o json` writes bytes.
-fn scanned_bytes(value: &Value) -> Option<Bytes> {
-    let object = value.as_object().filter(|object| object.len() == 1)?;
-    if let Some(text) = object.get("utf8") {
-        return Some(Bytes::copy_from_slice(text.as_str()?.as_bytes()));
-    }
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
-    let pairs = object.get("hex")?.as_str()?.as_bytes().chunks(2);
-    pairs
-        .map(|pair| Some(digit(&pair[0])? << 4 | digit(pair.get(1)?)?))
-        .collect()
 }
 
 fn wrong(name: &str, expected: &str, found: &Value) -> String {

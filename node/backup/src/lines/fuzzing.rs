@@ -35,10 +35,10 @@ fn entries_of(bytes: &[u8]) -> Option<Vec<Entry>> {
         }
         Ok::<(), Infallible>(())
     });
-    outcome.ok().map(|_| entries)
+    outcome.ok().map(|()| entries)
 }
 
-/// Returns valid inputs for [`lines`]: an export, lines in UTF-16, a document of `kv scan`, the data of a
+/// Returns valid inputs for [`lines`]: an export, lines in UTF-16, a line with empty fields, the data of a
 /// collection, and collections in plain JSON.
 pub fn lines_seeds() -> Vec<Vec<u8>> {
     let text = Entry {
@@ -83,12 +83,11 @@ pub fn lines_seeds() -> Vec<Vec<u8>> {
         r#"{"key":"x","type":"stream","value":{"entries":[{"id":"1-1","fields":["a","b"]}]}}"#,
         r#"{"key":"y","type":"stream","value":{"groups":[{"name":"g","lastDeliveredId":"0-0"}]}}"#,
     ];
-    let scan =
-        r#"{"apiVersion":"v1","items":[{"key":{"utf8":"a"},"value":{"hex":"ff"}}],"kind":"KeyValueList"}"#;
+    let table = r#"{"key":"a","keyBase64":null,"value":"","database":null}"#;
     vec![
         export,
         windows.flat_map(u16::to_le_bytes).collect(),
-        scan.into(),
+        table.into(),
         data,
         plain.join("\n").into(),
     ]

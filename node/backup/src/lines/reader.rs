@@ -1,6 +1,6 @@
-//! Reads all entries of an input, which holds either JSON lines or the document of `flotilla kv scan -o json`.
+//! Reads all entries of an input with JSON lines.
 //!
-//! Both are streamed, so memory use depends only on the largest entry.
+//! The input is streamed, so memory use depends only on the largest entry.
 
 use super::decode::{self, Line};
 use super::plain::{CollectionReader, incomplete};
@@ -8,7 +8,6 @@ use super::text::{self, BUFFER_BYTES, BYTE_ORDER_MARK};
 use super::{Entry, Item};
 use bytes::Bytes;
 use flotilla_client::protocol::collections::Piece;
-use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -16,35 +15,17 @@ use std::io::{self, BufRead, BufReader, Read};
 const LINE_BYTES_MAX: usize = 64 << 20;
 /// The number of bytes from which the kind of input is detected.
 const START_BYTES: u64 = 64;
-/// The start of a document of `kv scan`, without white space.
+/// The start of the JSON output of other commands, such as `kv scan`, without white space.
 const DOCUMENT_START: &[u8] = br#"{"apiVersion""#;
-const DOCUMENT_FIELDS: &[&str] = &["apiVersion", "kind", "items", "next"];
 
-/// The place of an entry in its input. Both kinds count from 1.
+/// The number of an entry's line, which counts from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
-    /// A line.
-    Line(u64),
-    /// An item in a document of `kv scan`.
-    Item(u64),
-}
+pub struct Place(u64);
 
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Place::Line(number) => write!(f, "line {number}"),
-            Place::Item(number) => write!(f, "item {number}"),
-        }
+        write!(f, "line {}", self.0)
     }
-}
-
-/// The way in which a valid input ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
-    /// Nothing indicates that keys are missing.
-    Complete,
-    /// The input is a document of `kv scan` that its `--limit` has cut short.
-    Limited,
 }
 
 /// The reason why [`read`] stopped early.
@@ -76,11 +57,11 @@ pub fn read<E>(
     database: u16,
     value_bytes_max: u64,
     mut take: impl FnMut(Place, Item) -> Result<(), E>,
-) -> Result<Ending, ReadError<E>> {
+) -> Result<(), ReadError<E>> {
     // The opaque piece that must come next, without its members.
     let mut expected: Option<Entry> = None;
     let mut collections = CollectionReader::new(value_bytes_max);
-    let mut last_place = Place::Line(1);
+    let mut last_place = Place(1);
     let outcome = read_entries(input, database, |place, line| {
         last_place = place;
         let items = match (line, &expected, &collections.open) {
@@ -99,8 +80,8 @@ pub fn read<E>(
         .map(|entry| entry.key)
         .or(collections.open.map(|(key, _)| key.name));
     match (outcome, open) {
-        (Ok(_), Some(key)) => Err(ReadError::Malformed(last_place, incomplete(&key))),
-        (Ok(ending), None) => Ok(ending),
+        (Ok(()), Some(key)) => Err(ReadError::Malformed(last_place, incomplete(&key))),
+        (Ok(()), None) => Ok(()),
         (Err(ReadError::Caller(error)), _) => Err(error),
         (Err(ReadError::Io(error)), _) => Err(ReadError::Io(error)),
         (Err(ReadError::Malformed(place, problem)), _) => Err(ReadError::Malformed(place, problem)),
@@ -139,10 +120,10 @@ fn read_entries<E>(
     input: impl Read,
     database: u16,
     take: impl FnMut(Place, Line) -> Result<(), E>,
-) -> Result<Ending, ReadError<E>> {
+) -> Result<(), ReadError<E>> {
     let (start, input) = text::peek(input, START_BYTES)?;
     if let Some(reason) = text::foreign_format(&start) {
-        return Err(ReadError::Malformed(Place::Line(1), reason.to_owned()));
+        return Err(ReadError::Malformed(Place(1), reason.to_owned()));
     }
     let (start, input) = text::peek(text::as_utf8(&start, input), START_BYTES)?;
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
@@ -151,10 +132,11 @@ fn read_entries<E>(
     }
     let visible = start.iter().filter(|byte| byte.is_ascii_graphic());
     if visible.take(DOCUMENT_START.len()).eq(DOCUMENT_START) {
-        read_document(input, database, take)
-    } else {
-        read_lines(input, database, take).map(|()| Ending::Complete)
+        let problem =
+            "this is a listing, which lacks deadlines and collections: write the keys with `flotilla export`";
+        return Err(ReadError::Malformed(Place(1), problem.to_owned()));
     }
+    read_lines(input, database, take)
 }
 
 fn read_lines<E>(
@@ -166,7 +148,7 @@ fn read_lines<E>(
     let mut number = 0;
     while next_line(&mut input, &mut line)? {
         number += 1;
-        let malformed = |problem| ReadError::Malformed(Place::Line(number), problem);
+        let malformed = |problem| ReadError::Malformed(Place(number), problem);
         if line.len() > LINE_BYTES_MAX {
             return Err(malformed(format!(
                 "the line is longer than {} MiB",
@@ -177,7 +159,7 @@ fn read_lines<E>(
         let content = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
         if !content.trim_ascii().is_empty() {
             let entry = decode::line(content, database).map_err(malformed)?;
-            take(Place::Line(number), entry).map_err(ReadError::Caller)?;
+            take(Place(number), entry).map_err(ReadError::Caller)?;
         }
     }
     Ok(())
@@ -203,86 +185,5 @@ fn next_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
         if terminator.is_some() {
             return Ok(true);
         }
-    }
-}
-
-fn read_document<E>(
-    input: impl Read,
-    database: u16,
-    mut take: impl FnMut(Place, Line) -> Result<(), E>,
-) -> Result<Ending, ReadError<E>> {
-    let mut number = 0;
-    let mut stop = None;
-    let mut take_item = |fields: decode::Fields| {
-        number += 1;
-        let place = Place::Item(number);
-        stop = match fields.into_entry(database) {
-            Ok(entry) => take(place, Line::Entry(entry)).err().map(ReadError::Caller),
-            Err(problem) => Some(ReadError::Malformed(place, problem)),
-        };
-        stop.is_none()
-    };
-    let mut parser = serde_json::Deserializer::from_reader(input);
-    let parsed = de::Deserializer::deserialize_map(&mut parser, Document(&mut take_item));
-    let parsed = parsed.and_then(|ending| parser.end().map(|()| ending));
-    parsed.map_err(|error| match stop {
-        Some(stop) => stop,
-        None if error.is_io() => ReadError::Io(error.into()),
-        None => ReadError::Malformed(Place::Line(error.line() as u64), decode::syntax_problem(&error)),
-    })
-}
-
-/// The function that receives the items of a document. It returns `false` to stop the parser.
-type TakeItem<'a> = &'a mut dyn FnMut(decode::Fields) -> bool;
-
-/// The visitor of a document of `kv scan`.
-struct Document<'a>(TakeItem<'a>);
-
-/// The visitor of a document's list of items.
-struct Items<'a>(TakeItem<'a>);
-
-impl<'de> Visitor<'de> for Document<'_> {
-    type Value = Ending;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the output of `flotilla kv scan -o json`")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Ending, A::Error> {
-        let mut ending = Ending::Complete;
-        while let Some(name) = map.next_key::<String>()? {
-            match name.as_str() {
-                "items" => map.next_value_seed(Items(self.0))?,
-                "next" => ending = map.next_value::<IgnoredAny>().map(|_| Ending::Limited)?,
-                "apiVersion" | "kind" => map.next_value::<IgnoredAny>().map(drop)?,
-                other => return Err(de::Error::unknown_field(other, DOCUMENT_FIELDS)),
-            }
-        }
-        Ok(ending)
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Items<'_> {
-    type Value = ();
-
-    fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_seq(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Items<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of keys with their values")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        while let Some(fields) = items.next_element()? {
-            if !(self.0)(fields) {
-                return Err(de::Error::custom("stopped"));
-            }
-        }
-        Ok(())
     }
 }

@@ -35,7 +35,7 @@ fn written(entries: &[Entry]) -> Vec<u8> {
 }
 
 /// Reads `input` with 9 as the default database.
-fn parsed(input: impl AsRef<[u8]>) -> Result<(Vec<Entry>, Ending), String> {
+fn parsed(input: impl AsRef<[u8]>) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     let outcome = read(input.as_ref(), 9, u64::MAX, |_, item| {
         let Item::Entry(entry) = item else {
@@ -45,7 +45,7 @@ fn parsed(input: impl AsRef<[u8]>) -> Result<(Vec<Entry>, Ending), String> {
         Ok::<(), Infallible>(())
     });
     match outcome {
-        Ok(ending) => Ok((entries, ending)),
+        Ok(()) => Ok(entries),
         Err(ReadError::Malformed(place, problem)) => Err(format!("{place}: {problem}")),
         Err(other) => panic!("{other:?}"),
     }
@@ -77,14 +77,9 @@ fn files_are_read_as_editors_save_them() {
         utf16(&crlf, u16::to_be_bytes),
     ];
     for input in inputs {
-        assert_eq!(
-            parsed(&input),
-            Ok((sample(), Ending::Complete)),
-            "{}",
-            input.escape_ascii()
-        );
+        assert_eq!(parsed(&input), Ok(sample()), "{}", input.escape_ascii());
     }
-    assert_eq!(parsed(""), Ok((Vec::new(), Ending::Complete)));
+    assert_eq!(parsed(""), Ok(Vec::new()));
 }
 
 #[test]
@@ -92,29 +87,16 @@ fn surrogate_pairs_survive_the_borders_of_buffers() {
     for key in ["k", "kk"] {
         let entries = vec![entry(0, key.as_bytes(), "🦀".repeat(9000).as_bytes(), None)];
         let text = String::from_utf8(written(&entries)).unwrap();
-        assert_eq!(parsed(utf16(&text, u16::to_le_bytes)).unwrap().0, entries);
+        assert_eq!(parsed(utf16(&text, u16::to_le_bytes)).unwrap(), entries);
     }
 }
 
 #[test]
-fn lines_from_tables_and_documents_of_kv_scan_are_accepted() {
+fn lines_from_tables_are_accepted() {
     let table = r#"{"key":"a","keyBase64":null,"value":"","database":null,"deadline":1798761600000.0}"#;
     assert_eq!(
-        parsed(table).unwrap().0,
+        parsed(table).unwrap(),
         [entry(9, b"a", b"", Some(1_798_761_600_000))]
-    );
-    let item = r#"{"key":{"utf8":"a"},"value":{"hex":"fF00"}}"#;
-    let expected = entry(9, b"a", b"\xff\0", None);
-    assert_eq!(parsed(item), Ok((vec![expected.clone()], Ending::Complete)));
-    let document = |rest| format!("\u{feff}{{\n \"apiVersion\":\"v1\",\"items\":[{item},\n{item}]{rest}}}\n");
-    let both = vec![expected; 2];
-    assert_eq!(
-        parsed(document(r#","kind":"KeyValueList""#)),
-        Ok((both.clone(), Ending::Complete))
-    );
-    assert_eq!(
-        parsed(document(r#","next":{"utf8":"b"}"#)),
-        Ok((both, Ending::Limited))
     );
 }
 
@@ -132,10 +114,7 @@ fn a_bad_line_is_named_with_its_problem() {
             br#"{"key":"a","value":1.50}"#,
             "`value` must be a string in quotes, but is 1.5",
         ),
-        (
-            br#"{"key":"a","value":{"utf8":"b","x":1}}"#,
-            "`value` must be a string",
-        ),
+        (br#"{"key":"a","value":{"utf8":"b"}}"#, "`value` must be a string"),
         (br#"{"key":"a","value":{"hex":"f"}}"#, "`value` must be a string"),
         (
             br#"{"key":"a","valueBase64":"!"}"#,
@@ -172,13 +151,12 @@ fn a_bad_line_is_named_with_its_problem() {
 #[test]
 fn damaged_and_foreign_files_are_rejected() {
     let odd = [utf16(SAMPLE, u16::to_le_bytes), vec![b'{']].concat();
-    let keys_only = r#"{"apiVersion":"v1","items":[{"key":{"utf8":"a"}}]}"#;
+    let listing = r#"{ "apiVersion":"v1","items":[{"key":{"utf8":"a"},"value":{"utf8":"b"}}]}"#;
     for (input, start) in [
         (&odd[..], "line 3: byte 1"),
         (b"\x1f\x8b\x08", "line 1: the data is compressed with gzip"),
         (b"\xff\xfe\0\0{\0\0\0", "line 1: the text is UTF-32"),
-        (keys_only.as_bytes(), "item 1: the field `value`"),
-        (&keys_only.as_bytes()[..30], "line 1: the object is not complete"),
+        (listing.as_bytes(), "line 1: this is a listing"),
     ] {
         let error = parsed(input).unwrap_err();
         assert!(error.starts_with(start), "{error}");
@@ -195,7 +173,7 @@ proptest! {
     ) {
         let text = text.as_bytes();
         let entries = vec![entry(database, text, &bytes, deadline), entry(database, &bytes, text, None)];
-        prop_assert_eq!(parsed(written(&entries)), Ok((entries, Ending::Complete)));
+        prop_assert_eq!(parsed(written(&entries)), Ok(entries));
     }
 }
 
@@ -226,7 +204,7 @@ fn a_collection_is_read_only_with_all_its_pieces_unchanged() {
         Err(ReadError::Malformed(place, problem)) => format!("{place}: {problem}"),
         other => format!("{other:?}"),
     };
-    assert_eq!(problem(&[&first, &second, &last]), "Ok(Complete)");
+    assert_eq!(problem(&[&first, &second, &last]), "Ok(())");
     let renamed = second.replace(r#":"key""#, r#":"other""#);
     for (lines, expected) in [
         (
