@@ -23,6 +23,7 @@ mod unsupported;
 mod window;
 
 pub use check::{Import, Summary};
+pub(crate) use input::ambiguous_source;
 pub use input::{Input, Settings};
 pub(crate) use staging::has_level_10;
 pub use unsupported::{UnsupportedKey, UnsupportedKeys};

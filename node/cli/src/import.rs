@@ -65,6 +65,14 @@ async fn copy(arguments: &ImportOptions, source: Option<Source>, format: Format)
     })
     .await?;
     survey.left_behind.extend(&import.left_behind);
+    if import.summary.entries + import.summary.expired == 0 && !survey.left_behind.is_empty() {
+        let numbers: Vec<String> = survey.left_behind.keys().map(u16::to_string).collect();
+        let hint = format!(
+            "nothing was changed; the input has keys in these databases: {}",
+            numbers.join(", ")
+        );
+        return Err(Failure::new(Code::Conflict, "the chosen database has no key to import").hint(hint));
+    }
     import.check_cluster(&cluster).await.map_err(backup_failure)?;
     let summary = import.summary;
     let report = render(&import, &survey, arguments.dry_run, format);
@@ -200,7 +208,9 @@ fn skipped_lines(import: &Import) -> impl Iterator<Item = String> {
 fn left_behind_lines(databases: &BTreeMap<u16, u64>) -> impl Iterator<Item = String> {
     databases.iter().map(|(database, keys)| {
         let keys = counted(*keys as usize, "key");
-        format!("left out database {database} with {keys}, because the URL or --database selects another")
+        format!(
+            "left out database {database} with {keys}, because the URL or --source-database selects another"
+        )
     })
 }
 

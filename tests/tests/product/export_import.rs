@@ -188,3 +188,23 @@ fn an_export_that_has_stopped_is_not_imported() {
     assert!(redirect("export"));
     assert!(fs::read_to_string(site.path("redirected")).unwrap() == text);
 }
+
+#[test]
+fn the_database_flag_names_the_target_of_every_file() {
+    let site = Site::start(1, &[]);
+    site.ok("kv put a 1 --database 3");
+    for (file, target) in [("one.rdb", 8), ("one.jsonl", 9)] {
+        site.ok(&format!("export --database 3 --file {file}"));
+        site.ok(&format!("import {file} --database {target}"));
+        assert_eq!(site.ok(&format!("kv get a --database {target}")), "1");
+    }
+    for (file, target) in [("all.rdb", 10), ("all.jsonl", 11)] {
+        site.ok(&format!("export --file {file}"));
+        let import = format!("import {file} --database {target}");
+        site.fails(&import, 4, "the input has keys in the databases 3, 8, 9");
+        site.fails(&format!("{import} --source-database 0"), 4, "no key to import");
+        assert_eq!(site.json(&format!("{import} --source-database 8"))["keys"], 1);
+        assert_eq!(site.ok(&format!("kv get a --database {target}")), "1");
+    }
+    assert_eq!(site.ok("export").lines().count(), 5);
+}

@@ -117,7 +117,7 @@ pub struct Checkpoint {
     pub(super) processes: String,
     pub(super) fence: String,
     /// See `Settings::databases`.
-    pub(super) databases: Option<(u16, u16)>,
+    pub databases: Option<(u16, u16)>,
     /// Whether the keys that the target had are deleted.
     pub(super) replaces: bool,
     /// The number of the snapshot's windows that are copied.

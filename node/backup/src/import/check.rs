@@ -1,6 +1,6 @@
 //! The first pass of an import, which checks all entries and notes what the second pass must know in advance.
 
-use super::input::{Input, Settings};
+use super::input::{Input, Settings, ambiguous_source};
 use super::unsupported::{UnsupportedKey, UnsupportedKeys};
 use crate::lines::{Entry, Item, Place};
 use crate::target::{Limits, now_ms};
@@ -64,13 +64,15 @@ impl Import {
     /// # Errors
     ///
     /// Fails if an input cannot be read or is malformed, if it has unsupported keys that must not be
-    /// skipped, or if the target would be replaced with no keys.
+    /// skipped, or if the target would be replaced with no keys. Also fails if the keys of several databases would
+    /// go into one.
     pub fn check(inputs: Vec<Input>, settings: Settings, progress: &Progress) -> Result<Import> {
         let mut import = Import {
             settings,
             checked_ms: now_ms(),
             ..Import::default()
         };
+        let mut selected = BTreeSet::new();
         for input in &inputs {
             let report = input.read(&settings, &mut |place, item| {
                 import.items += 1;
@@ -84,9 +86,15 @@ impl Import {
                 }
                 Ok(())
             })?;
+            selected.extend(report.selected);
             for (database, keys) in report.left_behind {
                 *import.left_behind.entry(database).or_default() += keys;
             }
+        }
+        if let Some(target) = settings.sole_target
+            && selected.len() > 1
+        {
+            return Err(ambiguous_source(&selected, target));
         }
         match import.skipped.error() {
             Some(error) if !settings.skips_unsupported => Err(error),
@@ -111,20 +119,8 @@ impl Import {
         Error::new(ErrorKind::Conflict, message).with_hint(format!("nothing was changed; {advice}"))
     }
 
-    /// Rejects a line that names another database or exceeds a limit, so that the error can name its place.
+    /// Rejects a line that exceeds a limit, so that the error can name its place.
     fn check_line(&self, file: &str, place: Place, entry: &Entry) -> Result<()> {
-        if let Some(target) = self.settings.target_database()
-            && target != entry.database
-            && !self.settings.skips_unsupported
-        {
-            let message = format!(
-                "{file}, {place}: the entry names database {}, but --database is {target}",
-                entry.database
-            );
-            let hint = "nothing was changed; to copy the keys into that database, remove their field with \
-                        `jq -c 'del(.database)'`, and to keep their databases, leave out --database";
-            return Err(Error::new(ErrorKind::Conflict, message).with_hint(hint));
-        }
         let shortfall = self.settings.limits.shortfall(needed_by(entry));
         shortfall
             .filter(|_| !self.settings.skips_unsupported && !self.has_expired(entry))
@@ -206,9 +202,6 @@ impl Import {
 pub(super) fn obstacle(settings: &Settings, entry: &Entry) -> Option<&'static str> {
     let needed = needed_by(entry);
     let limits = settings.limits;
-    let is_elsewhere = settings
-        .target_database()
-        .is_some_and(|target| target != entry.database);
     let obstacles = [
         (
             needed.databases > limits.databases,
@@ -226,7 +219,6 @@ pub(super) fn obstacle(settings: &Settings, entry: &Entry) -> Option<&'static st
             entry.database == 0 && entry.key.starts_with(DATABASE_PREFIX),
             "keys with the reserved prefix",
         ),
-        (is_elsewhere, "keys outside the chosen database"),
     ];
     obstacles
         .into_iter()

@@ -5,7 +5,7 @@ use crate::lines::{self, Assembler, Item, Place, ReadError};
 use crate::target::Limits;
 use crate::{Error, ErrorKind, Result, mirror};
 use flotilla_rdb::{self as rdb, Event};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Seek;
 use std::os::unix::fs::FileExt;
@@ -19,9 +19,11 @@ const USE_A_SNAPSHOT: &str = "nothing was changed; import from the URL of the ru
 pub struct Settings {
     /// The limits of the cluster.
     pub limits: Limits,
-    /// The only database of Redis to import and the database that receives it, or `None` for all databases.
-    /// The second is also the database of the JSON lines that name none, and no line may name another.
+    /// The only database of the input to import and the database that receives it, or `None` for all databases.
     pub databases: Option<(u16, u16)>,
+    /// The database that receives all keys if `databases` is `None`. The keys of the inputs must then lie in a
+    /// single database, which may have any number.
+    pub sole_target: Option<u16>,
     /// Whether keys and commands that cannot be imported are left out. Otherwise they are errors.
     pub skips_unsupported: bool,
     /// Whether all keys that the target has are deleted.
@@ -35,8 +37,10 @@ impl Settings {
     /// Returns the database of the cluster that receives the database `source` of Redis, unless that is left
     /// out.
     pub(crate) fn target_of(&self, source: u16) -> Option<u16> {
-        self.databases
-            .map_or(Some(source), |(only, target)| (source == only).then_some(target))
+        match self.databases {
+            Some((only, target)) => (source == only).then_some(target),
+            None => self.sole_target.or(Some(source)),
+        }
     }
 
     /// Returns the database of Redis that the cluster's database `target` receives.
@@ -45,13 +49,29 @@ impl Settings {
     }
 
     pub(crate) fn target_database(&self) -> Option<u16> {
-        self.databases.map(|(_, target)| target)
+        self.databases.map(|(_, target)| target).or(self.sole_target)
     }
 
     /// Returns the keys that the import replaces if it fences whole databases.
     pub fn scope(&self) -> Scope {
         mirror::scope_of(self.target_database())
     }
+}
+
+/// Returns the error for an import into the database `target` whose input has keys in `databases`, which is not
+/// exactly one.
+pub(crate) fn ambiguous_source(databases: &BTreeSet<u16>, target: u16) -> Error {
+    let numbers: Vec<String> = databases.iter().map(u16::to_string).collect();
+    let found = if numbers.is_empty() {
+        "no keys".to_owned()
+    } else {
+        format!("keys in the databases {}", numbers.join(", "))
+    };
+    let message =
+        format!("cannot choose the database to import into database {target}: the input has {found}");
+    Error::new(ErrorKind::Conflict, message).with_hint(
+        "nothing was changed; choose one with --source-database, or leave out --database to import all with their numbers",
+    )
 }
 
 /// The function that receives the items of an input. Only the items of JSON have a place.
@@ -62,6 +82,31 @@ type TakeItem<'t> = &'t mut dyn FnMut(Option<Place>, Item) -> Result<()>;
 pub(crate) struct InputReport {
     /// The number of keys in each database that the settings leave out.
     pub(crate) left_behind: BTreeMap<u16, u64>,
+    /// The databases of the input from which entries were passed on.
+    pub(crate) selected: BTreeSet<u16>,
+}
+
+impl InputReport {
+    /// Returns `item` in the database that receives it, or counts it and returns `None` if it is left out.
+    fn route(&mut self, settings: &Settings, mut item: Item) -> Option<Item> {
+        let (database, keys) = match &mut item {
+            Item::Entry(entry) => {
+                let keys = entry.keys();
+                (&mut entry.database, keys)
+            }
+            Item::Unsupported(key, _) => (&mut key.database, 1),
+        };
+        let source = *database;
+        let Some(target) = settings.target_of(source) else {
+            *self.left_behind.entry(source).or_default() += keys;
+            return None;
+        };
+        *database = target;
+        if matches!(item, Item::Entry(_)) {
+            self.selected.insert(source);
+        }
+        Some(item)
+    }
 }
 
 /// An RDB file, or a file with JSON lines.
@@ -99,12 +144,19 @@ impl Input {
             let message = format!("cannot import {}: it is a part of an append-only log", self.name);
             return Err(Error::new(ErrorKind::Usage, message).with_hint(USE_A_SNAPSHOT));
         }
-        let database = settings.target_database().unwrap_or(0);
+        // A line that names no database belongs to the one that is imported.
+        let chosen = settings.databases.map(|(source, _)| source);
+        let database = chosen.or(settings.sole_target).unwrap_or(0);
+        let mut report = InputReport::default();
         let outcome = lines::read(
             &self.file,
             database,
             settings.limits.value_bytes,
-            |place, item| take(Some(place), item),
+            |place, item| {
+                report
+                    .route(settings, item)
+                    .map_or(Ok(()), |item| take(Some(place), item))
+            },
         );
         outcome.map_err(|error| match error {
             ReadError::Io(error) => self.unreadable(&error),
@@ -114,7 +166,7 @@ impl Input {
             }
             ReadError::Caller(error) => error,
         })?;
-        Ok(InputReport::default())
+        Ok(report)
     }
 
     fn read_rdb(&self, settings: &Settings, take: TakeItem<'_>) -> Result<InputReport> {
@@ -123,20 +175,20 @@ impl Input {
         let mut items = Vec::new();
         let mut is_wanted = true;
         let mut outcome = Ok(());
-        let read = rdb::read_file(&mut &self.file, &mut |mut event| {
-            if let Event::Begin(key) = &mut event {
-                let target = settings.target_of(key.database);
-                is_wanted = target.is_some();
+        let read = rdb::read_file(&mut &self.file, &mut |event| {
+            // A key that is left out is not assembled, which saves its time.
+            if let Event::Begin(key) = &event {
+                is_wanted = settings.target_of(key.database).is_some();
                 if !is_wanted {
                     *report.left_behind.entry(key.database).or_default() += 1;
                 }
-                key.database = target.unwrap_or(0);
             }
             if is_wanted {
                 let assembled = assembler
                     .take(event, &mut items)
                     .map_err(|problem| self.damaged(&problem));
-                outcome = assembled.and_then(|()| items.drain(..).try_for_each(|item| take(None, item)));
+                let mut routed = items.drain(..).filter_map(|item| report.route(settings, item));
+                outcome = assembled.and_then(|()| routed.try_for_each(|item| take(None, item)));
             }
             outcome.is_ok()
         });

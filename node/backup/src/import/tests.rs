@@ -62,15 +62,13 @@ fn other_databases_are_counted_and_an_empty_selection_replaces_nothing() {
 }
 
 #[test]
-fn a_line_cannot_name_another_database_than_the_chosen_one() {
+fn a_line_without_a_database_belongs_to_the_chosen_one() {
     let lines = br#"{"key":"a","value":"1"}
-        {"database":7,"key":"b","value":"2"}"#;
-    assert!(check(lines, None, false).is_ok() && check(lines, Some((7, 7)), false).is_ok());
-    assert_rejected(
-        check(lines, Some((8, 8)), false),
-        ErrorKind::Conflict,
-        "line 2: the entry names database 7",
-    );
+        {"database":7,"key":"b","value":"2"}
+        {"database":8,"key":"c","value":"3"}"#;
+    let import = check(lines, Some((7, 1)), false).unwrap();
+    assert_eq!(import.summary.entries, 2);
+    assert_eq!(Vec::from_iter(import.left_behind), [(8, 1)]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::keys::KeyReader;
 use super::reply::Reply;
 use super::topology::Source;
 use crate::Result;
-use crate::import::Settings;
+use crate::import::{Settings, ambiguous_source};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The size of the source's backlog below which a follower is unlikely to survive a restart.
@@ -29,6 +29,23 @@ pub struct SourceSurvey {
 }
 
 impl Source {
+    /// Returns the only database that has keys, which an import into the database `target` then reads.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a shard cannot be reached, or if several databases have keys. Also fails if none has any and
+    /// `target` is not 0, because the applications may then use either number.
+    pub fn sole_database(&self, target: u16) -> Result<u16> {
+        let mut counts = KeyReader::open(self)?.counts()?;
+        counts.retain(|_, count| count.keys > 0);
+        let databases: BTreeSet<u16> = counts.into_keys().collect();
+        match databases.first() {
+            Some(only) if databases.len() == 1 => Ok(*only),
+            None if target == 0 => Ok(0),
+            _ => Err(ambiguous_source(&databases, target)),
+        }
+    }
+
     /// Inspects all shards of the source without a snapshot.
     ///
     /// # Errors

@@ -5,12 +5,15 @@ use crate::bulk::limits;
 use crate::connect::ConnectArguments;
 use clap::{Arg, Args, Subcommand};
 use flotilla_backup::cut::Cluster;
+use flotilla_backup::follower::Spool;
 use flotilla_backup::import::{Input, Settings};
 use flotilla_backup::source::{Server, Source, TlsOptions};
 use flotilla_config::exit::{Code, Failure};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Read};
 use std::path::{Path, PathBuf};
+
+pub(super) const DEFAULT_SPOOL: &str = "flotilla-spool";
 
 const FOLLOWING: &str = "A running Redis";
 
@@ -19,6 +22,7 @@ const OF_VERIFY: &[&str] = &[
     "files",
     "all",
     "database",
+    "source_database",
     "skip_unsupported",
     "source_ca",
     "source_cert",
@@ -87,12 +91,15 @@ pub(super) struct ImportOptions {
     /// node of a Redis Cluster. The password comes from the variable REDISCLI_AUTH.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Use only this database of the cluster, which JSON lines that name none also get [default: 0].
+    /// Import into this database of the cluster [default: the number that each key has in the input].
     ///
-    /// A JSON line that names another database is an error. Of an RDB file or a Redis, the database with the
-    /// same number is read, or the one that the URL names. Without this flag, all databases are read.
+    /// The keys of the input must lie in one database, which may have any number, unless --source-database or the
+    /// URL chooses one.
     #[arg(long, alias = "db", value_name = "N")]
     pub(super) database: Option<u16>,
+    /// Read only this database of the input, as a number at the end of a URL does.
+    #[arg(long, value_name = "N")]
+    source_database: Option<u16>,
     /// Check the keys against the cluster's limits, list the commands of a Redis that Flotilla lacks, and
     /// change nothing.
     #[arg(long)]
@@ -233,10 +240,11 @@ impl ImportOptions {
         cluster: &Cluster,
         source: Option<&Source>,
     ) -> Result<Settings, Failure> {
-        let only = source.and_then(Source::database).or(self.database);
+        let only = self.source_database(source)?;
         let settings = Settings {
             limits: limits(cluster).await?,
             databases: only.zip(self.database.or(only)),
+            sole_target: self.database.filter(|_| only.is_none()),
             skips_unsupported: self.skip_unsupported,
             replaces: self.replace,
             follows: false,
@@ -245,6 +253,35 @@ impl ImportOptions {
             crate::restore::confirm(&settings.scope())?;
         }
         Ok(settings)
+    }
+
+    /// Returns the only database of the input to read. Returns `None` for all of them, and for files whose check
+    /// will find their only one.
+    fn source_database(&self, source: Option<&Source>) -> Result<Option<u16>, Failure> {
+        let in_url = source.and_then(Source::database);
+        if let Some((in_url, in_flag)) = in_url.zip(self.source_database)
+            && in_url != in_flag
+        {
+            let message = format!("the URL names database {in_url}, but --source-database is {in_flag}");
+            return Err(Failure::new(Code::Usage, message).hint("remove one of the two numbers"));
+        }
+        let chosen = in_url.or(self.source_database);
+        let Some((source, target)) = source.zip(self.database).filter(|_| chosen.is_none()) else {
+            return Ok(chosen);
+        };
+        // A follower resumes with its first choice, even if other databases have keys by now.
+        if self.follow
+            && let Ok(status) = self.spool().status()
+            && let Some((begun, _)) = status.checkpoint.databases
+        {
+            return Ok(Some(begun));
+        }
+        source.sole_database(target).map(Some).map_err(backup_failure)
+    }
+
+    /// Returns the spool of a follower that these options start or resume.
+    pub(super) fn spool(&self) -> Spool {
+        Spool(self.spool.clone().unwrap_or_else(|| DEFAULT_SPOOL.into()))
     }
 
     pub(super) fn open_files(&self) -> Result<Vec<Input>, Failure> {

@@ -1,6 +1,6 @@
 //! `flotilla import --follow`, `flotilla import status` and `flotilla import finish`.
 
-use super::arguments::ImportOptions;
+use super::arguments::{DEFAULT_SPOOL, ImportOptions};
 use super::{left_behind_lines, skipped_lines, survey, warn};
 use crate::backup::{backup_failure, with_progress};
 use crate::bulk::{connect_cluster, interruptible, interruption};
@@ -17,8 +17,6 @@ use flotilla_placement::words::{counted, size};
 use flotilla_resp::{RespOptions, Translator};
 use serde_json::json;
 
-const DEFAULT_SPOOL: &str = "flotilla-spool";
-
 const HOW_TO_RESUME: &str = "repeat the command to resume, or add --abort to give up";
 
 /// Follows `source` until the import is finished, and returns the report.
@@ -27,7 +25,7 @@ pub(super) async fn run(
     source: Source,
     format: Format,
 ) -> Result<String, Failure> {
-    let spool = Spool(arguments.spool.clone().unwrap_or_else(|| DEFAULT_SPOOL.into()));
+    let spool = arguments.spool();
     let mut follower = import(arguments, Some(source), spool.clone(), format).await?;
     let mut late = LateWrites::default();
     let seconds = LATE_WRITES_TIME.as_secs();

@@ -377,6 +377,15 @@ fn a_comparison_reports_what_the_user_may_not_read() {
     let site = start(1);
     source.run("SET a 1; ACL SETUSER mover on >secret ~* +@all -pexpiretime");
     let url = format!("redis://mover:secret@127.0.0.1:{}", source.port);
+    ok(&site, &format!("import {url} --database 9"));
+    assert_eq!(ok(&site, "kv get a --database 9"), "1");
+    source.run("SELECT 2; SET b 2");
+    assert_fails(
+        &site.run(&format!("import {url} --database 2")),
+        4,
+        "databases 0, 2",
+    );
+    ok(&site, "kv del a --database 9");
     ok(&site, &format!("import {url}"));
     let verified = site.run(&format!("import verify {url}"));
     assert!(
