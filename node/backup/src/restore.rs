@@ -20,7 +20,7 @@ use crate::format::{BackupId, Criterion, Purpose, RestoreIdentity};
 use crate::import::fence::unfinished_import;
 use crate::merge::{Chain, Choice, Mapping, Section, Selection, doubts};
 use crate::share::Share;
-use crate::target::{Limits, Routes, now_ms};
+use crate::target::{ClusterClock, Limits, Routes};
 use crate::{Error, ErrorKind, Progress, RateLimit, Result, pieces};
 use fence::{Fence, Fences, Phase};
 use flotilla_client::SpanError;
@@ -57,6 +57,7 @@ pub struct Settings {
 /// A restore that has inspected its target, and has changed nothing yet.
 pub struct Restore {
     cluster: Cluster,
+    clock: ClusterClock,
     selection: Selection,
     settings: Settings,
     /// The stored keys of the target.
@@ -105,6 +106,7 @@ impl Restore {
         };
         let mut restore = Restore {
             cluster: cluster.clone(),
+            clock: ClusterClock::read(cluster).await?,
             spans: mapping.target().spans(),
             room: Room::new(&settings.free_bytes, Routes::fetch(cluster).await?.replicas()),
             warnings: Vec::new(),
@@ -130,7 +132,7 @@ impl Restore {
         let backup = &self.identity.backup;
         let choice = &self.settings.choice;
         let found = if self.is_resumed() {
-            Vec::from_iter(doubts::of_time(backup, choice, now_ms()))
+            Vec::from_iter(doubts::of_time(backup, choice, self.clock.now_ms()))
         } else {
             self.selection.doubts(choice).await?
         };
@@ -324,6 +326,7 @@ impl Restore {
 
     fn deadlines(&self) -> Deadlines {
         Deadlines::new(
+            self.clock.now_ms(),
             self.settings
                 .shifts_deadlines
                 .then(|| self.identity.backup.time_ms()),

@@ -1,8 +1,8 @@
-//! The properties of a cluster that a restore or an import writes to: its limits, and the leaders of its ranges.
+//! The properties of a cluster that a restore or an import writes to: its limits, its clock, and the leaders of its ranges.
 
 use crate::cut::Cluster;
 use flotilla_client::{RangeRow, SpanError};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 /// The smallest limits among the nodes of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +48,46 @@ impl Limits {
     }
 }
 
+/// The clock by which the keys of a cluster expire. It decides whether a key is still worth writing, because this
+/// machine's clock may be wrong. The default shows this machine's time.
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterClock {
+    /// The cluster's time at `read_at`, in milliseconds since 1970.
+    time_ms: u64,
+    read_at: Instant,
+}
+
+impl Default for ClusterClock {
+    fn default() -> ClusterClock {
+        ClusterClock::starting_at(now_ms())
+    }
+}
+
+impl ClusterClock {
+    /// Reads the time on which the nodes of `cluster` agree.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no node responds.
+    pub async fn read(cluster: &Cluster) -> crate::Result<ClusterClock> {
+        let time_ms = cluster.retry(None, async |client| Ok(client.clock().await?));
+        Ok(ClusterClock::starting_at(time_ms.await?))
+    }
+
+    fn starting_at(time_ms: u64) -> ClusterClock {
+        ClusterClock {
+            time_ms,
+            read_at: Instant::now(),
+        }
+    }
+
+    /// Returns the cluster's current time in milliseconds since 1970.
+    pub(crate) fn now_ms(self) -> u64 {
+        self.time_ms
+            .saturating_add(self.read_at.elapsed().as_millis() as u64)
+    }
+}
+
 /// The ranges of a cluster at one time. Outdated routes make requests slower, but not wrong.
 pub(crate) struct Routes(Vec<RangeRow>);
 
@@ -76,7 +116,7 @@ impl Routes {
     }
 }
 
-/// Returns this machine's time in milliseconds since 1970, which decides whether a key is still worth writing.
+/// Returns this machine's time in milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
     let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)

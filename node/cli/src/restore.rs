@@ -54,7 +54,7 @@ pub(super) struct RestoreArguments {
     yes: bool,
     /// Add the backup's age to each deadline, so that keys get the time to live that they had then.
     ///
-    /// Without this flag, keys whose deadline has passed by this machine's clock are counted and left out.
+    /// Without this flag, keys whose deadline has passed by the cluster's clock are counted and left out.
     #[arg(long)]
     shift_deadlines: bool,
     /// Load at most this many bytes of keys and values a second, such as 50MB.

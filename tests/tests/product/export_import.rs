@@ -2,6 +2,7 @@
 //! the spellings of files and the messages for bad lines.
 
 use crate::restores::tools::{Backup, Site, now_ms, record};
+use flotilla_tests::cluster::{Cluster, InjectedFault, Preload};
 use redis::Commands;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -207,4 +208,26 @@ fn the_database_flag_names_the_target_of_every_file() {
         assert_eq!(site.ok(&format!("kv get a --database {target}")), "1");
     }
     assert_eq!(site.ok("export").lines().count(), 5);
+}
+
+#[test]
+fn the_clock_of_the_cluster_decides_which_keys_have_expired() {
+    const SKEW_MS: u64 = 600_000;
+    let preload = Preload::compile();
+    let mut cluster = Cluster::unstarted(1, 4);
+    preload.equip(&mut cluster.nodes[0]);
+    preload.set(&cluster.nodes[0], InjectedFault::Clock, -SKEW_MS.cast_signed());
+    cluster.nodes[0].spawn();
+    cluster.wait_ready();
+    let site = Site::connect(cluster);
+    let deadline = now_ms() - SKEW_MS / 2;
+    let records = [record(0, "restored", Some("a"), Some(deadline))];
+    site.write_backup("r", &Backup::full(deadline - SKEW_MS, records), 1000);
+    site.ok("restore r");
+    let line = json!({"key": "imported", "value": "b", "deadline": deadline});
+    fs::write(site.path("in.jsonl"), line.to_string()).unwrap();
+    site.ok("import in.jsonl");
+    for key in ["restored", "imported"] {
+        assert_eq!(site.redis().pexpire_time(key), Ok(deadline), "{key}");
+    }
 }

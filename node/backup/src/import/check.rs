@@ -3,7 +3,7 @@
 use super::input::{Input, Settings, ambiguous_source};
 use super::unsupported::{UnsupportedKey, UnsupportedKeys};
 use crate::lines::{Entry, Item, Place};
-use crate::target::{Limits, now_ms};
+use crate::target::Limits;
 use crate::{Error, ErrorKind, Progress, Result, pieces};
 use bytes::Bytes;
 use flotilla_client::protocol::DATABASE_PREFIX;
@@ -69,7 +69,7 @@ impl Import {
     pub fn check(inputs: Vec<Input>, settings: Settings, progress: &Progress) -> Result<Import> {
         let mut import = Import {
             settings,
-            checked_ms: now_ms(),
+            checked_ms: settings.clock.now_ms(),
             ..Import::default()
         };
         let mut selected = BTreeSet::new();

@@ -2,7 +2,7 @@
 
 use crate::cut::Scope;
 use crate::lines::{self, Assembler, Item, Place, ReadError};
-use crate::target::Limits;
+use crate::target::{ClusterClock, Limits};
 use crate::{Error, ErrorKind, Result, mirror};
 use flotilla_rdb::{self as rdb, Event};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,8 @@ const USE_A_SNAPSHOT: &str = "nothing was changed; import from the URL of the ru
 pub struct Settings {
     /// The limits of the cluster.
     pub limits: Limits,
+    /// The clock of the cluster.
+    pub clock: ClusterClock,
     /// The only database of the input to import and the database that receives it, or `None` for all databases.
     pub databases: Option<(u16, u16)>,
     /// The database that receives all keys if `databases` is `None`. The keys of the inputs must then lie in a

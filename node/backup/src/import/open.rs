@@ -6,7 +6,7 @@ use super::large::PieceWriter;
 use super::window::{Window, Windows};
 use crate::cut::Cluster;
 use crate::rows::{IN_FLIGHT, LEVEL_TIMEOUT, RowClient, batches, check_support};
-use crate::target::now_ms;
+use crate::target::ClusterClock;
 use crate::{Progress, Result, pieces};
 use flotilla_client::limits::TTL_MS_MAX;
 use flotilla_client::protocol::collections::{Piece, PieceTotals};
@@ -28,6 +28,7 @@ pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress
     if import.summary.has_pieces {
         large.await_level().await;
     }
+    let clock = import.settings.clock;
     let write = async |window: Window| {
         match &window.records[..] {
             [
@@ -37,7 +38,7 @@ pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress
                 },
             ] if !piece.is_whole() => large.write(&window, record, piece).await?,
             _ if takes_rows => rows.write(None, &window.changes()).await?,
-            records => write_without_rows(&rows, records).await?,
+            records => write_without_rows(&rows, records, clock).await?,
         }
         window.count(progress);
         Ok(())
@@ -63,7 +64,7 @@ async fn clear_fences(import: &Import, cluster: &Cluster) -> Result<()> {
 }
 
 /// Writes whole keys without `WriteRows`, so that an import of strings does not need the role admin.
-async fn write_without_rows(rows: &RowClient, records: &[Record]) -> Result<()> {
+async fn write_without_rows(rows: &RowClient, records: &[Record], clock: ClusterClock) -> Result<()> {
     let cluster = &rows.cluster;
     let routes = rows.routes().await?;
     let (strings, collections): (Vec<_>, Vec<_>) = records
@@ -85,7 +86,11 @@ async fn write_without_rows(rows: &RowClient, records: &[Record]) -> Result<()> 
         let leader = routes.locate(&batch[0].key).1;
         let load = |span| pieces::request(span, None, batch, PieceTotals::default());
         match batch[0].collection {
-            None => cluster.retry(leader, |client| put_strings(client, batch)).await,
+            None => {
+                cluster
+                    .retry(leader, |client| put_strings(client, batch, clock))
+                    .await
+            }
             Some(_) => cluster.write_span(leader, span, load).await,
         }
     });
@@ -94,8 +99,8 @@ async fn write_without_rows(rows: &RowClient, records: &[Record]) -> Result<()> 
 
 /// Makes one attempt to write strings of one database. This request takes a time to live instead of a
 /// deadline.
-async fn put_strings(client: Client, strings: &[Record]) -> Result<(), SpanError> {
-    let now_ms = now_ms();
+async fn put_strings(client: Client, strings: &[Record], clock: ClusterClock) -> Result<(), SpanError> {
+    let now_ms = clock.now_ms();
     let put = |transaction: Transaction, record: &Record| {
         let (_, key) = split_stored_key(&record.key);
         match record

@@ -4,7 +4,7 @@ use crate::cut::Cluster;
 use crate::disk_size::disk_bytes;
 use crate::merge::{Chain, Records, Section};
 use crate::pieces::{self, LOAD_MEMBERS_MAX};
-use crate::target::{Limits, Routes, now_ms};
+use crate::target::{Limits, Routes};
 use crate::{Progress, RateLimit, Result};
 use flotilla_client::protocol::collections::{Piece, PieceTotals};
 use flotilla_client::protocol::spans::{KeySpan, Record, split_stored_key};
@@ -53,10 +53,9 @@ pub(super) struct Deadlines {
 }
 
 impl Deadlines {
-    /// Creates the treatment for a load that starts now. With `shift_from`, the time that has passed since then is
+    /// Creates the treatment for a load that starts at `now_ms`. With `shift_from`, the time that has passed since then is
     /// added to each deadline.
-    pub(super) fn new(shift_from: Option<u64>) -> Deadlines {
-        let now_ms = now_ms();
+    pub(super) fn new(now_ms: u64, shift_from: Option<u64>) -> Deadlines {
         let shift_ms = shift_from.map_or(0, |time_ms| now_ms.saturating_sub(time_ms));
         Deadlines { now_ms, shift_ms }
     }

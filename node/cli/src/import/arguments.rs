@@ -8,6 +8,7 @@ use flotilla_backup::cut::Cluster;
 use flotilla_backup::follower::Spool;
 use flotilla_backup::import::{Input, Settings};
 use flotilla_backup::source::{Server, Source, TlsOptions};
+use flotilla_backup::target::ClusterClock;
 use flotilla_config::exit::{Code, Failure};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Read};
@@ -243,6 +244,7 @@ impl ImportOptions {
         let only = self.source_database(source)?;
         let settings = Settings {
             limits: limits(cluster).await?,
+            clock: ClusterClock::read(cluster).await.map_err(backup_failure)?,
             databases: only.zip(self.database.or(only)),
             sole_target: self.database.filter(|_| only.is_none()),
             skips_unsupported: self.skip_unsupported,
