@@ -10,6 +10,7 @@
 //! before they report it.
 
 mod digest;
+pub mod existing;
 mod stored;
 
 use crate::cut::Cluster;

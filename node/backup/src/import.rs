@@ -4,6 +4,7 @@
 //! nothing (`check.rs`). The second pass collects *windows* of consecutive entries (`window.rs`). Each window
 //! is sorted and divided into batches that lie in one range, which are written concurrently. If a key may
 //! occur twice, a window starts only after the one before it is written, so that the last entry wins.
+//! Between the two passes, the caller can compare the entries with the keys that exist (`compare/existing.rs`).
 //!
 //! Normally clients keep using the cluster (`open.rs`), and a large collection appears when all its pieces
 //! have arrived (`large.rs`). An import that replaces whole databases, or that follows a server, fences all
@@ -22,6 +23,7 @@ mod tests;
 mod unsupported;
 mod window;
 
+pub(crate) use check::key_hash;
 pub use check::{Import, Summary};
 pub(crate) use input::ambiguous_source;
 pub use input::{Input, Settings};

@@ -65,6 +65,15 @@ impl RowClient {
         }
     }
 
+    /// Returns `true` if the nodes accept requests for rows from this client, which needs the role admin.
+    pub(crate) async fn is_permitted(&self) -> Result<bool, SpanError> {
+        match tokio::time::timeout(LEVEL_TIMEOUT, check_support(&self.cluster)).await {
+            Ok(Err(SpanError::Request(error))) if error.is_denied() => Ok(false),
+            Ok(outcome) => outcome.map(|()| true),
+            Err(_) => Ok(false),
+        }
+    }
+
     pub(crate) async fn routes(&self) -> Result<Rc<Routes>, SpanError> {
         if let Some((fetched, routes)) = &*self.routes.borrow()
             && fetched.elapsed() < ROUTES_AGE_MAX

@@ -11,6 +11,7 @@ use super::bulk::{block_on, connect_cluster, interruptible};
 use super::output::{self, Format, KeyFormat, json_list};
 use arguments::{Action, ImportOptions};
 use flotilla_backup::Progress;
+use flotilla_backup::compare::existing;
 use flotilla_backup::follower::{Phase, Spool};
 use flotilla_backup::import::fence::ImportFence;
 use flotilla_backup::import::{Import, Settings};
@@ -60,7 +61,7 @@ async fn copy(arguments: &ImportOptions, source: Option<Source>, format: Format)
             (inputs, survey)
         }
     };
-    let import = blocking("checking", move |progress| {
+    let mut import = blocking("checking", move |progress| {
         Import::check(inputs, settings, progress)
     })
     .await?;
@@ -74,6 +75,15 @@ async fn copy(arguments: &ImportOptions, source: Option<Source>, format: Format)
         return Err(Failure::new(Code::Conflict, "the chosen database has no key to import").hint(hint));
     }
     import.check_cluster(&cluster).await.map_err(backup_failure)?;
+    if !settings.replaces && !arguments.overwrite {
+        let progress = Progress::default();
+        let checked = with_progress(
+            "comparing",
+            &progress,
+            existing::check(import, &cluster, &progress),
+        );
+        import = checked.await.map_err(backup_failure)?;
+    }
     let summary = import.summary;
     let report = render(&import, &survey, arguments.dry_run, format);
     if !arguments.dry_run {

@@ -199,9 +199,9 @@ enum Command {
     ///
     /// The whole input is checked first. Nothing is written if a line is malformed (exit code 2), a key is
     /// not supported or exceeds a limit of the cluster (4), or an RDB file is damaged (71) or too new (73).
-    /// Existing keys are replaced, the last of several entries for one key wins, and expired keys are left
-    /// out. The import is not atomic, and it is safe to repeat it. Collections, --replace and --follow need
-    /// the role `admin`.
+    /// Without --overwrite or --replace, nothing is written either if a key exists with another value (4). The
+    /// last of several entries for one key wins, and expired keys are left out. The import is not atomic, so
+    /// repeat it after an interruption. Collections, --replace and --follow need the role `admin`.
     ///
     /// Example: `flotilla import redis://old:6379 --follow`
     Import(import::ImportArguments),

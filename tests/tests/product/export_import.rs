@@ -231,3 +231,44 @@ fn the_clock_of_the_cluster_decides_which_keys_have_expired() {
         assert_eq!(site.redis().pexpire_time(key), Ok(deadline), "{key}");
     }
 }
+
+#[test]
+fn a_repeated_import_completes_the_first_one_and_undoes_no_write() {
+    let site = Site::start(1, &[]);
+    let input = [
+        json!({"key": "twice", "value": "first"}),
+        json!({"key": "balance", "value": "100"}),
+        json!({"key": "orders", "type": "list", "value": ["a"]}),
+        json!({"key": "session", "value": "ann", "deadline": now_ms() + 3_600_000}),
+        json!({"key": "twice", "value": "last"}),
+    ]
+    .map(|line| line.to_string());
+    fs::write(site.path("half"), input[..3].join("\n")).unwrap();
+    fs::write(site.path("all"), input.join("\n")).unwrap();
+    site.ok("import half");
+    let version = site.json("kv get balance")["version"].clone();
+    site.ok("import all");
+    assert_eq!(site.ok("kv get twice"), "last");
+    assert_eq!(site.json("kv get balance")["version"], version);
+    let imported = site.ok("export");
+
+    for write in [
+        "INCRBY balance 50",
+        "RPUSH orders b",
+        "PERSIST session",
+        "SET orders a",
+    ] {
+        let words: Vec<&str> = write.split(' ').collect();
+        redis::cmd(words[0])
+            .arg(&words[1..])
+            .exec(&mut site.redis())
+            .unwrap();
+        let written = site.ok("export");
+        for line in ["import all", "import all --dry-run"] {
+            site.fails(line, 4, &format!("for 1 of the keys, such as `{}`", words[1]));
+        }
+        assert_eq!(site.ok("export"), written);
+        site.ok("import all --overwrite");
+        assert_eq!(site.ok("export"), imported);
+    }
+}

@@ -92,6 +92,7 @@ fn move_files(program: &str) {
     let site = start(1);
     std::fs::write(site.path("in.rdb"), source.save()).expect("a file");
     ok(&site, "import in.rdb");
+    ok(&site, "import in.rdb");
     assert_same(source.port, port(&site));
 
     ok(&site, "export --file keys.jsonl");

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use flotilla_client::protocol::DATABASE_PREFIX;
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::stored_key;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// A database and a key.
 type Name = (u16, Bytes);
@@ -38,15 +39,19 @@ pub struct Import {
     pub skipped: UnsupportedKeys,
     /// The number of keys in each database of Redis that is not imported.
     pub left_behind: BTreeMap<u16, u64>,
-    pub(super) inputs: Vec<Input>,
-    pub(super) settings: Settings,
-    pub(super) items: u64,
+    inputs: Vec<Input>,
+    pub(crate) settings: Settings,
+    items: u64,
+    /// The lowest and the highest key to write in each database.
+    pub(crate) extents: BTreeMap<u16, (Bytes, Bytes)>,
+    /// The [hashes](key_hash) of the keys that are not written, because the cluster already has their values.
+    pub(crate) present: HashSet<u128>,
     /// Whether some key may occur twice or has several pieces, because the keys do not ascend strictly.
     pub(super) is_unsorted: bool,
     /// The stored keys of the collections that have several pieces.
     pub(super) large: BTreeSet<Bytes>,
     /// The complete head of each of these collections with the size of its rows, by the number of its first piece.
-    pub(super) heads: HashMap<u64, Bytes>,
+    heads: HashMap<u64, Bytes>,
     /// The time of the check. It decides in both passes whether an entry has expired.
     checked_ms: u64,
     /// For a key that is left out, the number of the item that cancels its earlier entries.
@@ -165,6 +170,13 @@ impl Import {
             }
             _ => {}
         }
+        let extent = self.extents.entry(entry.database);
+        let (lowest, highest) = extent.or_insert_with(|| (entry.key.clone(), entry.key.clone()));
+        if entry.key < *lowest {
+            lowest.clone_from(&entry.key);
+        } else if entry.key > *highest {
+            highest.clone_from(&entry.key);
+        }
         self.summary.entries += entry.keys();
         self.summary.bytes += entry.bytes();
         self.summary.has_collections |= entry.collection.is_some();
@@ -187,8 +199,35 @@ impl Import {
         !self.settings.follows && entry.deadline.is_some_and(|deadline| deadline <= self.checked_ms)
     }
 
+    /// Reads the inputs again, and passes each entry that is to be written to `take`. The first of several pieces
+    /// comes with the complete head of its collection. This blocks the thread.
+    pub(crate) fn read(&self, take: &mut dyn FnMut(Entry, Option<&Bytes>) -> Result<()>) -> Result<()> {
+        let mut number = 0;
+        for input in &self.inputs {
+            input.read(&self.settings, &mut |_, item| {
+                number += 1;
+                match item {
+                    Item::Entry(entry) if self.is_wanted(number, &entry) => {
+                        take(entry, self.heads.get(&number))
+                    }
+                    _ => Ok(()),
+                }
+            })?;
+        }
+        if number != self.items {
+            return Err(Error::new(
+                ErrorKind::Conflict,
+                "the input has changed during the import",
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns `true` if `entry`, which is the item `number`, is to be written.
-    pub(super) fn is_wanted(&self, number: u64, entry: &Entry) -> bool {
+    fn is_wanted(&self, number: u64, entry: &Entry) -> bool {
+        if !self.present.is_empty() && self.present.contains(&key_hash(entry.database, &entry.key)) {
+            return false;
+        }
         let is_cancelled = !self.cancelled.is_empty()
             && self
                 .cancelled
@@ -196,6 +235,11 @@ impl Import {
                 .is_some_and(|by| *by > number);
         !is_cancelled && !self.has_expired(entry) && obstacle(&self.settings, entry).is_none()
     }
+}
+
+/// Returns a hash that stands for a key, so that a set of keys takes memory independent of their lengths.
+pub(crate) fn key_hash(database: u16, key: &[u8]) -> u128 {
+    xxh3_128_with_seed(key, database.into())
 }
 
 /// Returns the kind of unsupported key that `entry` belongs to, if the import cannot write it.

@@ -1,7 +1,7 @@
 //! The second pass of an import, which collects entries that can be written concurrently.
 
 use super::check::Import;
-use crate::lines::{Entry, Item};
+use crate::lines::Entry;
 use crate::{Error, ErrorKind, Progress, Result, pieces};
 use bytes::Bytes;
 use flotilla_client::protocol::collections::PieceTotals;
@@ -103,26 +103,8 @@ struct WindowReader {
 
 impl WindowReader {
     fn read(&mut self, import: &Import) -> Result<()> {
-        let mut number = 0;
-        for input in &import.inputs {
-            input.read(&import.settings, &mut |_, item| {
-                number += 1;
-                match item {
-                    Item::Entry(entry) if import.is_wanted(number, &entry) => {
-                        self.add(entry, import.heads.get(&number))
-                    }
-                    _ => Ok(()),
-                }
-            })?;
-        }
-        if number == import.items {
-            self.send()
-        } else {
-            Err(Error::new(
-                ErrorKind::Conflict,
-                "the input has changed during the import",
-            ))
-        }
+        import.read(&mut |entry, complete_head| self.add(entry, complete_head))?;
+        self.send()
     }
 
     /// Adds an entry. `complete_head` is given for the first of several pieces.

@@ -108,6 +108,9 @@ pub(super) struct ImportOptions {
     /// Leave out the keys and the commands that cannot be imported, and list them.
     #[arg(long)]
     skip_unsupported: bool,
+    /// Overwrite the keys that exist with another value or deadline, and keep all other keys.
+    #[arg(long, conflicts_with_all = ["replace", "follow"])]
+    pub(super) overwrite: bool,
     /// Delete all keys that the target has, and fence it until the import is complete.
     #[arg(long)]
     replace: bool,
@@ -187,7 +190,7 @@ impl ImportOptions {
             self.files.first().is_some_and(|first| first == Path::new(word))
                 && (self.spool.is_some() || url.is_some() || !Path::new(word).is_file())
         };
-        let has_flag_of_import = self.dry_run || self.replace || self.abort;
+        let has_flag_of_import = self.dry_run || self.overwrite || self.replace || self.abort;
         match url.as_deref() {
             _ if (is("status") || is("finish")) && self.files.len() > 1 => usage(
                 "`status` and `finish` take neither a file nor a URL",
@@ -199,7 +202,7 @@ impl ImportOptions {
                 "run that command before or after this one",
             ),
             _ if (is("finish") || is("verify")) && has_flag_of_import => usage(
-                "`finish` and `verify` take none of --dry-run, --replace and --abort",
+                "`finish` and `verify` take none of --dry-run, --overwrite, --replace and --abort",
                 "`flotilla import status` shows the state",
             ),
             _ if is("finish") => Ok(Action::Finish),

@@ -228,7 +228,11 @@ fn collections_survive_backups_restores_exports_and_imports() {
     target.fails("import short", 2, "the collection `k:hash:large` is incomplete");
     std::fs::write(target.path("all"), &export).unwrap();
     add(redis, "set", "k:hash:large", 0..300);
-    assert_eq!(target.json("import all")["keys"], 26);
+    target.fails("import all", 4, "for 1 of the keys, such as `k:hash:large`");
+    assert_eq!(target.json("import all --overwrite")["keys"], 26);
+    target.ok("export --prefix k: --file all.rdb");
+    target.ok("export --prefix k: --file opaque --format opaque");
+    target.ok("import all all.rdb opaque");
     assert_same(&source, &target, "k:");
 }
 
@@ -264,7 +268,7 @@ fn check_watched_import(site: &Site) {
     site.ok("feed add jobs");
     let watch = site.runtime.block_on(site.client.watch(b"jobs", WatchStart::Now));
     let mut watch = watch.expect("the key has a feed");
-    site.ok("import jobs.jsonl");
+    site.ok("import jobs.jsonl --overwrite");
     assert!(site.fences().is_empty() && contents(&mut site.redis(), "list", "jobs") == expected);
     let mut received = 0;
     while received < JOBS {
@@ -321,7 +325,7 @@ fn a_killed_import_leaves_the_old_value() {
     wait_until("an import is killed within the list", || {
         run(redis, "LTRIM jobs 0 0");
         let before = version();
-        let mut import = site.spawn("import jobs.jsonl");
+        let mut import = site.spawn("import jobs.jsonl --overwrite");
         while version() == before && import.0.try_wait().expect("it is a child").is_none() {}
         drop(import);
         assert!(version() > before && site.fences().is_empty());
@@ -337,7 +341,7 @@ fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
     let redis = &mut site.redis();
     let expected = export_jobs(&site);
     let ends = ["e0", "e19999"].map(|end| Value::BulkString(end.into()));
-    let mut import = site.spawn("import jobs.jsonl");
+    let mut import = site.spawn("import jobs.jsonl --overwrite");
     while import.0.try_wait().expect("it is a child").is_none() {
         let last = run(redis, "LINDEX jobs -1");
         assert!(ends.contains(&last), "{last:?}");
