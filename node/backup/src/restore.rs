@@ -88,8 +88,9 @@ impl Restore {
     /// # Errors
     ///
     /// Fails with `Conflict` if another restore has a fence in the target, or if the target has keys that are not
-    /// to be replaced. Also fails with `Conflict` if keys would be replaced with a state that is probably not the intended
-    /// one, unless the backup was chosen by its ID. Fails if a range does not respond.
+    /// to be replaced. Also fails with `Conflict` if the backup may lack live keys, or if keys would be replaced
+    /// with a state that is probably not the intended one, unless the backup was chosen by its ID.
+    /// Fails if a range does not respond.
     pub async fn inspect(cluster: &Cluster, selection: Selection, settings: Settings) -> Result<Restore> {
         let mapping = &selection.mapping;
         let identity = RestoreIdentity {
@@ -140,9 +141,7 @@ impl Restore {
             && !matches!(choice, Choice::Id(_))
             && let Some(doubt) = found.iter().find(|doubt| doubt.is_grave)
         {
-            return Err(Error::new(ErrorKind::Conflict, &doubt.text).with_hint(format!(
-                "nothing was changed; see `flotilla backup ls` for the other backups, or choose this one with --id {backup}"
-            )));
+            return Err(doubt.error(backup));
         }
         self.warnings = found.into_iter().map(|doubt| doubt.text).collect();
         Ok(())

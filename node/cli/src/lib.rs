@@ -170,9 +170,9 @@ enum Command {
     /// unencrypted temporary files in $TMPDIR, which disappear with the process.
     ///
     /// Exits with code 3 if there is no such backup, or if it has none of the keys. Exits with code 4, before any
-    /// write, if the target has keys, another restore has fenced it, the cluster's limits or disks are too small, or
-    /// --replace would restore a state of more than two days before --at. Exits with code 71 if a file of the backup
-    /// is damaged or missing.
+    /// write, if the target has keys, another restore has fenced it, the cluster's limits or disks are too small, the
+    /// backup may lack live keys, or --replace would restore a state of more than two days before --at. Exits with
+    /// code 71 if a file of the backup is damaged or missing.
     ///
     /// Example: `flotilla restore /backups/prod --at 2026-12-26T14:02:00Z --prefix cart: --as old:cart:`
     Restore(restore::RestoreArguments),

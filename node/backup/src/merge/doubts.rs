@@ -1,9 +1,9 @@
 //! Finds the reasons why a backup may not hold the state that the operator expects.
 
 use super::{Choice, Mapping, Selection};
-use crate::Result;
 use crate::format::{BackupId, LeftOut, format_time};
 use crate::target::now_ms;
+use crate::{Error, ErrorKind, Result};
 use flotilla_client::protocol::spans::KeySpan;
 
 const MINUTE_MS: u64 = 60_000;
@@ -21,6 +21,17 @@ pub struct Doubt {
     pub text: String,
     /// Whether a restore may delete keys only if the operator has chosen the backup by its ID.
     pub(crate) is_grave: bool,
+    /// Whether the backup may lack selected keys that clients had written.
+    lacks_keys: bool,
+}
+
+impl Doubt {
+    /// Returns the error for a command that must not use `backup` because of this doubt.
+    pub(crate) fn error(&self, backup: &BackupId) -> Error {
+        Error::new(ErrorKind::Conflict, &self.text).with_hint(format!(
+            "nothing was changed; see `flotilla backup ls` for the other backups, or choose this one with --id {backup}"
+        ))
+    }
 }
 
 impl Selection {
@@ -28,12 +39,16 @@ impl Selection {
     ///
     /// # Errors
     ///
-    /// Fails if the backup's manifest cannot be read.
+    /// Fails if the backup's manifest cannot be read. Fails with `Conflict` if the backup may lack live keys,
+    /// unless it was chosen by its ID.
     pub async fn doubts(&self, choice: &Choice) -> Result<Vec<Doubt>> {
         let manifest = self.repository.manifest(&self.backup).await?;
         let mut doubts = Vec::from_iter(of_time(&self.backup, choice, now_ms()));
         doubts.extend(of_fences(&manifest.contents.left_out, &self.mapping));
-        Ok(doubts)
+        match doubts.iter().find(|doubt| doubt.lacks_keys) {
+            Some(doubt) if !matches!(choice, Choice::Id(_)) => Err(doubt.error(&self.backup)),
+            _ => Ok(doubts),
+        }
     }
 }
 
@@ -55,6 +70,7 @@ pub(crate) fn of_time(backup: &BackupId, choice: &Choice, now_ms: u64) -> Option
     (gap_ms > tolerated_ms).then(|| Doubt {
         text: format!("the backup has the state of {time}, which is {count} {unit} before {requested}"),
         is_grave: gap_ms > FAR_MS && *choice != Choice::Newest,
+        lacks_keys: false,
     })
 }
 
@@ -67,7 +83,8 @@ fn of_fences(left_out: &[LeftOut], mapping: &Mapping) -> Vec<Doubt> {
     let is_selected = |part: &&LeftOut| selected.iter().any(|span| span.overlap(&part.span).is_some());
     let doubt = |part @ LeftOut { fence, .. }: &LeftOut| Doubt {
         text: format!("the backup has left out keys that were being loaded at its time ({fence})"),
-        is_grave: !part.began_empty(),
+        is_grave: false,
+        lacks_keys: !part.began_empty(),
     };
     let mut doubts: Vec<Doubt> = left_out.iter().filter(is_selected).map(doubt).collect();
     doubts.dedup();
@@ -82,7 +99,7 @@ mod tests {
     fn the_doubt_grows_with_the_distance_from_the_requested_time() {
         let backup = BackupId::full(0);
         let doubt = |choice, now_ms| {
-            let Doubt { text, is_grave } = of_time(&backup, &choice, now_ms)?;
+            let Doubt { text, is_grave, .. } = of_time(&backup, &choice, now_ms)?;
             Some(format!("{}, {is_grave}", text.split_once("which is ")?.1))
         };
         for (choice, now_ms, expected) in [
@@ -115,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_selected_keys_that_may_have_existed_are_a_grave_doubt() {
+    fn only_selected_keys_that_may_have_existed_count_as_lacking() {
         let left_out = [
             (
                 "a",
@@ -140,7 +157,7 @@ mod tests {
             };
             let doubts = of_fences(&left_out, &mapping);
             assert_eq!(
-                doubts.iter().map(|doubt| doubt.is_grave).collect::<Vec<_>>(),
+                doubts.iter().map(|doubt| doubt.lacks_keys).collect::<Vec<_>>(),
                 expected
             );
         }

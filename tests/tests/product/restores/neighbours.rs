@@ -17,7 +17,17 @@ fn a_full_backup_leaves_out_only_the_fenced_keys() {
     drop(start_slowly(&site, restore, FenceState::Loaded));
     let backup = site.json("backup create during");
     assert!(backup["leftOut"].to_string().contains("old:"), "{backup}");
-    let export = site.command("export --repository during").output().unwrap();
+    site.fails("export --repository during", 4, "has left out keys");
+    let empty = Site::start(1, &[]);
+    let during = site.path("during").display().to_string();
+    empty.fails(&format!("restore {during}"), 4, "has left out keys");
+    let id = backup["id"].as_str().expect("an ID");
+    empty.ok(&format!("restore {during} --id {id}"));
+    assert_eq!(empty.ok("export"), others);
+    let export = site
+        .command(&format!("export --repository during --id {id}"))
+        .output()
+        .unwrap();
     assert!(export.status.success());
     assert_eq!(String::from_utf8_lossy(&export.stdout), others);
     let warnings = String::from_utf8_lossy(&export.stderr);
