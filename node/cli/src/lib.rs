@@ -16,6 +16,7 @@ mod bulk;
 mod cert;
 mod check;
 mod cluster;
+mod confirm;
 mod connect;
 mod debug;
 mod explain;

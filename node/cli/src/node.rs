@@ -1,6 +1,7 @@
 //! The commands that change a node's membership or labels: `flotilla node drain`, `undrain`, `decommission`,
 //! `replace` and `label`.
 
+use super::confirm;
 use super::connect::with_client;
 use super::node_name::NodeName;
 use super::order::{self, OrderArguments, WaitArguments};
@@ -15,7 +16,6 @@ use flotilla_placement::orders::{AdminRequest, NodeAction, format_duration, weig
 use flotilla_placement::words::named;
 use flotilla_placement::{ClusterState, Health, plan};
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 /// The interval at which `--wait` polls for progress.
@@ -139,7 +139,13 @@ pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Fail
     let connection = &arguments.node.order.connection;
     if matches!(command, NodeOrderCommand::Replace { yes: false, .. }) && !arguments.node.order.dry_run {
         let cluster_state = with_client(connection, async |client| survey::cluster_state(&client).await)?;
-        confirm(node, replace_warning(&cluster_state, node)?.as_deref(), output)?;
+        let warning = replace_warning(&cluster_state, node)?;
+        let warning = warning.as_deref().unwrap_or(NO_RETURN);
+        confirm::yes_or_no(
+            warning,
+            &format!("Replace node {node}?"),
+            &format!("replacing node {node}"),
+        )?;
     }
     with_client(connection, async |client| {
         begin(&client, arguments, node, (&order, action), output).await
@@ -168,27 +174,6 @@ fn replace_warning(cluster_state: &ClusterState, id: u64) -> Result<Option<Strin
         )),
         _ => None,
     })
-}
-
-/// Asks for confirmation on a terminal, with or without a warning. Without a terminal it only prints the
-/// warning, so that scripts do not block.
-fn confirm(node: u64, warning: Option<&str>, output: Format) -> Result<(), Failure> {
-    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
-        // With JSON, programs expect nothing but an error document on standard error.
-        if let Some(warning) = warning.filter(|_| output != Format::Json) {
-            output::remark(&format!("warning: {warning}"));
-        }
-        return Ok(());
-    }
-    let warning = warning.unwrap_or(NO_RETURN);
-    let _ = write!(io::stderr(), "{warning}.\nReplace node {node}? [y/N] ");
-    let mut answer = String::new();
-    let is_read = io::stdin().read_line(&mut answer).is_ok();
-    if is_read && matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes") {
-        return Ok(());
-    }
-    let why = format!("replacing node {node} was not confirmed");
-    Err(Failure::new(Code::Conflict, why).hint("nothing was changed; use --yes to skip the confirmation"))
 }
 
 fn at_once(arguments: &NodeArguments, action: NodeAction, output: Format) -> Result<(), Failure> {

@@ -20,7 +20,6 @@ use flotilla_backup::share::Share;
 use flotilla_backup::{Progress, RateLimit};
 use flotilla_placement::words::{counted, size};
 use serde_json::json;
-use std::io::{self, IsTerminal, Write};
 
 const RESUME_OR_ABORT: &str =
     "the keys may still be fenced: repeat the command to resume, or add --abort to it";
@@ -321,15 +320,5 @@ pub(super) fn confirm(target: &Scope) -> Result<(), Failure> {
             )
         }
     };
-    if io::stdin().is_terminal() && io::stderr().is_terminal() {
-        let _ = write!(io::stderr(), "This deletes {keys}.\nType `{word}` to continue: ");
-        let mut answer = String::new();
-        if io::stdin().read_line(&mut answer).is_ok() && answer.trim_end_matches(['\r', '\n']) == word {
-            return Ok(());
-        }
-    }
-    Err(
-        Failure::new(Code::Conflict, format!("deleting {keys} was not confirmed"))
-            .hint("nothing was changed; use --yes to skip the confirmation"),
-    )
+    super::confirm::deletion(&keys, &word)
 }

@@ -268,8 +268,10 @@ fn a_killed_command_leaves_no_backup(scene: &Scene) {
         scene.items("backup prune REPO --keep 14d --dry-run", "kind"),
         ["incomplete"]
     );
+    let unconfirmed = scene.command("backup prune REPO --keep 0s -o json").output();
+    assert_failed(unconfirmed, 4, &["not confirmed", "minutes, not months"]);
     assert_eq!(
-        scene.items("backup prune REPO --keep 0s", "kind"),
+        scene.items("backup prune REPO --keep 0s --yes", "kind"),
         ["full", "incomplete"]
     );
     let kept = scene.ids();

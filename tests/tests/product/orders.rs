@@ -203,16 +203,18 @@ fn replace_asks_on_a_terminal_and_meta_members_needs_no_leader() {
     retry_until_accepted(&cluster, 0, "node replace 4 --dry-run");
     decline_to_replace_node_4(&cluster);
     assert_eq!(row(&cluster, 0, 4).expect("its row")["state"], "joined");
-    let scripted = ask(
-        cluster.dir.path(),
-        &cluster.nodes[0],
-        &["node", "replace", "4", "--wait=60s"],
-    );
-    let warning = String::from_utf8_lossy(&scripted.stderr);
+    let scripted = |flag| {
+        let words = ["node", "replace", "4", "--wait=60s", flag];
+        ask(cluster.dir.path(), &cluster.nodes[0], &words)
+    };
+    let refused = scripted("--output=json");
+    let error = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        scripted.status.success() && warning.contains("warning: node 4"),
-        "{warning}"
+        refused.status.code() == Some(4) && error.contains("not confirmed: node 4"),
+        "{error}"
     );
+    assert_eq!(row(&cluster, 0, 4).expect("its row")["state"], "joined");
+    assert!(scripted("--yes").status.success());
 
     cluster.nodes[1..3].iter_mut().for_each(|node| node.kill());
     wait_until("the members are listed with the missing nodes", || {

@@ -4,6 +4,7 @@ use super::findings::publish;
 use super::report::Observations;
 use super::{RepositoryArguments, with_progress};
 use crate::backup::backup_failure;
+use crate::confirm;
 use crate::connect::{ConnectArguments, connect, runtime};
 use crate::meta::now;
 use crate::output::{self, Align, Column, Format, json_list};
@@ -11,15 +12,14 @@ use clap::Args;
 use flotilla_backup::format::{format_time, is_future};
 use flotilla_backup::prune::Plan;
 use flotilla_backup::{Findings, Progress, Repository};
-use flotilla_config::exit::{Code, Failure};
+use flotilla_config::exit::Failure;
 use flotilla_config::options::values;
 use flotilla_placement::words::counted;
 use indicatif::HumanBytes;
 use serde_json::json;
-use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-/// The retention below which the command asks or warns, because the unit is probably a mistake.
+/// The retention below which the command needs a confirmation, because the unit is probably a mistake.
 const KEEP_USUAL_MIN: Duration = Duration::from_secs(3600);
 
 const COLUMNS: [Column; 3] = [
@@ -84,7 +84,9 @@ async fn prune(
     }
     if !arguments.dry_run {
         if arguments.keep < KEEP_USUAL_MIN && !plan.backups.is_empty() && !arguments.yes {
-            confirm(arguments.keep, plan.backups.len(), format)?;
+            let backups = counted(plan.backups.len(), "backup");
+            let warning = short_retention(arguments.keep, &backups);
+            confirm::yes_or_no(&warning, "Continue?", &format!("deleting {backups}"))?;
         }
         let deleted = Progress::default();
         let deleting = plan.apply(repository, &deleted);
@@ -164,29 +166,6 @@ fn cutoff_by_cluster_ms(
 fn short_retention(keep: Duration, backups: &str) -> String {
     let seconds = keep.as_secs_f64();
     format!("--keep is only {seconds} s (`m` means minutes, not months), so this deletes {backups}")
-}
-
-/// Asks whether to delete `count` backups after the short time `keep`. Without a terminal it only warns, so that
-/// scheduled jobs need no --yes.
-fn confirm(keep: Duration, count: usize, format: Format) -> Result<(), Failure> {
-    let backups = counted(count, "backup");
-    let warning = short_retention(keep, &backups);
-    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
-        if format != Format::Json {
-            output::remark(&format!("warning: {warning}"));
-        }
-        return Ok(());
-    }
-    let _ = write!(io::stderr(), "{warning}.\nContinue? [y/N] ");
-    let mut answer = String::new();
-    let is_read = io::stdin().read_line(&mut answer).is_ok();
-    if is_read && matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(
-        Failure::new(Code::Conflict, format!("deleting {backups} was not confirmed"))
-            .hint("nothing was changed; use --yes to skip the confirmation"),
-    )
 }
 
 /// Returns the name, the kind and the size of everything that `plan` deletes.

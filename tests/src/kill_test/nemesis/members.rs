@@ -132,7 +132,7 @@ impl Nemesis {
         let lost = self.cluster.nodes[at].id;
         self.join_at(at);
         self.lost = Some(LostNode { id: lost, at });
-        self.retry_until_accepted(at, &format!("node replace {lost}"));
+        self.retry_until_accepted(at, &format!("node replace {lost} --yes"));
     }
 
     /// Lets a new node join at index `at`, with the ports and the proxy of the node that it replaces.
@@ -170,7 +170,7 @@ impl Nemesis {
             return;
         };
         let patience = REPLACED_MAX.as_secs();
-        self.retry_until_accepted(at, &format!("node replace {id} --wait={patience}s"));
+        self.retry_until_accepted(at, &format!("node replace {id} --yes --wait={patience}s"));
         let begin = Instant::now();
         let newcomer = self.cluster.nodes[at].id as u64;
         let has_some = || {
