@@ -46,7 +46,7 @@ pub(super) struct KeyArguments {
     #[arg(long, alias = "db", value_name = "N")]
     database: Option<u16>,
     /// The encoding of prefixes in the arguments.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t = KeyFormat::Auto)]
     key_format: KeyFormat,
 }
 
@@ -64,7 +64,7 @@ impl KeyArguments {
     /// Decodes a prefix of the chosen database.
     pub(super) fn decode(&self, text: &str) -> Result<Bytes, Failure> {
         let prefix = self.key_format.read(text).map_err(|problem| {
-            Failure::new(Code::Usage, problem).hint("use --key-format utf8 to pass the text literally")
+            Failure::new(Code::Usage, problem).hint("leave out --key-format to pass the text literally")
         })?;
         if self.database.unwrap_or(0) == 0 && prefix.starts_with(DATABASE_PREFIX) {
             let message = format!("the prefix `{text}` is reserved for databases other than 0");

@@ -57,7 +57,7 @@ pub(super) struct AddArguments {
     #[arg(long, default_value = "64MiB", value_name = "SIZE", value_parser = max_bytes)]
     max_bytes: u64,
     /// The encoding of the prefix.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t = KeyFormat::Auto)]
     key_format: KeyFormat,
     #[command(flatten)]
     connection: ConnectArguments,
@@ -86,7 +86,7 @@ pub(super) fn run(command: &FeedCommand, output: Format) -> Result<(), Failure> 
 
 fn add(arguments: &AddArguments, output: Format) -> Result<(), Failure> {
     let prefix = arguments.key_format.read(&arguments.prefix).map_err(|problem| {
-        Failure::new(Code::Usage, problem).hint("use --key-format utf8 to pass the text literally")
+        Failure::new(Code::Usage, problem).hint("leave out --key-format to pass the text literally")
     })?;
     let name = (arguments.name.clone()).unwrap_or_else(|| default_name(arguments.database, &prefix));
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {

@@ -39,7 +39,7 @@ pub(super) struct LocateArguments {
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
     /// The encoding of keys in the arguments and the table.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t = KeyFormat::Auto)]
     key_format: KeyFormat,
     #[command(flatten)]
     connection: ConnectArguments,

@@ -127,7 +127,7 @@ pub(super) struct Shared {
     #[arg(long = "database", alias = "db", default_value_t = 0, value_name = "N")]
     db: u16,
     /// The encoding of keys and values in arguments and tables.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t = KeyFormat::Auto)]
     key_format: KeyFormat,
     #[command(flatten)]
     connection: ConnectArguments,
@@ -212,7 +212,7 @@ impl Shared {
     }
 
     fn key(&self, text: &str) -> Result<Vec<u8>, Failure> {
-        let hint = "use --key-format utf8 to pass the text literally";
+        let hint = "leave out --key-format to pass the text literally";
         self.key_format
             .read(text)
             .map_err(|problem| Failure::new(Code::Usage, problem).hint(hint))
@@ -370,7 +370,11 @@ fn list_keys(what: &ScanParameters, is_all: bool, shared: &Shared, output: Forma
         }
     }
     if let Some(next) = next.filter(|_| output != Format::Json) {
-        output::remark(&more(what.limit, &shared.key_format.show(&next)));
+        let mut shown = shared.key_format.show(&next);
+        if shared.key_format == KeyFormat::Auto && shown.as_bytes() != next {
+            shown += " with --key-format escaped";
+        }
+        output::remark(&more(what.limit, &shown));
     }
     Ok(())
 }

@@ -25,8 +25,12 @@ pub(crate) enum Format {
 }
 
 /// The encoding of keys and values in arguments and tables. JSON output uses `json_bytes` instead.
+///
+/// A command that has keys in its arguments defaults to `Auto`, because `redis-cli` takes them literally too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum KeyFormat {
+    /// Literal text in arguments, and `escaped` in output.
+    Auto,
     /// Text, with other bytes and backslashes escaped as `\xNN`, `\n`, `\t`, `\r` or `\\`. This is lossless.
     #[default]
     Escaped,
@@ -40,7 +44,7 @@ impl KeyFormat {
     /// Encodes `bytes` as text in this format.
     pub(crate) fn show(self, bytes: &[u8]) -> String {
         match self {
-            KeyFormat::Escaped => escape_direction_marks(&escape(bytes)),
+            KeyFormat::Auto | KeyFormat::Escaped => escape_direction_marks(&escape(bytes)),
             KeyFormat::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
             KeyFormat::Hex => hex(bytes),
         }
@@ -50,7 +54,7 @@ impl KeyFormat {
     pub(crate) fn read(self, text: &str) -> Result<Vec<u8>, String> {
         match self {
             KeyFormat::Escaped => unescape(text),
-            KeyFormat::Utf8 => Ok(text.as_bytes().to_vec()),
+            KeyFormat::Auto | KeyFormat::Utf8 => Ok(text.as_bytes().to_vec()),
             KeyFormat::Hex => match unhex(text) {
                 Some(bytes) => Ok(bytes.to_vec()),
                 None => Err(format!(
@@ -64,14 +68,16 @@ impl KeyFormat {
     /// `\dbN:`.
     pub(crate) fn show_stored(self, stored: &[u8]) -> String {
         match self {
-            KeyFormat::Escaped => escape_direction_marks(&escape_key(stored)),
+            KeyFormat::Auto | KeyFormat::Escaped => escape_direction_marks(&escape_key(stored)),
             KeyFormat::Utf8 | KeyFormat::Hex => self.show(stored),
         }
     }
 
-    /// Decodes a stored key as [`KeyFormat::show_stored`] encodes it. Returns an error message if it is malformed.
+    /// Decodes a stored key, which may begin with `\dbN:` unless the format is `Utf8` or `Hex`. Returns an error
+    /// message if it is malformed.
     pub(crate) fn read_stored(self, text: &str) -> Result<Vec<u8>, String> {
-        let Some(rest) = text.strip_prefix("\\db").filter(|_| self == KeyFormat::Escaped) else {
+        let names_databases = matches!(self, KeyFormat::Auto | KeyFormat::Escaped);
+        let Some(rest) = text.strip_prefix("\\db").filter(|_| names_databases) else {
             return self.read(text);
         };
         let parts = rest
@@ -79,7 +85,7 @@ impl KeyFormat {
             .and_then(|(number, key)| Some((number.parse().ok()?, key)));
         let (number, key) =
             parts.ok_or_else(|| format!("invalid database in `{text}`: expected \\dbN:KEY"))?;
-        Ok(database::key(number, &unescape(key)?).into_owned())
+        Ok(database::key(number, &self.read(key)?).into_owned())
     }
 }
 
@@ -253,6 +259,21 @@ mod tests {
         for bad in ["\\", "\\q", "\\x", "\\x1", "\\xgg", "\\x\u{e9}"] {
             assert!(KeyFormat::Escaped.read(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn the_automatic_format_reads_literally_and_shows_escapes() {
+        let format = KeyFormat::Auto;
+        for text in [r#"{"class":"App\\Job"}"#, r"C:\temp\new", r"\q\"] {
+            assert_eq!(format.read(text).as_deref(), Ok(text.as_bytes()));
+            assert_eq!(format.read_stored(text).as_deref(), Ok(text.as_bytes()));
+            let stored = database::key(3, text.as_bytes());
+            assert_eq!(
+                format.read_stored(&format!(r"\db3:{text}")).as_deref(),
+                Ok(&stored[..])
+            );
+        }
+        assert_eq!(format.show(b"\x1b\\"), r"\x1b\\");
     }
 
     #[test]

@@ -23,16 +23,20 @@ const LISTED_PREFIXES: usize = 20;
 pub(super) struct SpaceArguments {
     /// Measure only the keys with this prefix, and divide them at their next `:` or `/`.
     ///
-    /// Write the prefix as the report shows it, such as `shop:`, or `\db3:` for database 3.
+    /// Write the prefix like `shop:`, or `\db3:` for database 3.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
+    /// The encoding of the prefix.
+    #[arg(long, value_enum, default_value_t = KeyFormat::Auto)]
+    key_format: KeyFormat,
     #[command(flatten)]
     connection: ConnectArguments,
 }
 
 pub(super) fn run(arguments: &SpaceArguments, format: Format) -> Result<(), Failure> {
     let prefix = arguments.prefix.as_deref().unwrap_or_default();
-    let within = KeyFormat::Escaped
+    let within = arguments
+        .key_format
         .read_stored(prefix)
         .map_err(|why| Failure::new(Code::Usage, why))?;
     if within.is_empty() && !prefix.is_empty() {

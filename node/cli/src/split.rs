@@ -38,7 +38,7 @@ pub(super) struct SplitArguments {
     #[arg(long)]
     dry_run: bool,
     /// The encoding of keys in the arguments and the table.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t = KeyFormat::Auto)]
     key_format: KeyFormat,
     #[command(flatten)]
     connection: ConnectArguments,

@@ -244,7 +244,7 @@ fn refuse(desk: &TestCluster) {
     for (line, code, hint) in [
         ("range show 999", 3, "range ls"),
         ("node show 9", 3, "node ls"),
-        ("range locate \\q", 2, "backslash"),
+        ("range locate \\q --key-format escaped", 2, "backslash"),
     ] {
         let (found, error) = desk.failure(line);
         assert_eq!(found, code, "{line}: {error}");

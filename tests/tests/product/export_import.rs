@@ -272,3 +272,14 @@ fn a_repeated_import_completes_the_first_one_and_undoes_no_write() {
         assert_eq!(site.ok("export"), imported);
     }
 }
+
+#[test]
+fn backslashes_in_arguments_are_literal() {
+    let site = Site::start(1, &[]);
+    let key = r"App\\new:\t1";
+    site.ok(&format!(r"kv put {key} C:\temp"));
+    site.ok(&format!(r"kv txn if-value {key} C:\temp put {key} D:\new"));
+    assert_eq!(site.redis().get(key), Ok(r"D:\new".to_owned()));
+    assert_eq!(site.ok(r"export --prefix App\\new").lines().count(), 1);
+    assert_eq!(site.ok(r"export --prefix App\\new --key-format escaped"), "");
+}

@@ -130,7 +130,8 @@ impl WatchArguments {
             number => format!(" --database {number}"),
         };
         let key_format = match self.shared.key_format {
-            KeyFormat::Escaped => "",
+            KeyFormat::Auto => "",
+            KeyFormat::Escaped => " --key-format escaped",
             KeyFormat::Utf8 => " --key-format utf8",
             KeyFormat::Hex => " --key-format hex",
         };

@@ -107,8 +107,8 @@ fn the_commands_manage_feeds_and_resume_watches() -> TestResult {
 
 /// Resumes from the cursors that `--count` and Ctrl-C print, and returns the last one.
 fn cursors(cluster: &Cluster) -> Result<String, Box<dyn std::error::Error>> {
-    run(cluster, r"kv put k:a one\ttab", 0);
-    run(cluster, r"kv put k:\xff 2", 0);
+    run(cluster, r"kv put k:a one\ttab --key-format escaped", 0);
+    run(cluster, r"kv put k:\xff 2 --key-format escaped", 0);
     let (lines, errors) = run(cluster, "kv watch k: --list --count 1", 0);
     assert_eq!(lines, "exists\tk:a\tone\\ttab\n");
     let cursor = cursor_in(&errors);
@@ -127,7 +127,7 @@ fn cursors(cluster: &Cluster) -> Result<String, Box<dyn std::error::Error>> {
     let (code, errors) = watcher.finish()?;
     assert_eq!(code, Some(130), "{errors}");
 
-    run(cluster, r"kv put k:\xff 3", 0);
+    run(cluster, r"kv put k:\xff 3 --key-format escaped", 0);
     let resume = format!("kv watch k: --count 1 -o json --cursor {}", cursor_in(&errors));
     let (line, errors) = run(cluster, &resume, 0);
     let line: Value = serde_json::from_str(&line)?;
