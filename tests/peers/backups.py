@@ -82,7 +82,7 @@ def measure(name: str, megabytes: float, command: list[str]) -> None:
 
 
 def bench(seconds: int) -> list[str]:
-    mix = ["--mix=put=50,get=50", f"--rate={CLIENT_RATE}", "--keys=1000"]
+    mix = ["--mix=put=50,get=50", f"--rate={CLIENT_RATE}", "--keys=1000", "--temporary=false"]
     return flotilla("bench", *mix, f"--duration={seconds}s", "--warmup=1s", "--output=json")
 
 

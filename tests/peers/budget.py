@@ -81,7 +81,8 @@ class Cluster:
         d = self.directory
         endpoints = ",".join(f"127.0.0.1:{self.port + 10 * i}" for i in range(3))
         return subprocess.Popen(
-            [self.binary, "bench", "--endpoints", endpoints, "--ca", f"{d}/ca.crt", "--cert", f"{d}/client.crt",
+            [self.binary, "bench", "--temporary=false",
+             "--endpoints", endpoints, "--ca", f"{d}/ca.crt", "--cert", f"{d}/client.crt",
              "--key", f"{d}/client.key", "--op", op, "--clients", str(clients), "--connections", "8", "--keys", "100000",
              "--value-size", "256", "--duration", f"{seconds}s", "--warmup", f"{warmup}s", "-o", "json", *options],
             stdout=subprocess.PIPE)

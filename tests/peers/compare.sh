@@ -43,7 +43,7 @@ run() {
 ours() {
     run "$1" "$2" "$3" "$4" flotilla "$FLOTILLA" bench --endpoints "$endpoints" --ca "$certs/ca.crt" --cert "$certs/client.crt" \
         --key "$certs/client.key" --op "$5" --clients "$6" --connections "$connections" --keys 100000 --value-size 256 \
-        --duration "${seconds}s" --warmup "${warmup}s" -o json "${@:7}"
+        --temporary=false --duration "${seconds}s" --warmup "${warmup}s" -o json "${@:7}"
 }
 
 # start_filled RANGES: starts Flotilla and writes every key once, so that every get finds its key.

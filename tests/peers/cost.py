@@ -222,7 +222,7 @@ class Benchmark(Deployment):
 
     def native(self, operation: str, clients: int, seconds: int, *flags: str) -> tuple[int, float]:
         timing = ["--warmup", "0s", "--duration", f"{max(1, round(seconds * self.scale))}s"]
-        report = self.cli("bench", "--op", operation, "--keys", 20_000, "--clients", clients, *timing, *flags)
+        report = self.cli("bench", "--temporary=false", "--op", operation, "--keys", 20_000, "--clients", clients, *timing, *flags)
         return report["operations"], report["operationsPerSecond"]
 
     def compare(self, name: str, pids: tuple[list[int], list[int]], load: LoadRunner, valkey_load: RedisLoad) -> None:

@@ -21,7 +21,7 @@ PIECE = 5
 
 
 def bench(cluster, keys, size, *options):
-    command = [cluster.binary, "bench", "--keys", str(keys), "--value-size", str(size), *options, *flags(cluster)]
+    command = [cluster.binary, "bench", "--temporary=false", "--keys", str(keys), "--value-size", str(size), *options, *flags(cluster)]
     return json.loads(subprocess.run(command, stdout=subprocess.PIPE).stdout)["items"][0]
 
 

@@ -1,4 +1,4 @@
-//! Deletes the keys of a run with `--temporary`.
+//! Deletes the keys of a temporary run.
 
 use super::LocalFuture;
 use super::fill::{RETRY_PAUSE_MAX, RETRY_TIMEOUT};

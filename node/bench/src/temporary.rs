@@ -1,4 +1,4 @@
-//! Gives a run keys of its own, which `delete.rs` deletes afterwards, for `--temporary`.
+//! Gives a run keys of its own, which `delete.rs` deletes afterwards.
 //!
 //! Each key ends with a random suffix, so the run neither overwrites nor deletes a key that existed before. A
 //! prefix would put all keys into one range.

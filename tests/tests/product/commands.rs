@@ -211,7 +211,8 @@ fn split(desk: &TestCluster) {
 
 /// Checks that write load is reported for the ranges that received it.
 fn heat(desk: &TestCluster) {
-    let bench = desk.output("bench --op put --keys 100 --clients 4 --warmup 0s --duration 3s");
+    let bench =
+        desk.output("bench --temporary=false --op put --keys 100 --clients 4 --warmup 0s --duration 3s");
     assert!(
         bench.status.success(),
         "{}",

@@ -218,9 +218,9 @@ fn a_temporary_bench_deletes_only_its_own_keys() {
         let line = format!("bench {flags} --keys 600 --warmup 0s --duration 200ms --timeout 60s -o json");
         succeed(folder.path(), &line);
     };
-    // The user's keys have exactly the names that a run without --temporary uses.
-    bench("--prefill");
-    bench("--workload a");
+    // The user's keys have exactly the names that a run with --temporary=false uses.
+    bench("--prefill --temporary=false");
+    bench("--workload a --temporary=false");
     let mut rows = || {
         let mut keys: Vec<String> = redis.keys("*").unwrap();
         keys.sort_unstable();
@@ -231,17 +231,18 @@ fn a_temporary_bench_deletes_only_its_own_keys() {
     assert_eq!(before.0.len(), 1200);
     for flags in [
         "--seed 2",
+        "--temporary --mix put=1,get=1",
         "--op get --prefill --api resp",
         "--workload d",
         "--workload e --api resp",
     ] {
-        bench(&format!("--temporary {flags}"));
+        bench(flags);
         assert!(rows() == before, "{flags}");
     }
 
     for signal in [Signal::INT, Signal::TERM] {
         let mut endless = Command::new(flotilla());
-        endless.args(["bench", "--temporary", "--duration", "60s", "--timeout", "60s"]);
+        endless.args(["bench", "--duration", "60s", "--timeout", "60s"]);
         let mut endless = endless.current_dir(folder.path()).spawn().unwrap();
         let count = || {
             redis::cmd("DBSIZE")

@@ -38,7 +38,9 @@ fn requests_to_resting_ranges_cause_few_messages_and_visits() {
     for (operation, limits) in [("put", [4.5, 13.0]), ("get", [0.1, 0.2])] {
         wait_until(&format!("a {operation} causes at most {limits:?}"), || {
             let before = counts();
-            let line = format!("bench --op {operation} --keys 5000 --rate 600 --duration 1s --warmup 0s");
+            let line = format!(
+                "bench --temporary=false --op {operation} --keys 5000 --rate 600 --duration 1s --warmup 0s"
+            );
             let requests = items(&cluster, &line)[0]["operations"]
                 .as_f64()
                 .expect("a number");

@@ -46,14 +46,14 @@ pub(super) struct BenchArguments {
     /// Run a weighted mix of operations, such as put=20,get=80.
     #[arg(long, value_parser = Mix::parse, value_name = "OP=WEIGHT,...")]
     mix: Option<Mix>,
-    /// Load --keys records, overwriting any earlier ones, and then run this YCSB core workload on them.
+    /// Load --keys records, and then run this YCSB core workload on them.
     #[arg(long, value_enum, ignore_case = true, conflicts_with_all = PLAIN_FLAGS)]
     workload: Option<Workload>,
-    /// Load the records of --workload, and do not run it.
+    /// Load the records of --workload for later runs, overwriting any earlier ones, and do not run it.
     #[arg(long, requires = "workload", conflicts_with_all = PLAIN_FLAGS)]
     #[arg(conflicts_with_all = ["skip_load", "distribution", "rate", "duration", "warmup"])]
     load_only: bool,
-    /// Run --workload on the records of an earlier load with the same --keys, --value-size and --prefix.
+    /// Run --workload on the records of an earlier --load-only with the same --keys, --value-size and --prefix.
     #[arg(long, requires = "workload", conflicts_with_all = PLAIN_FLAGS)]
     skip_load: bool,
     /// The start of every key that --workload reads or writes.
@@ -97,12 +97,14 @@ pub(super) struct BenchArguments {
     /// Write every key once before the benchmark starts.
     #[arg(long)]
     prefill: bool,
-    /// Use keys that belong only to this run, and delete them at its end, also after Ctrl-C.
+    /// Use keys that belong only to this run, and delete them at its end, also after Ctrl-C [default: true, if
+    /// the run writes keys].
     ///
-    /// The keys end with a random suffix. Without this flag, the run overwrites the keys that have the same names
-    /// as its own, and leaves them for later runs to read.
-    #[arg(long, conflicts_with_all = ["load_only", "skip_load"])]
-    temporary: bool,
+    /// The keys end with a random suffix. With --temporary=false, --load-only or --skip-load, the run overwrites the
+    /// keys that have the same names as its own, and leaves them for later runs to read.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(conflicts_with_all = ["load_only", "skip_load"])]
+    temporary: Option<bool>,
     /// The seed for the random choice of operations and keys.
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u64,
@@ -130,7 +132,7 @@ pub(super) fn run(arguments: &BenchArguments, output: Format) -> Result<(), Fail
     let plan = plan(arguments)?;
     runtime()?.block_on(async {
         let target = Rc::new(connect::connect(arguments).await?);
-        if arguments.temporary {
+        if plan.temporary.is_some() {
             treat_sigterm_as_sigint();
         }
         let measured = measure(arguments, target.clone(), &plan, output).await;
@@ -160,7 +162,7 @@ fn treat_sigterm_as_sigint() {
     });
 }
 
-/// Deletes the keys of a run with `--temporary`.
+/// Deletes the keys of a temporary run.
 async fn delete(keys: &TemporaryKeys, target: &Target, plan: &Plan) -> Result<(), Failure> {
     let (code, why) = tokio::select! {
         deleted = delete_keys(keys, target, plan) => match deleted {
@@ -277,17 +279,22 @@ fn plan(arguments: &BenchArguments) -> Result<Plan, Failure> {
         .map(Mix::of_reads)
         .or_else(|| workload.map(Workload::mix));
     let mix = mix.or_else(|| arguments.mix.clone());
+    let mix = mix.unwrap_or_else(|| Mix::of(&[(arguments.op.unwrap_or(Operation::Put), 1)]));
+    // A run that only reads cannot harm a key, and it finds those that an earlier run has left.
+    let writes = workload.is_some() || arguments.prefill || mix.contains(Operation::Put);
+    let shares_records = arguments.load_only || arguments.skip_load;
+    let is_temporary = arguments.temporary.unwrap_or(writes && !shares_records);
     let distribution = arguments.distribution.or(workload.map(Workload::distribution));
     Ok(Plan {
         api: arguments.api,
         workload,
-        mix: mix.unwrap_or_else(|| Mix::of(&[(arguments.op.unwrap_or(Operation::Put), 1)])),
+        mix,
         distribution: distribution.unwrap_or(Distribution::Uniform),
         clients: arguments.clients as usize,
         rate: arguments.rate,
         keys: arguments.keys,
         prefix: workload.map(|_| arguments.prefix.clone()).unwrap_or_default(),
-        temporary: arguments.temporary.then(|| Rc::new(TemporaryKeys::random())),
+        temporary: is_temporary.then(|| Rc::new(TemporaryKeys::random())),
         value_size: arguments.value_size as usize,
         duration: arguments.duration,
         warmup: arguments.warmup,
