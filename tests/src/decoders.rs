@@ -304,6 +304,7 @@ pub const TARGETS: &[Target] = &[
         share::coordination,
         share::coordination_seeds,
     ),
+    target("s3_listing", repository::listing, repository::listing_seeds),
     target("aws_profiles", repository::profiles, repository::profiles_seeds),
     target("store_identity", store::identity, store::identity_seeds),
     target("store_group_row", store::group_row, store::group_row_seeds),

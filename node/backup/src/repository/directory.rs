@@ -3,7 +3,7 @@
 //! A file is written under a temporary name, synced, and then renamed, so it is never visible in part. Only the
 //! owner can read new files and folders, because they hold the cluster's data.
 
-use super::{Excerpt, Object, OverwritePolicy, TEMPORARY_PREFIX};
+use super::{Excerpt, Object, OverwritePolicy, TEMPORARY_PREFIX, is_own_folder};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::random_tag;
 use crate::task::Task;
@@ -221,13 +221,7 @@ fn rename_new(from: &Path, to: &Path) -> io::Result<bool> {
 fn walk(folder: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Result<()> {
     for entry in found(fs::read_dir(folder))?.into_iter().flatten() {
         let Some(entry) = found(entry)? else { break };
-        // The root of a file system has this folder, and only the superuser may read it.
-        let Some(name) = entry
-            .file_name()
-            .into_string()
-            .ok()
-            .filter(|name| name != "lost+found")
-        else {
+        let Ok(name) = entry.file_name().into_string() else {
             continue;
         };
         let path = if prefix.is_empty() {
@@ -235,25 +229,44 @@ fn walk(folder: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Result<()
         } else {
             format!("{prefix}/{name}")
         };
-        match found(fs::metadata(entry.path()))? {
-            Some(metadata) if metadata.is_file() => {
-                let age = metadata
-                    .modified()?
-                    .duration_since(UNIX_EPOCH)
-                    .unwrap_or_default();
-                objects.push(Object {
-                    path,
-                    bytes: metadata.len(),
-                    modified_ms: age.as_millis() as u64,
-                });
-            }
-            Some(metadata) if metadata.is_dir() && path.matches('/').count() < DEPTH_MAX => {
-                walk(&entry.path(), &path, objects)?;
-            }
-            _ => {}
+        match visit(&entry.path(), &path, objects) {
+            Err(error) if is_foreign(&path, &error) => {}
+            outcome => outcome?,
         }
     }
     Ok(())
+}
+
+/// Appends the file at `entry`, or the files below it. Its path in the repository is `path`.
+fn visit(entry: &Path, path: &str, objects: &mut Vec<Object>) -> io::Result<()> {
+    match found(fs::metadata(entry))? {
+        Some(metadata) if metadata.is_file() => {
+            let age = metadata
+                .modified()?
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default();
+            objects.push(Object {
+                path: path.to_owned(),
+                bytes: metadata.len(),
+                modified_ms: age.as_millis() as u64,
+            });
+            Ok(())
+        }
+        Some(metadata) if metadata.is_dir() && path.matches('/').count() < DEPTH_MAX => {
+            walk(entry, path, objects)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns `true` if the entry at `path`, which could not be listed, is not part of the repository. Examples are
+/// `lost+found` and a broken link. Any other error must fail the listing, or a backup would seem to be missing.
+fn is_foreign(path: &str, error: &io::Error) -> bool {
+    if path.contains('/') {
+        matches!(Errno::from_io_error(error), Some(Errno::LOOP | Errno::NOTDIR))
+    } else {
+        !is_own_folder(path)
+    }
 }
 
 #[cfg(test)]

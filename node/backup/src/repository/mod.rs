@@ -11,6 +11,8 @@ mod files;
 pub mod fuzzing;
 #[cfg(any(feature = "s3", feature = "fuzzing"))]
 mod ini;
+#[cfg(any(feature = "s3", feature = "fuzzing"))]
+mod listing;
 #[cfg(feature = "s3")]
 mod s3;
 
@@ -265,10 +267,17 @@ impl Repository {
 
 /// Returns `true` if `path` is that of a temporary object of this repository, and not of one in a foreign folder.
 pub(crate) fn is_temporary(path: &str) -> bool {
-    let is_temporary_name = |name: &str| name.strip_prefix(TEMPORARY_PREFIX).is_some_and(is_tag);
     let folder = path.split('/').next().unwrap_or(path);
-    let is_own = is_temporary_name(folder) || folder == "locks" || folder.parse::<BackupId>().is_ok();
-    is_own && path.split('/').any(is_temporary_name)
+    is_own_folder(folder) && path.split('/').any(is_temporary_name)
+}
+
+fn is_temporary_name(name: &str) -> bool {
+    name.strip_prefix(TEMPORARY_PREFIX).is_some_and(is_tag)
+}
+
+/// Returns `true` if `name` is one that a repository gives to the folders at its top.
+fn is_own_folder(name: &str) -> bool {
+    is_temporary_name(name) || name == "locks" || name.parse::<BackupId>().is_ok()
 }
 
 #[cfg(feature = "s3")]

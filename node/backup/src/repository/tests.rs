@@ -84,3 +84,18 @@ async fn a_damaged_manifest_is_reported_and_hides_no_other_chain() {
         ErrorKind::Damaged
     );
 }
+
+#[tokio::test]
+async fn foreign_entries_that_cannot_be_read_are_not_listed() {
+    let fixture = Fixture::new();
+    let repository = &fixture.repository;
+    let id = BackupId::full(1);
+    repository.put_new(&id.path("file"), "a".into()).await.unwrap();
+    let link_to_itself =
+        |path: &str| std::os::unix::fs::symlink(repository.locate(path), repository.locate(path));
+    link_to_itself("latest").unwrap();
+    link_to_itself(&id.path("latest")).unwrap();
+    assert_eq!(repository.list("").await.unwrap().len(), 1);
+    link_to_itself(&BackupId::full(2).to_string()).unwrap();
+    assert!(repository.list("").await.is_err(), "a backup is not passed over");
+}

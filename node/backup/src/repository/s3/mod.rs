@@ -12,6 +12,7 @@ mod settings;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod transport;
 
 use super::{Excerpt, Object, OverwritePolicy, S3Options};
 use crate::error::{Error, ErrorKind, Result};
@@ -63,7 +64,7 @@ impl Bucket {
         let variables = &profile::complete(variables, options)?;
         let builder = settings::builder(options, variables)?.with_bucket_name(name);
         let build = |builder: AmazonS3Builder| {
-            let built = builder.build();
+            let built = builder.with_http_connector(transport::FilteringConnector).build();
             built.map_err(|error| settings::invalid(format!("cannot set up S3: {error}")))
         };
         Ok(Bucket {

@@ -90,6 +90,15 @@ impl MockS3 {
         requests
     }
 
+    /// Stores an empty object under any name, even one that a client would not send.
+    #[allow(
+        dead_code,
+        reason = "the product's tests include this file, and do not call it"
+    )]
+    pub(crate) fn insert(&self, key: &str) {
+        lock(&self.state).objects.insert(key.to_owned(), Vec::new());
+    }
+
     pub(crate) fn keys(&self) -> Vec<String> {
         lock(&self.state).objects.keys().cloned().collect()
     }

@@ -287,3 +287,19 @@ async fn only_prune_needs_the_permission_to_delete() {
     plan.apply(repository, &progress).await.unwrap();
     assert_eq!(server.keys(), [keys[0].as_str(), "prod/locks/create/3"]);
 }
+
+#[tokio::test]
+async fn objects_with_unusable_names_are_not_listed() {
+    let server = MockS3::start();
+    let repository = repository(bucket(&server, &KEYS));
+    // The first page has only such objects.
+    for name in ["./a", "/a", "/b", "a/../b", "a/b", "a/c\t", "a/c/", "z/z"] {
+        server.insert(&format!("prod/{name}"));
+    }
+    repository.check_writable().await.unwrap();
+    let listed = repository.list("").await.unwrap();
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|object| &object.path)),
+        ["a/b", "z/z"]
+    );
+}
