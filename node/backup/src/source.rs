@@ -14,7 +14,9 @@
 
 mod address;
 mod connection;
+mod guard;
 mod keys;
+mod link;
 mod notifications;
 mod replication;
 mod reply;

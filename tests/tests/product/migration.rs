@@ -2,6 +2,7 @@
 //! RESTORE.
 
 mod checks;
+mod harm;
 mod page;
 pub(crate) mod server;
 mod sources;
@@ -37,6 +38,16 @@ pub(crate) fn follow(site: &Site, arguments: &str) -> Process {
     let follower = site.spawn(&format!("import --follow {arguments}"));
     follower.wait_for_remark("following the source");
     follower
+}
+
+fn info(server: &RedisServer, line: &str) -> String {
+    ask(&mut connect(server.port), line, b"")
+}
+
+fn wait_for_replica(replica: &RedisServer) {
+    wait_until("the replica has the keys", || {
+        info(replica, "INFO replication").contains("master_link_status:up")
+    });
 }
 
 /// Waits until the follower has applied `count` further writes.
@@ -148,7 +159,7 @@ fn move_under_load(program: &str) {
     let (running, stopped) = channel::<()>();
     let mut link = connect(source.port);
     let mut follower = follow(&site, &source.url());
-    assert_eq!(ask::<u64>(&mut link, "WAIT 2 30000", b""), 2);
+    wait_for_replica(&replica);
     let is_old = ask::<String>(&mut link, "INFO server", b"").contains("redis_version:6");
     let load = std::thread::spawn(move || {
         for command in random_commands().take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
@@ -188,7 +199,7 @@ fn move_under_load(program: &str) {
     assert_eq!(fenced.expect_err("the keys are fenced").code(), Some("LOADING"));
     drop(running);
     load.join().expect("the load succeeds");
-    source.run("SET brief 2; WAIT 2 30000");
+    source.run("SET brief 2; WAIT 1 30000");
     assert!(ok(&site, "import finish").starts_with("finished"));
     assert_same(replica.port, port(&site));
 
@@ -303,7 +314,10 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
     let arguments = format!("{arguments} --replace --yes --spool second");
     let follower = follow(&site, &arguments);
     let resume = || site.run(&format!("import --follow {arguments}"));
-    source.run("FLUSHALL; SET a 7; WAIT 1 30000");
+    source.run("FLUSHALL; SET a 7");
+    wait_until("the follower has applied both writes", || {
+        ok(&site, "import status").contains("applied 2 writes")
+    });
     follower.end(Signal::KILL);
     source.run("CONFIG SET repl-backlog-size 16kb");
     (0..100).for_each(|_| ask(&mut connect(source.port), "SET lost KEY", &[b'a'; 20_000]));

@@ -97,7 +97,7 @@ impl Receiver {
         let mut bytes = Vec::new();
         loop {
             if due <= Instant::now() {
-                connection.send(&[b"REPLCONF", b"ACK", self.writer.end.to_string().as_bytes()])?;
+                connection.acknowledge(self.writer.end)?;
                 self.report(None);
                 due = Instant::now() + INTERVAL;
             }

@@ -1,6 +1,7 @@
 //! A blocking connection to one server of a source.
 
 use super::address::Server;
+use super::link::{Harm, LinkGuard};
 use super::reply::{self, Reply};
 use super::tls;
 use crate::{Error, ErrorKind, Result};
@@ -9,6 +10,7 @@ use rustls::{ClientConnection, StreamOwned};
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,8 +70,13 @@ pub(super) fn encode(words: &[&[u8]], out: &mut Vec<u8>) {
 pub(crate) struct SourceConnection {
     /// The address of the server.
     pub(super) name: String,
-    socket: TcpStream,
+    pub(super) server: Server,
+    pub(super) socket: TcpStream,
     stream: BufReader<Box<dyn Socket>>,
+    /// The guard, once the connection has become a replication link.
+    pub(super) guard: Option<Arc<LinkGuard>>,
+    /// Whether the server has refused CONFIG. It logs each refusal, so the command is not repeated.
+    hides_settings: bool,
 }
 
 impl SourceConnection {
@@ -89,7 +96,20 @@ impl SourceConnection {
         Ok(connection)
     }
 
+    /// Returns the error for a replication link that stays closed, because it would do this `harm`.
+    pub(super) fn withdrawn(&self, harm: Harm) -> Error {
+        let message = format!(
+            "disconnected from the source {}, because {}",
+            self.name,
+            harm.reason()
+        );
+        Error::new(ErrorKind::CannotConnect, message)
+    }
+
     pub(crate) fn lost(&self, cause: impl std::fmt::Display) -> Error {
+        if let Some(harm) = self.guard.as_ref().and_then(|guard| guard.harm.get()) {
+            return self.withdrawn(*harm);
+        }
         Error::new(
             ErrorKind::CannotConnect,
             format!("the connection to the source {} failed: {cause}", self.name),
@@ -129,7 +149,7 @@ impl SourceConnection {
         )
     }
 
-    pub(crate) fn send(&mut self, words: &[&[u8]]) -> Result<()> {
+    pub(super) fn send(&mut self, words: &[&[u8]]) -> Result<()> {
         let mut command = Vec::new();
         encode(words, &mut command);
         self.send_encoded(&command)
@@ -181,6 +201,18 @@ impl SourceConnection {
             .into_text()
             .ok_or_else(|| self.unexpected())?;
         Ok(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// Returns the value of the setting `name`, or `None` if the server does not reveal it.
+    pub(super) fn setting(&mut self, name: &str) -> Result<Option<Bytes>> {
+        if self.hides_settings {
+            return Ok(None);
+        }
+        let Reply::Array(pair) = self.attempt(&[b"CONFIG", b"GET", name.as_bytes()])? else {
+            self.hides_settings = true;
+            return Ok(None);
+        };
+        Ok(pair.into_iter().nth(1).and_then(Reply::into_text))
     }
 
     /// Returns one section of INFO.
@@ -256,7 +288,10 @@ fn dial(server: &Server) -> io::Result<SourceConnection> {
     socket.set_read_timeout(Some(SILENCE_MAX))?;
     Ok(SourceConnection {
         name: server.to_string(),
+        server: server.clone(),
         socket,
         stream: BufReader::with_capacity(BUFFER_BYTES, stream),
+        guard: None,
+        hides_settings: false,
     })
 }

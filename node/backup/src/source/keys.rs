@@ -117,6 +117,8 @@ impl KeyReader {
         let mut clock_ahead_ms: Option<i64> = None;
         for shard in source.shards()? {
             let mut connection = shard.connect()?;
+            // Reading all keys would otherwise change which of them the source evicts. Redis 7.0 refuses this.
+            connection.attempt(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
             let info = connection.info("server")?;
             let time_ms = info
                 .number("server_time_usec")

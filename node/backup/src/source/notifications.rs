@@ -70,9 +70,7 @@ impl Subscription {
         };
         for shard in source.shards()? {
             let mut connection = shard.connect()?;
-            let setting = connection.attempt(&[b"CONFIG", b"GET", b"notify-keyspace-events"])?;
-            if let Reply::Array(pair) = setting
-                && let [_, Reply::Text(flags)] = &pair[..]
+            if let Some(flags) = connection.setting("notify-keyspace-events")?
                 && !(flags.contains(&b'A') && (flags.contains(&b'E') || flags.contains(&b'K')))
             {
                 let warning =

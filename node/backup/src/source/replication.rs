@@ -53,12 +53,30 @@ impl SourceConnection {
             self.send(&option.split(' ').map(str::as_bytes).collect::<Vec<_>>())?;
             self.line()?;
         }
+        self.start_guard()?;
         self.send(&[b"PSYNC", history.as_bytes(), first_byte.as_bytes()])?;
         self.line()
     }
 
+    /// Keeps the link alive, whose stream is stored up to the offset `stored`.
+    ///
+    /// The source never learns that offset. FAILOVER promotes the first replica that has acknowledged the end
+    /// of the stream, and with a follower as its primary, no server would accept writes. WAIT would count the
+    /// follower as a copy that survives a failover.
+    pub(crate) fn acknowledge(&mut self, stored: u64) -> Result<()> {
+        if let Some(guard) = &self.guard {
+            guard.set_stored(stored);
+        }
+        // A stream without any command ends at 0, and no command is as short as one byte.
+        let offset: &[u8] = if stored == 0 { b"1" } else { b"0" };
+        self.send(&[b"REPLCONF", b"ACK", offset])
+    }
+
     /// Continues the stream at `position`, and returns its present history, which changes after a failover.
     pub(crate) fn resume(&mut self, position: &StreamPosition) -> Result<String> {
+        if let Some(harm) = self.harm_of_links(1)? {
+            return Err(self.withdrawn(harm));
+        }
         let line = self.synchronize(&position.history, &(position.offset + 1).to_string())?;
         if let Some(error) = line.strip_prefix('-') {
             return Err(self.refused(b"PSYNC", error));

@@ -1,6 +1,7 @@
 //! Collects the facts about a source that its snapshot does not show.
 
 use super::connection::{SourceConnection, attribute};
+use super::guard::counted_replicas;
 use super::keys::KeyReader;
 use super::reply::Reply;
 use super::topology::Source;
@@ -76,6 +77,11 @@ impl SourceSurvey {
                 "the source keeps only {} KiB of writes for a follower that resumes with PSYNC: raise its repl-backlog-size",
                 backlog >> 10
             ));
+        }
+        if counted_replicas(&replication).is_some() && connection.replicas_to_write()?.is_none() {
+            let warning = "the source refuses CONFIG GET, so a follower assumes that its min-replicas-to-write \
+                           is 1: if it is higher, give the user the rule +config|get";
+            self.warnings.insert(warning.to_owned());
         }
         if connection.info("stats")?.number("evicted_keys") > Some(0) {
             let warning = "the source has evicted keys, but Flotilla keeps a key until it expires";

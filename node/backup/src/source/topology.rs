@@ -16,7 +16,7 @@ const SLOT_COUNT: u16 = 16_384;
 
 /// The seconds since its last acknowledgement up to which a replica counts as connected. It sends one each
 /// second.
-const CONNECTED_LAG_SECONDS: u64 = 1;
+pub(super) const CONNECTED_LAG_SECONDS: u64 = 1;
 
 /// The time for which a replica may lack writes of its primary, and the interval at which it is checked.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -60,7 +60,7 @@ fn a_finish_notices_a_promoted_replica_that_has_taken_writes() {
     old.run("SET orders 1; WAIT 1 30000");
     let follower = follow(&site, &old.url());
     // The follower must not have writes that the new primary lacks, such as a PING.
-    old.run("CONFIG SET repl-ping-replica-period 3600; INCR orders; WAIT 2 30000");
+    old.run("CONFIG SET repl-ping-replica-period 3600; INCR orders; WAIT 1 30000");
     let offset = |server: &RedisServer| {
         let info: String = ask(&mut connect(server.port), "INFO replication", b"");
         info.lines()

@@ -2,6 +2,7 @@
 
 use flotilla_tests::cluster::{free_ports, wait_until};
 use redis::{Connection, FromRedisValue, Value};
+use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -86,6 +87,15 @@ impl RedisServer {
     pub(crate) fn run(&self, lines: &str) {
         let link = &mut connect(self.port);
         lines.split("; ").for_each(|line| ask(link, line, b""));
+    }
+
+    /// Asks the server to stop, and waits until it has exited.
+    pub(crate) fn shut_down(mut self) {
+        let pid = Pid::from_child(&self.process);
+        kill_process(pid, Signal::TERM).expect("the server runs");
+        wait_until("the server has exited", || {
+            self.process.try_wait().expect("the server is a child").is_some()
+        });
     }
 
     /// Returns a new snapshot.

@@ -2,7 +2,7 @@
 
 use super::page::Operator;
 use super::server::{RedisServer, ask, assert_same, assert_same_as_all, connect};
-use super::{REDIS_7_0, follow, ok, port, start};
+use super::{REDIS_7_0, follow, info, ok, port, start, wait_for_replica};
 use crate::backups::site::assert_fails;
 use flotilla_tests::cluster::{free_ports, wait_until};
 use std::path::Path;
@@ -28,10 +28,6 @@ const JOB: [&str; 8] = [
 
 /// Tags whose slots lie in the first, the second and the last third.
 const TAGS: [&str; 3] = ["b", "c", "a"];
-
-fn info(server: &RedisServer, line: &str) -> String {
-    ask(&mut connect(server.port), line, b"")
-}
 
 /// Starts a Redis Cluster with a primary for each of `slots`, and then further nodes without slots.
 fn start_redis_cluster(slots: &[&str], count: usize) -> Vec<RedisServer> {
@@ -322,9 +318,7 @@ fn a_replica_is_followed_and_the_copy_survives_the_loss_of_its_keys() {
         primary.port
     );
     let replica = RedisServer::start(REDIS_7_0, &flags, None);
-    wait_until("the replica has the keys", || {
-        info(&replica, "INFO replication").contains("master_link_status:up")
-    });
+    wait_for_replica(&replica);
     let site = start(1);
     let follower = follow(&site, &replica.url());
     // The pause also holds back the writes of the primary, while the link stays up.
