@@ -3,7 +3,7 @@
 //! A comparison first counts the keys of each database on both sides. It then makes *passes* over a database:
 //! one scans the source and compares values and deadlines (`digest.rs`), and one lists the cluster and looks
 //! for keys that the source lacks. The quick form makes only the start of the first pass, unless the counts
-//! differ.
+//! differ or the source does not report them.
 //!
 //! The two sides are not read at one moment, and their clocks differ. So a key or a field that expires before
 //! a *horizon* in the near future counts as absent on both sides, and callers compare a differing key again
@@ -234,7 +234,7 @@ impl Comparison {
         if depth == Depth::All {
             reader = reader.able()?;
         }
-        let in_source = block_in_place(|| reader.check_current().and_then(|()| reader.counts()))?;
+        let in_source = block_in_place(|| reader.check_current().and_then(|()| reader.counts(&settings)))?;
         let mut comparison = Comparison {
             reader,
             rows: RowClient::new(cluster),
@@ -260,7 +260,7 @@ impl Comparison {
         }
         let stored_databases = in_cluster.iter().flat_map(|counts| counts.keys());
         for database in BTreeSet::from_iter(in_source.keys().chain(stored_databases).copied()) {
-            let source = in_source.get(&database).copied().unwrap_or_default();
+            let source = in_source.get(&database).copied().unwrap_or(KeyCount::EMPTY);
             let stored = in_cluster
                 .as_ref()
                 .map(|counts| counts.get(&database).copied().unwrap_or_default());
@@ -284,11 +284,14 @@ impl Comparison {
         };
         self.verdict.counts.insert(database, count);
         // Each side deletes expired keys at its own time, so only the keys without a deadline are proof.
-        let lasting = source.keys.saturating_sub(source.expiring);
-        let is_proven =
-            stored.is_some_and(|stored| stored.lasting != lasting) && !self.settings.skips_unsupported;
+        let lasting = source.lasting;
+        let is_proven = stored
+            .zip(lasting)
+            .is_some_and(|(stored, lasting)| stored.lasting != lasting)
+            && !self.settings.skips_unsupported;
         let is_doubtful = stored.is_some_and(|stored| {
-            stored.lasting != lasting || !(stored.expiring_later..=stored.expiring).contains(&source.expiring)
+            let expiring = source.keys - stored.lasting.min(source.keys);
+            lasting != Some(stored.lasting) || !(stored.expiring_later..=stored.expiring).contains(&expiring)
         });
         if is_proven && depth == Depth::Sample {
             self.verdict.unexplained.insert(database);
@@ -299,7 +302,7 @@ impl Comparison {
         }
         let is_complete = depth == Depth::All || is_doubtful;
         self.passes.push_back(Pass::Source {
-            cursor: self.reader.cursor(database),
+            cursor: self.reader.cursor(database, source),
             keys_left: if is_complete { u64::MAX } else { SAMPLE_KEYS },
         });
         if is_complete && stored.is_some() {

@@ -14,6 +14,7 @@
 
 mod address;
 mod connection;
+mod databases;
 mod guard;
 mod keys;
 mod link;

@@ -4,6 +4,7 @@
 mod checks;
 mod harm;
 mod page;
+mod proxies;
 pub(crate) mod server;
 mod sources;
 

@@ -8,8 +8,9 @@
 //! after a known gap, such as a restart of the follower.
 //!
 //! A comparison proves nothing about a key that is written after it was compared. So `import finish` repeats
-//! the comparison if the source has counted a change meanwhile. That counter also moves for harmless reasons,
-//! such as a write to another database, so a comparison that finds no difference is always the last one.
+//! the comparison if the source has counted a change meanwhile, or counts none. That counter also moves for
+//! harmless reasons, such as a write to another database, so a comparison that finds no difference is always
+//! the last one.
 
 use super::control::POLL_INTERVAL;
 use super::finish::{FinishRequest, Halt};
@@ -267,11 +268,14 @@ impl Subscriber {
                 // pace: A short comparison could otherwise fall between two writes of an application.
                 sleep(QUIET_TIME).await;
             }
-            if verdict.error().is_some() || block_in_place(|| self.reader.change_counter())? == counter {
+            let later = block_in_place(|| self.reader.change_counter())?;
+            if verdict.error().is_some() || (counter.is_some() && later == counter) {
                 return Ok(verdict);
             }
             let Some(difference) = repaired else {
-                verdict.warnings.push(UNSEEN_CHANGES.to_owned());
+                verdict
+                    .warnings
+                    .extend(counter.map(|_| UNSEEN_CHANGES.to_owned()));
                 return Ok(verdict);
             };
             if comparisons == COMPARISONS_MAX {

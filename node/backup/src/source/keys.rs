@@ -6,13 +6,12 @@
 //! A paced reader has one small batch in flight, and then waits twice as long as the batch took. It therefore
 //! uses at most a third of the time of one server.
 
-use super::connection::{SourceConnection, attribute, encode};
+use super::connection::{SourceConnection, encode};
 use super::reply::Reply;
 use super::topology::{Shard, Source, slot_of};
 use crate::target::now_ms;
 use crate::{Error, ErrorKind, Result};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The smallest and the largest number of keys in a batch.
@@ -29,11 +28,19 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PROBE: &[u8] = b"flotilla-probe";
 
 /// The number of keys in a database. It includes expired keys that are not deleted yet.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyCount {
     pub(crate) keys: u64,
-    /// The number of those keys that have a deadline.
-    pub(crate) expiring: u64,
+    /// The number of those keys that have no deadline, or `None` if INFO does not report it.
+    pub(crate) lasting: Option<u64>,
+}
+
+impl KeyCount {
+    /// The count of a database without keys.
+    pub(crate) const EMPTY: KeyCount = KeyCount {
+        keys: 0,
+        lasting: Some(0),
+    };
 }
 
 /// The state of one key.
@@ -49,49 +56,56 @@ pub(crate) struct ScanCursor {
     pub(crate) database: u16,
     /// The index and the cursor of each shard that has further keys.
     open: Vec<(usize, Bytes)>,
+    /// The number of keys without a deadline before the scan, or 0 if that is not known.
+    lasting: u64,
+    /// The number of names that the scan has returned.
+    found: u64,
 }
 
-struct ShardLink {
+pub(super) struct ShardLink {
     shard: Shard,
-    connection: SourceConnection,
+    pub(super) connection: SourceConnection,
     selected: u16,
 }
 
 impl ShardLink {
-    fn counts(&mut self) -> Result<BTreeMap<u16, KeyCount>> {
-        let count_in = |(name, field): (&String, &String)| {
-            let number = |name| attribute(field, name)?.parse::<u64>().ok();
-            let count = KeyCount {
-                keys: number("keys")?,
-                expiring: number("expires").unwrap_or(0),
-            };
-            Some((name.strip_prefix("db")?.parse::<u16>().ok()?, count))
-        };
-        let info = self.connection.info("keyspace")?;
-        Ok(info.0.iter().filter_map(count_in).collect())
+    /// Selects `database`. Returns the server's error if it refuses that.
+    pub(super) fn try_select(&mut self, database: u16) -> Result<Option<String>> {
+        if self.selected != database {
+            let number = database.to_string();
+            if let Reply::Error(error) = self.connection.attempt(&[b"SELECT", number.as_bytes()])? {
+                return Ok(Some(error));
+            }
+            self.selected = database;
+        }
+        Ok(None)
     }
 
     /// Selects `database`. Returns `false` if the server has no such database.
-    fn select(&mut self, database: u16) -> Result<bool> {
-        if self.selected != database {
-            match self
-                .connection
-                .attempt(&[b"SELECT", database.to_string().as_bytes()])?
-            {
-                Reply::Error(error) if self.counts()?.contains_key(&database) => {
-                    return Err(self.connection.refused(b"SELECT", &error));
-                }
-                Reply::Error(_) => return Ok(false),
-                _ => self.selected = database,
-            }
+    pub(super) fn select(&mut self, database: u16) -> Result<bool> {
+        let Some(error) = self.try_select(database)? else {
+            return Ok(true);
+        };
+        let listed = self.connection.listed_databases()?.unwrap_or_default();
+        if error.starts_with("NOPERM") || listed.contains_key(&database) {
+            return Err(self.connection.refused(b"SELECT", &error));
         }
-        Ok(true)
+        Ok(false)
+    }
+
+    /// Returns the next position and about `count` names of the scan at `position` in the selected database.
+    pub(super) fn page(&mut self, position: &[u8], count: usize) -> Result<(Bytes, Vec<Bytes>)> {
+        let count = count.to_string();
+        let reply = self
+            .connection
+            .require(&[b"SCAN", position, b"COUNT", count.as_bytes()])?;
+        page_in(reply).ok_or_else(|| self.connection.unexpected())
     }
 }
 
 /// A connection to each shard of a source. It must not be used after an error.
 pub(crate) struct KeyReader {
-    links: Vec<ShardLink>,
+    pub(super) links: Vec<ShardLink>,
     /// Whether the reader pauses after each batch.
     pub(crate) is_paced: bool,
     /// The number of keys that the next batch should have.
@@ -186,28 +200,18 @@ impl KeyReader {
         now_ms().saturating_add_signed(self.clock_ahead_ms.max(0))
     }
 
-    /// Returns the number of keys in each database that has any.
-    pub(crate) fn counts(&mut self) -> Result<BTreeMap<u16, KeyCount>> {
-        let mut totals = BTreeMap::<u16, KeyCount>::new();
-        for link in &mut self.links {
-            for (database, count) in link.counts()? {
-                let total = totals.entry(database).or_default();
-                total.keys += count.keys;
-                total.expiring += count.expiring;
-            }
-        }
-        Ok(totals)
-    }
-
-    /// Returns a number that changes with each write to any database, even with one that sends no
-    /// notification. It also changes when a shard saves its keys, and when a key expires on a replica.
-    pub(crate) fn change_counter(&mut self) -> Result<u64> {
-        let mut sum = 0;
+    /// Returns numbers that change with each write to any database, even with one that sends no notification,
+    /// or `None` if a shard does not report them. They also change when a shard saves its keys, and when a key
+    /// expires on a replica.
+    pub(crate) fn change_counter(&mut self) -> Result<Option<Vec<[u64; 2]>>> {
+        let mut counters = Vec::new();
         for link in &mut self.links {
             let info = link.connection.info("persistence")?;
-            sum += info.number("rdb_changes_since_last_save").unwrap_or(0);
+            let changes = info.number("rdb_changes_since_last_save");
+            // A save resets the first number, which could then seem unchanged.
+            counters.push(changes.map(|changes| [changes, info.number("rdb_last_save_time").unwrap_or(0)]));
         }
-        Ok(sum)
+        Ok(counters.into_iter().collect())
     }
 
     /// Fails if the keys that were read may be incomplete or outdated, because a slot has moved or because
@@ -227,18 +231,23 @@ impl KeyReader {
         Ok(())
     }
 
-    /// Returns the start of a scan of `database`.
-    pub(crate) fn cursor(&self, database: u16) -> ScanCursor {
+    /// Returns the start of a scan of `database`, which has `count` keys.
+    pub(crate) fn cursor(&self, database: u16, count: KeyCount) -> ScanCursor {
         let open = (0..self.links.len()).map(|at| (at, Bytes::from_static(b"0")));
         ScanCursor {
             database,
             open: open.collect(),
+            lasting: count.lasting.unwrap_or(0),
+            found: 0,
         }
     }
 
     /// Returns the next batch of names, which may be empty, or `None` at the end of the scan.
     pub(crate) fn scan(&mut self, cursor: &mut ScanCursor) -> Result<Option<Vec<Bytes>>> {
         let Some((at, position)) = cursor.open.pop() else {
+            if cursor.found < cursor.lasting {
+                self.check_short_scan(cursor.database, cursor.lasting)?;
+            }
             return Ok(None);
         };
         let start = Instant::now();
@@ -246,11 +255,8 @@ impl KeyReader {
         if !link.select(cursor.database)? {
             return Ok(Some(Vec::new()));
         }
-        let count = self.batch_keys.to_string();
-        let reply = link
-            .connection
-            .require(&[b"SCAN", &position, b"COUNT", count.as_bytes()])?;
-        let (next, names) = page_in(reply).ok_or_else(|| link.connection.unexpected())?;
+        let (next, names) = link.page(&position, self.batch_keys)?;
+        cursor.found += names.len() as u64;
         if next != "0" {
             cursor.open.insert(0, (at, next));
         }
@@ -342,7 +348,7 @@ impl KeyReader {
         Ok(shards)
     }
 
-    fn pause(&self, start: Instant) {
+    pub(super) fn pause(&self, start: Instant) {
         if self.is_paced {
             // pace: The source must keep most of its time for its applications.
             std::thread::sleep(PAUSE_MAX.min(2 * start.elapsed()));

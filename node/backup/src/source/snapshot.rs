@@ -106,9 +106,10 @@ impl KeyReader {
         let mut buffer = BufWriter::new(file);
         let mut out = PayloadFile::new(&mut buffer);
         self.check_current()?;
-        let databases = self.counts()?.into_keys();
-        for database in databases.filter(|database| settings.target_of(*database).is_some()) {
-            let mut cursor = self.cursor(database);
+        let mut counts = self.counts(settings)?;
+        counts.retain(|database, _| settings.target_of(*database).is_some());
+        for (database, count) in counts {
+            let mut cursor = self.cursor(database, count);
             while let Some(names) = self.scan(&mut cursor)? {
                 for (name, value) in names.iter().zip(self.dump(database, &names)?) {
                     let Some(value) = value else { continue };

@@ -37,8 +37,7 @@ impl Source {
     /// Fails if a shard cannot be reached, or if several databases have keys. Also fails if none has any and
     /// `target` is not 0, because the applications may then use either number.
     pub fn sole_database(&self, target: u16) -> Result<u16> {
-        let mut counts = KeyReader::open(self)?.counts()?;
-        counts.retain(|_, count| count.keys > 0);
+        let counts = KeyReader::open(self)?.counts(&Settings::default())?;
         let databases: BTreeSet<u16> = counts.into_keys().collect();
         match databases.first() {
             Some(only) if databases.len() == 1 => Ok(*only),
@@ -57,7 +56,7 @@ impl Source {
         for shard in self.shards()? {
             survey.add(&mut shard.connect()?)?;
         }
-        for (database, count) in KeyReader::open(self)?.counts()? {
+        for (database, count) in KeyReader::open(self)?.counts(settings)? {
             if settings.target_of(database).is_none() {
                 survey.left_behind.insert(database, count.keys);
             }

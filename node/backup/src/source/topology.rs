@@ -6,6 +6,7 @@
 
 use super::address::Server;
 use super::connection::{InfoFields, SourceConnection, attribute};
+use super::reply::Reply;
 use crate::{Error, ErrorKind, Result};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -122,7 +123,7 @@ impl Source {
 
     fn shards_according_to(&self, server: Server) -> Result<Vec<Shard>> {
         let mut connection = SourceConnection::open(&server)?;
-        if connection.info("cluster")?.text("cluster_enabled") != "1" {
+        if !is_cluster_node(&mut connection)? {
             let replicas = replicas_in(&connection.info("replication")?, u64::MAX);
             self.known().replicas.extend(replicas);
             let slots = Slots::new();
@@ -268,6 +269,19 @@ fn replicas_in(info: &InfoFields, lag_seconds_max: u64) -> BTreeSet<Address> {
         (port > 0 && lag_seconds <= lag_seconds_max).then(|| (host.to_owned(), port))
     };
     info.0.values().filter_map(address_in).collect()
+}
+
+/// Returns `true` if the server belongs to a Redis Cluster, so that it may have only some of the keys.
+fn is_cluster_node(connection: &mut SourceConnection) -> Result<bool> {
+    if let Some(enabled) = connection.info("cluster")?.number("cluster_enabled") {
+        return Ok(enabled == 1);
+    }
+    match connection.attempt(&[b"CLUSTER", b"NODES"])? {
+        Reply::Error(error) if error.starts_with("NOPERM") => {
+            Err(connection.refused(b"CLUSTER NODES", &error))
+        }
+        reply => Ok(matches!(reply, Reply::Text(_))),
+    }
 }
 
 fn list_nodes(connection: &mut SourceConnection) -> Result<Vec<ClusterNode>> {
