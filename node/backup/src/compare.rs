@@ -165,7 +165,8 @@ impl Verdict {
 ///
 /// # Errors
 ///
-/// Fails if either side cannot be read. Differences are a part of the result.
+/// Fails if either side cannot be read, or if the source is a replica that may lag. Differences are a part of
+/// the result.
 pub fn compare<'a>(
     cluster: &'a Cluster,
     source: &'a Source,
@@ -174,6 +175,7 @@ pub fn compare<'a>(
     progress: &'a Progress,
 ) -> LocalBoxFuture<'a, Result<Verdict>> {
     Box::pin(async move {
+        block_in_place(|| source.await_primary())?;
         let reader = block_in_place(|| KeyReader::open(source))?.able()?;
         let mut comparison = Comparison::start(cluster, reader, settings, depth, progress).await?;
         if !comparison.reader.has_exact_deadlines {

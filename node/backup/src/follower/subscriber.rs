@@ -53,6 +53,10 @@ const COMPARISONS_MAX: usize = 3;
 const UNSEEN_CHANGES: &str = "the source has counted changes during the comparison, although no key differed; \
     check with CLIENT LIST that no application still writes the moved keys there";
 
+/// The advice for a replica whose primary cannot be queried.
+const REACH_PRIMARY: &str = "the keys stay fenced, and equal those of the replica; let the follower reach the \
+    primary, and repeat this command; if the replica has all writes, stop the follower and add --force";
+
 /// The warning that a follower shows before it uses this method.
 pub(super) const METHOD_WARNING: &str = "the source is a replica or refuses PSYNC, so the follower relies on its \
     keyspace notifications (notify-keyspace-events EA); they can be lost, so `flotilla import finish` will compare \
@@ -255,14 +259,23 @@ impl Subscriber {
         request: &mut FinishRequest,
     ) -> Result<Verdict, Halt> {
         block_in_place(|| self.source.check_not_replaced()).map_err(Halt::Refused)?;
-        let lag_warning = block_in_place(|| self.source.await_primary()).map_err(Halt::Refused)?;
+        // If the primary is out of reach, the keys are still repaired, because only a forced finish remains.
+        let caught_up = match block_in_place(|| self.source.await_primary()) {
+            Err(error) if error.kind() == ErrorKind::Conflict => return Err(Halt::Refused(error)),
+            outcome => outcome,
+        };
         let mut comparisons = 0;
         loop {
             let counter = block_in_place(|| self.reader.change_counter())?;
             let writes = self.subscription.writes().others;
             let (mut verdict, repaired) = self.repair_all(target, request).await?;
             comparisons += 1;
-            verdict.warnings.extend(lag_warning.clone());
+            if verdict.error().is_none() {
+                caught_up
+                    .clone()
+                    .map_err(|error| Halt::Refused(error.with_hint(REACH_PRIMARY)))?;
+                block_in_place(|| self.source.await_primary()).map_err(Halt::Refused)?;
+            }
             self.await_quiet(writes, target, request).await?;
             if repaired.is_some() {
                 // pace: A short comparison could otherwise fall between two writes of an application.

@@ -6,8 +6,8 @@ use std::io::{self, BufRead, Read};
 /// The maximum length of a line.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
-/// The number of arrays that may lie within each other. The reply to SCAN has two.
-const DEPTH_MAX: usize = 2;
+/// The number of arrays that may lie within each other. The reply to ROLE has three.
+const DEPTH_MAX: usize = 3;
 
 /// One reply, or one message of a subscription.
 #[derive(Debug, PartialEq, Eq)]

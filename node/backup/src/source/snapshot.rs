@@ -65,8 +65,8 @@ impl Source {
     ///
     /// # Errors
     ///
-    /// Fails if the source refuses both ways to read it, if its slots move, or if a connection or a file
-    /// fails.
+    /// Fails if the source refuses both ways to read it, if it is a replica that may lag, if its slots move,
+    /// or if a connection or a file fails.
     pub fn snapshot(
         &self,
         settings: &Settings,
@@ -86,6 +86,7 @@ impl Source {
         if let Some(inputs) = replicated {
             return Ok((inputs, None));
         }
+        self.await_primary()?;
         let input = create(&self.name())?;
         KeyReader::open(self)?
             .able()?

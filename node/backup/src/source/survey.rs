@@ -56,6 +56,11 @@ impl Source {
         for shard in self.shards()? {
             survey.add(&mut shard.connect()?)?;
         }
+        if let Err(error) = self.await_primary() {
+            survey
+                .warnings
+                .insert(format!("{error}; until that changes, no import can finish"));
+        }
         for (database, count) in KeyReader::open(self)?.counts(settings)? {
             if settings.target_of(database).is_none() {
                 survey.left_behind.insert(database, count.keys);

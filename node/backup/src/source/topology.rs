@@ -23,6 +23,9 @@ pub(super) const CONNECTED_LAG_SECONDS: u64 = 1;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The number of replicas that may lie between a source and its primary.
+const CHAIN_LENGTH_MAX: usize = 16;
+
 /// The slots of a shard, as intervals with inclusive bounds. A server outside a Redis Cluster has none.
 pub(crate) type Slots = Vec<(u16, u16)>;
 
@@ -190,38 +193,72 @@ impl Source {
         Ok(())
     }
 
-    /// Waits until a source that is a replica has all writes that its primary has now. Returns a warning if
-    /// that primary cannot be queried. A replica reports its link as up for a minute after it is cut off.
-    pub(crate) fn await_primary(&self) -> Result<Option<String>> {
+    /// Waits until a source that is a replica has all writes that its primary has now. A replica reports its
+    /// link as up for a minute after it is cut off, so only the primary can confirm that.
+    ///
+    /// The error has the kind `Conflict` if the replica lags, and `CannotConnect` if that is not known.
+    pub(crate) fn await_primary(&self) -> Result<()> {
         let mut connection = self.shards()?[0].connect()?;
         let own = connection.info("replication")?;
-        let Ok(port) = own.text("master_port").parse::<u16>() else {
-            return Ok(None);
-        };
-        let primary = self.server.at((own.text("master_host").to_owned(), port));
-        let goal = SourceConnection::open(&primary)
-            .and_then(|mut link| link.info("replication"))
-            .ok()
-            .filter(|other| other.text("master_replid") == own.text("master_replid"))
-            .and_then(|other| other.number("master_repl_offset"));
-        if goal.is_none() {
-            return Ok(Some(format!(
-                "the source is a replica, and may lack the last writes of its primary {primary}, which could \
-                 not be queried"
-            )));
+        if !is_replica(&mut connection, &own)? {
+            return Ok(());
         }
+        let (primary, goal) = self.primary_of(&own).map_err(|cause| {
+            let message = format!(
+                "the source {} is a replica, and may lack the last writes of its primary: {cause}",
+                self.server
+            );
+            Error::new(ErrorKind::CannotConnect, message).with_hint(
+                "name the primary in the URL, or let this machine log in to it with the same password",
+            )
+        })?;
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-        while connection.info("replication")?.number("slave_repl_offset") < goal {
+        while connection.info("replication")?.number("slave_repl_offset") < Some(goal) {
             if deadline <= Instant::now() {
                 let message = format!("the source {} lags behind its primary {primary}", self.server);
                 return Err(Error::new(ErrorKind::Conflict, message)
-                    .with_hint("the keys stay fenced; let the replica catch up, and repeat this command"));
+                    .with_hint("let the replica catch up, and repeat this command"));
             }
             // pace: A replica gives no signal when it has reached an offset.
             std::thread::sleep(CATCH_UP_INTERVAL);
         }
-        Ok(None)
+        Ok(())
     }
+
+    /// Returns the primary of the replica that has this section `replication` of INFO, and the end of that
+    /// primary's stream. It passes other replicas on the way, because they may lag too.
+    fn primary_of(&self, replication: &InfoFields) -> Result<(Server, u64), String> {
+        let upstream_in = |info: &InfoFields| {
+            let port = info.text("master_port").parse::<u16>().ok()?;
+            Some(self.server.at((info.text("master_host").to_owned(), port)))
+        };
+        let mut next = upstream_in(replication);
+        for _ in 0..CHAIN_LENGTH_MAX {
+            let Some(server) = next else { break };
+            let info = SourceConnection::open(&server)
+                .and_then(|mut link| link.info("replication"))
+                .map_err(|error| error.to_string())?;
+            if info.text("master_replid") != replication.text("master_replid") {
+                return Err(format!("it has not synchronized with {server}"));
+            }
+            if let ("master", Some(end)) = (info.text("role"), info.number("master_repl_offset")) {
+                return Ok((server, end));
+            }
+            next = upstream_in(&info);
+        }
+        Err("INFO does not name that primary".to_owned())
+    }
+}
+
+/// Returns `true` if the server with this section `replication` of INFO is a replica.
+fn is_replica(connection: &mut SourceConnection, replication: &InfoFields) -> Result<bool> {
+    if !replication.text("role").is_empty() {
+        return Ok(replication.text("role") != "master");
+    }
+    let Reply::Array(role) = connection.attempt(&[b"ROLE"])? else {
+        return Ok(false);
+    };
+    Ok(matches!(role.first(), Some(Reply::Text(name)) if name == "slave"))
 }
 
 impl Shard {

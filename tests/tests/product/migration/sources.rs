@@ -343,6 +343,38 @@ fn a_replica_is_followed_and_the_copy_survives_the_loss_of_its_keys() {
 }
 
 #[test]
+fn a_replica_counts_as_complete_only_if_the_first_primary_confirms_that() {
+    let primary = RedisServer::start(REDIS_7_0, "", None);
+    let replica_of = |server: &RedisServer| {
+        let replica = RedisServer::start(REDIS_7_0, &format!("--replicaof 127.0.0.1 {}", server.port), None);
+        wait_for_replica(&replica);
+        replica
+    };
+    let middle = replica_of(&primary);
+    let last = replica_of(&middle);
+    let site = start(1);
+    let follower = follow(&site, &last.url());
+    middle.run("CLIENT PAUSE 600000 WRITE");
+    primary.run("SET a 1");
+    assert_fails(&site.run("import finish"), 4, "lags behind its primary");
+    middle.run("CLIENT UNPAUSE");
+    wait_until("the write has arrived", || {
+        info(&last, "INFO keyspace").contains("keys=1")
+    });
+
+    // The links of the replicas stay up, but no further client can log in.
+    primary.run("CONFIG SET requirepass other");
+    let unconfirmed = "may lack the last writes of its primary";
+    assert_fails(&site.run("import finish"), 4, unconfirmed);
+    drop(follower);
+    ok(&site, "import finish --force");
+    assert_same(last.port, port(&site));
+    for command in ["import", "import verify"] {
+        assert_fails(&site.run(&format!("{command} {}", last.url())), 6, unconfirmed);
+    }
+}
+
+#[test]
 fn a_finish_without_psync_refuses_a_busy_source_but_ignores_a_heartbeat() {
     let flags = format!("{HOSTED} --notify-keyspace-events EA --repl-backlog-size 1mb");
     let source = RedisServer::start(REDIS_7_0, &flags, None);
