@@ -205,6 +205,8 @@ enum Pass {
     Source { cursor: ScanCursor, keys_left: u64 },
     /// Looks for the cluster's keys of `span` in the source.
     Cluster { database: u16, span: KeySpan },
+    /// Compares the keys with these `names`.
+    Named { database: u16, names: Vec<Bytes> },
 }
 
 /// A running comparison. Its methods block the thread for one batch of the source at a time. It must not be
@@ -314,6 +316,21 @@ impl Comparison {
         }
     }
 
+    /// Adds `keys` to the sample, each with an imported database of the source.
+    pub(crate) fn include(&mut self, keys: &BTreeSet<(u16, Bytes)>) {
+        if self.reader.refusal.is_some() {
+            return;
+        }
+        let keys = Vec::from_iter(keys);
+        let databases = keys.chunk_by(|one, next| one.0 == next.0);
+        for batch in databases.flat_map(|keys| keys.chunks(PROBED_KEYS_MAX)) {
+            self.passes.push_back(Pass::Named {
+                database: batch[0].0,
+                names: batch.iter().map(|(_, name)| name.clone()).collect(),
+            });
+        }
+    }
+
     fn horizon_ms(&self) -> u64 {
         self.reader.latest_time_ms() + CLOCK_SLACK_MS
     }
@@ -347,6 +364,7 @@ impl Comparison {
                 (database, names)
             }
             Some(Pass::Cluster { database, span }) => (database, self.next_surplus(database, &span).await?),
+            Some(Pass::Named { database, names }) => (database, names),
         };
         self.differences(database, names).await.map(Some)
     }

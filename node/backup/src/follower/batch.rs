@@ -1,6 +1,6 @@
 //! Takes batches of commands from the spool, and computes the effect of each.
 
-use super::dialect::{Meaning, meaning};
+use super::dialect::{Meaning, has_dropped_condition, meaning};
 use super::parser::{CommandParser, SourceCommand};
 use super::replay::{self, TimedWrite};
 use super::restore;
@@ -10,11 +10,14 @@ use crate::import::Settings;
 use crate::rows::RowClient;
 use crate::{Error, ErrorKind, Result};
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// The number and the size of the commands at which a batch is full.
 const BATCH_COMMANDS_MAX: usize = 8192;
 const BATCH_BYTES: u64 = 8 << 20;
+
+/// The number of keys with dropped conditions that are remembered for the comparison.
+const CONDITIONAL_KEYS_MAX: usize = 10_000;
 
 /// The function that returns the encoded write for a Redis command in a database, or the reason why the
 /// command is not one.
@@ -110,6 +113,9 @@ pub(super) struct BatchRunner {
     is_sharded: bool,
     /// The number of commands to take next. It shrinks while batches need too much memory.
     batch_commands: usize,
+    /// The first keys since the start of this process whose writes have lost a condition, each with its
+    /// database in the source.
+    pub(super) conditional_keys: BTreeSet<(u16, Bytes)>,
 }
 
 impl BatchRunner {
@@ -119,6 +125,7 @@ impl BatchRunner {
             translate,
             is_sharded,
             batch_commands: BATCH_COMMANDS_MAX,
+            conditional_keys: BTreeSet::new(),
         }
     }
 
@@ -196,6 +203,13 @@ impl BatchRunner {
                     Ok(write) => {
                         batch.writes.push((write, command.time_ms));
                         batch.origins.push(at);
+                        if self.conditional_keys.len() < CONDITIONAL_KEYS_MAX
+                            && has_dropped_condition(&command.words, &words)
+                        {
+                            // A slice would keep the whole buffer of its command alive.
+                            let name = Bytes::copy_from_slice(&words[1]);
+                            self.conditional_keys.insert((batch.selected, name));
+                        }
                     }
                     Err(error) => batch.failures.push((at, error)),
                 },

@@ -1,11 +1,51 @@
 //! Decides what a command of the source means for the cluster.
 //!
 //! A server sends its replicas the effects of commands, and some of those have a form that no client of Redis
-//! 7.0 may use. A write is sent only if it has changed something, so its conditions can be dropped.
+//! 7.0 may use. A write is sent only if it has changed something, so its conditions can be dropped. The known
+//! exception is a repeated XADD with IDMP. In case there are others, `import finish` compares the keys whose
+//! conditions were dropped.
 
 use crate::import::Settings;
 use bytes::Bytes;
 use std::borrow::Cow;
+
+/// The options that decide whether a write takes effect, and that Redis 7.0 lacks.
+const CONDITIONS: [&str; 10] = [
+    "ifeq", "ifne", "ifdeq", "ifdne", "nx", "xx", "fnx", "fxx", "idmp", "idmpauto",
+];
+
+/// The options of commands, each with the number of its values.
+type Options = [(&'static str, usize)];
+
+const SET_OPTIONS: &Options = &[
+    ("ifeq", 1),
+    ("ifne", 1),
+    ("ifdeq", 1),
+    ("ifdne", 1),
+    ("pxat", 1),
+    ("px", 1),
+    ("keepttl", 0),
+    ("get", 0),
+];
+const HSETEX_OPTIONS: &Options = &[
+    ("nx", 0),
+    ("xx", 0),
+    ("fnx", 0),
+    ("fxx", 0),
+    ("pxat", 1),
+    ("keepttl", 0),
+];
+const STREAM_OPTIONS: &Options = &[
+    ("nomkstream", 0),
+    ("maxlen", 1),
+    ("minid", 1),
+    ("limit", 1),
+    ("keepref", 0),
+    ("delref", 0),
+    ("acked", 0),
+    ("idmp", 2),
+    ("idmpauto", 1),
+];
 
 /// The meaning of a command.
 #[derive(Debug, PartialEq, Eq)]
@@ -26,6 +66,10 @@ pub(super) enum Meaning<'c> {
 
 fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+fn is_any(word: &[u8], names: &[&str]) -> bool {
+    names.iter().any(|name| is(word, name))
 }
 
 fn number(word: &[u8]) -> Option<u16> {
@@ -69,6 +113,9 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
         (b"eval" | b"evalsha", _) => {
             Meaning::Unsupported("the source must have `lua-replicate-commands yes`")
         }
+        // This command only sets the time for which the source remembers the IDs of IDMP.
+        (b"xcfgset", _) => Meaning::Nothing,
+        (b"xadd" | b"xtrim", Some(target)) if words.len() > 2 => stream_meaning(words, target),
         (b"flushdb", Some(target)) => Meaning::Clear(Some(target)),
         (_, Some(target)) => Meaning::Write(
             target,
@@ -77,17 +124,43 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
     }
 }
 
+/// Returns `true` if `plain`, which is the meaning of the command `words`, may lack one of its conditions.
+pub(super) fn has_dropped_condition(words: &[Bytes], plain: &[Bytes]) -> bool {
+    plain.len() < words.len() && words.iter().any(|word| is_any(word, &CONDITIONS))
+}
+
+/// Returns the meaning of an XADD or an XTRIM for the cluster's database `target`.
+fn stream_meaning(words: &[Bytes], target: u16) -> Meaning<'static> {
+    let (options, rest) = split_options(&words[2..], STREAM_OPTIONS);
+    let has = |names: &[&str]| options.iter().any(|option| is_any(&option[0], names));
+    // The source replaces `*` with the ID of the new entry. If it stays, the source has neither added nor
+    // trimmed an entry, because it knew the message.
+    if has(&["idmp", "idmpauto"]) && rest.first().is_some_and(|id| id == "*") {
+        return Meaning::Nothing;
+    }
+    if has(&["maxlen", "minid"]) && has(&["acked", "delref"]) {
+        return Meaning::Unsupported("a stream cannot be trimmed with ACKED or DELREF");
+    }
+    // Approximate trimming arrives as exact trimming, but keeps its LIMIT.
+    let kept = options
+        .iter()
+        .filter(|option| is_any(&option[0], &["nomkstream", "maxlen", "minid"]));
+    let parts: Vec<&[Bytes]> = [&words[..2]]
+        .into_iter()
+        .chain(kept.copied())
+        .chain([rest])
+        .collect();
+    Meaning::Write(target, Cow::Owned(parts.concat()))
+}
+
 /// Returns a command of Flotilla with the same effect, if the command `name` needs one and has one.
 fn plain_form(name: &[u8], words: &[Bytes]) -> Option<Vec<Bytes>> {
     let renamed =
         |name: &'static str, rest: &[Bytes]| Some([&[name.into(), words[1].clone()], rest].concat());
+    let position_of = |option| Some(2 + words[2..].iter().position(|word| is(word, option))?);
     match (name, words.get(2..)?) {
-        (b"hsetex", _) => Some(without_options(
-            words,
-            2,
-            &[("nx", 0), ("xx", 0), ("fnx", 0), ("fxx", 0)],
-            &[("pxat", 1), ("keepttl", 0)],
-        )),
+        (b"hsetex", _) => Some(without_conditions(words, 2, HSETEX_OPTIONS)),
+        (b"set", [_, _, _, ..]) => Some(without_conditions(words, 3, SET_OPTIONS)),
         // Since 7.2, Redis uses only the low 32 bits of the index in a short list.
         (b"lset", [index, element]) => renamed(
             "LSET",
@@ -97,45 +170,89 @@ fn plain_form(name: &[u8], words: &[Bytes]) -> Option<Vec<Bytes>> {
             ],
         ),
         (b"delex", _) => renamed("DEL", &[]),
-        (b"set", [_, _, _, ..]) => Some(without_options(
-            words,
-            3,
-            &[("ifeq", 1), ("ifne", 1), ("ifdeq", 1), ("ifdne", 1)],
-            &[("pxat", 1), ("px", 1), ("keepttl", 0), ("get", 0)],
-        )),
-        // Approximate trimming arrives as exact trimming, but keeps its LIMIT.
-        (b"xadd" | b"xtrim", _) => Some(without_options(
-            words,
-            2,
-            &[("limit", 1), ("keepref", 0), ("idmp", 2), ("idmpauto", 1)],
-            &[("nomkstream", 0), ("maxlen", 1), ("minid", 1)],
-        )),
+        (b"xdelex", rest) if !rest.iter().any(|word| is_any(word, &["acked", "delref"])) => {
+            let ids = words.get(position_of("ids")? + 2..)?.iter();
+            renamed(
+                "XDEL",
+                &Vec::from_iter(ids.filter(|word| !is(word, "keepref")).cloned()),
+            )
+        }
+        // A bit is set in exactly one of two values if it differs in them.
+        (b"bitop", keys @ ([_, _] | [_, _, _])) if is(&words[1], "one") => {
+            Some([&[words[0].clone(), "XOR".into()], keys].concat())
+        }
+        (b"zadd", rest) => {
+            let flags = rest
+                .iter()
+                .take_while(|word| is_any(word, &["nx", "xx", "gt", "lt", "ch", "incr"]));
+            with_decimal_scores(words, (2 + flags.count()..words.len()).step_by(2))
+        }
+        (b"zincrby", _) => with_decimal_scores(words, 2..3),
+        (b"zremrangebyscore", _) => with_decimal_scores(words, 2..4),
+        (b"zrangestore", [_, _, _, options @ ..]) if options.iter().any(|word| is(word, "byscore")) => {
+            with_decimal_scores(words, 3..5)
+        }
+        (b"zunionstore" | b"zinterstore", [count, ..]) => {
+            with_decimal_scores(words, 3 + usize::from(number(count)?)..words.len())
+        }
         _ => None,
     }
 }
 
-/// Returns `words` without the `dropped` options. Options begin at the index `first`, and end at a word that
-/// is in neither list. Each is listed with the number of its values.
-fn without_options(
-    words: &[Bytes],
-    first: usize,
-    dropped: &[(&str, usize)],
-    kept: &[(&str, usize)],
-) -> Vec<Bytes> {
-    let mut plain = words[..first].to_vec();
-    let mut rest = &words[first..];
-    while let Some(option) = dropped
+/// Divides `words` into the `known` options at their start, each with its values, and the rest.
+fn split_options<'w>(words: &'w [Bytes], known: &Options) -> (Vec<&'w [Bytes]>, &'w [Bytes]) {
+    let mut options = Vec::new();
+    let mut rest = words;
+    while let Some((name, values)) = known
         .iter()
-        .chain(kept)
         .find(|(name, _)| rest.first().is_some_and(|word| is(word, name)))
     {
-        let has_operator = kept.contains(option) && rest.get(1).is_some_and(|word| word == "=");
-        let (own, later) = rest.split_at(rest.len().min(1 + option.1 + usize::from(has_operator)));
-        plain.extend_from_slice(if kept.contains(option) { own } else { &[] });
+        let has_operator =
+            matches!(*name, "maxlen" | "minid") && rest.get(1).is_some_and(|word| word == "=" || word == "~");
+        let (own, later) = rest.split_at(rest.len().min(1 + values + usize::from(has_operator)));
+        options.push(own);
         rest = later;
     }
-    plain.extend_from_slice(rest);
+    (options, rest)
+}
+
+/// Returns `words` without the conditions among the `known` options, which begin at the index `first`.
+fn without_conditions(words: &[Bytes], first: usize, known: &Options) -> Vec<Bytes> {
+    let (options, rest) = split_options(&words[first..], known);
+    let kept = options
+        .into_iter()
+        .filter(|option| !is_any(&option[0], &CONDITIONS));
+    let parts: Vec<&[Bytes]> = [&words[..first]].into_iter().chain(kept).chain([rest]).collect();
+    parts.concat()
+}
+
+/// Returns `words` with decimal numbers in place of the hexadecimal ones at `positions`, or `None` if there is
+/// none.
+fn with_decimal_scores(words: &[Bytes], positions: impl Iterator<Item = usize>) -> Option<Vec<Bytes>> {
+    let mut plain = None;
+    for at in positions {
+        if let Some(decimal) = words.get(at).and_then(|word| decimal_score(word)) {
+            plain.get_or_insert_with(|| words.to_vec())[at] = decimal;
+        }
+    }
     plain
+}
+
+/// Converts a score or a bound such as `(-0x1.8p3`, which C's `strtod` accepts. Returns `None` for any other
+/// word, and for a number that cannot be converted exactly.
+fn decimal_score(word: &[u8]) -> Option<Bytes> {
+    let (start, rest) = str::from_utf8(word).ok()?.split_once(['x', 'X'])?;
+    let signs = start.strip_suffix('0')?;
+    let (digits, exponent) = rest.split_once(['p', 'P']).unwrap_or((rest, "0"));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let mantissa = u128::from_str_radix(&format!("{whole}{fraction}"), 16).ok()?;
+    let exponent = i64::from(exponent.parse::<i32>().ok()?) - 4 * fraction.len() as i64;
+    // The factor is a normal power of two, so the conversion of the mantissa is the only rounding.
+    let biased = u64::try_from(exponent + 1023)
+        .ok()
+        .filter(|biased| (1..2047).contains(biased))?;
+    let score = mantissa as f64 * f64::from_bits(biased << 52);
+    score.is_finite().then(|| format!("{signs}{score:e}").into())
 }
 
 #[cfg(test)]
@@ -159,12 +276,53 @@ mod tests {
             ),
             ("XTRIM k MINID = 5-0 LIMIT 9", "XTRIM k MINID = 5-0"),
             ("SET ifeq ifeq IFEQ = PXAT 7", "SET ifeq ifeq PXAT 7"),
+            ("XADD k IDMP * * ACKED 1-1 * *", "XADD k 1-1 * *"),
+            ("XDELEX ids KEEPREF IDS 2 1-1 2-1", "XDEL ids 1-1 2-1"),
+            ("XDELEX k ACKED IDS 1 1-1", "XDELEX k ACKED IDS 1 1-1"),
+            ("BITOP one d a b", "BITOP XOR d a b"),
+            ("BITOP ONE d a b c", "BITOP ONE d a b c"),
+            (
+                "ZADD 0x1 GT 0x1.8p1 0x2 2 b -0XfF c",
+                "ZADD 0x1 GT 3e0 0x2 2 b -2.55e2 c",
+            ),
+            ("ZREMRANGEBYSCORE k (0x.8 +inf", "ZREMRANGEBYSCORE k (5e-1 +inf"),
+            (
+                "ZRANGESTORE d k (0x1 (0x2 BYLEX",
+                "ZRANGESTORE d k (0x1 (0x2 BYLEX",
+            ),
+            (
+                "ZUNIONSTORE d 1 0x1 WEIGHTS 0x10",
+                "ZUNIONSTORE d 1 0x1 WEIGHTS 1.6e1",
+            ),
         ] {
             assert_eq!(
                 meaning(&words(sent), 2, &Settings::default()),
                 Meaning::Write(2, words(plain).into())
             );
         }
+    }
+
+    #[test]
+    fn a_repeated_idempotent_entry_changes_nothing_and_trimming_by_groups_is_refused() {
+        let settings = Settings::default();
+        for text in [
+            "XADD k IDMP shop 7 * a b",
+            "xadd k MAXLEN ~ 1 LIMIT 5 ACKED idmpauto shop NOMKSTREAM * a b",
+            "XCFGSET k IDMP-DURATION 5",
+        ] {
+            assert_eq!(meaning(&words(text), 0, &settings), Meaning::Nothing, "{text}");
+        }
+        for text in ["XADD k DELREF MAXLEN 3 1-1 a b", "XTRIM k MINID 2 ACKED"] {
+            assert!(
+                matches!(meaning(&words(text), 0, &settings), Meaning::Unsupported(_)),
+                "{text}"
+            );
+        }
+        assert!(has_dropped_condition(&words("SET k v IFEQ w"), &words("SET k v")));
+        assert!(!has_dropped_condition(
+            &words("XTRIM k MAXLEN 1 LIMIT 5"),
+            &words("XTRIM k MAXLEN 1")
+        ));
     }
 
     #[test]

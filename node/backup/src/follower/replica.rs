@@ -128,14 +128,17 @@ impl<'f> Replica<'f> {
         let mut reader = block_in_place(open).map_err(Halt::Refused)?;
         reader.is_paced = false;
         let settings = self.target.settings;
-        let start = Comparison::start(
-            &self.target.cluster,
-            reader,
-            settings,
-            Depth::Sample,
-            &request.progress,
-        );
+        // Later commands may have carried the effect of a skipped one to any other key.
+        let depth = if self.target.checkpoint.skipped_writes > 0 {
+            Depth::All
+        } else {
+            Depth::Sample
+        };
+        let start = Comparison::start(&self.target.cluster, reader, settings, depth, &request.progress);
         let mut comparison = start.await.map_err(Halt::Refused)?;
+        if depth == Depth::Sample {
+            comparison.include(&self.target.runner.conditional_keys);
+        }
         let is_of_groups = |difference: &Difference| difference.mismatch == Mismatch::Groups;
         let mut groups = Vec::new();
         while !comparison.verdict.is_full()

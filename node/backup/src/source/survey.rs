@@ -1,6 +1,6 @@
 //! Collects the facts about a source that its snapshot does not show.
 
-use super::connection::{SourceConnection, attribute};
+use super::connection::{InfoFields, SourceConnection, attribute};
 use super::guard::counted_replicas;
 use super::keys::KeyReader;
 use super::reply::Reply;
@@ -17,6 +17,48 @@ const OPERATIONAL_COMMANDS: &str = "bgrewriteaof bgsave config|resetstat config|
     replconf replicaof save shutdown slaveof sync migrate restore-asking cluster|addslots cluster|addslotsrange \
     cluster|failover cluster|forget cluster|meet cluster|nodes cluster|replicate cluster|reset cluster|set-config-epoch \
     cluster|setslot cluster|countkeysinslot cluster|getkeysinslot";
+
+/// A form of a command that stops a follower, although Flotilla has other forms of that command.
+struct MissingForm {
+    command: &'static str,
+    /// The words that describe the form after the command's name.
+    form: &'static str,
+    /// The field of INFO that has the version of the server, and the first version that accepts the form.
+    since: (&'static str, [u32; 2]),
+}
+
+const MISSING_FORMS: [MissingForm; 6] = [
+    MissingForm {
+        command: "xadd",
+        form: "that trims with ACKED or DELREF",
+        since: ("redis_version", [8, 2]),
+    },
+    MissingForm {
+        command: "xtrim",
+        form: "with ACKED or DELREF",
+        since: ("redis_version", [8, 2]),
+    },
+    MissingForm {
+        command: "bitop",
+        form: "with DIFF, DIFF1, ANDOR or ONE",
+        since: ("redis_version", [8, 2]),
+    },
+    MissingForm {
+        command: "zunionstore",
+        form: "with AGGREGATE COUNT",
+        since: ("redis_version", [8, 8]),
+    },
+    MissingForm {
+        command: "zinterstore",
+        form: "with AGGREGATE COUNT",
+        since: ("redis_version", [8, 8]),
+    },
+    MissingForm {
+        command: "geosearchstore",
+        form: "with BYPOLYGON",
+        since: ("valkey_version", [9, 0]),
+    },
+];
 
 /// The facts about a source that its snapshot does not show.
 #[derive(Default)]
@@ -53,9 +95,11 @@ impl Source {
     /// Fails if a shard cannot be reached, refuses INFO, or is moving a slot.
     pub fn survey(&self, settings: &Settings) -> Result<SourceSurvey> {
         let mut survey = SourceSurvey::default();
-        for shard in self.shards()? {
+        let shards = self.shards()?;
+        for shard in &shards {
             survey.add(&mut shard.connect()?)?;
         }
+        survey.add_stops(&shards[0].connect()?.info("server")?, settings, shards.len() > 1);
         if let Err(error) = self.await_primary() {
             survey
                 .warnings
@@ -71,6 +115,35 @@ impl Source {
 }
 
 impl SourceSurvey {
+    /// Warns of the used commands that may stop a follower, depending on their arguments. `server` is that
+    /// section of INFO.
+    fn add_stops(&mut self, server: &InfoFields, settings: &Settings, is_sharded: bool) {
+        let is_accepted = |missing: &&MissingForm| {
+            let (field, first) = missing.since;
+            let version = server
+                .text(field)
+                .split('.')
+                .map_while(|part| part.parse::<u32>().ok());
+            version.ge(first)
+        };
+        let accepted = MISSING_FORMS.iter().filter(is_accepted);
+        let mut stops: Vec<_> = accepted.map(|missing| (missing.command, missing.form)).collect();
+        if is_sharded {
+            stops.extend(["flushdb", "flushall"].map(|command| (command, "in a Redis Cluster")));
+        }
+        if settings.databases.is_some() {
+            stops.extend(["move", "copy"].map(|command| (command, "into or out of the imported database")));
+        }
+        for (command, form) in stops {
+            if self.commands.contains_key(command) {
+                let name = command.to_uppercase();
+                self.warnings.insert(format!(
+                    "the source has run {name}, and a follower stops at {name} {form}"
+                ));
+            }
+        }
+    }
+
     fn add(&mut self, connection: &mut SourceConnection) -> Result<()> {
         let replication = connection.info("replication")?;
         if let Some(backlog @ ..BACKLOG_BYTES_MIN) = replication.number("repl_backlog_size")
@@ -112,4 +185,22 @@ impl SourceSurvey {
 fn has_psync(connection: &mut SourceConnection) -> Result<bool> {
     let reply = connection.attempt(&[b"PSYNC"])?;
     Ok(!matches!(reply, Reply::Error(error) if error.contains("unknown command")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_form_is_named_only_if_the_source_accepts_it_and_has_run_its_command() {
+        for (version, expected) in [("7.4.7", 0), ("8.0.3", 0), ("8.2.0", 1), ("8.10.1", 1)] {
+            let mut survey = SourceSurvey::default();
+            survey
+                .commands
+                .extend(["xtrim", "geosearchstore", "flushdb"].map(|name| (name.to_owned(), 1)));
+            let server = InfoFields([("redis_version".to_owned(), version.to_owned())].into());
+            survey.add_stops(&server, &Settings::default(), false);
+            assert_eq!(survey.warnings.len(), expected, "{version}");
+        }
+    }
 }

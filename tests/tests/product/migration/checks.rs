@@ -53,6 +53,22 @@ fn a_finish_keeps_the_fence_while_the_copy_differs() {
 }
 
 #[test]
+fn a_finish_compares_all_keys_after_a_skipped_command() {
+    let source = RedisServer::start(REDIS_7_0, "", None);
+    let site = start(1);
+    run_unreplicated(&source, "for i = 1, 5000 do redis.call('set', 'k' .. i, i) end");
+    let _follower = follow(&site, &format!("{} --skip-unsupported", source.url()));
+    source.run("SETRANGE k7 9000000 a");
+    assert_fails(
+        &site.run("import finish"),
+        4,
+        "`k7` in database 0 has another value",
+    );
+    source.run("SET k7 7");
+    assert!(ok(&site, "import finish").contains("the values of 5000 keys"));
+}
+
+#[test]
 fn a_finish_notices_a_promoted_replica_that_has_taken_writes() {
     let old = RedisServer::start(REDIS_7_0, "", None);
     let new = RedisServer::start(REDIS_7_0, &format!("--replicaof 127.0.0.1 {}", old.port), None);
