@@ -336,7 +336,7 @@ impl Follower {
             match &mut self.intake {
                 Intake::Streams(streams) => {
                     let mut replica = Replica::open(&mut self.target, streams, &self.progress)?;
-                    replica.watch(deadline, late).await?;
+                    replica.watch(self.source.as_ref(), deadline, late).await?;
                 }
                 Intake::Notifications(Some((subscription, copied))) => {
                     subscriber::watch(subscription, copied.clone(), deadline, late, self.target.warn).await;

@@ -15,6 +15,7 @@
 mod address;
 mod connection;
 mod databases;
+mod expirations;
 mod guard;
 mod keys;
 mod link;
@@ -29,6 +30,7 @@ mod x509v1;
 
 pub use address::Server;
 pub(crate) use connection::{SILENCE_MAX, SourceConnection};
+pub(crate) use expirations::Expirations;
 pub(crate) use keys::{DumpedValue, KeyCount, KeyReader, ScanCursor};
 pub(crate) use notifications::{ObservedWrites, Subscription};
 pub(crate) use replication::StreamPosition;

@@ -10,17 +10,21 @@ use super::batch::{CommandQueue, describe};
 use super::control::POLL_INTERVAL;
 use super::dialect::{Meaning, meaning};
 use super::finish::{FinishRequest, Halt};
-use super::late::LateWrites;
+use super::late::{Deletions, LateWrites};
 use super::streams::{Streams, open_queues};
 use super::target::FencedTarget;
 use crate::compare::{Comparison, Depth, Difference, Mismatch, RECHECKS, Verdict};
 use crate::source::{KeyReader, Shard, Source, StreamPosition};
 use crate::{Progress, Result};
+use std::time::Duration;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
 /// The number of streams whose different groups are named.
 const GROUP_WARNINGS_MAX: usize = 20;
+
+/// The shortest time between two queries of the source's expirations.
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The application of the streams to the target.
 pub(super) struct Replica<'f> {
@@ -93,6 +97,8 @@ impl<'f> Replica<'f> {
             let end_of = |shard: &Shard| -> Result<StreamPosition> { shard.connect()?.stream_end() };
             source.shards_with(&slots)?.iter().map(end_of).collect()
         };
+        // The goals are read later, so every expiry that remains in a stream is counted after this.
+        self.streams.expirations = block_in_place(|| source.expirations());
         let mut goals = block_in_place(ask).map_err(Halt::Refused)?;
         loop {
             request.tick()?;
@@ -164,7 +170,12 @@ impl<'f> Replica<'f> {
 
     /// Counts the commands that the source runs until `deadline` in `late`. It ends early if the source
     /// stops.
-    pub(super) async fn watch(&mut self, deadline: Instant, late: &mut LateWrites) -> Result<()> {
+    pub(super) async fn watch(
+        &mut self,
+        source: Option<&Source>,
+        deadline: Instant,
+        late: &mut LateWrites,
+    ) -> Result<()> {
         let warn = self.target.warn;
         let mut selected: Vec<u16> = self
             .target
@@ -173,25 +184,40 @@ impl<'f> Replica<'f> {
             .iter()
             .map(|stream| stream.selected)
             .collect();
+        let mut deletions = Deletions::default();
+        let mut settled_count = 0;
+        let mut next_query = Instant::now();
         loop {
             let (ends, problem) = self.streams.state();
             for (index, queue) in self.queues.iter_mut().enumerate() {
                 while queue.fill(ends[index].offset)?
                     && let Some(command) = queue.parser.commands.pop_front()
                 {
-                    let is_deletion = command.words[0] == "DEL" || command.words[0] == "UNLINK";
                     match meaning(&command.words, selected[index], &self.target.settings) {
                         Meaning::Nothing => {}
                         Meaning::Select(database) => selected[index] = database,
-                        _ if is_deletion => late.deletions += 1,
+                        _ if deletions.add(&command.words, late) => {}
                         _ => late.add(1, &describe(&command), warn),
                     }
+                }
+            }
+            let is_over = deadline <= Instant::now();
+            if deletions.count > settled_count
+                && (is_over || problem.is_some() || next_query <= Instant::now())
+            {
+                settled_count = deletions.count;
+                next_query = Instant::now() + SETTLE_INTERVAL;
+                if let Some(earlier) = &self.streams.expirations
+                    && let Some(counts) = block_in_place(|| source?.expirations())
+                    && let Some(expirations) = counts.since(earlier)
+                {
+                    deletions.settle(expirations, late, warn);
                 }
             }
             if let Some(problem) = problem {
                 warn(&format!("{problem}; further late writes are not reported"));
                 return Ok(());
-            } else if deadline <= Instant::now() {
+            } else if is_over {
                 return Ok(());
             }
             // pace: Late writes are only reported, so they need no faster reaction.

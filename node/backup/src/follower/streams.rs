@@ -4,7 +4,7 @@ use super::batch::CommandQueue;
 use super::receiver::{self, Origin, Reception};
 use super::segments::{self, SegmentWriter};
 use super::spool::{Checkpoint, HISTORY, LINK, LinkReport, SNAPSHOT, Spool, StreamProgress};
-use crate::source::{Shard, Slots, Source, StreamPosition};
+use crate::source::{Expirations, Shard, Slots, Source, StreamPosition};
 use crate::{Error, ErrorKind, Progress, Result};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -19,6 +19,8 @@ pub(super) struct Streams {
     slot_move: watch::Receiver<Option<Error>>,
     /// Whether the operator was warned that a connection is down.
     has_warned: bool,
+    /// The source's counts from just before `import finish` last caught up with it.
+    pub(super) expirations: Option<Expirations>,
 }
 
 impl Streams {
@@ -86,6 +88,7 @@ impl Streams {
             receptions,
             slot_move,
             has_warned: false,
+            expirations: None,
         }
     }
 

@@ -26,8 +26,11 @@ const NAME_OVERHEAD_BYTES: usize = 100;
 /// The silence after which a subscriber sends PING.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The events that a source also sends when keys expire. A replica reports an expiry as `del`.
+/// The events that any source also sends when keys or fields expire.
 const DELETIONS: [&[u8]; 4] = [b"del", b"expired", b"evicted", b"hexpired"];
+
+/// The event with which a replica reports a field that has expired on its primary.
+const REPLICATED_FIELD_EXPIRY: &[u8] = b"hdel";
 
 /// The changes that a subscription has seen since its start.
 #[derive(Clone, Debug, Default)]
@@ -77,13 +80,14 @@ impl Subscription {
                     "the source does not announce all changes: set its notify-keyspace-events to EA";
                 subscription.warning = Some(warning.to_owned());
             }
+            let is_replica = connection.info("replication")?.text("role") == "slave";
             if let Reply::Error(error) = connection.attempt(&[b"PSUBSCRIBE", PATTERN])? {
                 subscription.warning = Some(connection.refused(b"PSUBSCRIBE", &error).to_string());
                 continue;
             }
             let changes = Arc::downgrade(&subscription.changes);
             std::thread::spawn(move || {
-                if listen(&mut connection, &changes, &settings).is_err()
+                if listen(&mut connection, &changes, &settings, is_replica).is_err()
                     && let Some(changes) = changes.upgrade()
                 {
                     lock(&changes).has_gap = true;
@@ -120,6 +124,7 @@ fn listen(
     connection: &mut SourceConnection,
     changes: &Weak<Mutex<Changes>>,
     settings: &Settings,
+    is_replica: bool,
 ) -> Result<()> {
     let mut last_read = Instant::now();
     // A source with both forms announces each change twice, so only the form that arrives first is used.
@@ -139,7 +144,7 @@ fn listen(
             && settings.target_of(notification.database).is_some()
             && let Some(changes) = changes.upgrade()
         {
-            lock(&changes).add(notification);
+            lock(&changes).add(notification, is_replica);
         }
     }
     Ok(())
@@ -184,11 +189,11 @@ impl Notification {
 }
 
 impl Changes {
-    fn add(&mut self, notification: Notification) {
+    fn add(&mut self, notification: Notification, is_replica: bool) {
         let Notification {
             database, event, key, ..
         } = notification;
-        if DELETIONS.contains(&&event[..]) {
+        if DELETIONS.contains(&&event[..]) || (is_replica && event == REPLICATED_FIELD_EXPIRY) {
             self.writes.deletions += 1;
         } else {
             self.writes.others += 1;

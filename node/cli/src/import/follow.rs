@@ -41,7 +41,7 @@ pub(super) async fn run(
         show_step(
             format,
             &format!(
-                "the source has since run {}, which it also does when keys expire",
+                "the source has since run {}, which it also does when keys or fields expire",
                 counted(late.deletions as usize, "deletion")
             ),
         );

@@ -5,6 +5,7 @@ use super::server::{RedisServer, ask, assert_same, connect};
 use super::{REDIS_7_0, follow, ok, port, start};
 use crate::backups::site::{Site, assert_fails};
 use flotilla_tests::cluster::{free_ports, wait_until};
+use rustix::process::Signal;
 use std::process::Command;
 
 /// Runs the Lua `script` on `source` without sending its writes to replicas.
@@ -66,6 +67,23 @@ fn a_finish_compares_all_keys_after_a_skipped_command() {
     );
     source.run("SET k7 7");
     assert!(ok(&site, "import finish").contains("the values of 5000 keys"));
+}
+
+#[test]
+fn a_late_deletion_is_a_lost_write_unless_it_is_an_expiry() {
+    let source = RedisServer::start(REDIS_7_0, "", None);
+    let site = start(1);
+    source.run("SET kept 1; HSET fields a 1 b 2");
+    let follower = follow(&site, &source.url());
+    ok(&site, "import finish");
+    source.run("SET brief 1 PX 1");
+    wait_until("the key has expired", || {
+        !ask::<bool>(&mut connect(source.port), "EXISTS brief", b"")
+    });
+    source.run("MULTI; DEL kept; HDEL fields a; EXEC");
+    follower.wait_for_remark("a client has deleted keys or fields");
+    // The SET and the two deletions are writes, and the expiry is none.
+    assert_fails(&follower.end(Signal::INT), 4, "lacks 3 writes");
 }
 
 #[test]

@@ -1,0 +1,44 @@
+//! Counts the keys and the fields that a source has deleted by itself.
+//!
+//! A source replicates an expiry or an eviction as DEL, UNLINK or HDEL, exactly as it does a client's
+//! deletion. Only its statistics distinguish the two.
+
+use super::topology::Source;
+
+/// The fields of INFO that count such deletions, apart from `expired_keys`. Valkey uses the last one.
+const FURTHER_COUNTERS: [&str; 3] = ["evicted_keys", "expired_subkeys", "expired_fields"];
+
+/// The number of keys and fields that have expired or were evicted, in all databases.
+pub(crate) struct Expirations {
+    /// The ID of each shard's process, with its count.
+    shards: Vec<(String, u64)>,
+}
+
+impl Expirations {
+    /// Returns the increase since `earlier`, or `None` if a shard has restarted, failed over or reset its
+    /// statistics.
+    pub(crate) fn since(&self, earlier: &Expirations) -> Option<u64> {
+        let pairs = self.shards.iter().zip(&earlier.shards);
+        pairs
+            .map(|(now, then)| now.1.checked_sub(then.1).filter(|_| now.0 == then.0))
+            .sum()
+    }
+}
+
+impl Source {
+    /// Returns the present counts, or `None` if a shard does not report them.
+    pub(crate) fn expirations(&self) -> Option<Expirations> {
+        let mut shards = Vec::new();
+        for shard in self.shards().ok()? {
+            let mut connection = shard.connect().ok()?;
+            let process = connection.info("server").ok()?.text("run_id").to_owned();
+            let stats = connection.info("stats").ok()?;
+            let further: u64 = FURTHER_COUNTERS
+                .iter()
+                .filter_map(|name| stats.number(name))
+                .sum();
+            shards.push((process, stats.number("expired_keys")? + further));
+        }
+        Some(Expirations { shards })
+    }
+}
