@@ -141,8 +141,8 @@ impl MemoryService {
     }
 
     /// Writes a key immediately, bypassing any requests that are held back.
-    pub fn write(&self, key: &str, value: &str) {
-        let key = Slice(key.as_bytes());
+    pub fn write(&self, key: &(impl AsRef<[u8]> + ?Sized), value: &str) {
+        let key = Slice(key.as_ref());
         let value = Slice(value.as_bytes());
         let request = Request {
             target: Target::Key(Bytes::copy_from_slice(key.0)),

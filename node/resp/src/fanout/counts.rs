@@ -3,7 +3,8 @@
 //! A range knows how many keys it holds, but not in which databases they are. If only a part of a range
 //! belongs to the database, the gateway has the range count the keys of that part. If they are many, and the
 //! rest of the range has few, it subtracts the rest from the range's total instead. So DBSIZE stays cheap
-//! unless two large databases share a range.
+//! unless two large databases share a range. The rest is counted before and after the total is read, because an
+//! import may be filling it.
 
 use super::part::{NextAction, Part, count_part, weigh_part};
 use crate::database::{Database, piece_of};
@@ -15,7 +16,7 @@ use flotilla_service::RangeRoute;
 use std::slice;
 
 /// The number of keys up to which a database's part of a range is always counted directly. A subtraction
-/// takes several requests, so concurrent writes to other databases can make its result slightly wrong.
+/// takes several requests, so a key that another database gains and loses meanwhile can make it wrong.
 const DIRECT_KEYS_MAX: u32 = 1024;
 
 /// The state of a count of one database's keys in one range.
@@ -23,7 +24,7 @@ pub(crate) struct Tally {
     range: RangeRoute,
     /// The parts of the range that belong to the database and are not counted yet.
     own: Vec<RangeRoute>,
-    /// The parts of the range that belong to other databases and are not counted yet.
+    /// The parts of the range that belong to other databases.
     others: Vec<RangeRoute>,
     stage: Stage,
     /// The number of the database's keys that are counted so far.
@@ -36,10 +37,13 @@ pub(crate) struct Tally {
 enum Stage {
     /// Counts the first keys of the database, which may be all.
     First,
-    /// Counts the first keys of the other databases, which may be all.
-    Others,
+    /// Counts the first keys in this part of the other databases, which may be all.
+    Others(usize),
     /// Reads the range's number of keys.
     Total,
+    /// Counts the part of the other databases at `index` again. They should still have `other_keys` keys, of
+    /// which the earlier parts have `counted`.
+    Recount { index: usize, counted: u64, total: u64 },
     /// Counts the remaining keys of the database page by page.
     Pages,
 }
@@ -79,7 +83,7 @@ impl Tally {
     pub(crate) fn part(&self) -> Part {
         match self.stage {
             Stage::First => weigh_part(&self.own[0], DIRECT_KEYS_MAX),
-            Stage::Others => weigh_part(&self.others[0], u32::MAX),
+            Stage::Others(index) | Stage::Recount { index, .. } => weigh_part(&self.others[index], u32::MAX),
             Stage::Total => count_part(&self.range),
             Stage::Pages => weigh_part(&self.own[0], u32::MAX),
         }
@@ -87,34 +91,70 @@ impl Tally {
 
     /// Handles the answer to the latest request, and returns the next request, if any.
     pub(crate) fn take(&mut self, answer: Answer) -> NextAction {
-        let weight = match answer {
-            Answer::Integer(total) => {
-                self.keys = self
-                    .keys
-                    .max(total.cast_unsigned().saturating_sub(self.other_keys));
+        self.stage = match answer {
+            Answer::Integer(total) if self.others.is_empty() => {
+                self.keys = total.cast_unsigned();
                 return NextAction::Done;
             }
-            Answer::Values(weight) => weight,
+            Answer::Integer(total) => Stage::Recount {
+                index: 0,
+                counted: 0,
+                total: total.cast_unsigned(),
+            },
+            Answer::Values(weight) => {
+                match self.add_page(number_at(&weight, 0), weight.get(2).cloned().flatten()) {
+                    Some(stage) => stage,
+                    None => return NextAction::Done,
+                }
+            }
             other => unreachable!("{other:?}"),
         };
-        let (keys, pieces) = match self.stage {
-            Stage::Others => (&mut self.other_keys, &mut self.others),
-            _ => (&mut self.keys, &mut self.own),
-        };
-        *keys += number_at(&weight, 0);
-        let next = weight.get(2).cloned().flatten();
-        match &next {
-            Some(next) => pieces[0].start = next.clone(),
-            None => drop(pieces.remove(0)),
-        }
-        self.stage = match (self.stage, next) {
-            _ if self.own.is_empty() => return NextAction::Done,
-            (Stage::First, Some(_)) => Stage::Others,
-            (Stage::Others, Some(_)) => Stage::Pages,
-            (Stage::Others, None) if self.others.is_empty() => Stage::Total,
-            (stage, _) => stage,
-        };
         NextAction::More(self.part())
+    }
+
+    /// Records a page with so many `keys`, whose part continues at `next`. Returns the next stage, or `None` if
+    /// the count is complete.
+    fn add_page(&mut self, keys: u64, next: Option<Bytes>) -> Option<Stage> {
+        let is_last = |index: usize| index + 1 == self.others.len();
+        match self.stage {
+            Stage::Others(_) | Stage::Recount { .. } if next.is_some() => Some(Stage::Pages),
+            Stage::Others(index) => {
+                let stage = if is_last(index) {
+                    Stage::Total
+                } else {
+                    Stage::Others(index + 1)
+                };
+                self.other_keys += keys;
+                Some(stage)
+            }
+            Stage::Recount {
+                index,
+                counted,
+                total,
+            } if !is_last(index) => Some(Stage::Recount {
+                index: index + 1,
+                counted: counted + keys,
+                total,
+            }),
+            Stage::Recount { counted, .. } if counted + keys != self.other_keys => Some(Stage::Pages),
+            Stage::Recount { total, .. } => {
+                self.keys = self.keys.max(total.saturating_sub(self.other_keys));
+                None
+            }
+            Stage::First | Stage::Total | Stage::Pages => {
+                self.keys += keys;
+                let Some(next) = next else {
+                    self.own.remove(0);
+                    return (!self.own.is_empty()).then_some(self.stage);
+                };
+                self.own[0].start = next;
+                Some(if self.stage == Stage::First {
+                    Stage::Others(0)
+                } else {
+                    Stage::Pages
+                })
+            }
+        }
     }
 
     /// Returns a fallback request after the latest one failed with `failure`, or `None` if there is no

@@ -3,9 +3,12 @@
 //! The gateway first finds the databases in a range, by skipping from one key to the start of the next
 //! database. For each of them, it then counts all keys, and the keys that have an expiry time. If a range
 //! does not answer, INFO omits the section.
+//!
+//! Keys behind the fence of a restore or an import can be counted, but not listed. So the gateway counts each
+//! database in such a span, for as long as further keys follow.
 
 use super::counts::{Tally, number_at};
-use super::part::{NextAction, Part, count_part, read_part};
+use super::part::{NextAction, Part, count_part, read_part, weigh_part};
 use crate::database::{Database, piece_of};
 use crate::limits::EXPIRING_STEPS_MAX;
 use crate::protocol::reply::Reply;
@@ -49,8 +52,10 @@ struct Survey {
 }
 
 enum Step {
-    /// Looks for the next database.
-    Find,
+    /// Looks for the next database in this rest of the range.
+    Find(RangeRoute),
+    /// Checks whether any key follows this position, which is fenced.
+    PassFence(Bytes),
     /// Counts the keys of a database.
     Count(Database, Tally),
     /// Counts the expiring keys of a database. The number is that of the requests so far.
@@ -73,7 +78,12 @@ impl Info {
     pub(crate) fn take(&mut self, part: usize, answer: Answer) -> NextAction {
         let survey = &mut self.surveys[part];
         let next = match (&mut survey.step, answer) {
-            (Step::Find, Answer::Page(page)) => survey.find(page),
+            (Step::Find(_), Answer::Page(page)) => survey.find(page),
+            (Step::PassFence(start), Answer::Values(weight)) => {
+                let has_keys = number_at(&weight, 0) > 0 || weight.get(2).is_some_and(Option::is_some);
+                let database = first_database_from(start);
+                has_keys.then(|| survey.add(database)).flatten()
+            }
             (Step::Count(database, tally), answer) => match (*database, tally.take(answer)) {
                 (_, NextAction::More(next)) => Some(next),
                 (_, NextAction::Done) if tally.keys == 0 => None,
@@ -102,9 +112,15 @@ impl Info {
     /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
     /// there is no fallback.
     pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
-        match &mut self.surveys[part].step {
+        let step = &mut self.surveys[part].step;
+        match step {
             Step::Count(_, tally) => tally.instead(failure),
-            Step::Find | Step::Expiring(..) => None,
+            Step::Find(rest) if failure == Failure::Loading => {
+                let part = weigh_part(rest, 1);
+                *step = Step::PassFence(rest.start.clone());
+                Some(part)
+            }
+            Step::Find(_) | Step::PassFence(_) | Step::Expiring(..) => None,
         }
     }
 
@@ -135,11 +151,17 @@ impl Info {
     }
 }
 
+/// Returns the first numbered database that can have a key from `start` onwards, which lies in their span.
+fn first_database_from(start: &[u8]) -> Database {
+    // The border of a range may end within the number of a database.
+    Database(database::split(&[start, &[0, 0]].concat()).0.max(1))
+}
+
 impl Survey {
     /// Returns the state of a new survey of `range`, and its first request.
     fn new(range: RangeRoute) -> (Survey, Part) {
         let mut survey = Survey {
-            step: Step::Find,
+            step: Step::Find(range.clone()),
             range,
             databases: vec![Database::ZERO],
             has_numbered: false,
@@ -159,6 +181,12 @@ impl Survey {
         let Some(database) = found.filter(|database| *database != Database::ZERO) else {
             return self.find_from(&page.next?);
         };
+        self.add(database)
+    }
+
+    /// Records a numbered `database` that may have keys. Returns the request that looks for the next one, or
+    /// `None` if the range has no other.
+    fn add(&mut self, database: Database) -> Option<Part> {
         self.databases.push(database);
         self.has_numbered = true;
         self.find_from(&database.end()?)
@@ -166,7 +194,7 @@ impl Survey {
 
     /// Returns the request for the range's first key of a numbered database from `start` onwards, or `None`
     /// if there can be none.
-    fn find_from(&self, start: &Bytes) -> Option<Part> {
+    fn find_from(&mut self, start: &Bytes) -> Option<Part> {
         let rest = piece_of(&self.range, start, Some(&database::numbered().1))?;
         let scan = Scan {
             start: Slice(&rest.start),
@@ -174,7 +202,9 @@ impl Survey {
             examine: SOUGHT_KEYS,
             ..Scan::default()
         };
-        Some(read_part(rest.group, &rest.start, &Query::Scan(scan)))
+        let part = read_part(rest.group, &rest.start, &Query::Scan(scan));
+        self.step = Step::Find(rest);
+        Some(part)
     }
 
     /// Returns the first request that counts the next database, or `None` if all are counted.

@@ -100,8 +100,8 @@ fn dbsize_counts_a_large_database_only_beside_another_large_one() {
     rig.send(&fill);
     rig.service.hold();
     rig.send("DBSIZE\n");
-    // The first range reports its total. The shared range takes three requests, and the last range takes one.
-    let replies: String = (0..5).map(|_| rig.release(0)).collect();
+    // The first range reports its total. The shared range takes four requests, and the last range takes one.
+    let replies: String = (0..6).map(|_| rig.release(0)).collect();
     assert_eq!(replies, ":5002\r\n");
     rig.send(&format!("SELECT 1\n{}", fill.replace('n', "c")));
     rig.finish();
@@ -118,6 +118,20 @@ fn info_has_a_line_for_each_database_with_keys() {
                  db2:keys=2,expires=0,avg_ttl=0 db15:keys=1,expires=1,avg_ttl=100";
     let reply = words(&rig.send("INFO keyspace\n"));
     assert!(reply.ends_with(lines), "{reply}");
+}
+
+#[test]
+fn dbsize_ignores_a_key_that_another_database_gains_at_any_moment() {
+    for answered in 0..6 {
+        let mut rig = rig();
+        let fill: Vec<String> = (0..2000).map(|number| format!("n{number} 1")).collect();
+        rig.send(&format!("MSET {}\n", fill.join(" ")));
+        rig.service.hold();
+        let mut replies = rig.send("DBSIZE\n");
+        replies.extend((0..answered).map(|_| rig.release(0)));
+        rig.service.write(&database::key(3, b"imported"), "1");
+        assert_eq!(replies + &rig.finish(), ":2002\r\n", "{answered}");
+    }
 }
 
 #[test]

@@ -76,3 +76,24 @@ fn a_scan_continues_at_any_node_while_another_database_is_fenced() {
     assert_eq!(scan_all(&mut rigs, "COUNT 2"), ["a", "b", "c", "d", "e"]);
     rigs[0].expect(&[("SELECT 0", "+OK"), ("SCAN 0", "*2 $1 0 *0"), ("KEYS *", "*0")]);
 }
+
+#[test]
+fn info_counts_all_databases_beside_and_behind_a_fence() {
+    let (first, after) = database::numbered();
+    let start_of = |number| bytes::Bytes::from(database::key(number, b"").into_owned());
+    for (start, end) in [
+        (start_of(1), start_of(2)),
+        (start_of(2), start_of(3)),
+        (start_of(9), start_of(10)),
+        (first, after),
+    ] {
+        let service = Arc::new(MemoryService::new(&[b"m"]));
+        let mut rig = Rig::over(service.clone(), RespOptions::default());
+        rig.send("SET a 1\nSELECT 2\nMSET a 1 b 1\nSELECT 5\nSET a 1\n");
+        service.fence(&start, &end);
+        let lines =
+            "db0:keys=1,expires=0,avg_ttl=0 db2:keys=2,expires=0,avg_ttl=0 db5:keys=1,expires=0,avg_ttl=0";
+        let reply = words(&rig.send("INFO keyspace\n"));
+        assert!(reply.ends_with(lines), "{start:?}: {reply}");
+    }
+}
