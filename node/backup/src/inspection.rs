@@ -31,7 +31,7 @@ pub struct Inspector {
 /// The summary of an inspection. The default describes a repository without backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// The time of the newest backup that can be restored and lacks no fenced keys, in milliseconds since
+    /// The time of the newest backup that can be restored and has all keys in use, in milliseconds since
     /// 1970. It is never in the future.
     pub restorable_ms: Option<u64>,
     /// Whether the repository has a backup, and the newest one can be restored.
@@ -237,7 +237,8 @@ fn summarize(backups: &Inspection, now_ms: u64) -> Condition {
     let earliest = backups
         .iter()
         .map(|(id, backup)| id.time_ms().min(backup.written_ms));
-    let has_all_keys = |backup: &&InspectedBackup| backup.manifest.as_ref().is_none_or(|it| !it.lacks_keys());
+    let has_all_keys =
+        |backup: &&InspectedBackup| backup.manifest.as_ref().is_none_or(|it| it.has_keys_in_use());
     let restorable = backups
         .values()
         .filter(is_restorable)

@@ -147,6 +147,16 @@ impl Manifest {
         !self.contents.left_out.iter().all(LeftOut::began_empty)
     }
 
+    /// Returns `true` if the backup has all keys that clients could use at its time.
+    ///
+    /// An import into whole databases has found them empty or deletes their keys at once, and may
+    /// follow its source for weeks, during which the other databases need backups that count.
+    pub fn has_keys_in_use(&self) -> bool {
+        let is_unused =
+            |part: &LeftOut| part.began_empty() || matches!(part.purpose(), Purpose::Import { .. });
+        self.contents.left_out.iter().all(is_unused)
+    }
+
     /// Returns `true` if this backup is of the same cluster and scope as `child`, as a parent must be.
     pub(crate) fn may_precede(&self, child: &Manifest) -> bool {
         self.cluster == child.cluster && self.scope == child.scope

@@ -140,6 +140,11 @@ async fn a_backup_that_lacks_fenced_keys_does_not_count_as_the_last_one() {
     assert_eq!(condition(&mut inspector, &fixture).await.restorable_ms, Some(1));
     fixture.add(3, Some(&lacking)).await;
     assert_eq!(condition(&mut inspector, &fixture).await.restorable_ms, Some(3));
+    fixture
+        .add_fenced(4, None, "import of Redis old:6379, run 0000000a")
+        .await;
+    fixture.add_fenced(5, None, "import of key \"cart:1\"").await;
+    assert_eq!(condition(&mut inspector, &fixture).await.restorable_ms, Some(4));
 }
 
 /// Adds a backup whose time is `ahead_ms` after the time `written_ms` of its manifest.

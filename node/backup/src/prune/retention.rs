@@ -13,7 +13,7 @@ pub(super) type Manifests = BTreeMap<BackupId, Manifest>;
 ///
 /// A backup that is damaged, lacks an ancestor or is from the future must not displace an older one. A backup
 /// that lacks fenced keys displaces only others that lack some. The result is empty if no backup has all
-/// keys.
+/// keys that were in use.
 pub(super) fn must_be_sound(
     manifests: &Manifests,
     now_ms: u64,
@@ -29,10 +29,14 @@ pub(super) fn must_be_sound(
     }
     let present = restorable.iter().filter(|id| !id.is_future(now_ms));
     let complete = present.clone().filter(|id| !manifests[*id].lacks_keys());
-    if complete.clone().next().is_none() {
+    let counting = present.clone().filter(|id| manifests[*id].has_keys_in_use());
+    if counting.clone().next().is_none() {
         return BTreeSet::new();
     }
-    with_ancestors(manifests, latest(present).chain(latest(complete)))
+    with_ancestors(
+        manifests,
+        latest(present).chain(latest(counting)).chain(latest(complete)),
+    )
 }
 
 /// Returns the backups to keep, including parents whose manifests are missing. These are the young ones, the

@@ -138,6 +138,17 @@ async fn backups_without_fenced_keys_displace_neither_complete_ones_nor_the_rest
 }
 
 #[tokio::test]
+async fn backups_beside_an_import_are_pruned_without_any_earlier_one() {
+    let fixture = Fixture::new();
+    for time in 1..=3 {
+        fixture
+            .add_fenced(time, None, "import of Redis old:6379, run 0000000a")
+            .await;
+    }
+    assert_eq!(times(&plan(&fixture, 99).await.backups), [1]);
+}
+
+#[tokio::test]
 async fn a_marked_backup_with_matching_hashes_keeps_its_mark_and_displaces_no_sound_one() {
     let fixture = Fixture::new();
     let mut marks = Vec::new();

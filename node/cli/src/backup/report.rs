@@ -114,7 +114,7 @@ impl Reporter {
                     FollowEvent::Completed(manifest) => {
                         seen.completed_ms = Some(manifest.time_ms());
                         // Only an inspection finds the last backup that has all keys.
-                        if manifest.lacks_keys() {
+                        if !manifest.has_keys_in_use() {
                             self.inspector.end_pause();
                         }
                     }
