@@ -1,8 +1,8 @@
-//! `upgrade BINARY`: replaces all nodes of release 0.1.3 (f5ec6cca) but one under load, returns them to that
-//! release, and then upgrades all of them, which raises the feature level. It checks that no write and no second
-//! of service is lost. The command lines of both versions are used at every step, and the module `features`
-//! checks the commands that involve several ranges or nodes. A second cluster is upgraded completely under a hold,
-//! returned to the release, and upgraded again until `flotilla upgrade finalize` ends the way back.
+//! `upgrade BINARY`: replaces all nodes of release 0.1.4 (20c068c0) under load, returns them to that release, and
+//! upgrades them again. It checks that no write and no second of service is lost. The command lines of both versions
+//! are used at every step, and the module `features` checks the commands that involve several ranges or nodes. A second
+//! cluster, which the release has kept at the previous feature level with `upgrade.hold`, takes the same way, and then
+//! runs `flotilla upgrade finalize`.
 //!
 //! The test needs the release's own binary, which `tests/run --stage upgrade` builds. A recorded exchange could
 //! not show how that version handles this version's messages and files.
@@ -71,20 +71,20 @@ impl Drop for StopOnDrop<'_> {
 /// Test a rolling upgrade under load.
 #[derive(Parser)]
 struct Arguments {
-    /// The `flotilla` binary of release 0.1.3.
+    /// The `flotilla` binary of release 0.1.4.
     binary: PathBuf,
 }
 
 fn main() {
     let Arguments { binary } = Arguments::parse();
     upgrade_under_load(&binary);
-    upgrade_at_a_lower_level(&binary);
     upgrade_under_a_hold(&binary);
 }
 
 fn upgrade_under_load(binary: &Path) {
     // With more nodes than replicas, requests are forwarded between the two versions in both directions.
     let mut cluster = Cluster::start_prepared(5, 16, |node| node.binary = Some(binary.to_owned()));
+    wait_for_newest_level(&cluster);
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
     let written = AtomicU64::new(0);
     let is_over = AtomicBool::new(false);
@@ -106,10 +106,8 @@ fn upgrade_under_load(binary: &Path) {
             scope.spawn(|| bank.run(&ports, &is_over));
         }
         check(&cluster, 0);
-        // The way back is open only while one node still runs the release.
-        let all = ports.len();
-        let rounds = [(all - 1, None), (all - 1, Some(binary)), (all, None)].into_iter();
-        let steps = rounds.flat_map(|(nodes, version)| (0..nodes).map(move |at| (at, version)));
+        let rounds = [None, Some(binary), None].into_iter();
+        let steps = rounds.flat_map(|version| (0..ports.len()).map(move |at| (at, version)));
         for (step, (at, version)) in steps.enumerate() {
             let id = cluster.nodes[at].id.to_string();
             succeed(
@@ -119,7 +117,6 @@ fn upgrade_under_load(binary: &Path) {
                 &["node", "safe-to-stop", &id, "--wait=60s"],
             );
             restart(&mut cluster.nodes[at], version);
-            check_feature_level(&cluster);
             check(&cluster, step + 1);
         }
         drop(over);
@@ -129,7 +126,6 @@ fn upgrade_under_load(binary: &Path) {
     println!("{written} writes, the slowest took {longest:?}");
     let transfers = banks.each_ref().map(Bank::transfers);
     println!("transfers in one range and across ranges: {transfers:?}");
-    check_return_is_refused(&mut cluster.nodes[0], binary);
     for port in ports {
         let mut connection = connect(port).expect("a ready node");
         let is_kept = |number: &u64| connection.get(key(*number)) == Ok(Some(*number));
@@ -141,17 +137,12 @@ fn upgrade_under_load(binary: &Path) {
     assert!(longest < Duration::from_secs(1), "a write took {longest:?}");
 }
 
-/// Checks that the level of the release stays while one node runs it. Otherwise waits until all nodes use the newest.
-fn check_feature_level(cluster: &Cluster) {
-    let is_mixed = cluster.nodes.iter().any(|node| node.binary.is_some());
+/// Waits until all nodes use the newest feature level, which this version shares with the release.
+fn wait_for_newest_level(cluster: &Cluster) {
     for node in &cluster.nodes {
-        if is_mixed {
-            assert_eq!(node.required_level(cluster.dir.path()), u64::from(BASE_LEVEL));
-        } else {
-            wait_until("the node uses the newest level", || {
-                logged_level(node) == Some(CURRENT_LEVEL)
-            });
-        }
+        wait_until("the node uses the newest level", || {
+            logged_level(node) == Some(CURRENT_LEVEL)
+        });
     }
 }
 
@@ -163,53 +154,18 @@ fn logged_level(node: &Node) -> Option<u16> {
         .find_map(|digits| digits.parse().ok())
 }
 
-/// Checks that the release refuses the data of a node whose level has risen, and that this version still opens it.
-fn check_return_is_refused(node: &mut Node, binary: &Path) {
-    assert!(node.stop().success());
-    node.binary = Some(binary.to_owned());
-    node.spawn();
-    assert_eq!(node.wait_for_exit().code(), Some(73));
-    node.binary = None;
-    node.spawn();
-    node.wait_ready();
-}
-
-/// Upgrades a cluster of the release that does not use its own feature level yet, because one founder has never
-/// started. The first upgraded node must raise the level on the other node too.
-fn upgrade_at_a_lower_level(binary: &Path) {
-    let mut cluster = Cluster::unstarted(3, 16);
-    let ports = [0, 1].map(|at| cluster.nodes[at].resp_port);
-    for node in &mut cluster.nodes[..2] {
-        node.binary = Some(binary.to_owned());
-        node.spawn();
-    }
-    wait_until("the release serves", || {
-        connect(ports[1]).is_ok_and(|mut connection| connection.set::<_, _, ()>("key", 1).is_ok())
-    });
-    let refusal = features::check_level(ports[1]).expect_err("the level is not raised yet");
-    assert!(refusal.contains("until all nodes are upgraded"), "{refusal}");
-    restart(&mut cluster.nodes[0], None);
-    features::check(&ports, 0);
-    println!("a cluster at a lower feature level was upgraded");
-}
-
-/// Upgrades all nodes with `upgrade.hold`, and checks that they can return to the release with the data that this
-/// version has written, until the operator finalizes the upgrade.
+/// Checks that a hold which began with the release lasts through an upgrade and the way back, until the operator
+/// finalizes the upgrade.
 fn upgrade_under_a_hold(binary: &Path) {
     let mut cluster = Cluster::start_prepared(3, 16, |node| {
         node.binary = Some(binary.to_owned());
-        // The release ignores the variable, but would reject the flag.
-        node.set("FLOTILLA_UPGRADE_HOLD", Path::new("true"));
+        node.add_flags(&["--upgrade-hold"]);
     });
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
     let run = |cluster: &Cluster, words: &[&str]| ask(cluster.dir.path(), &cluster.nodes[0], words);
     let is_shown_as_held = |cluster: &Cluster| {
         String::from_utf8_lossy(&run(cluster, &["status"]).stdout).contains("held by nodes 1, 2, 3")
     };
-    restart(&mut cluster.nodes[0], None);
-    wait_until("finalizing is refused beside the release", || {
-        run(&cluster, &["upgrade", "finalize"]).status.code() == Some(4)
-    });
     for (phase, version) in [None, Some(binary), None].into_iter().enumerate() {
         for node in &mut cluster.nodes {
             restart(node, version);
@@ -219,22 +175,20 @@ fn upgrade_under_a_hold(binary: &Path) {
         assert!(growth > 0.9, "values were compressed to {growth} under the hold");
         check_documents(&ports, phase);
         operate(&cluster, binary);
-        wait_until("the status shows the hold", || {
-            is_shown_as_held(&cluster) == version.is_none()
-        });
+        wait_until("the status shows the hold", || is_shown_as_held(&cluster));
         for node in &cluster.nodes {
             assert_eq!(node.required_level(cluster.dir.path()), u64::from(BASE_LEVEL));
         }
     }
     succeed(&flotilla(), &cluster, 0, &["upgrade", "finalize"]);
-    check_feature_level(&cluster);
+    wait_for_newest_level(&cluster);
     assert!(!is_shown_as_held(&cluster));
     let growth = write_documents(&cluster.nodes[0], 3);
     assert!(
         growth < 0.5,
         "values take {growth} of their size in the new format"
     );
-    check_return_is_refused(&mut cluster.nodes[0], binary);
+    restart(&mut cluster.nodes[0], Some(binary));
     check_documents(&ports, 3);
     println!("a held upgrade was undone, repeated and finalized");
 }

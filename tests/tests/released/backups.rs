@@ -1,11 +1,11 @@
 //! Reads the backups, the exports and the cursor that releases wrote. Every later version must read them.
 //!
 //! `tests/released/backup-1` is a repository that `flotilla backup follow` wrote in format 1, with a full and an
-//! incremental backup. The backups and the exports of 0.1.2 and 0.1.3 hold the keys of their sample clusters.
+//! incremental backup. The backups and the exports of 0.1.2 and later hold the keys of their sample clusters.
 
 use super::data::{promised, require_all, require_replies, unpack, uses_level_of_0_1_3};
 use super::dev::{self, Dev};
-use super::surface::{F5EC6CCA, R66AEA52, Release};
+use super::surface::{F5EC6CCA, R20C068C0, R66AEA52, Release};
 use flotilla_client::Cursor;
 use flotilla_tests::cluster::{run, wait_until};
 use serde_json::Value;
@@ -94,6 +94,16 @@ fn a_backup_of_f5ec6cca_is_restored_whole() {
 #[test]
 fn an_export_of_f5ec6cca_is_imported_whole() {
     loads_whole(F5EC6CCA, "import export.jsonl");
+}
+
+#[test]
+fn a_backup_of_20c068c0_is_restored_whole() {
+    loads_whole(R20C068C0, "restore backup");
+}
+
+#[test]
+fn an_export_of_20c068c0_is_imported_whole() {
+    loads_whole(R20C068C0, "import export.jsonl");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Starts the data directories of each release's sample clusters, one killed and one stopped, and reads every key.
 
 use super::dev::{Dev, run};
-use super::surface::{C145072, E9C6B76, F5EC6CCA, R66AEA52, Release};
+use super::surface::{C145072, E9C6B76, F5EC6CCA, R20C068C0, R66AEA52, Release};
 use aws_lc_rs::digest::{SHA256, digest};
 use flotilla_resp::testing::read_reply;
 use flotilla_tests::cluster::wait_until;
@@ -19,8 +19,15 @@ const CERTIFICATES_HOLD: Duration = Duration::from_secs(1_860_000_000);
 /// Unpacks a release's sample clusters. The node files of 0.1.0 are sparse, and `tar` restores their holes,
 /// so 6 TiB take 16 MiB.
 pub(super) fn unpack(release: Release, folder: &Path) {
-    let archive =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/{}/data.tar.xz", release.commit));
+    unpack_archive(release, "data", folder);
+}
+
+fn unpack_archive(release: Release, name: &str, folder: &Path) {
+    let archive = format!(
+        "{}/released/{}/{name}.tar.xz",
+        env!("CARGO_MANIFEST_DIR"),
+        release.commit
+    );
     let mut tar = Command::new("tar");
     let status = tar.arg("-xJf").arg(archive).current_dir(folder).status();
     assert!(status.expect("tar runs").success(), "tar and xz unpack it");
@@ -189,6 +196,34 @@ fn data_of_a_killed_cluster_of_f5ec6cca_opens_whole() {
 #[test]
 fn data_of_a_stopped_cluster_of_f5ec6cca_opens_whole() {
     opens_whole(F5EC6CCA, "stopped");
+}
+
+#[test]
+fn data_of_a_killed_cluster_of_20c068c0_opens_whole() {
+    opens_whole(R20C068C0, "killed");
+}
+
+#[test]
+fn data_of_a_stopped_cluster_of_20c068c0_opens_whole() {
+    opens_whole(R20C068C0, "stopped");
+}
+
+/// The cluster has never left `upgrade.hold`, and has the keys of the release's backup. After a watch had saved its
+/// cursor, one more key was written to its feed.
+#[test]
+fn data_of_a_held_cluster_of_20c068c0_opens_whole_and_its_watch_continues() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    unpack(R20C068C0, folder.path());
+    unpack_archive(R20C068C0, "held", folder.path());
+    renew_certificates(&folder.path().join("held"));
+    std::fs::rename(folder.path().join("held"), folder.path().join("flotilla-dev")).unwrap();
+    let options = "--storage-ring-bytes 64MiB --storage-memtable-bytes 16MiB";
+    let dev = Dev::start(folder.path(), &options.split(' ').collect::<Vec<_>>());
+    require_all(dev.resp_port, &promised(folder.path()));
+    require_replies(dev.resp_port, folder.path(), None);
+    let watch = "kv watch watched: --database 5 --limit 1 --cursor-file cursor.txt";
+    let output = run(folder.path(), watch);
+    assert_eq!(output.stdout, b"put\twatched:b\tafter\n", "{output:?}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use super::dev::{Dev, run};
 use super::json;
-use super::surface::{C145072, E9C6B76, F5EC6CCA, R66AEA52, Release, quoted, require_none};
+use super::surface::{C145072, E9C6B76, F5EC6CCA, R20C068C0, R66AEA52, Release, quoted, require_none};
 use flotilla_tests::cluster::wait_until;
 use redis::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -264,4 +264,9 @@ fn a_running_cluster_serves_the_surface_of_66aea52() {
 #[test]
 fn a_running_cluster_serves_the_surface_of_f5ec6cca() {
     serves_released_surface(F5EC6CCA);
+}
+
+#[test]
+fn a_running_cluster_serves_the_surface_of_20c068c0() {
+    serves_released_surface(R20C068C0);
 }

@@ -42,7 +42,13 @@ pub(super) const F5EC6CCA: Release = Release {
     ..R66AEA52
 };
 
-pub(super) const RELEASES: [Release; 4] = [C145072, E9C6B76, R66AEA52, F5EC6CCA];
+pub(super) const R20C068C0: Release = Release {
+    commit: "20c068c0",
+    surface: include_str!("../../released/20c068c0/surface.md"),
+    ..R66AEA52
+};
+
+pub(super) const RELEASES: [Release; 5] = [C145072, E9C6B76, R66AEA52, F5EC6CCA, R20C068C0];
 
 impl Release {
     /// Returns the lines of the section whose heading starts with `heading`.

@@ -149,6 +149,25 @@ fn until<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
     None
 }
 
+/// The example of release 0.1.4 wrote this directory, and was killed after its second start.
+#[test]
+fn a_directory_of_20c068c0_opens_whole() {
+    let mut cluster = Cluster::new();
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../tests/released/20c068c0/library.tar.xz"
+    );
+    let unpacked = Command::new("tar")
+        .args(["-xJf", archive])
+        .current_dir(&cluster.dir)
+        .status();
+    assert!(unpacked.expect("tar runs").success());
+    cluster.start(1, &[], &[]);
+    assert_eq!(cluster.ok(1, "GET", "/keys/apple", ""), "\"red\"");
+    assert_eq!(cluster.ok(1, "GET", "/keys/log", ""), "\"ab\"");
+    assert_eq!(cluster.ok(1, "PUT", "/keys/pear", "green"), "3");
+}
+
 #[test]
 fn three_processes_survive_kills_large_writes_and_a_lost_disk() {
     let _alone = ALONE.lock();

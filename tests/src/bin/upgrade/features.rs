@@ -19,7 +19,7 @@ fn send_pipeline(port: u16, conversation: &str) -> Vec<Result<Value, String>> {
 }
 
 /// Returns an error unless the node at `port` uses the feature level of 0.1.3, which `DUMP` needs.
-pub(crate) fn check_level(port: u16) -> Result<(), String> {
+fn check_level(port: u16) -> Result<(), String> {
     send_pipeline(port, "DUMP absent").remove(0).map(drop)
 }
 
