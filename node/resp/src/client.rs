@@ -32,6 +32,7 @@ pub(crate) struct Client {
     /// Whether the client has sent a command about keys or channels, or takes part in CLIENT TRACKING.
     pub(crate) uses_cluster: AtomicBool,
     is_dismissed: AtomicBool,
+    is_sent_away: AtomicBool,
     pub(crate) is_closed: AtomicBool,
     /// The invalidations of the keys that this connection has read, and those that others redirect to it.
     pub(crate) invalidations: Mailbox,
@@ -101,13 +102,14 @@ impl Client {
             is_tls: false,
             uses_cluster: AtomicBool::new(false),
             is_dismissed: AtomicBool::new(false),
+            is_sent_away: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             invalidations: Mailbox::default(),
             redirected: Mailbox::default(),
         }
     }
 
-    /// Closes the connection without sending its pending replies.
+    /// Withdraws the connection's requests, and closes it once every command that it has received has a reply.
     pub(crate) fn dismiss(&self) {
         self.is_dismissed.store(true, Ordering::Relaxed);
         self.wake.notify_one();
@@ -116,6 +118,22 @@ impl Client {
     /// Returns `true` if [`Self::dismiss`] was called.
     pub(crate) fn is_dismissed(&self) -> bool {
         self.is_dismissed.load(Ordering::Relaxed)
+    }
+
+    /// Closes the connection after its current pipeline has run, so that the client asks a Sentinel again.
+    pub(crate) fn send_away(&self) {
+        self.is_sent_away.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+
+    /// Returns `true` if [`Self::send_away`] was called.
+    pub(crate) fn is_sent_away(&self) -> bool {
+        self.is_sent_away.load(Ordering::Relaxed)
+    }
+
+    /// Returns `true` if the client has given a library name that starts with `name`.
+    pub(crate) fn has_library(&self, name: &str) -> bool {
+        self.facts().library.starts_with(name)
     }
 
     /// Returns the client's settings.

@@ -113,14 +113,13 @@ pub async fn serve(
 ) {
     let node = Arc::new(Node::new(service, options));
     commands::script::delegated::accept(&node, commands::table::lookup);
-    let uses_tls = |id| node.clients().get(&id).is_some_and(|client| client.is_tls);
     tokio::select! {
         () = serve_clients(node.clone(), ports, shutdown) => {}
         () = node.bus.maintain() => {}
         () = node.runner.maintain() => {}
         () = node.notifier.maintain() => {}
         () = blocking::poll(&node) => {}
-        () = node.sentinel.maintain(&node.bus, uses_tls) => {}
+        () = node.sentinel.maintain(&node.bus, &node.directory) => {}
     }
 }
 

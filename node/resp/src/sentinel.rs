@@ -7,8 +7,8 @@
 //! The nodes therefore share a table of their decisions (`assignments.rs`). Each node's heartbeats carry its
 //! standing, its addresses and a digest of its table, and a node fetches each table that differs from its own.
 //! A node that has contact with a majority moves the clients of failed nodes (`roster.rs` and `choices.rs`), and
-//! announces the moves to its subscribers (`announcer.rs`). The meta group is not involved, because a failover
-//! must not wait for its election.
+//! announces the moves to its subscribers (`announcer.rs` and `schedule.rs`). The meta group is not involved,
+//! because a failover must not wait for its election.
 //!
 //! Nodes of 0.1.3 have no table, and their heartbeats carry no report. They are polled, and while one of them
 //! runs, all nodes choose as that release does.
@@ -17,14 +17,17 @@ mod announcer;
 pub(crate) mod assignments;
 pub(crate) mod choices;
 mod roster;
+mod schedule;
 #[cfg(test)]
 mod tests;
 pub(crate) mod wire;
 
 pub(crate) use announcer::SWITCH_CHANNEL;
+pub(crate) use schedule::needs_handover;
 
 use crate::bus::Bus;
 use crate::client::Client;
+use crate::directory::Directory;
 use crate::slots::SlotSet;
 use crate::standing::Standing;
 use announcer::{Announcement, Announcer};
@@ -34,10 +37,11 @@ use flotilla_service::peers::{PeerTable, ROUND};
 use flotilla_service::{Service, ask_peer};
 use multiraft::NodeId;
 use roster::{Roster, SILENT_ROUNDS};
+use schedule::{HANDOVER_TIME, Schedule};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use wire::{Address, Extension, Report, Request};
@@ -79,8 +83,10 @@ pub(crate) struct Sentinel {
     /// The channel that is notified after each round.
     rounds: watch::Sender<()>,
     roster: Mutex<Roster>,
-    /// The announcer, which is locked only while the roster is.
+    /// The announcer. The roster must not be locked after it.
     announcer: Mutex<Announcer>,
+    /// The time at which this node has last noticed that a service moved.
+    moved_at: watch::Sender<Option<Instant>>,
 }
 
 /// Returns the wall clock in milliseconds since 1970.
@@ -107,6 +113,7 @@ impl Sentinel {
             rounds: watch::Sender::new(()),
             roster: Mutex::new(Roster::new(service.node())),
             announcer: Mutex::new(Announcer::new(options.services.clone())),
+            moved_at: watch::Sender::new(None),
             service,
         }
     }
@@ -201,6 +208,31 @@ impl Sentinel {
         let last = chosen(&self.roster());
         if let Some(node) = last.filter(|_| last != first) {
             drop(timeout(INFORM_TIMEOUT, self.is_still_fit(node, self.request_about(name))).await);
+        }
+    }
+
+    /// Waits until the previous node of the service `name`, if it has just moved, has sent its clients away
+    /// (`schedule.rs`).
+    pub(crate) async fn await_handover(&self, name: &str, is_tls: bool) {
+        self.wait_until(|roster| self.announcer().has_seen(name, is_tls, &roster.choices))
+            .await;
+        let moved_at = *self.moved_at.borrow();
+        if let Some(moved_at) = moved_at {
+            // pace: The previous node may be dead, so this node cannot wait for its confirmation.
+            tokio::time::sleep_until((moved_at + HANDOVER_TIME).into()).await;
+        }
+    }
+
+    /// Begins the handover if the latest round has moved a service.
+    fn begin_handover(&self, clients: &Directory) {
+        let left = self.announcer().left.clone();
+        if !left.is_empty() {
+            self.moved_at.send_replace(Some(Instant::now()));
+        }
+        if self.addresses.iter().flatten().any(|own| left.contains(own)) {
+            let clients = clients.clients();
+            let leaving = clients.values().filter(|client| needs_handover(client));
+            leaving.for_each(|client| client.send_away());
         }
     }
 
@@ -330,21 +362,24 @@ impl Sentinel {
         })
     }
 
-    /// Keeps the choices up to date, and announces their changes to this node's subscribers. `uses_tls` returns
-    /// `true` for the IDs of the connections with TLS. The function never returns.
-    pub(crate) async fn maintain(self: &Arc<Self>, bus: &Bus, uses_tls: impl Fn(u64) -> bool) {
+    /// Keeps the choices up to date, and announces their changes to the subscribers among this node's `clients`. The
+    /// function never returns.
+    pub(crate) async fn maintain(self: &Arc<Self>, bus: &Bus, clients: &Directory) {
+        let mut schedule = Schedule::default();
         let mut heartbeats = self.peers.subscribe();
         let mut standing = self.standing.clone();
         loop {
-            for Announcement {
-                is_tls,
-                channel,
-                text,
-            } in self.run_round()
-            {
-                bus.registry()
-                    .announce(channel, text.into(), &|id| uses_tls(id) == is_tls);
+            for delivery in schedule.advance(self.run_round(), Instant::now()) {
+                let is_meant = |id| {
+                    clients
+                        .clients()
+                        .get(&id)
+                        .is_some_and(|client| delivery.is_for(client))
+                };
+                let Announcement { channel, text, .. } = &delivery.announcement;
+                bus.registry().announce(*channel, text.clone().into(), &is_meant);
             }
+            self.begin_handover(clients);
             // A stopping node sends no heartbeats, but its subscribers must still get the announcements.
             let mut next_round = pin!(timeout(2 * ROUND, heartbeats.changed()));
             loop {

@@ -5,9 +5,9 @@ use super::call::{Call, Handler, Outcome, Work, commands};
 use crate::client::Client;
 use crate::node::Node;
 use crate::protocol::reply::{Refused, Reply};
-use crate::sentinel::NAME_BYTES_MAX;
 use crate::sentinel::choices::{Choices, Endpoint};
 use crate::sentinel::wire::Address;
+use crate::sentinel::{NAME_BYTES_MAX, needs_handover};
 use crate::task::{self, Class, Task};
 use multiraft::NodeId;
 use std::sync::Arc;
@@ -86,6 +86,9 @@ impl Question {
             match self.subcommand {
                 "get-master-addr-by-name" | "master" | "masters" => {
                     node.sentinel.confirm(name, self.client.is_tls).await;
+                    if needs_handover(&self.client) {
+                        node.sentinel.await_handover(name, self.client.is_tls).await;
+                    }
                 }
                 "replicas" | "slaves" => node.sentinel.add_replicas(name).await,
                 _ => {}
@@ -96,7 +99,7 @@ impl Question {
     }
 
     fn answer(&self, node: &Node, reply: &mut Reply<'_>) {
-        let is_lettuce = self.client.facts().library.starts_with("Lettuce");
+        let is_lettuce = self.client.has_library("Lettuce");
         let own = node.service.node();
         let roster = node.sentinel.roster();
         if roster.is_current && !node.is_cut_off() {

@@ -18,7 +18,7 @@ const DOWN_CHANNEL: &str = "+sdown";
 const UP_CHANNEL: &str = "-sdown";
 
 /// A message for the subscribers of one kind of port.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Announcement {
     pub(super) is_tls: bool,
     pub(super) channel: &'static str,
@@ -35,6 +35,8 @@ pub(super) struct Announcer {
     askers: BTreeMap<u64, (Weak<Client>, String)>,
     masters: [BTreeMap<String, Address>; 2],
     ready: [Vec<Address>; 2],
+    /// The addresses that services have left in the latest call of `changes`.
+    pub(super) left: Vec<Address>,
 }
 
 impl Announcer {
@@ -56,6 +58,12 @@ impl Announcer {
         }
     }
 
+    /// Returns `true` if `changes` has already seen the current node of the service `name`.
+    pub(super) fn has_seen(&self, name: &str, is_tls: bool, choices: &Choices) -> bool {
+        let master = choices.service(name, is_tls).map(|(_, address)| address);
+        self.masters[usize::from(is_tls)].get(name) == master
+    }
+
     /// Returns the announcements for the changes since the previous call.
     pub(super) fn changes(&mut self, choices: &Choices) -> Vec<Announcement> {
         self.askers.retain(|_, (client, _)| client.strong_count() > 0);
@@ -63,6 +71,7 @@ impl Announcer {
         names.extend(&self.configured);
         names.extend(self.askers.values().map(|(_, name)| name));
         let mut announcements = Vec::new();
+        self.left.clear();
         for is_tls in [false, true] {
             let mut announce = |channel, text| {
                 announcements.push(Announcement {
@@ -83,6 +92,7 @@ impl Announcer {
                 {
                     announce(DOWN_CHANNEL, format!("master {name} {old}"));
                     announce(SWITCH_CHANNEL, format!("{name} {old} {master}"));
+                    self.left.push(old);
                 }
                 for (channel, replica) in &replica_changes {
                     let Address { host, port } = replica;

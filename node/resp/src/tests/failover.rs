@@ -41,7 +41,7 @@ impl Gateways {
             let rig = Rig::over(Arc::new(network.peer(NodeId(id))), options);
             (0..KEYS).for_each(|key| rig.service.write(&format!("key{key}"), "1"));
             let node = rig.node.clone();
-            tokio::spawn(async move { node.sentinel.maintain(&node.bus, |_| false).await });
+            tokio::spawn(async move { node.sentinel.maintain(&node.bus, &node.directory).await });
             gateways.rigs.push(rig);
             gateways.standings.push(sender);
         }
@@ -140,8 +140,16 @@ async fn listed_replicas_report_that_role_until_they_get_a_service() {
             .contains("role:slave")
     );
 
-    let mut listener = gateways.connect(replica);
-    listener.send("SUBSCRIBE +switch-master +sdown -sdown\n");
+    let Rig {
+        service,
+        node,
+        session,
+        ..
+    } = &gateways.rigs[replica];
+    let client = Arc::new(Client::new(8, session.address(), session.address()));
+    node.clients().insert(client.id, client.clone());
+    let mut listener = Rig::of_client(service.clone(), node.clone(), client, None);
+    listener.send("CLIENT SETINFO lib-name jedis\nSUBSCRIBE +switch-master +sdown -sdown\n");
     gateways.set_standing(master, Standing::Reserve).await;
     let messages = listener.turn();
     let old = format!("node{} 6380", master + 1);

@@ -152,7 +152,7 @@ async fn check_all(mode: Mode) {
     let node = admin.node.clone();
     tokio::spawn(async move {
         tokio::join!(
-            node.sentinel.maintain(&node.bus, |_| false),
+            node.sentinel.maintain(&node.bus, &node.directory),
             node.notifier.maintain()
         )
     });
