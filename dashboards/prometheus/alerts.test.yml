@@ -788,7 +788,7 @@ tests:
           - exp_labels: {severity: warning, job: flotilla}
             exp_annotations:
               summary: "A restore into flotilla has not finished after an hour"
-              description: "Clients get LOADING for its keys until it is resumed or aborted. Run `flotilla status` to see which restore it is."
+              description: "Clients get FENCED for its keys until it is resumed or aborted. Run `flotilla status` to see which restore it is."
               runbook_url: docs/operating/runbooks.md#flotillarestoreunfinished
       - {eval_time: 72m, alertname: FlotillaRestoreUnfinished}
 

@@ -393,7 +393,7 @@ groups:
           severity: warning
         annotations:
           summary: "A restore into {{ $labels.job }} has not finished after an hour"
-          description: "Clients get LOADING for its keys until it is resumed or aborted. Run `flotilla status` to see which restore it is."
+          description: "Clients get FENCED for its keys until it is resumed or aborted. Run `flotilla status` to see which restore it is."
           runbook_url: docs/operating/runbooks.md#flotillarestoreunfinished
 
       # Time

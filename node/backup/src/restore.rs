@@ -489,7 +489,7 @@ impl Restore {
         let cause = error.hint().filter(|_| error.kind() != ErrorKind::Damaged);
         let cause = cause.map(|hint| format!("{hint}; ")).unwrap_or_default();
         error.with_hint(format!(
-            "{cause}the keys stay fenced unless the restore was aborted, so clients get -LOADING: {remedy}"
+            "{cause}the keys stay fenced unless the restore was aborted, so clients get -FENCED: {remedy}"
         ))
     }
 }

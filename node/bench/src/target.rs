@@ -266,7 +266,9 @@ fn classify(reply: Option<Reply>, operation: Operation) -> Result<Reply, Request
             match word {
                 "UNKNOWN" => Err(RequestError::Unknown),
                 "NOPERM" => Err(RequestError::Denied(text)),
-                "TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "BUSY" | "OOM" => Err(RequestError::Refused(text)),
+                "REFUSED" | "TRYAGAIN" | "CLUSTERDOWN" | "FENCED" | "LOADING" | "BUSY" | "OOM" => {
+                    Err(RequestError::Refused(text))
+                }
                 _ => Err(RequestError::Failed(text)),
             }
         }

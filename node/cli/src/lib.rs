@@ -163,7 +163,7 @@ enum Command {
     ///
     /// The cluster may have any size. The target is all that the backup covers, or the keys that --prefix,
     /// --database and --as name, and it must have no keys unless you pass --replace. While it is loaded, the target
-    /// is fenced: clients get -LOADING for its keys, and can use all others. Restored keys get new versions, so no
+    /// is fenced: clients get -FENCED for its keys, and can use all others. Restored keys get new versions, so no
     /// earlier WATCH or compare-and-swap matches them.
     ///
     /// The fence outlasts the command. After an interruption, repeat the command to resume with the same backup,

@@ -5,6 +5,7 @@
 
 mod batch;
 mod blocked;
+mod departure;
 mod group_order;
 mod invalidator;
 mod lane;
@@ -15,6 +16,7 @@ pub(crate) mod stream;
 mod window;
 
 use crate::client::Client;
+use crate::connection::departure::DISMISSED_WRITE_TIMEOUT;
 use crate::connection::session::Session;
 use crate::connection::stream::Stream;
 use crate::limits::STALL_TIMEOUT;
@@ -38,6 +40,8 @@ const READS_PER_YIELD: usize = 1024;
 /// The number of reads after which a connection waits for its next turn while several users share the node.
 /// Every command then counts as a read.
 const READS_PER_TURN: usize = 64;
+/// The number of bytes that a client must send for an upload to count as progressing.
+const UPLOAD_PROGRESS_BYTES: usize = 1024;
 
 /// The queue of answers that the connection's task has not processed yet.
 struct AnswerQueue {
@@ -56,8 +60,8 @@ impl AnswerSink for AnswerQueue {
         }
     }
 
-    /// Withdraws the requests of a dismissed client, which may already be writing the same keys through
-    /// another node.
+    /// Withdraws the requests of a client that was dismissed or has left. It may already be writing the same keys through
+    /// another connection.
     fn may_propose(&self, _number: u64, _term: Term) -> bool {
         !self.client.is_dismissed()
     }
@@ -87,7 +91,7 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<Client>, stream: Stream) {
     });
     let session = Session::new(node.clone(), client, stream.certificate.clone(), arrived.clone());
     let now = Instant::now();
-    let connection = Connection {
+    let mut connection = Connection {
         node,
         stream,
         session,
@@ -96,9 +100,16 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<Client>, stream: Stream) {
         active: now,
         progressed: now,
         answered: now,
+        uploaded: now,
+        uploaded_bytes: 0,
+        departing_since: None,
     };
-    if let Err(error) = connection.serve().await {
-        tracing::debug!(target: LOG_TARGET, %address, %error, "the connection to a Redis client was closed");
+    match connection.serve().await {
+        Ok(()) => connection.stream.close().await,
+        Err(error) => {
+            connection.on_broken();
+            tracing::debug!(target: LOG_TARGET, %address, %error, "the connection to a Redis client was closed");
+        }
     }
 }
 
@@ -115,14 +126,21 @@ struct Connection {
     progressed: Instant,
     /// The time at which an answer to one of the connection's requests last arrived.
     answered: Instant,
+    /// The time from which the client's silence in an upload counts, and the bytes that it has sent since.
+    uploaded: Instant,
+    uploaded_bytes: usize,
+    /// The time at which the connection noticed that the node stops or has dismissed the client.
+    departing_since: Option<Instant>,
 }
 
 impl Connection {
-    async fn serve(mut self) -> io::Result<()> {
+    async fn serve(&mut self) -> io::Result<()> {
         self.session.reads_left = READS_PER_YIELD;
         loop {
             self.advance();
-            self.write()?;
+            if !self.holds_replies() {
+                self.write()?;
+            }
             if self.session.is_evicted() {
                 let client = self.session.address();
                 let unread = self.session.out.len();
@@ -132,7 +150,6 @@ impl Connection {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
             if self.session.is_finished() && !self.stream.has_unsent() {
-                self.stream.close().await;
                 return Ok(());
             }
             if self.session.reads_left == 0 {
@@ -196,6 +213,8 @@ impl Connection {
                 Ok(written) => {
                     self.session.note_sent(written);
                     self.progressed = Instant::now();
+                    // The client may have waited for this reply before it continues its transaction.
+                    self.uploaded = self.progressed;
                     self.node
                         .options
                         .counters
@@ -225,42 +244,69 @@ impl Connection {
     /// Waits until the socket is readable or writable, an answer arrives, the users change, the delay of a failed
     /// login ends, the node shuts down, or the client times out.
     async fn wait(&mut self) -> io::Result<()> {
-        if self.node.is_stopping() && (self.session.wants_input() || self.session.is_blocked()) {
-            self.session.close();
+        if self.depart() {
             return Ok(());
         }
         self.session.publish_activity(self.active);
         let deadline = self.deadline();
-        let delay = self.session.delayed_until();
+        let delay = [self.session.delayed_until(), self.next_departure_step()];
+        let delay = delay.into_iter().flatten().min();
+        let upload_due = self.session.awaits_upload();
+        let upload_due = upload_due.then(|| self.uploaded + self.session.upload_timeout());
         let takes_input = self.session.takes_input();
+        let began = Instant::now();
         tokio::select! {
             () = self.arrived.client.wake.notified() => Ok(()),
             ready = self.stream.readable(), if takes_input => {
                 ready?;
-                self.read()
+                let now = Instant::now();
+                if self.node.pulse.follows_pause(now) {
+                    self.dismiss_if_gone().await?;
+                }
+                self.read(now, now - began)
             }
-            ready = self.stream.socket().writable(), if self.has_output() => ready,
+            ready = self.stream.socket().writable(), if self.has_output() && !self.holds_replies() => ready,
             // Without a read or a write, a client that has reset its connection would keep its memory and its turn.
             ready = self.stream.socket().ready(Interest::ERROR), if !takes_input => {
                 ready.and(Err(ErrorKind::ConnectionReset.into()))
             }
             () = expired(delay), if delay.is_some() => Ok(()),
+            () = expired(upload_due), if upload_due.is_some() => self.check_upload(),
             () = expired(deadline) => Err(self.too_late()),
         }
     }
 
-    fn read(&mut self) -> io::Result<()> {
+    /// Fails if the client has stopped in the middle of a large upload while memory is tight. Each such connection does
+    /// this for itself, so any number of them are closed together.
+    fn check_upload(&mut self) -> io::Result<()> {
+        // Input that waits in the socket shows that the node has not read it, and not that the client has stalled.
+        if !self.node.options.memory.is_tight() || self.stream.has_input() {
+            self.uploaded = Instant::now();
+            return Ok(());
+        }
+        let error = self.too_late();
+        self.session.leave_turn_stalled();
+        Err(error)
+    }
+
+    /// Reads from the socket, which has become readable at `now` after the connection has `waited` for it.
+    fn read(&mut self, now: Instant, waited: Duration) -> io::Result<()> {
         let room = self.session.prepare_read();
         if room == 0 {
             return Ok(());
         }
         match self.stream.try_read(&mut self.session.input, room) {
             Ok(0) => {
-                self.session.end();
+                self.on_end_of_input(waited);
                 Ok(())
             }
             Ok(read) => {
-                self.active = Instant::now();
+                self.active = now;
+                self.uploaded_bytes += read;
+                if self.uploaded_bytes >= UPLOAD_PROGRESS_BYTES || !self.session.awaits_upload() {
+                    self.uploaded = now;
+                    self.uploaded_bytes = 0;
+                }
                 self.session.note_received(read);
                 self.node
                     .options
@@ -283,7 +329,7 @@ impl Connection {
             let client = self.session.address();
             let seconds = self.progressed.elapsed().as_secs();
             tracing::warn!(target: LOG_TARGET, %client, seconds, unread, input, "disconnected a Redis client that does not read its replies");
-        } else if self.session.turn_deadline().is_some() {
+        } else if self.session.turn_deadline().is_some() || self.session.awaits_upload() {
             let client = self.session.address();
             tracing::warn!(target: LOG_TARGET, %client, input, "disconnected a Redis client that does not finish a large command or transaction, because the memory for clients (limits.client_bytes) is short");
         }
@@ -294,7 +340,9 @@ impl Connection {
     /// timeout and the end of a turn.
     fn deadline(&self) -> Option<Instant> {
         let options = &self.node.options;
-        let patience = if self.session.is_stalled() {
+        let patience = if self.arrived.client.is_dismissed() {
+            self.progressed + DISMISSED_WRITE_TIMEOUT
+        } else if self.session.is_stalled() {
             // The connection has stopped reading, and its client may still be writing a long pipeline. The
             // timeout restarts whenever the client sends or reads data, or one of its requests is answered.
             let last = self.answered.max(self.active).max(self.progressed);
@@ -302,12 +350,12 @@ impl Connection {
         } else {
             self.progressed + options.write_timeout
         };
-        let slow = self.has_output().then_some(patience);
+        let slow = (self.has_output() && !self.holds_replies()).then_some(patience);
         let unauthenticated = self.session.login_deadline();
         let idle = options
             .idle_timeout
             .filter(|_| self.session.can_be_idle())
-            .map(|timeout| self.active.max(self.answered) + timeout);
+            .map(|timeout| self.waiting_since() + timeout);
         [slow, unauthenticated, idle, self.session.turn_deadline()]
             .into_iter()
             .flatten()

@@ -12,6 +12,7 @@
 //! 1. `protocol` parses commands and writes replies, and `long_work` frees a thread's other connections.
 //!    `sharing` records what each user takes of the node, and `meters` counts commands and their latencies.
 //!    `peer_call` lists the kinds of calls between gateways, and `slots` hashes keys as Redis Cluster does.
+//!    `pulse` notices a pause of the process.
 //! 2. `database` maps the keys of the selected database to stored keys, and `visibility` limits listings to the
 //!    keys that a user may read.
 //! 3. `fanout` spreads one command over several ranges or steps, and combines the answers.
@@ -58,6 +59,7 @@ mod port;
 mod program;
 mod protocol;
 mod pubsub;
+mod pulse;
 mod quiet_read;
 mod routine;
 mod scripts;
@@ -120,6 +122,7 @@ pub async fn serve(
         () = node.notifier.maintain() => {}
         () = blocking::poll(&node) => {}
         () = node.sentinel.maintain(&node.bus, &node.directory) => {}
+        () = node.pulse.maintain() => {}
     }
 }
 

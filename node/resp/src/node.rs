@@ -18,6 +18,7 @@ use crate::notifier::wire::Poll;
 use crate::peer_call::PeerCallKind;
 use crate::program::{ProgramCounters, Runner};
 use crate::protocol::spec::Spec;
+use crate::pulse::Pulse;
 use crate::scripts::{self, Scripts};
 use crate::sentinel::{Sentinel, SentinelOptions};
 use crate::standing::Standing;
@@ -104,7 +105,7 @@ impl Default for RespOptions {
             key_bytes_max: 4 << 10,
             value_bytes_max: 1 << 20,
             clients_max: 10_000,
-            request_timeout: Duration::from_secs(5),
+            request_timeout: Duration::from_millis(2500),
             idle_timeout: None,
             authentication_timeout: Duration::from_secs(10),
             failed_login_delay: Duration::from_millis(100),
@@ -201,7 +202,8 @@ pub(crate) struct Node {
     pub(crate) large_values: ValueQueue,
     pub(crate) flush_log: LogLimit,
     pub(crate) started: Instant,
-    /// Whether the connections must stop executing commands, because the node shuts down.
+    pub(crate) pulse: Pulse,
+    /// Whether the connections must close after their current pipelines, because the node shuts down.
     is_stopping: AtomicBool,
 }
 
@@ -244,6 +246,7 @@ impl Node {
             large_values: ValueQueue::default(),
             flush_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
             started: Instant::now(),
+            pulse: Pulse::new(),
             is_stopping: AtomicBool::new(false),
         };
         listen(&node);
@@ -297,7 +300,7 @@ impl Node {
         !self.is_cut_off()
     }
 
-    /// Closes the connections that use keys, channels or invalidations, if the node is cut off.
+    /// Dismisses the clients that use keys, channels or invalidations, if the node is cut off.
     pub(crate) fn dismiss_if_cut_off(&self) {
         if self.is_cut_off() {
             self.clients()

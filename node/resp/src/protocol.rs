@@ -2,6 +2,7 @@
 
 pub(crate) mod bits;
 pub(crate) mod codec;
+pub(crate) mod refusal;
 pub(crate) mod reply;
 pub(crate) mod shape;
 pub(crate) mod sink;

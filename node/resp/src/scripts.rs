@@ -11,7 +11,7 @@ pub(crate) mod wire;
 use crate::limits::{PEER_TIMEOUT, SCRIPT_KILL_AGE_MIN, SCRIPT_LOG_RATE_MAX};
 use crate::log_limit::LogLimit;
 use crate::program::{Job, Runner};
-use crate::protocol::shape::OVERLOADED;
+use crate::protocol::refusal::OVERLOADED;
 use bytes::Bytes;
 use cache::Cache;
 use files::Files;

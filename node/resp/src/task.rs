@@ -31,7 +31,7 @@ pub(crate) struct Task {
     pub(crate) bytes: usize,
     /// Starts the task on the connection's thread, so it must not block. The ticket must be answered exactly
     /// once. `Outcome::Answered` holds the encoded reply, and any other outcome becomes the usual error. If the
-    /// connection closes before the task's turn, the function is dropped without being called.
+    /// connection closes or refuses the command before the task's turn, the function is dropped without being called.
     pub(crate) start: Start,
 }
 

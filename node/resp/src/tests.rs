@@ -40,6 +40,7 @@ mod peer_calls;
 mod program_faults;
 mod programs;
 mod pubsub;
+mod repeats;
 mod script;
 mod set;
 mod sharing;

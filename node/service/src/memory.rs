@@ -9,7 +9,8 @@
 //! 3. When the budget is full, connections are closed. This is needed because the size of an answer is known only when it
 //!    arrives, and because a client may never read it.
 //!
-//! Connections whose clients do not read are closed first, and also to make room for a charge.
+//! Connections whose clients do not read are closed first, and also to make room for a charge. While memory is
+//! tight, a connection closes itself if its client stops in the middle of a large command.
 //!
 //! Both gateways hold the budget, so it also carries the record of the users who share the node ([`ActiveUsers`]).
 
@@ -25,4 +26,4 @@ pub use account::Account;
 pub use activity::{ACTIVE_TICKS, ActiveUsers, UserActivity};
 pub use budget::{ALLOWANCE_BYTES, ClientMemory};
 pub use charge::{Charge, OwnerUsage};
-pub use turn::{STALLED_AFTER, Turn, TurnQueue};
+pub use turn::{STALLED_AFTER, Turn, TurnQueue, UPLOAD_STALLED_AFTER};

@@ -98,7 +98,7 @@ fn send_pipeline(record: &Record, connection: &mut Connection, begun: &[Operatio
 /// Returns the fate of a request that failed with `error`, or `None` if no client should get this error.
 pub(super) fn fate_of(error: &RedisError) -> Option<Fate> {
     match error.code() {
-        Some("CLUSTERDOWN" | "TRYAGAIN") => Some(Fate::Rejected),
+        Some("CLUSTERDOWN" | "TRYAGAIN" | "REFUSED") => Some(Fate::Rejected),
         Some("UNKNOWN") => Some(Fate::Unknown),
         None if error.is_io_error() || error.is_connection_dropped() => Some(Fate::Unknown),
         _ => None,

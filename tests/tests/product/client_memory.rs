@@ -9,7 +9,7 @@ mod native;
 use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
 /// The memory limit of a node in the Helm chart.
@@ -249,6 +249,26 @@ fn run(crowd: &Crowd) {
     drop(publisher);
     trial.clients.clear();
     wait_until("the clients' memory is free", || trial.held() == 0);
+}
+
+#[test]
+fn clients_that_stop_in_the_middle_of_a_command_are_closed_together() {
+    let mut trial = Trial::start();
+    let large = encode(&["SET", "key", &"v".repeat(6 * MIB)]);
+    let moderate = encode(&["SET", "key", &"v".repeat(MIB - 1000)]);
+    trial.add(30, |client| offer(client, &large[..5 * MIB]));
+    trial.add(100, |client| offer(client, &moderate[..MIB / 2]));
+    assert!(trial.held() > BUDGET_MIB * MIB / 2);
+    let started = Instant::now();
+    assert_eq!(ask(&trial.log_in(), &large), "+OK\r\n");
+    assert!(
+        started.elapsed() < Duration::from_secs(9),
+        "{:?}",
+        started.elapsed()
+    );
+    wait_until("memory is no longer tight", || {
+        trial.held() < BUDGET_MIB * MIB / 2
+    });
 }
 
 #[test]

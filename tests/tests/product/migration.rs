@@ -197,7 +197,7 @@ fn move_under_load(program: &str) {
         }
     }
     let fenced = redis::cmd("GET").arg("count").exec(&mut connect(port(&site)));
-    assert_eq!(fenced.expect_err("the keys are fenced").code(), Some("LOADING"));
+    assert_eq!(fenced.expect_err("the keys are fenced").code(), Some("FENCED"));
     drop(running);
     load.join().expect("the load succeeds");
     source.run("SET brief 2; WAIT 1 30000");

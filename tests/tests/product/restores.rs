@@ -161,7 +161,7 @@ fn clients_get_loading_for_a_prefix_until_a_killed_restore_is_resumed() {
     let status = site.json("status");
     let name = status["restores"][0].as_str().unwrap_or_default();
     assert!(name.contains(r#"into prefix "old:""#), "{status}");
-    assert!(status["warnings"].to_string().contains("LOADING"), "{status}");
+    assert!(status["warnings"].to_string().contains("FENCED"), "{status}");
     assert!(fenced_replicas(&site) > 0.0);
     let report = site.json(&format!("{restore} --share 1/2"));
     wait_until("the replicas have removed their fences", || {
@@ -205,7 +205,7 @@ fn assert_is_loading(site: &Site) {
             .query::<redis::Value>(&mut redis);
         assert_eq!(
             reply.as_ref().err().and_then(|error| error.code()),
-            Some("LOADING"),
+            Some("FENCED"),
             "{line}: {reply:?}"
         );
     }
@@ -219,7 +219,7 @@ fn assert_is_loading(site: &Site) {
             other => break other.expect_err("a scan neither passes nor enters the fence"),
         }
     };
-    assert_eq!(error.code(), Some("LOADING"));
+    assert_eq!(error.code(), Some("FENCED"));
     redis::cmd("MULTI").exec(&mut redis).expect("MULTI succeeds");
     for key in ["cart:000", "old:000"] {
         redis::cmd("SET")
@@ -231,7 +231,7 @@ fn assert_is_loading(site: &Site) {
     let error = redis::cmd("EXEC")
         .exec(&mut redis)
         .expect_err("the fence rejects it");
-    assert_eq!(error.code(), Some("LOADING"), "{error}");
+    assert_eq!(error.code(), Some("FENCED"), "{error}");
     assert_eq!(redis.get::<_, String>("cart:000").expect("a value"), "live");
     assert_eq!(redis.set::<_, _, ()>("old", "beside"), Ok(()));
     assert!(

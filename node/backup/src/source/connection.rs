@@ -22,13 +22,16 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// The starts of the errors that end by themselves, such as during a restart or a failover.
-const TRANSIENT_ERRORS: [&str; 9] = [
+const TRANSIENT_ERRORS: [&str; 11] = [
     "LOADING ",
     "BUSY ",
     "NOMASTERLINK ",
     "MASTERDOWN ",
     "CLUSTERDOWN ",
     "TRYAGAIN ",
+    // The source may be another Flotilla.
+    "REFUSED ",
+    "FENCED ",
     "MOVED ",
     "ASK ",
     "ERR max number of clients",

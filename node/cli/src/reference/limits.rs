@@ -43,7 +43,9 @@ fn bytes(count: impl TryInto<u64, Error: Debug>) -> String {
 
 /// Formats a duration in the largest unit that divides it.
 fn duration(time: Duration) -> String {
-    assert_eq!(time.subsec_nanos(), 0, "{time:?} needs a smaller unit");
+    if time.subsec_nanos() > 0 {
+        return format!("{} s", time.as_secs_f64());
+    }
     let units = [(86_400, "days"), (3600, "h"), (60, "min"), (1, "s")];
     let divides = |(length, _): &(u64, &str)| time.as_secs().is_multiple_of(*length);
     let (length, unit) = units.into_iter().find(divides).expect("seconds divide it");
@@ -321,7 +323,7 @@ fn scripts() -> String {
         (
             "Time for a script",
             option("limits.request_timeout"),
-            "The script is stopped, and changes nothing.",
+            "The script is stopped, and changes nothing. It gets three quarters more if it keeps calling commands.",
         ),
         (
             "Messages that a script or a transaction publishes",

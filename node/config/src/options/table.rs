@@ -664,8 +664,9 @@ pub const TABLE: &[OptionSpec] = &[
     OptionSpec {
         key: "limits.request_timeout",
         form: TIME,
-        default: "5s",
-        doc: "The timeout for a request from a Redis client.",
+        default: "2500ms",
+        doc: "The time for which a Redis command may wait, for example for a leader or a lock. Keep it below the \
+             timeouts of the clients, because they send a command again when theirs expires.",
         scope: Scope::Any,
         set: |o, v| values::duration(v).map(|d| o.limits.request_timeout = d),
     },

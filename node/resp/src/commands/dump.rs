@@ -16,7 +16,6 @@ use flotilla_kv::types::dump::DumpOperation;
 use flotilla_kv::types::elements::{BuiltRows, build};
 use flotilla_kv::{CollectionChange, Command, Content, Lifetime, Slice, Step, Typed};
 use flotilla_rdb::{Element, Event, Kind};
-use std::time::Instant;
 
 /// The commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
@@ -131,9 +130,7 @@ impl LargeRestore {
     /// Restores the value in the program's workspace, and returns the encoded answer.
     fn run(&self, environment: &mut Environment<'_, '_>) -> Result<Bytes, Limit> {
         // A transaction can hold hundreds of compressed payloads, each of which takes seconds.
-        if Instant::now() >= environment.deadline {
-            return Err(Limit::Time);
-        }
+        environment.check_time(true)?;
         let mut charge = environment.charge(self.memory_bytes)?;
         let command = self.command();
         charge.resize(command.len());

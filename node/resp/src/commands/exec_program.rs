@@ -67,6 +67,7 @@ pub(crate) fn task(
             Action::Publish(_, message) => bytes += message.bytes(),
         }
     }
+    let unstarted = UnstartedExec(Some(exec));
     Task::new(Class::Program, bytes, move |node, ticket| {
         let publishes = actions.iter().any(|action| matches!(action, Action::Publish(..)));
         let program = Box::new(ExecProgram {
@@ -75,7 +76,7 @@ pub(crate) fn task(
             watched,
             results: None,
             pending: PendingReply {
-                exec: Some(exec),
+                exec: unstarted.start(),
                 charge: Charge::default(),
                 protocol,
                 ticket,
@@ -93,6 +94,23 @@ pub(crate) fn task(
             program,
         });
     })
+}
+
+/// An EXEC whose task may be refused instead of being started. Its connection waits until it knows which.
+struct UnstartedExec(Option<Exec>);
+
+impl UnstartedExec {
+    fn start(mut self) -> Option<Exec> {
+        self.0.take()
+    }
+}
+
+impl Drop for UnstartedExec {
+    fn drop(&mut self) {
+        if let Some(exec) = &self.0 {
+            exec.was_executed.get_or_init(|| false);
+        }
+    }
 }
 
 struct ExecProgram {

@@ -18,7 +18,7 @@ use flotilla_kv::number;
 pub(crate) const NOAUTH: &str = "NOAUTH Authentication required.";
 
 /// The error for commands about data, channels or users, until the node's table of users is known to be current.
-pub(crate) const UNSYNCHRONIZED: &str = "CLUSTERDOWN this node has not been able to confirm its list of \
+pub(crate) const UNSYNCHRONIZED: &str = "REFUSED CLUSTERDOWN this node has not been able to confirm its list of \
     users with the cluster since its start: nothing was changed";
 
 /// The right that a user lacks for a command.

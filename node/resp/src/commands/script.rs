@@ -177,7 +177,7 @@ impl Invocation {
         let keys: Vec<&[u8]> = words.iter().take(self.keys).map(user_key).collect();
         let arguments: Vec<&[u8]> = words.iter().skip(self.keys).collect();
         let limits = Limits {
-            deadline: environment.deadline,
+            deadline: environment.latest_deadline,
             memory_bytes: SCRIPT_BYTES_MAX,
             budget: Some(budget.clone()),
         };
@@ -189,6 +189,7 @@ impl Invocation {
             environment,
             publications,
             limit: None,
+            has_called: false,
         };
         let result = node
             .scripts

@@ -41,7 +41,9 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
     let target = options.redirect.as_ref().unwrap_or(client);
     if !(call.node.admits_to_cluster(client) && call.node.admits_to_cluster(target)) {
         call.session.closing = true;
-        return Err("CLUSTERDOWN this node is cut off and cannot track keys: use another node".into());
+        return Err(
+            "REFUSED CLUSTERDOWN this node is cut off and cannot track keys: use another node".into(),
+        );
     }
     call.session.tracking = Some(options.mode);
     client.facts().redirect = Some(redirect_id(Some(&options)));

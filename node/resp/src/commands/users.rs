@@ -136,7 +136,7 @@ pub(crate) fn edit_error(error: &EditError) -> String {
         | EditErrorKind::Conflict
         | EditErrorKind::Outdated => "ERR",
         EditErrorKind::Denied => "NOPERM",
-        EditErrorKind::Unavailable => "CLUSTERDOWN",
+        EditErrorKind::Unavailable => "REFUSED CLUSTERDOWN",
         EditErrorKind::Unknown => "UNKNOWN the change may or may not have taken effect:",
     };
     format!("{code} {error}")

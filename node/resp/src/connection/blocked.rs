@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::commands::call::{Call, QueuedCommand, SessionState};
 use crate::commands::permission;
 use crate::node::Node;
+use crate::protocol::refusal::CLOSING;
 use crate::waiters::{Interruption, Waiter};
 use bytes::BytesMut;
 use flotilla_access::{CommandId, User};
@@ -49,6 +50,11 @@ impl BlockedCommand {
     /// Returns the time at which the command ends if its client has closed its side.
     pub(super) fn half_closed_until(&self) -> Instant {
         self.started + HALF_CLOSED_TIME_MAX
+    }
+
+    /// Ends the command with an error, because the connection is about to be closed.
+    pub(super) fn refuse(&self) {
+        self.waiter.interrupt(Interruption::Error(CLOSING.into()));
     }
 
     /// Ends the command if the connection is closing, or if its user has lost a right that the command needs.

@@ -34,6 +34,12 @@
 //!
 //! A connection starts only as many commands as can be answered well within their timeout (see `window`).
 //!
+//! # Timeouts
+//!
+//! Some clients have one timeout for a whole pipeline, and repeat all of it afterwards. Commands that wait for each other
+//! must therefore not time out one after the other. Once a command has timed out, the connection refuses the requests
+//! of all commands that it has received by then and not yet sent.
+//!
 //! # Memory
 //!
 //! Replies use memory until the client reads them, and requests in flight will need memory for their answers.
@@ -61,12 +67,14 @@ use crate::limits::{
 use crate::long_work::{self, SHORT_BYTES_MAX};
 use crate::meters::{ConnectionMeter, TimedCall};
 use crate::node::Node;
+use crate::protocol::refusal::{invite_retry, is_refusal};
 use crate::task::{Class, Task};
 use crate::workload::WorkloadShare;
 use bytes::{Bytes, BytesMut};
+use flotilla_kv::answer::{is_locked, is_wrong_range};
 use flotilla_service::memory::{Account, STALLED_AFTER, Turn};
 use flotilla_service::{Kind, Request, Service, Source};
-use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
+use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -81,6 +89,12 @@ pub(crate) struct Pipeline {
     /// The sink for the reads whose answers may be discarded.
     discarding_sink: Arc<dyn AnswerSink>,
     timeout: Duration,
+    /// The sequence number of the first command that did not arrive before the latest timeout.
+    refused_until: u64,
+    /// The number of commands that have timed out.
+    timeouts: u64,
+    /// The number of commands that were sent or refused since the connection last had nothing to do.
+    burst: usize,
     /// Whether commands on different keys keep their order (`resp.strict`).
     is_strict: bool,
     slots: VecDeque<Slot>,
@@ -169,6 +183,9 @@ impl Pipeline {
             turn: None,
             turn_command: 0,
             timeout: node.options.request_timeout,
+            refused_until: 0,
+            timeouts: 0,
+            burst: 0,
             is_strict: node.options.strict,
             slots: VecDeque::new(),
             first: 0,
@@ -216,6 +233,38 @@ impl Pipeline {
     /// Returns `true` if no command waits for an answer.
     pub(crate) fn is_answered(&self) -> bool {
         self.incomplete == 0
+    }
+
+    /// Returns the number of commands of the client's current pipeline that were sent or refused. The others, such as
+    /// SELECT and the commands inside MULTI, can be repeated without harm.
+    pub(crate) fn burst(&self) -> usize {
+        self.burst
+    }
+
+    /// Records that no command is buffered. If all replies are written too, the next command begins another pipeline.
+    pub(crate) fn note_input_empty(&mut self) {
+        if self.slots.is_empty() {
+            self.burst = 0;
+        }
+    }
+
+    /// Returns the number of commands that have timed out.
+    pub(crate) fn timeouts(&self) -> u64 {
+        self.timeouts
+    }
+
+    /// Refuses the requests of the command that is queued next, because it arrived before a timeout.
+    pub(crate) fn refuse_next(&mut self) {
+        self.refused_until = self.unwritten().end + 1;
+    }
+
+    /// Answers `ticket` with a refusal if its command arrived before a timeout, and returns it otherwise.
+    fn unless_refused(&self, ticket: Ticket) -> Option<Ticket> {
+        if ticket.number >> PARTS_BITS >= self.refused_until {
+            return Some(ticket);
+        }
+        ticket.answer(Outcome::Refused(Refusal::Overloaded));
+        None
     }
 
     /// Returns `true` if the connection should not start more commands.
@@ -346,6 +395,7 @@ impl Pipeline {
 
     /// Queues a reply that is already encoded.
     pub(crate) fn reply(&mut self, format: ReplyFormat, reply: Bytes) {
+        self.burst += usize::from(is_refusal(&reply));
         self.add(Slot::ready(format, reply));
     }
 
@@ -369,10 +419,13 @@ impl Pipeline {
             work => Slot::new(format, work),
         };
         if !slot.is_complete() {
+            let now = Instant::now();
             let weight = start.weight();
             slot.cost = Cost { weight, is_script };
-            self.windows.start(slot.cost, Instant::now);
+            slot.queued_at = Some(now);
+            self.windows.start(slot.cost, || now);
         }
+        self.burst += 1;
         self.add(slot);
         self.bytes += start.bytes();
         let held = HeldCommand {
@@ -454,7 +507,9 @@ impl Pipeline {
                 self.under_way += 1;
                 let sink = self.sink.clone();
                 let number = held.number;
-                (task.start)(&self.node, Ticket { sink, number });
+                if let Some(ticket) = self.unless_refused(Ticket { sink, number }) {
+                    (task.start)(&self.node, ticket);
+                }
             }
         }
     }
@@ -595,12 +650,21 @@ impl Pipeline {
         };
         self.usual = length.max(self.usual - self.usual / 16);
         self.windows.note(&outcome);
+        // The router gives up a little before the timeout if another attempt would not fit.
+        let is_timeout = is_unavailable(&outcome)
+            && slot
+                .queued_at
+                .is_some_and(|at| at.elapsed() >= self.timeout * 3 / 4);
         self.kept -= slot.kept();
         let sequel = slot.on_answer(number, outcome, &*self.service);
         self.kept += slot.kept();
         if slot.is_complete() {
             self.incomplete -= 1;
             self.windows.finish(number >> PARTS_BITS, slot.cost, Instant::now);
+            if is_timeout {
+                self.refused_until = self.unwritten().end;
+                self.timeouts += 1;
+            }
         }
         sequel
     }
@@ -624,8 +688,9 @@ impl Pipeline {
         }
     }
 
-    /// Writes the completed replies to `out` in order, until `out` reaches `OUTPUT_BYTES_SOFT`.
-    pub(crate) fn drain(&mut self, out: &mut BytesMut) {
+    /// Writes the completed replies to `out` in order, until `out` reaches `OUTPUT_BYTES_SOFT`. `has_input` says whether
+    /// further commands are buffered.
+    pub(crate) fn drain(&mut self, out: &mut BytesMut, has_input: bool) {
         if let Some(turn) = self.turn.as_mut().filter(|_| out.is_empty()) {
             // The client has had nothing to read so far.
             turn.extend();
@@ -643,6 +708,10 @@ impl Pipeline {
             let name = slot.format.spec.name;
             let start = out.len();
             long_work::run(kept > SHORT_BYTES_MAX, || slot.write(out));
+            if self.burst == 1 && !has_input {
+                // A client that repeats its whole pipeline then repeats no command that has taken effect.
+                invite_retry(out, start);
+            }
             self.meter.note_reply(name, &out[start..]);
         }
         if self.slots.is_empty() {
@@ -766,6 +835,20 @@ impl Pipeline {
                 });
             }
         }
+    }
+}
+
+/// Returns `true` if a request or a task has failed because its range was unreachable, locked or overloaded.
+fn is_unavailable(outcome: &Outcome) -> bool {
+    match outcome {
+        // The answer of a task is its encoded reply.
+        Outcome::Answered(answer) => {
+            is_locked(answer)
+                || is_wrong_range(answer)
+                || is_refusal(answer)
+                || answer.starts_with(b"-UNKNOWN ")
+        }
+        Outcome::Refused(_) | Outcome::Unknown => true,
     }
 }
 

@@ -26,17 +26,19 @@ use crate::login::Login;
 use crate::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
 use crate::node::Node;
 use crate::protocol::codec::{Decoder, INVALID_BULK_LENGTH, ProtocolError};
+use crate::protocol::refusal::{CLOSING, is_refusal};
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::spec::Spec;
 use crate::sharing::UserLink;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flotilla_access::{Certificate, CommandId};
-use flotilla_service::memory::Turn;
+use flotilla_service::memory::{Turn, UPLOAD_STALLED_AFTER};
 use multiraft::{AnswerSink, Outcome};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The memory that a watched key uses in addition to its name, in bytes.
@@ -66,6 +68,12 @@ pub(crate) struct Session {
     /// Whether the client has closed its side of the connection. The commands already received are still
     /// executed, because a client may close its side and continue to read.
     has_ended: bool,
+    /// Whether the session has stopped at the end of its input, and needs more to continue.
+    lacks_input: bool,
+    /// The number of bytes at the front of `input` that were received before a command timed out.
+    overdue_bytes: usize,
+    /// The error that all further commands get, because the connection is about to be closed.
+    refusal: Option<&'static str>,
     /// The encoded replies that have not been written to the socket yet.
     pub(crate) out: BytesMut,
     /// The number of bytes that were sent from the front of `out`, and may still be part of its allocation.
@@ -125,6 +133,9 @@ impl Session {
             turn: None,
             value_turn: None,
             has_ended: false,
+            lacks_input: true,
+            overdue_bytes: 0,
+            refusal: None,
             out: BytesMut::new(),
             out_sent: 0,
             scratch: BytesMut::new(),
@@ -273,9 +284,38 @@ impl Session {
             && !self.value_turn.as_ref().is_some_and(|turn| turn.is_awaited)
     }
 
-    /// Returns `true` if a blocking command would keep the connection open.
-    pub(crate) fn is_blocked(&self) -> bool {
-        self.blocked.is_some() && !self.state.closing
+    /// Returns `true` if no more commands will be executed.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.state.closing
+    }
+
+    /// Returns `true` if the client has closed its side of the connection.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Returns `true` if the next reply waits for the cluster, and does not belong to a blocking command.
+    pub(crate) fn awaits_answer(&self) -> bool {
+        !self.pipeline.is_answered() && self.blocked.is_none() && self.out.is_empty()
+    }
+
+    /// Returns `true` if the connection holds a large command or transaction that only its client can complete.
+    pub(crate) fn awaits_upload(&self) -> bool {
+        let is_incomplete = !self.input.is_empty() || self.state.transaction.is_some();
+        let is_large = self.input_allocated + self.transaction_bytes() > KEPT_BUFFER_BYTES;
+        is_incomplete && is_large && (self.lacks_input || self.input.is_empty()) && self.needs_turn()
+    }
+
+    /// Returns the time for which the client may send nothing of such an upload while memory is tight.
+    pub(crate) fn upload_timeout(&self) -> Duration {
+        self.turn.as_ref().map_or(UPLOAD_STALLED_AFTER, Turn::silence_max)
+    }
+
+    /// Gives up the connection's turn, because its client has stalled.
+    pub(crate) fn leave_turn_stalled(&mut self) {
+        if let Some(turn) = self.turn.take() {
+            turn.leave_stalled();
+        }
     }
 
     /// Returns `true` if the idle timeout applies. A subscriber or a monitor may stay silent for any time.
@@ -286,7 +326,7 @@ impl Session {
 
     /// Returns `true` if the connection must be closed without sending its pending output.
     pub(crate) fn is_aborted(&self) -> bool {
-        self.state.subscriptions.has_missed() || self.is_evicted() || self.state.client.is_dismissed()
+        self.state.subscriptions.has_missed() || self.is_evicted()
     }
 
     /// Returns `true` if the connection must be closed, because the node's memory for clients is full.
@@ -327,6 +367,18 @@ impl Session {
     /// Records that the client has closed its side of the connection.
     pub(crate) fn end(&mut self) {
         self.has_ended = true;
+    }
+
+    /// Lets the current pipeline come to its end. If `refuses` is set, its remaining commands get an error.
+    pub(crate) fn prepare_close(&mut self, refuses: bool) {
+        if refuses {
+            self.refusal = Some(CLOSING);
+        }
+        // A blocking command that is alone needs no reply, and its client then repeats it on another node.
+        let is_alone = self.pipeline.burst() == 1 && self.input.is_empty();
+        if let Some(blocked) = self.blocked.as_ref().filter(|_| !is_alone) {
+            blocked.refuse();
+        }
     }
 
     /// Stops executing commands. Pending replies are still sent.
@@ -378,14 +430,23 @@ impl Session {
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
         self.excuse_wait();
         let is_long = matches!(&outcome, Outcome::Answered(answer) if answer.len() > SHORT_BYTES_MAX);
+        let timeouts = self.pipeline.timeouts();
         long_work::run(is_long, || self.pipeline.on_answer(number, outcome));
+        if self.pipeline.timeouts() > timeouts {
+            self.overdue_bytes = self.input.len();
+        }
     }
 
     /// Executes as many buffered commands as possible, sends their requests, and writes the completed replies
     /// to `out`.
     pub(crate) fn advance(&mut self) {
-        if self.is_evicted() || self.state.client.is_dismissed() {
+        if self.is_evicted() {
             return;
+        }
+        if self.state.client.is_dismissed() && self.refusal.is_none() {
+            self.refusal = Some(CLOSING);
+            // The client can repeat a pipeline of which nothing was sent, so that needs no replies.
+            self.state.closing |= self.pipeline.burst() == 0;
         }
         self.excuse_wait();
         self.state.settle_select();
@@ -409,7 +470,9 @@ impl Session {
             if self.reads_left == 0 || !self.wants_input() || self.awaits_turn() {
                 break;
             }
-            match self.decoder.decode(&input, self.state.login.is_authenticated()) {
+            let decoded = self.decoder.decode(&input, self.state.login.is_authenticated());
+            self.lacks_input = matches!(decoded, Ok(None));
+            match decoded {
                 Ok(None) => {
                     self.state.closing |= self.has_ended;
                     break;
@@ -417,16 +480,7 @@ impl Session {
                 Ok(Some(length)) if self.is_large(&input, length) && !self.use_value_turn() => {
                     self.decoder.next()
                 }
-                Ok(Some(length)) => {
-                    let items = self.decoder.arguments(&input).len() + self.state.subscriptions.len();
-                    let is_long = items > SHORT_ITEMS_MAX || length > SHORT_BYTES_MAX;
-                    long_work::run(is_long, || self.execute(&input));
-                    if !matches!(self.edit, Some(EditProgress::Postponed)) && !self.awaits_replies {
-                        input.advance(length);
-                    }
-                    self.decoder.next();
-                    self.pipeline.note_unsent(self.out.len());
-                }
+                Ok(Some(length)) => self.consume(&mut input, length),
                 Err(error) => self.on_protocol_error(&error),
             }
         }
@@ -436,6 +490,9 @@ impl Session {
             self.move_input(left);
         }
         self.drain();
+        if self.input.is_empty() {
+            self.pipeline.note_input_empty();
+        }
         self.write_invalidations();
         self.pipeline.flush();
         if self.out.is_empty() && !self.may_keep_output(self.out.capacity()) {
@@ -443,6 +500,19 @@ impl Session {
             self.out = BytesMut::new();
         }
         self.count_memory();
+    }
+
+    /// Executes the decoded command, and removes its `length` bytes from `input` unless it is postponed.
+    fn consume(&mut self, input: &mut BytesMut, length: usize) {
+        let items = self.decoder.arguments(input).len() + self.state.subscriptions.len();
+        let is_long = items > SHORT_ITEMS_MAX || length > SHORT_BYTES_MAX;
+        long_work::run(is_long, || self.execute(input));
+        if !matches!(self.edit, Some(EditProgress::Postponed)) && !self.awaits_replies {
+            input.advance(length);
+            self.overdue_bytes = self.overdue_bytes.saturating_sub(length);
+        }
+        self.decoder.next();
+        self.pipeline.note_unsent(self.out.len());
     }
 
     /// Returns `true` if the decoded command of `length` bytes needs a turn among the large values.
@@ -476,7 +546,7 @@ impl Session {
     /// Moves the completed replies to `out`, unless a failed login delays them.
     fn drain(&mut self) {
         if self.state.delayed_until.is_none() {
-            self.pipeline.drain(&mut self.out);
+            self.pipeline.drain(&mut self.out, !self.input.is_empty());
         }
     }
 
@@ -596,6 +666,11 @@ impl Session {
     /// Stops executing commands, and sends `error` after the pending replies.
     fn close_with(&mut self, error: &[u8]) {
         self.state.closing = true;
+        self.reply_error(error);
+    }
+
+    /// Sends `error` after the pending replies.
+    fn reply_error(&mut self, error: &[u8]) {
         let mut reply = Reply {
             out: &mut self.scratch,
             protocol: self.state.protocol,
@@ -616,6 +691,9 @@ impl Session {
         if arguments.len() == 0 {
             return;
         }
+        if let Some(error) = self.refusal {
+            return self.reply_error(error.as_bytes());
+        }
         let found = find_command(arguments.get(0), self.last_command);
         self.last_command = found;
         let handler = found.map_or(&UNKNOWN_COMMAND, |at| COMMANDS[at]);
@@ -633,7 +711,7 @@ impl Session {
             return;
         }
         if !self.pipeline.is_empty() && affects_messages(spec, &self.state) {
-            self.pipeline.drain(&mut self.out);
+            self.pipeline.drain(&mut self.out, true);
             self.awaits_replies = !self.pipeline.is_empty();
             if self.awaits_replies {
                 return;
@@ -696,9 +774,15 @@ impl Session {
             return self.settle_edit();
         }
         match (work, start) {
-            (Some(work), _) => self.pipeline.push(format, work, layout),
+            (Some(work), _) => {
+                if self.overdue_bytes > 0 {
+                    self.pipeline.refuse_next();
+                }
+                self.pipeline.push(format, work, layout);
+            }
             (None, Some(start)) if silent => self.out.truncate(start),
-            (None, Some(start)) if self.state.delayed_until.is_some() => {
+            // The pipeline chooses the code of a refusal, once it knows whether more commands follow.
+            (None, Some(start)) if self.state.delayed_until.is_some() || is_refusal(&self.out[start..]) => {
                 self.pipeline.reply(format, self.out.split_off(start).freeze())
             }
             (None, Some(start)) => self.pipeline.meter.note_reply(spec.name, &self.out[start..]),

@@ -18,6 +18,7 @@ use flotilla_kv::growth::growth;
 use flotilla_service::{Kind, Service};
 use multiraft::Outcome;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 /// The settings that determine how the reply to a command is written.
 #[derive(Clone, Copy)]
@@ -35,6 +36,8 @@ pub(crate) struct Slot {
     pub(crate) format: ReplyFormat,
     /// The work that the command adds to the windows of its connection until it is complete.
     pub(crate) cost: Cost,
+    /// The time at which the command was queued, unless its reply was ready then.
+    pub(crate) queued_at: Option<Instant>,
     state: State,
 }
 
@@ -159,8 +162,12 @@ const SLOT_BYTES: usize = size_of::<Slot>();
 
 impl Slot {
     fn of(format: ReplyFormat, state: State) -> Slot {
-        let cost = Cost::default();
-        Slot { format, cost, state }
+        Slot {
+            format,
+            cost: Cost::default(),
+            queued_at: None,
+            state,
+        }
     }
 
     /// Returns the slot of a command whose reply is already encoded.

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 /// The maximum number of times that one call reads encrypted bytes from the socket. rustls usually reads 4 KiB
 /// at a time. The limit bounds the input that one call adds.
 const TLS_READS_MAX: usize = 16;
-/// The longest time that a closing TLS connection waits for the client to close its side.
+/// The longest time that a closing connection waits for the client to close its side.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// An open connection to a Redis client.
@@ -54,6 +54,12 @@ impl Stream {
 
     pub(crate) fn socket(&self) -> &TcpStream {
         &self.socket
+    }
+
+    /// Returns `true` if the client has sent bytes that `try_read` has not returned yet.
+    pub(crate) fn has_input(&self) -> bool {
+        let is_buffered = self.tls.as_ref().is_some_and(|tls| !tls.wants_read());
+        is_buffered || rustix::io::ioctl_fionread(&self.socket).is_ok_and(|bytes| bytes > 0)
     }
 
     /// Waits until `try_read` may succeed.
@@ -115,11 +121,14 @@ impl Stream {
 
     /// Closes the connection after its last reply.
     ///
-    /// With TLS, the client's `close_notify` is data on the socket. Closing with unread data would reset the
-    /// connection and discard replies that are still on their way, so this reads until the client has closed.
+    /// Closing with unread data would reset the connection and discard replies that are still on their way, so this
+    /// then reads until the client has closed. With TLS, the client's `close_notify` is such data.
     pub(crate) async fn close(mut self) {
-        let Some(tls) = &mut self.tls else { return };
-        tls.send_close_notify();
+        if let Some(tls) = &mut self.tls {
+            tls.send_close_notify();
+        } else if !self.has_input() {
+            return;
+        }
         let closed = async {
             while self
                 .try_flush()

@@ -86,7 +86,7 @@ impl Windows {
             Outcome::Unknown => Trouble::Lost,
             Outcome::Refused(Refusal::NotLeader(_)) => Trouble::Unavailable,
             // The answer of a script is its encoded reply.
-            Outcome::Answered(answer) if is_locked(answer) || answer.starts_with(b"-CLUSTERDOWN") => {
+            Outcome::Answered(answer) if is_locked(answer) || answer.starts_with(b"-REFUSED CLUSTERDOWN") => {
                 Trouble::Unavailable
             }
             _ => return,

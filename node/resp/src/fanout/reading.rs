@@ -128,8 +128,8 @@ enum Pass {
 pub(crate) const TOO_LONG: &str =
     "ERR the reply would be too long: the limit is 64 MiB; request fewer keys, or use SCAN";
 /// The error for a command that cannot be repeated, and may have seen half of a write to one tag.
-pub(super) const TAG_CHANGED: &str = "TRYAGAIN keys with the same tag kept changing while they were read in \
-     several steps: nothing was changed; try again, or request fewer keys";
+pub(super) const TAG_CHANGED: &str = "REFUSED TRYAGAIN keys with the same tag kept changing while they were \
+     read in several steps: nothing was changed; try again, or request fewer keys";
 const NO_ANSWER: &str =
     "ERR this node cannot decode the range's answer: check that all nodes run the same version";
 

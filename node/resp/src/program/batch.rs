@@ -389,7 +389,7 @@ impl Batch<'_> {
         }
         // A long walk or copy may start again, for example after a change of leader.
         if ended.is_err() && self.retries + u64::from(self.jobs[0].stalls) < LONG_RETRIES_MAX {
-            self.jobs[0].job.deadline = remote.deadline();
+            self.jobs[0].job.deadline = remote.next_deadline();
         }
         let journal = self.service.journal().filter(|_| workspace.notices.is_on);
         if let (Some(journal), Ok(Ok(()))) = (journal, &ended) {
@@ -479,8 +479,8 @@ impl Batch<'_> {
                 break;
             };
             let is_first = at == 0 && has_first;
-            let deadline = if is_first {
-                job.deadline
+            let latest_deadline = if is_first {
+                job.deadline + remote.overtime_max()
             } else {
                 Instant::now() + LATER_PROGRAM_TIME_MAX
             };
@@ -492,7 +492,8 @@ impl Batch<'_> {
             let mut result = job.program.run(&mut Environment {
                 workspace,
                 remote,
-                deadline,
+                latest_deadline,
+                is_first,
                 repetitions: Default::default(),
             });
             self.pacer.end_turn();
@@ -594,7 +595,8 @@ impl Batch<'_> {
         lifetime_ms: Option<u64>,
     ) -> Result<(), Fault> {
         let sent = self.send_install(remote, payload, lifetime_ms);
-        self.result_of(&sent, sent.wait())
+        let outcome = sent.wait_while(|| self.jobs.iter().any(|entry| entry.job.program.is_wanted()));
+        self.result_of(&sent, outcome)
     }
 
     /// Sends an encoded `Install` that sets no shorter time to live than `lifetime_ms`.

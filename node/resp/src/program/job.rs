@@ -193,8 +193,10 @@ impl Limit {
 pub(crate) struct Environment<'e, 's> {
     pub(super) workspace: &'e mut Workspace<'s>,
     pub(super) remote: &'s RemoteRows<'s>,
-    /// The time at which this run must end.
-    pub(crate) deadline: Instant,
+    /// The time at which this run must end, even if it makes progress.
+    pub(crate) latest_deadline: Instant,
+    /// Whether the program is the first of its batch, whose deadline is that of the attempt.
+    pub(super) is_first: bool,
     /// The charge for the members that the latest request has repeated. The program may still be converting them.
     pub(super) repetitions: Charge,
 }
@@ -238,7 +240,26 @@ impl Environment<'_, '_> {
 
     /// Pauses a long script until its next turn among those of its user.
     pub(crate) fn pace(&self) {
-        self.remote.pace(self.deadline);
+        self.remote.pace(self.deadline());
+    }
+
+    /// Returns the time at which this run must end unless it makes progress.
+    fn deadline(&self) -> Instant {
+        if self.is_first {
+            self.remote.deadline().min(self.latest_deadline)
+        } else {
+            self.latest_deadline
+        }
+    }
+
+    /// Fails if the run's time is over. `has_progressed` says whether it has run a command since the last call.
+    pub(crate) fn check_time(&self, has_progressed: bool) -> Result<(), Limit> {
+        if has_progressed {
+            self.remote.note_progress();
+        }
+        (Instant::now() < self.deadline())
+            .then_some(())
+            .ok_or(Limit::Time)
     }
 
     /// Fails if the run must end, because a row could not be fetched or a key has changed. A program that computes for long
@@ -292,9 +313,7 @@ impl Environment<'_, '_> {
             .remote
             .request(target, payload, RANGE_READ_YIELDS_AFTER)
             .ok_or(Limit::Interrupted)?;
-        (Instant::now() < self.deadline)
-            .then_some(outcome)
-            .ok_or(Limit::Time)
+        self.check_time(true).map(|()| outcome)
     }
 
     /// Runs an encoded command or query that names its keys, and returns its encoded answer.

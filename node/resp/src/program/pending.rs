@@ -24,7 +24,7 @@ struct Slot {
     answered: Condvar,
     /// The program's thread, which may be parked instead of waiting for `answered`.
     thread: Thread,
-    is_dropped: AtomicBool,
+    is_withdrawn: AtomicBool,
     wanted_until: Option<Instant>,
 }
 
@@ -36,7 +36,7 @@ impl AnswerSink for Slot {
     }
 
     fn may_propose(&self, _number: u64, _term: Term) -> bool {
-        !self.is_dropped.load(Ordering::Relaxed)
+        !self.is_withdrawn.load(Ordering::Relaxed)
             && self.wanted_until.is_none_or(|until| Instant::now() < until)
     }
 }
@@ -48,7 +48,7 @@ impl Pending {
             outcome: Mutex::default(),
             answered: Condvar::new(),
             thread: thread::current(),
-            is_dropped: AtomicBool::new(false),
+            is_withdrawn: AtomicBool::new(false),
             wanted_until,
         });
         let sink = slot.clone();
@@ -83,9 +83,17 @@ impl Pending {
 
     /// Blocks the thread until the outcome arrives, and takes it.
     pub(super) fn wait(&self) -> Outcome {
+        self.wait_while(|| true)
+    }
+
+    /// Waits as [`Self::wait`] does, and withdraws the request once `is_wanted` returns `false`.
+    pub(super) fn wait_while(&self, is_wanted: impl Fn() -> bool) -> Outcome {
         loop {
-            if let Some(outcome) = self.wait_for(Duration::from_secs(1)) {
+            if let Some(outcome) = self.wait_for(Duration::from_millis(100)) {
                 return outcome;
+            }
+            if !is_wanted() {
+                self.0.is_withdrawn.store(true, Ordering::Relaxed);
             }
             // A service that stops can drop a ticket without an answer.
             if Arc::strong_count(&self.0) == 1 {
@@ -97,7 +105,7 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.0.is_dropped.store(true, Ordering::Relaxed);
+        self.0.is_withdrawn.store(true, Ordering::Relaxed);
     }
 }
 

@@ -140,6 +140,8 @@ pub(super) struct RemoteRows<'s> {
     pub(super) waited: Cell<Duration>,
     /// The time by which passing and staging rows has postponed the deadline.
     extension: Cell<Duration>,
+    /// The time by which other progress has postponed the deadline.
+    overtime: Cell<Duration>,
     /// The memory of the fetched rows.
     bytes: Cell<usize>,
     /// The memory of the changed rows.
@@ -187,6 +189,7 @@ impl<'s> RemoteRows<'s> {
             bytes: Cell::new(0),
             changed_bytes: Cell::new(0),
             extension: Cell::default(),
+            overtime: Cell::default(),
             memory,
             pacer,
             charge: Cell::default(),
@@ -254,7 +257,32 @@ impl<'s> RemoteRows<'s> {
     }
 
     pub(super) fn deadline(&self) -> Instant {
+        self.timing.deadline + self.extension.get().max(self.overtime.get())
+    }
+
+    /// Returns the deadline of a further attempt. It excludes the overtime, which would otherwise add up.
+    pub(super) fn next_deadline(&self) -> Instant {
         self.timing.deadline + self.extension.get()
+    }
+
+    /// Returns the time for which programs that make progress may run beyond their deadline. With the default timeout,
+    /// their reply still precedes the five seconds after which most clients give up.
+    pub(super) fn overtime_max(&self) -> Duration {
+        // The node that has delegated the programs would not wait longer.
+        match self.only_group.get() {
+            Some(_) => Duration::ZERO,
+            None => self.timing.timeout * 3 / 4,
+        }
+    }
+
+    /// Postpones the deadline of programs that have run for long and are still making progress. The timeout is meant for
+    /// programs that wait or loop.
+    pub(super) fn note_progress(&self) {
+        let now = Instant::now();
+        if self.was_slow_at(now) {
+            let needed = (now + self.timing.timeout / 4).saturating_duration_since(self.timing.deadline);
+            self.overtime.set(needed.min(self.overtime_max()));
+        }
     }
 
     /// Waits for the script's next turn. That time does not count as running, so a script that misses its
@@ -595,6 +623,7 @@ impl Source for RemoteRows<'_> {
         let Answer::Page(page) = self.read(&Query::Members(Members { holder, ..read }))? else {
             return self.fail(Fault::Changed);
         };
+        self.note_progress();
         self.count(page.rows.len() * (ROW_BYTES + read.key.0.len()))?;
         Some(page)
     }

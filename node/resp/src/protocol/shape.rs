@@ -1,6 +1,7 @@
 //! Converts the state machine's answers and failures into Redis replies.
 
 use super::bits::{Bits, write_count, write_position};
+use super::refusal::OVERLOADED;
 use super::reply::{Protocol, Refused, Reply};
 use super::sink::ReplySink;
 use super::spec::Spec;
@@ -12,9 +13,6 @@ use flotilla_kv::{Answer, Failure, Tree};
 use flotilla_script::format_double;
 use multiraft::{Outcome, Refusal};
 use std::borrow::Cow;
-
-/// The error for a command that the node has no room for.
-pub(crate) const OVERLOADED: &str = "TRYAGAIN overloaded: nothing was changed, try again later";
 
 /// The rule for converting one answer of the state machine into a reply.
 #[derive(Clone, Debug)]
@@ -193,7 +191,7 @@ pub(crate) fn refusal_text(outcome: &Outcome) -> &'static str {
              `flotilla status` shows whether feeds use the space"
         }
         Outcome::Refused(Refusal::Stopping) => {
-            "TRYAGAIN this node is stopping: nothing was changed, use another node"
+            "REFUSED TRYAGAIN this node is stopping: nothing was changed, use another node"
         }
         Outcome::Refused(Refusal::TooLarge) => {
             "ERR the command is too large for a log entry (the limit is an eighth of storage.ring_bytes, \
@@ -201,7 +199,7 @@ pub(crate) fn refusal_text(outcome: &Outcome) -> &'static str {
         }
         Outcome::Refused(
             Refusal::NotLeader(_) | Refusal::NoSuchGroup | Refusal::NotVoter | Refusal::Change(_),
-        ) => "CLUSTERDOWN cannot reach a leader for the key's range: nothing was changed, try again",
+        ) => "REFUSED CLUSTERDOWN cannot reach a leader for the key's range: nothing was changed, try again",
         Outcome::Answered(_) => unreachable!("answers are not refusals"),
     }
 }
@@ -221,7 +219,7 @@ pub(crate) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
     match failure {
         Failure::InvalidLifetime => invalid_expire(spec),
         Failure::WrongRange => {
-            "TRYAGAIN the key's range is frozen for a merge, is repairing its clock, or has just been split: nothing was changed, try again".into()
+            "REFUSED TRYAGAIN the key's range is frozen for a merge, is repairing its clock, or has just been split: nothing was changed, try again".into()
         }
         Failure::AnswerTooLong if spec.name == "exec" => too_long().into(),
         Failure::TooMuch if spec.name == "bitop" => {
@@ -232,8 +230,8 @@ pub(crate) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
             format!("EXECABORT {failure}").into()
         }
         Failure::WrongType => format!("WRONGTYPE {failure}").into(),
-        Failure::Loading => format!("LOADING {failure}").into(),
-        Failure::Locked => format!("TRYAGAIN {failure}").into(),
+        Failure::Loading => format!("FENCED {failure}").into(),
+        Failure::Locked => format!("REFUSED TRYAGAIN {failure}").into(),
         // The command was a step of a `Command::Transaction`, the older format that takes effect even if its
         // answers are too long.
         Failure::AnswerTooLong if spec.flags.contains(&"write") => {

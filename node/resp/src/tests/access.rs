@@ -496,7 +496,7 @@ fn an_edit_keeps_its_place_in_the_pipeline() {
     assert!(!rig.session.is_finished());
     let done = edits.lock().unwrap().pop().unwrap();
     done(Err(EditError::new(EditErrorKind::Unavailable, "no majority")));
-    assert_eq!(words(&rig.turn()), "-CLUSTERDOWN no majority +PONG");
+    assert_eq!(words(&rig.turn()), "-REFUSED CLUSTERDOWN no majority +PONG");
 }
 
 #[test]

@@ -126,7 +126,7 @@ fn long_reads_of_strings_are_not_stored_for_a_retry() {
     rig.service.write("k", &"v".repeat(100_000));
     rig.service.lose_answer(0);
     let replies = rig.finish();
-    assert!(replies.starts_with(":1\r\n-CLUSTERDOWN ") && replies.ends_with("\r\n:1\r\n$1\r\n1\r\n"));
+    assert!(replies.starts_with(":1\r\n-REFUSED CLUSTERDOWN ") && replies.ends_with("\r\n:1\r\n$1\r\n1\r\n"));
     rig.send("MULTI\nINCR a\nGET k\nEXEC\nGET a\n");
     rig.service.lose_answer(0);
     let replies = rig.finish();

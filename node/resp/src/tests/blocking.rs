@@ -230,5 +230,11 @@ fn a_blocked_client_is_not_idle_and_does_not_delay_a_shutdown() {
     stream.read_exact(&mut reply).unwrap();
     assert_eq!(&reply, b"*-1\r\n");
     drop(gateway);
-    assert_eq!(stream.read(&mut reply).unwrap(), 0);
+    // The client would repeat the first command too if the second one got no reply.
+    let mut rest = String::new();
+    stream.read_to_string(&mut rest).unwrap();
+    assert!(
+        rest.starts_with("-REFUSED TRYAGAIN ") && rest.lines().count() == 1,
+        "{rest}"
+    );
 }

@@ -61,7 +61,7 @@ fn a_pattern_that_may_match_a_fenced_key_fails() {
         "SCAN 0 MATCH old:*",
     ] {
         let reply = rig.send(&format!("{line}\n"));
-        assert!(reply.starts_with("-LOADING"), "{line}: {reply}");
+        assert!(reply.starts_with("-FENCED"), "{line}: {reply}");
     }
 }
 

@@ -175,7 +175,7 @@ fn joined_commands_wait_for_a_lock_only_once() {
     rig.send_apart(&"INCR a\n".repeat(4));
     rig.release(0);
     rig.service.refuse(0, failed(Failure::Locked));
-    assert_eq!(rig.turn().matches("-TRYAGAIN ").count(), 3);
+    assert_eq!(rig.turn().matches("-REFUSED TRYAGAIN ").count(), 3);
 }
 
 /// Starts `MGET a z`, followed by `later`, and runs a transaction on both keys after `a` has been read.

@@ -43,7 +43,7 @@ pub fn warnings(told: &Responses<Stats>, now: u64) -> Vec<String> {
         ));
     }
     if has_fence(told) {
-        warnings.push("a restore has not finished, so clients get LOADING for its keys".to_owned());
+        warnings.push("a restore has not finished, so clients get FENCED for its keys".to_owned());
     }
     warnings
 }

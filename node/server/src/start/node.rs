@@ -22,6 +22,7 @@ use flotilla_engine::runtime::Runtime;
 use flotilla_meta::fault::Fault;
 use flotilla_request::requests::Requests;
 use flotilla_request::view::View;
+use flotilla_resp::RespCounters;
 use flotilla_telemetry::checks::{Health, Kind};
 use flotilla_telemetry::metrics::{Identity, Metrics};
 use flotilla_telemetry::security_log::SecurityLog;
@@ -29,6 +30,7 @@ use multiraft::NodeId;
 use multiraft::host::Host;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 use store_redb::{Opened, Store};
@@ -55,6 +57,7 @@ pub(crate) struct Node {
     view: View,
     host: Host,
     requests: Requests,
+    resp_counters: Arc<RespCounters>,
     health: Arc<Health>,
     metrics: Arc<Metrics>,
     transport: Arc<Transport>,
@@ -141,6 +144,7 @@ impl Node {
             view: core.view,
             host: core.host,
             requests: core.requests,
+            resp_counters: core.resp_counters,
             health,
             metrics,
             transport: core.transport,
@@ -280,7 +284,9 @@ impl Node {
         self.cluster_info.fitness.set(Fault::Stopping, true);
         // Sending fails if all receivers have already been dropped.
         let _ = self.stop.send(true);
-        wait_for_none(|| usize::try_from(self.requests.under_way()).unwrap_or(0));
+        // A connection that is still open may send the rest of its pipeline.
+        let connections = || self.resp_counters.connections_open.load(Ordering::Relaxed) as usize;
+        wait_for_none(|| connections() + usize::try_from(self.requests.under_way()).unwrap_or(0));
     }
 
     /// Shuts down this node while the rest of the cluster keeps running: drains requests, transfers

@@ -66,6 +66,21 @@ fn the_allowances_of_many_connections_end_at_one_and_a_half_budgets() {
 }
 
 #[test]
+fn after_a_stalled_turn_the_newest_connection_goes_next_and_has_less_time() {
+    let queue = &budget().commands;
+    let [mut first, mut second, mut third, mut newest] =
+        [(); 4].map(|()| queue.join(&Arc::default(), STALLED_AFTER));
+    assert!(first.poll());
+    first.leave_stalled();
+    assert!(!second.poll() && newest.poll());
+    assert_eq!(newest.silence_max(), UPLOAD_STALLED_AFTER / 2);
+    assert_eq!(second.silence_max(), UPLOAD_STALLED_AFTER);
+    drop(newest);
+    assert!(third.poll());
+    assert_eq!(third.silence_max(), UPLOAD_STALLED_AFTER);
+}
+
+#[test]
 fn large_buffers_are_kept_only_among_few_connections() {
     let memory = budget();
     let mut accounts: Vec<_> = (0..1000).map(|_| account(&memory, 0)).collect();

@@ -1,6 +1,7 @@
 //! Lets a few connections at a time exceed their allowance while memory is tight, in the order in which they asked.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -8,6 +9,13 @@ use tokio::time::Instant;
 
 /// The time after which a client that does not read its large reply counts as stalled.
 pub const STALLED_AFTER: Duration = Duration::from_millis(500);
+
+/// The time after which a client that sends nothing more of a large command counts as stalled.
+pub const UPLOAD_STALLED_AFTER: Duration = Duration::from_secs(2);
+
+/// The number of times that `UPLOAD_STALLED_AFTER` is halved while one turn after the other ends with a stall. The
+/// result still exceeds the time in which TCP repeats a lost packet.
+const HALVINGS_MAX: u32 = 3;
 
 /// The number of bytes that a client must transfer to restart the timeout of its turn.
 const PROGRESS_BYTES: usize = 1 << 20;
@@ -18,6 +26,8 @@ pub struct TurnQueue {
     /// The number of connections at the front of the queue that have their turn.
     pub turns: usize,
     connections: Mutex<VecDeque<Arc<Notify>>>,
+    /// The number of turns in a row whose clients have stalled.
+    stalls: AtomicU32,
 }
 
 impl TurnQueue {
@@ -25,6 +35,7 @@ impl TurnQueue {
         Arc::new(TurnQueue {
             turns,
             connections: Mutex::default(),
+            stalls: AtomicU32::new(0),
         })
     }
 
@@ -85,6 +96,33 @@ impl Turn {
         }
     }
 
+    /// Returns the time for which the client may send nothing.
+    ///
+    /// A connection that waits for its turn is not read, so only the turn reveals whether its client has stalled. A frozen
+    /// application leaves hundreds of them in the queue, and each would otherwise delay the others for the whole time.
+    pub fn silence_max(&self) -> Duration {
+        let stalls = self
+            .deadline
+            .map_or(0, |_| self.queue.stalls.load(Ordering::Relaxed));
+        UPLOAD_STALLED_AFTER / (1 << stalls.min(HALVINGS_MAX))
+    }
+
+    /// Leaves the queue, because the client has stalled. The connections that have waited as long have probably stalled
+    /// too, so the newest ones go next.
+    pub fn leave_stalled(mut self) {
+        if self.deadline.take().is_some() {
+            self.queue.stalls.fetch_add(1, Ordering::Relaxed);
+            if let Some(waiting) = self
+                .queue
+                .connections()
+                .make_contiguous()
+                .get_mut(self.queue.turns..)
+            {
+                waiting.reverse();
+            }
+        }
+    }
+
     /// Restarts the timeout if the turn has begun.
     pub fn extend(&mut self) {
         if let Some(deadline) = &mut self.deadline {
@@ -98,6 +136,9 @@ impl Drop for Turn {
     fn drop(&mut self) {
         let mut connections = self.queue.connections();
         connections.retain(|wake| !Arc::ptr_eq(wake, &self.wake));
+        if self.deadline.is_some() || connections.is_empty() {
+            self.queue.stalls.store(0, Ordering::Relaxed);
+        }
         if let Some(next) = connections.get(self.queue.turns - 1) {
             next.notify_one();
         }

@@ -33,7 +33,7 @@ fn a_finish_keeps_the_fence_while_the_copy_differs() {
         "`k7` in database 0 is only in the cluster",
     );
     let fenced = redis::cmd("GET").arg("k1").exec(&mut connect(port(&site)));
-    assert_eq!(fenced.expect_err("the keys are fenced").code(), Some("LOADING"));
+    assert_eq!(fenced.expect_err("the keys are fenced").code(), Some("FENCED"));
     source.run("SET k7 7");
 
     run_unreplicated(&source, "redis.call('lmove', 'list', 'list', 'left', 'right')");

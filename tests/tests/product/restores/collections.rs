@@ -369,7 +369,7 @@ fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
         .arg("jobs")
         .exec(redis)
         .expect_err("the key is fenced");
-    assert_eq!(error.code(), Some("LOADING"));
+    assert_eq!(error.code(), Some("FENCED"));
     let status = site.json("status");
     assert!(
         status["restores"][0]

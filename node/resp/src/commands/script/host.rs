@@ -17,6 +17,7 @@ use crate::fanout::part::{NextAction, Part};
 use crate::node::Node;
 use crate::program::{Environment, Limit};
 use crate::protocol::codec::Arguments;
+use crate::protocol::refusal::is_refusal;
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::shape::{Shape, write_answer, write_outcome};
 use crate::protocol::spec::Spec;
@@ -59,6 +60,8 @@ pub(super) struct ScriptHost<'h, 'e, 's> {
     pub(super) publications: &'h mut Publications,
     /// The reason why the host has interrupted the script.
     pub(super) limit: Option<Limit>,
+    /// Whether the script has called a command since the last poll.
+    pub(super) has_called: bool,
 }
 
 /// Returns `true` if scripts may not call the command. Redis sets `noscript` on the subcommands of the first four. A
@@ -198,6 +201,10 @@ impl ScriptHost<'_, '_, '_> {
                     _ => read_ranges(node, parts, &mut gather, self.environment)?,
                 }
                 gather.write(&mut reply, spec);
+                // The script could return this error after a write, and its client would then repeat that write.
+                if is_refusal(reply.out) {
+                    return Err(Limit::Overloaded);
+                }
             }
             Work::Publish(_) if node.bus.is_full() => return Err(Limit::Overloaded),
             Work::Publish(message) => {
@@ -250,6 +257,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             ));
         };
         self.session.protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
+        self.has_called = true;
         let result = self.run(handler, id, arguments);
         self.limit = result.as_ref().err().copied();
         result.map_err(|_| Interrupted)
@@ -257,7 +265,8 @@ impl Host for ScriptHost<'_, '_, '_> {
 
     fn poll(&mut self) -> Result<(), Interrupted> {
         self.environment.pace();
-        self.limit = self.environment.poll().err();
+        let in_time = self.environment.check_time(std::mem::take(&mut self.has_called));
+        self.limit = self.environment.poll().and(in_time).err();
         self.limit.map_or(Ok(()), |_| Err(Interrupted))
     }
 

@@ -107,8 +107,9 @@ impl Pipeline {
         let may_discard = self.assured != Some(number) && claim.answer_bytes > 0 && claim.kind == Kind::Read;
         let slot = &self.slots[self.position(number)];
         let origin = self.origin(slot.format, slot.is_whole());
-        let ticket = self.ticket(number, may_discard);
-        dispatch::submit(&self.node, origin, request, claim.cost, ticket);
+        if let Some(ticket) = self.unless_refused(self.ticket(number, may_discard)) {
+            dispatch::submit(&self.node, origin, request, claim.cost, ticket);
+        }
     }
 
     fn submit_batch(&mut self, members: Vec<QueuedRequest>) {
@@ -117,7 +118,9 @@ impl Pipeline {
         let origin = self.origin(self.slots[self.position(number)].format, false);
         let ticket = self.ticket(number, request.kind == Kind::Read);
         self.batches.insert(number, members);
-        dispatch::submit(&self.node, origin, request, 0, ticket);
+        if let Some(ticket) = self.unless_refused(ticket) {
+            dispatch::submit(&self.node, origin, request, 0, ticket);
+        }
     }
 
     fn ticket(&self, number: u64, may_discard: bool) -> Ticket {

@@ -86,7 +86,7 @@ impl Faults<'_> {
                     "restart  node {} stops, and starts again in {seconds} s",
                     id.0
                 ));
-                self.nodes.remove(at).stop();
+                self.nodes.remove(at).leave();
                 self.wait(OUTAGE)?;
                 let node = (self.start_node)(id)
                     .map_err(ProcessEvent::GiveUp)?
