@@ -17,7 +17,7 @@ from run import Command, Run
 
 MINUTES_MAX = 25
 
-PREVIOUS_RELEASE = "f5ec6cca"
+PREVIOUS_RELEASE = "20c068c0"
 FIRST_RELEASE = "c145072"
 
 SIMULATOR_SEEDS = 5000
@@ -34,7 +34,7 @@ def _modules(names: str) -> str:
 # Every test of the workspace is in exactly one of these sets, because CLUSTER and UNITS take what the others leave.
 COSTS = "(binary_id(flotilla-tests::product) & test(/^costs::long_run_/))"
 FIRST_PROTOCOL = "(package(flotilla-tests) & test(/long_run_.*first_release/))"
-GO = "(binary_id(flotilla-tests::product) & test(/^failover::writers::long_run_go_/))"
+GO = "(binary_id(flotilla-tests::product) & test(/^failover::(writers|pipelines)::long_run_go_/))"
 JAVA = "(binary_id(flotilla-tests::product) & test(/^failover::writers::long_run_java_/))"
 BACKUPS = _modules("backup_age backup_repositories backups export_import migration restores watches")
 CLIENTS = _modules(

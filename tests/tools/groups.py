@@ -121,6 +121,7 @@ GO_REDIS = (
 # Each of these tests runs clients of Python, Node.js and PHP.
 THREE_LANGUAGES = ["clients::", "failover::clients_with_a_user_and_tls", "tls_ports::clients_of_other_languages"]
 CLUSTER_CLIENTS = "failover::writers::long_run_cluster_clients_of_python_and_node"
+PIPELINES = "failover::pipelines::"
 S3_TEST = "backup_repositories::backups_in_s3"
 KV_EXAMPLE = "binary_id(kv::processes)"
 
@@ -201,14 +202,16 @@ GROUPS = [
     Group("s3", "SeaweedFS as an S3 server", [Conda("seaweedfs", "seaweedfs==4.18", "weed")], tests(S3_TEST)),
     Group(
         "python-clients",
-        "two versions of redis-py, Celery and RQ",
+        "three versions of redis-py, Celery and RQ",
         [
             Pip("python-clients", "tests/clients/requirements.txt", "python-clients=python", precompile=True),
             Pip("python-redis-4", "tests/clients/requirements-4.txt", "python-redis-4=python", precompile=True),
+            Pip("python-redis-7", "tests/clients/requirements-7.txt", "python-redis-7=python", precompile=True),
         ],
         tests(
             *THREE_LANGUAGES,
             CLUSTER_CLIENTS,
+            PIPELINES,
             "job_queues::",
             "redis_clients::introspection_commands",
             "redis_clients::redis_py_works",
@@ -219,14 +222,22 @@ GROUPS = [
         "node-clients",
         "Node.js with node-redis, ioredis, BullMQ and Playwright",
         [NODE, NODE_CLIENTS],
-        tests(*THREE_LANGUAGES, CLUSTER_CLIENTS, "job_queues::", "migration::sources::long_run_jobs", "page::", "readme::long_run_the_job_queue"),
+        tests(
+            *THREE_LANGUAGES,
+            CLUSTER_CLIENTS,
+            PIPELINES,
+            "job_queues::",
+            "migration::sources::long_run_jobs",
+            "page::",
+            "readme::long_run_the_job_queue",
+        ),
         {"NODE_PATH": str(NODE_CLIENTS.modules)},
     ),
     Group(
         "go",
         "go-redis",
         [GoProgram("go-writer", "tests/clients/go", GO_REDIS)],
-        tests("failover::writers::long_run_go_"),
+        tests("failover::(writers|pipelines)::long_run_go_"),
     ),
     Group(
         "java",
@@ -296,12 +307,15 @@ GROUPS = [
         "xz",
         "xz and tar, for the data of earlier releases",
         [FirstOf(recent("xz", "5.0"), Conda("xz", "xz==5.8.3", "xz")), Machine("tar", "tar")],
-        tests(
-            "backups::a_backup_of",
-            "backups::an_export_of",
-            "data::",
-            "old_nodes::a_member_",
-            binary="flotilla-tests::released",
+        either(
+            tests(
+                "backups::a_backup_of",
+                "backups::an_export_of",
+                "data::",
+                "old_nodes::a_member_",
+                binary="flotilla-tests::released",
+            ),
+            tests("a_directory_of", binary="kv::processes"),
         ),
     ),
     Group(

@@ -21,6 +21,9 @@ func connect(kind string, ports string) redis.UniversalClient {
 	for _, port := range strings.Split(ports, ",") {
 		addresses = append(addresses, "127.0.0.1:"+port)
 	}
+	if kind == "direct" {
+		return redis.NewClient(&redis.Options{Addr: addresses[0]})
+	}
 	if kind == "sentinel" {
 		return redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "mymaster", SentinelAddrs: addresses})
 	}
@@ -51,6 +54,9 @@ func checkListing(ctx context.Context, client redis.UniversalClient, prefix stri
 
 func main() {
 	ctx := context.Background()
+	if os.Args[1] == "pipelines" {
+		sendPipelines(ctx, connect(os.Args[2], os.Args[4]), os.Args[3])
+	}
 	prefix := os.Args[2]
 	client := connect(os.Args[1], os.Args[3])
 	for number := 0; ; number++ {

@@ -1,6 +1,9 @@
 //! Checks that clients leave a node that is cut off, and find another one through SENTINEL or HAProxy.
-//! `failover/writers.rs` does the same with real client libraries, and `job_queues` with real applications.
+//! `failover/writers.rs` and `failover/pipelines.rs` do the same with real client libraries, and `job_queues` with real
+//! applications.
 
+mod pipelines;
+mod writer;
 mod writers;
 
 use flotilla_tests::cluster::{Cluster, Links, Node, WAIT_TIMEOUT, free_ports, wait_until};
@@ -149,7 +152,14 @@ fn a_node_that_is_cut_off_lets_its_clients_go_and_the_others_announce_that() {
     assert_eq!(chosen_port(other, "mymaster"), Some(lost.resp_port));
 
     cut(&links, chosen, [third.id - 1]);
-    assert_eq!(exchange(&writer, "SET a 2\n", "\r\n"), "closed");
+    // A write in flight gets a reply, because its client would repeat it after a silent close.
+    let reply = exchange(&writer, "SET a 2\n", "closed");
+    assert!(
+        reply.starts_with("-UNKNOWN ")
+            || reply.starts_with("-CLUSTERDOWN ")
+            || reply.starts_with("-TRYAGAIN "),
+        "{reply}"
+    );
     waiting
         .iter()
         .for_each(|socket| assert_eq!(exchange(socket, "", "\r\n"), "closed"));

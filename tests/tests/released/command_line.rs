@@ -2,6 +2,7 @@
 //! exist, according to `-h`, the manual and the table of options. A flag that was renamed must keep its old
 //! spelling as an alias. Also checks exit codes and their names.
 
+use super::breaks::{as_of_today, is_removed};
 use super::dev::{run, succeed};
 use super::surface::{quoted, require_none, sections};
 use flotilla_config::exit::Code;
@@ -131,45 +132,8 @@ fn every_command_accepts_its_released_arguments() {
                 missing.push(format!("`{command}` is no command"));
             }
             help = entries.clone().unwrap_or_default();
-        } else if line.starts_with("* ") && line.contains("--storage-cache-bytes") {
-            // This default follows the memory limit on purpose.
-            let line = line.replace("default: 64MiB", "default: auto");
-            let line = line.replace("default: 256MiB", "default: auto");
-            missing.extend(complaint(command, &line, &help));
-        } else if line.starts_with("* ") && line.contains("--storage-memtable-bytes") {
-            // This default follows the memory limit on purpose. It is still 128MiB from 1.5 GiB on.
-            let line = line.replace("default: 128MiB", "default: auto");
-            missing.extend(complaint(command, &line, &help));
-        } else if command == "flotilla dev" && line.starts_with("* ") && line.contains("--log-level") {
-            // This default was raised on purpose, so that routine lines do not hide the banner.
-            missing.extend(complaint(
-                command,
-                &line.replace("default: info", "default: warn"),
-                &help,
-            ));
-        } else if line.starts_with("* ") && line.contains("--limits-value-bytes-max") {
-            // This default was raised on purpose, which only turns refusals into successes.
-            missing.extend(complaint(
-                command,
-                &line.replace("default: 1MiB", "default: 8MiB"),
-                &help,
-            ));
-        } else if line.starts_with("* ") && line.contains("--workers") {
-            // This default follows the cores on purpose. It is still 1 on a small machine.
-            missing.extend(complaint(
-                command,
-                &line.replace("default: 1", "default: auto"),
-                &help,
-            ));
-        } else if line.starts_with("* ") && line.contains("--resp-exactly-once") {
-            // This default was changed on purpose. It only replaces UNKNOWN errors with the true replies.
-            missing.extend(complaint(
-                command,
-                &line.replace("default: false", "default: true"),
-                &help,
-            ));
         } else if line.starts_with("* ") {
-            missing.extend(complaint(command, line, &help));
+            missing.extend(as_of_today(command, line).and_then(|line| complaint(command, &line, &help)));
         }
     }
     require_none(&missing);
@@ -187,7 +151,7 @@ fn every_key_of_the_configuration_file_is_still_one() {
         };
         key == "(no key)" || TABLE.iter().any(same)
     };
-    let lines = sections("Configuration").filter(|line| line.starts_with("* "));
+    let lines = sections("Configuration").filter(|line| line.starts_with("* ") && !is_removed(line));
     let missing: Vec<String> = lines.filter(|line| !is_there(line)).map(str::to_owned).collect();
     require_none(&missing);
 }

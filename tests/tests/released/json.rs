@@ -1,6 +1,7 @@
 //! Checks the commands' output against a release: the paths and types of their JSON, the columns of their
 //! tables, and their exit codes. Also checks the files that `dev` creates.
 
+use super::breaks::is_removed;
 use super::dev::run;
 use super::surface::{Release, quoted};
 use serde_json::Value;
@@ -62,7 +63,9 @@ fn lost(line: &str, answer: &[u8]) -> Vec<String> {
     let mut now = Vec::new();
     paths("", &value, &mut now);
     let old = line.split('`').skip(1).step_by(2);
-    old.filter(|old| !has(&now, old)).map(str::to_owned).collect()
+    old.filter(|old| !has(&now, old) && !is_removed(old))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns `true` if a table has `columns` in this order, possibly with others between them.

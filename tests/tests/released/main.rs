@@ -1,6 +1,6 @@
-//! Checks this build against what the releases 0.1.0 (c145072), 0.1.1 (e9c6b76), 0.1.2 (66aea52) and 0.1.3
-//! (f5ec6cca) promised: their interfaces, programs that use their crates, and the data of their clusters. The
-//! files are in `tests/released` and are never changed.
+//! Checks this build against what the releases 0.1.0 (c145072), 0.1.1 (e9c6b76), 0.1.2 (66aea52), 0.1.3
+//! (f5ec6cca) and 0.1.4 (20c068c0) promised: their interfaces, programs that use their crates, and the data of their
+//! clusters. The files are in `tests/released` and are never changed.
 //!
 //! Additions are allowed, except for members of exhaustive types. A test names each thing that is missing or
 //! different. A compile error in the `items` modules or in `program.rs` means that a public item changed in a
@@ -8,6 +8,7 @@
 
 mod aliases;
 mod backups;
+mod breaks;
 mod command_line;
 mod data;
 mod gateways;

@@ -7,12 +7,10 @@
 //! After the first `LISTS` numbers, the writer lists its keys in the way that its library does on a cluster, and
 //! exits unless it finds each one once.
 
+use super::writer::Writer;
 use super::{cut, reply_of, settled_choice, start_in_cluster_mode};
 use flotilla_tests::cluster::{Cluster, Links, wait_until};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 /// The number of lists of a writer. Their slots are spread over the nodes.
@@ -108,9 +106,10 @@ fn check_cluster_clients(cluster: &mut Cluster, links: &Links, commands: &[&'sta
 
 /// Starts a writer for each command, and waits until all have checked the listing of their keys.
 fn start_writers(cluster: &Cluster, commands: &[&'static str]) -> Vec<Writer> {
+    let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
     let mut writers = Vec::new();
     for command in commands {
-        let mut writer = Writer::start(cluster, command);
+        let mut writer = Writer::start(command, cluster.dir.path(), &ports);
         // A start can take seconds of CPU time, which would slow the first writes of the others down.
         wait_until(&format!("{command} starts"), || {
             writer.assert_running();
@@ -146,64 +145,7 @@ fn wait_for_writes(writers: &mut [Writer], event: &str) {
     }
 }
 
-/// A running writer. Dropping it kills the process, and prints its errors if the test has failed.
-struct Writer {
-    command: &'static str,
-    prefix: String,
-    process: Child,
-    /// The file with the acknowledged numbers.
-    output: PathBuf,
-    errors: PathBuf,
-}
-
 impl Writer {
-    fn start(cluster: &Cluster, command: &'static str) -> Writer {
-        let prefix = command.replace([' ', '.', '/'], "-");
-        let output = cluster.dir.path().join(format!("{prefix}.out"));
-        let errors = output.with_extension("log");
-        let ports: Vec<String> = cluster
-            .nodes
-            .iter()
-            .map(|node| node.resp_port.to_string())
-            .collect();
-        let (program, arguments) = command.split_once(' ').expect("a program and its arguments");
-        let process = Command::new(program)
-            .args(arguments.split(' '))
-            .args([&prefix, &ports.join(",")])
-            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/clients"))
-            .stdin(Stdio::null())
-            .stdout(File::create(&output).expect("the directory is writable"))
-            .stderr(File::create(&errors).expect("the directory is writable"))
-            .spawn()
-            .expect("the writer starts");
-        Writer {
-            command,
-            prefix,
-            process,
-            output,
-            errors,
-        }
-    }
-
-    fn assert_running(&mut self) {
-        let status = self.process.try_wait().expect("a child process");
-        assert_eq!(status, None, "{} has exited", self.command);
-    }
-
-    /// Returns the acknowledged numbers in ascending order.
-    fn acknowledged(&self) -> Vec<usize> {
-        let text = fs::read_to_string(&self.output).expect("the file exists");
-        // The last line may be incomplete.
-        let lines = text
-            .split_inclusive('\n')
-            .filter_map(|line| line.strip_suffix('\n'));
-        lines.map(|line| line.parse().expect("a number")).collect()
-    }
-
-    fn latest(&self) -> usize {
-        self.acknowledged().pop().unwrap_or(0)
-    }
-
     /// Returns the number of copies of each number in the writer's lists.
     fn stored(&self, cluster: &Cluster) -> BTreeMap<usize, usize> {
         let mut copies = BTreeMap::new();
@@ -226,16 +168,5 @@ impl Writer {
         let stored = self.stored(cluster);
         lost.retain(|number| !stored.contains_key(number));
         assert!(lost.is_empty(), "{} has lost {lost:?}", self.command);
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-        if std::thread::panicking() {
-            let errors = fs::read_to_string(&self.errors).unwrap_or_default();
-            println!("the errors of {}:\n{errors}", self.command);
-        }
     }
 }

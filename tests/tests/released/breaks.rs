@@ -1,0 +1,44 @@
+//! The parts of the releases' interfaces that were changed on purpose. The changelog has the upgrade step of each.
+
+/// The texts that identify a removed option or field of JSON.
+const REMOVED: [&str; 3] = ["--log-keys", ".madeStrict:", ".inputIsLimited:"];
+
+/// The changed flags. Each has the end of its command's name, the flag, and an old and a new part of its help.
+const CHANGED: [(&str, &str, &str, &str); 13] = [
+    // These defaults follow the memory limit and the cores.
+    ("", "--storage-cache-bytes", "default: 64MiB", "default: auto"),
+    ("", "--storage-cache-bytes", "default: 256MiB", "default: auto"),
+    ("", "--storage-memtable-bytes", "default: 128MiB", "default: auto"),
+    ("", "--workers", "default: 1", "default: auto"),
+    // Routine lines would hide the banner.
+    ("dev", "--log-level", "default: info", "default: warn"),
+    // These defaults only turn errors into successes.
+    ("", "--limits-value-bytes-max", "default: 1MiB", "default: 8MiB"),
+    ("", "--resp-exactly-once", "default: false", "default: true"),
+    // Clients repeat a command after five seconds.
+    ("", "--limits-request-timeout", "default: 5s", "default: 2500ms"),
+    // These defaults changed or skipped data.
+    ("", "--key-format", " [default: escaped]", ""),
+    ("bench", "--temporary", "--temporary`", "--temporary[=<BOOL>]`"),
+    ("import", "--database", " [default: 0]", ""),
+    ("import verify", "--database", " [default: 0]", ""),
+    // Every certificate with this name is an admin.
+    ("cert client", "--name", " [default: cli]", ""),
+];
+
+/// Returns `true` if a line or a path of a release's list names something that was removed.
+pub(super) fn is_removed(line: &str) -> bool {
+    REMOVED.iter().any(|removed| line.contains(removed))
+}
+
+/// Returns the `line` of a release's list about an argument of `command` as it applies today, unless that is gone.
+pub(super) fn as_of_today(command: &str, line: &str) -> Option<String> {
+    // Every new cluster is strict.
+    if is_removed(line) || (command == "flotilla init" && line.contains("`--strict`")) {
+        return None;
+    }
+    let changes = CHANGED
+        .iter()
+        .filter(|(end, flag, ..)| command.ends_with(end) && line.contains(flag));
+    Some(changes.fold(line.to_owned(), |line, (_, _, old, new)| line.replace(old, new)))
+}
