@@ -28,7 +28,7 @@ x-environment: &environment
   FLOTILLA_CERTS_CA: /etc/flotilla/certs/ca.crt
   FLOTILLA_CERTS_CERT: /etc/flotilla/certs/node-any.crt
   FLOTILLA_CERTS_KEY: /etc/flotilla/certs/node-any.key
-  # With these sizes, a node needs about 512 MB of memory.
+  # With these sizes, a node needs about 640 MiB of memory.
   FLOTILLA_STORAGE_MEMTABLE_BYTES: 32MiB
   FLOTILLA_STORAGE_CACHE_BYTES: 128MiB
   FLOTILLA_STORAGE_RING_BYTES: 256MiB

@@ -98,6 +98,10 @@ pub(crate) const REDB_CACHE_BYTES: usize = 32 << 20;
 /// a second, of which a tenth take 100 ms, keeps about 30 of them waiting for the slow reads alone.
 pub(crate) const LOAD_THREADS: usize = 128;
 
+/// The limit on those threads in a store with a small cache. Each thread takes memory, so the limit is one thread for
+/// each 2 MiB of the cache, between this number and `LOAD_THREADS`.
+pub(crate) const LOAD_THREADS_OF_SMALL_CACHE: usize = 64;
+
 /// The number of queued background reads from which a fork runs them itself.
 pub(crate) const FORK_LOADS_MAX: usize = 32;
 

@@ -2,9 +2,9 @@
 
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
-    BLOCK_BYTES, DELETED_ROWS_MAX, ENTRY_BYTES_PER_FLUSHED_BYTE, HANG_TIME, REDB_CACHE_BYTES,
-    RESTORED_BYTES_MIN, RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN,
-    SEGMENTS, SNAPSHOT_SECONDS,
+    BLOCK_BYTES, DELETED_ROWS_MAX, ENTRY_BYTES_PER_FLUSHED_BYTE, HANG_TIME, LOAD_THREADS,
+    LOAD_THREADS_OF_SMALL_CACHE, REDB_CACHE_BYTES, RESTORED_BYTES_MIN, RING_BYTES_MAX, RING_BYTES_MIN,
+    SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS, SNAPSHOT_SECONDS,
 };
 use multiraft::{NodeId, Space};
 use std::fs::File;
@@ -176,6 +176,12 @@ impl Options {
             segment_bytes,
             ..self
         }
+    }
+
+    /// Returns the largest number of threads that read from the disk, which follows from `cache_bytes`. They start
+    /// while the disk is slow, and each takes up to 2 MiB of memory until it has been idle for some seconds.
+    pub fn read_threads_max(&self) -> usize {
+        (self.cache_bytes >> 21).clamp(LOAD_THREADS_OF_SMALL_CACHE, LOAD_THREADS)
     }
 
     pub(crate) fn redb_cache_bytes(&self) -> usize {

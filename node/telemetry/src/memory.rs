@@ -21,6 +21,9 @@ const REDB_CACHE_MAX: u64 = 32 * MIB;
 /// The memory for the buffers of one checkpoint and one merge of runs in the state file.
 const BACKGROUND_BUFFERS: u64 = 32 * MIB;
 
+/// The memory for each thread that reads from a slow disk, which has its own heap and context for decompression.
+pub const PER_READ_THREAD: u64 = 2 * MIB;
+
 /// The automatic sizes are shares of the memory limit without a reserve, which is a quarter of the limit and at least
 /// this much. It covers the memory that does not shrink with the limit, such as `BASE` and the buffers.
 const RESERVE_MIN: u64 = 256 * MIB;
@@ -88,7 +91,14 @@ pub fn needed(options: &NodeOptions) -> u64 {
     // Add a quarter to the cache size, because threads free each other's allocations, which leaves gaps in the
     // allocator's pages.
     let caches = storage.cache_bytes / 4 * 5 + storage.cache_bytes.min(REDB_CACHE_MAX);
-    base + caches + storage.memtable_bytes * 3 + BACKGROUND_BUFFERS
+    let readers = read_threads_max(storage) * PER_READ_THREAD;
+    base + caches + readers + storage.memtable_bytes * 3 + BACKGROUND_BUFFERS
+}
+
+/// Returns the largest number of threads with which the store reads from the disk. A test of the server compares it
+/// with the store's own limit.
+pub fn read_threads_max(storage: &StorageOptions) -> u64 {
+    (storage.cache_bytes / PER_READ_THREAD).clamp(64, 128)
 }
 
 /// Returns the budget for the memory of clients, in bytes.
@@ -144,8 +154,10 @@ fn limit(root: &Path, groups: &str) -> Option<u64> {
         let (controllers, own) = line.split_once(':')?.1.split_once(":/")?;
         let ancestors = Path::new(own).ancestors();
         if controllers.is_empty() {
-            let of_group = |group| number_in(&root.join(group).join("memory.max"), "");
-            return ancestors.filter_map(of_group).min();
+            // Above `memory.high`, which systemd calls `MemoryHigh`, the kernel slows the process down severely.
+            let files = ancestors
+                .flat_map(|group| ["memory.max", "memory.high"].map(|name| root.join(group).join(name)));
+            return files.filter_map(|file| number_in(&file, "")).min();
         }
         controllers.split(',').find(|name| *name == "memory")?;
         let directories = ancestors.map(|group| root.join(controllers).join(group));
@@ -224,4 +236,8 @@ fn the_lowest_limit_above_a_process_counts() {
     set("", "3000\n");
     assert_eq!(limit(root.path(), "0::/slice/service\n"), Some(2000));
     assert_eq!(limit(root.path(), "0::/\n"), Some(3000));
+    for (high, lowest) in [("max\n", 2000), ("2500\n", 2000), ("1000\n", 1000)] {
+        std::fs::write(root.path().join("slice/service/memory.high"), high).unwrap();
+        assert_eq!(limit(root.path(), "0::/slice/service\n"), Some(lowest));
+    }
 }

@@ -153,6 +153,7 @@ impl Engine {
     pub(crate) fn new(parts: Parts) -> Engine {
         let workers = parts.options.workers;
         assert_eq!(parts.memories.len(), workers, "one memory per worker");
+        let read_threads_max = parts.options.read_threads_max();
         let used = parts.ring.used();
         let header = parts.log.header();
         Engine {
@@ -171,7 +172,7 @@ impl Engine {
             merge_work: Mutex::new(parts.merge_work),
             merge_wake: Condvar::new(),
             cold_keys: (0..workers).map(|_| Mutex::default()).collect(),
-            loads: Mutex::new(Loads::new(workers)),
+            loads: Mutex::new(Loads::new(workers, read_threads_max)),
             load_work: Condvar::new(),
             unread_filters: AtomicU64::new(0),
             database: RwLock::new(Some(parts.database)),

@@ -4,7 +4,8 @@
 //! in memory. No result depends on the pool.
 //!
 //! The number of active threads follows the duration of the loads. Pages that the system has cached cost only CPU
-//! time, which more threads would take from the workers. A slow disk needs many reads in flight.
+//! time, which more threads would take from the workers. A slow disk needs many reads in flight. Each thread has
+//! its own heap and context for decompression, so the threads that are no longer needed exit.
 
 use super::Engine;
 use crate::database::file::READS_SCATTERED;
@@ -13,7 +14,7 @@ use crate::limits::READS_AHEAD_MAX;
 use crate::locks::lock;
 use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, ReadError, Value, Version};
 use crate::seeded::{self, RunBug};
-use crate::state::loads::{Load, Loads};
+use crate::state::loads::{IDLE_PERIOD, Load, Loads};
 use multiraft::{Completion, LoadId};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -158,7 +159,7 @@ impl Engine {
         std::thread::scope(|scope| self.serve_loads(scope));
     }
 
-    /// Runs one thread of the read pool until the store stops.
+    /// Runs one thread of the read pool until the store stops or the thread is no longer needed.
     fn serve_loads<'s>(&'s self, scope: &'s Scope<'s, '_>) {
         // Each thread contains its own panic, because the scope would pass it on only after all the other threads
         // have exited.
@@ -167,24 +168,38 @@ impl Engine {
                 let needs_thread = lock(&self.loads).add_spare_thread();
                 if needs_thread {
                     let thread = std::thread::Builder::new().name("read".to_owned());
-                    // Ignore a failure to start a thread. With fewer threads, reads from a slow disk only take
-                    // longer.
-                    drop(thread.spawn_scoped(scope, move || self.serve_loads(scope)));
+                    if thread
+                        .spawn_scoped(scope, move || self.serve_loads(scope))
+                        .is_err()
+                    {
+                        // With fewer threads, reads from a slow disk only take longer.
+                        lock(&self.loads).cancel_spare_thread();
+                    }
                 }
                 self.work_off_loads();
             }
         });
     }
 
-    /// Sleeps until the pool needs this thread. Returns `false` if the store is stopping.
+    /// Sleeps until the pool needs this thread. Returns `false` if the thread must exit, because the store is
+    /// stopping or the pool has too many.
     fn wait_for_load(&self) -> bool {
-        let is_idle = |loads: &mut Loads| loads.wakeups == 0 && !self.is_stopping();
-        let mut loads = self
-            .load_work
-            .wait_while(lock(&self.loads), is_idle)
-            .unwrap_or_else(PoisonError::into_inner);
-        loads.wakeups = loads.wakeups.saturating_sub(1);
-        !self.is_stopping()
+        loop {
+            let now = Instant::now();
+            let mut loads = lock(&self.loads);
+            if self.is_stopping() || (loads.wakeups == 0 && loads.remove_idle_thread(now)) {
+                return false;
+            }
+            let is_idle = |loads: &mut Loads| loads.wakeups == 0 && !self.is_stopping();
+            let (mut loads, _) = self
+                .load_work
+                .wait_timeout_while(loads, IDLE_PERIOD, is_idle)
+                .unwrap_or_else(PoisonError::into_inner);
+            if loads.wakeups > 0 {
+                loads.wakeups -= 1;
+                return !self.is_stopping();
+            }
+        }
     }
 
     fn work_off_loads(&self) {

@@ -8,7 +8,6 @@
 //! Callers read the clock before they lock the queue, which all workers and all threads of the pool share.
 
 use super::cold_keys::KeyLoad;
-use crate::limits::LOAD_THREADS;
 use crate::runs::{Depth, Direction, KeyRange};
 use multiraft::LoadId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,6 +23,10 @@ const FIRST_AVERAGE: Duration = Duration::from_millis(1);
 /// The smoothing factor for the average duration of a load. A new measurement has a weight of
 /// `1 / AVERAGE_OVER`.
 const AVERAGE_OVER: u32 = 16;
+
+/// The period for which the pool keeps the threads that it has needed at once. A surplus thread exits after one or
+/// two such periods.
+pub(crate) const IDLE_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) enum Load {
@@ -52,8 +55,14 @@ pub(crate) struct Loads {
     /// The loads that wait or run, and the joins that wait for them.
     open: BTreeMap<LoadId, OpenLoad>,
     last: LoadId,
-    /// The number of threads that the pool has started.
+    /// The number of threads that the pool has, and its limit.
     threads: usize,
+    threads_max: usize,
+    /// The start of the current `IDLE_PERIOD`.
+    period_began: Instant,
+    /// The most threads that were awake at once in the current period, and in the previous one.
+    peak: usize,
+    previous_peak: usize,
     /// The number of pool threads that are awake or have been notified.
     pub(crate) awake: usize,
     /// The number of wake-up notifications that no thread has consumed yet.
@@ -86,13 +95,17 @@ struct Client {
 }
 
 impl Loads {
-    pub(crate) fn new(workers: usize) -> Loads {
+    pub(crate) fn new(workers: usize, threads_max: usize) -> Loads {
         Loads {
             waiting: VecDeque::new(),
             running: BTreeMap::new(),
             open: BTreeMap::new(),
             last: LoadId(0),
             threads: 1,
+            threads_max,
+            period_began: Instant::now(),
+            peak: 0,
+            previous_peak: 0,
             awake: 0,
             wakeups: 0,
             average: FIRST_AVERAGE,
@@ -210,7 +223,7 @@ impl Loads {
         let oldest = self.running.first_key_value();
         let running = oldest.map_or(Duration::ZERO, |(_, began)| now.duration_since(*began));
         let threads = self.average.max(running).as_micros() / TIME_PER_THREAD.as_micros();
-        (threads as usize).clamp(2, LOAD_THREADS)
+        (threads as usize).clamp(2, self.threads_max)
     }
 
     /// Returns `true` if the queued reads need one more thread of the read pool, which the caller must then
@@ -222,13 +235,61 @@ impl Loads {
             && self.awake < self.threads_wanted(now);
         self.awake += usize::from(is_needed);
         self.wakeups += usize::from(is_needed);
+        self.peak = self.peak.max(self.awake);
         is_needed
     }
 
     /// Returns `true` if no thread is left for the next wake-up, so that the caller must start one.
     pub(crate) fn add_spare_thread(&mut self) -> bool {
-        let is_needed = self.threads <= self.awake && self.threads < LOAD_THREADS;
+        let is_needed = self.threads <= self.awake && self.threads < self.threads_max;
         self.threads += usize::from(is_needed);
         is_needed
     }
+
+    /// Records that the thread which `add_spare_thread` has counted could not be started.
+    pub(crate) fn cancel_spare_thread(&mut self) {
+        self.threads -= 1;
+    }
+
+    /// Returns `true` if the calling thread, which is idle, must exit. The pool keeps one thread more than it has
+    /// recently needed. A thread's own idle time would not do, because a few loads wake all threads in turn.
+    pub(crate) fn remove_idle_thread(&mut self, now: Instant) -> bool {
+        if now.duration_since(self.period_began) >= IDLE_PERIOD {
+            self.period_began = now;
+            self.previous_peak = self.peak;
+            self.peak = self.awake;
+        }
+        let is_surplus = self.threads > self.peak.max(self.previous_peak) + 1;
+        self.threads -= usize::from(is_surplus);
+        is_surplus
+    }
+}
+
+#[test]
+fn the_pool_grows_to_its_limit_and_shrinks_to_one_thread() {
+    let mut loads = Loads::new(1, 8);
+    let began = loads.period_began;
+    let mut running = Vec::new();
+    for run in 0..20 {
+        let load = Load::Seek {
+            range: KeyRange::default(),
+            direction: Direction::Forward,
+            run,
+        };
+        loads.push(0, load);
+        if loads.add_thread(began) {
+            loads.add_spare_thread();
+            running.push(loads.start(began).unwrap().0);
+        }
+    }
+    assert_eq!(loads.threads, 8);
+    for id in running {
+        loads.finish(id, began);
+        loads.awake -= 1;
+    }
+    let exits = [0, 1, 2].map(|periods| {
+        let now = began + IDLE_PERIOD * periods;
+        (0..8).filter(|_| loads.remove_idle_thread(now)).count()
+    });
+    assert_eq!(exits, [0, 0, 7]);
 }

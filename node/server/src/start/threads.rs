@@ -13,8 +13,6 @@ use std::num::NonZero;
 /// The size of the log ring that each worker needs. The workers share the ring's free space equally, two
 /// checkpoints are only guaranteed to free half of the ring, and each share must hold the largest entry.
 const RING_BYTES_PER_WORKER: u64 = 2 * PAYLOAD_BYTES_MAX as u64;
-/// The memory that additional workers always leave free, because a bulk load can exceed the node's estimate.
-const SPARE_BYTES_MIN: u64 = 128 << 20;
 /// The largest automatic number of threads that merge runs. More would only wait for redb's single writer.
 const MERGE_THREADS_MAX: usize = 4;
 
@@ -86,7 +84,9 @@ fn workers_max(options: &NodeOptions, resources: Resources) -> usize {
     let spare = resources
         .memory
         .map_or(u64::MAX, |bytes| bytes.saturating_sub(memory::needed(&alone)));
-    let for_workers = (spare / 2).min(spare.saturating_sub(SPARE_BYTES_MIN));
+    // The read threads take their memory only while the disk is slow, so it usually counts as free.
+    let for_reads = memory::read_threads_max(&options.storage) * memory::PER_READ_THREAD;
+    let for_workers = (spare.saturating_add(for_reads) / 2).min(spare);
     let by_memory = 1 + for_workers / memory::PER_WORKER;
     let ring_bytes = options
         .storage
@@ -140,6 +140,25 @@ mod tests {
     }
 
     #[test]
+    fn the_automatic_sizes_leave_memory_for_all_read_threads_of_the_store() {
+        for limit_mib in (384..4096).step_by(8) {
+            let layers = Layers {
+                file: Some(("f.toml", "workers = 1")),
+                env: &|_| None,
+                flags: &[],
+            };
+            let mut options = resolve_shared(layers).unwrap();
+            memory::choose_sizes(&mut options.storage, limit_mib << 20);
+            let store = crate::start::store_options(&options.storage, 1, 1 << 20);
+            assert_eq!(
+                memory::read_threads_max(&options.storage),
+                store.read_threads_max() as u64
+            );
+            assert!(memory::needed(&options) <= limit_mib << 20, "{limit_mib} MiB");
+        }
+    }
+
+    #[test]
     fn explicit_numbers_are_kept() {
         let file = "workers = 5\n[threads]\ngateway = 1\nnetwork = \"auto\"\nmerge = 6\n";
         assert_eq!(chosen(file, 32, Some(100)), [5, 1, 8, 6]);
@@ -149,7 +168,7 @@ mod tests {
     fn workers_must_fit_into_the_memory_and_the_log() {
         assert_eq!(chosen("", 32, Some(384))[0], 1);
         assert_eq!(chosen("", 32, Some(512))[0], 1);
-        assert_eq!(chosen("", 32, Some(1200))[0], 4);
+        assert_eq!(chosen("", 32, Some(1536))[0], 4);
         let ring = |size| format!("storage.ring_bytes = \"{size}\"\nstorage.memtable_bytes = \"1MiB\"\n");
         assert_eq!(chosen(&ring("16MiB"), 32, None)[0], 1);
         assert_eq!(chosen(&ring("128MiB"), 32, None)[0], 4);
