@@ -227,9 +227,14 @@ fn check_reasons(cluster: &Cluster) {
     let because = |range: &&Value| {
         range["notSplitBecause"]
             .as_str()
-            .is_some_and(|why| why.contains("50:one"))
+            .is_some_and(|why| why.contains("for one key"))
     };
     let stuck = hot.iter().find(because).expect("the range of the one key");
+    assert_eq!(
+        stuck["id"],
+        items(cluster, "range locate 50:one")[0]["range"]["id"]
+    );
+    assert!(!stuck["notSplitBecause"].to_string().contains("50:one"));
     let shown = &items(cluster, &format!("range show {}", stuck["id"]))[0];
     assert_eq!(shown["load"]["notSplitBecause"], stuck["notSplitBecause"]);
 }

@@ -225,5 +225,6 @@ pub mod crossings;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod halves;
+pub mod separator;
 #[cfg(test)]
 mod tests;

@@ -134,7 +134,7 @@ impl Splitter {
                 self.visit(&key, order.until).await?;
                 range = self.locate(&key, order.until).await?;
             }
-            check_range(&order, &range, &key)?;
+            check_range(&order, &range)?;
             let mut here: Vec<Bytes> = left
                 .iter()
                 .take_while(|key| range.span().contains(key))
@@ -389,14 +389,14 @@ fn check_tag(key: &[u8]) -> Outcomes<()> {
     }
 }
 
-fn check_range(order: &Order, range: &RangeDescriptor, key: &[u8]) -> Outcomes<()> {
+/// Rejects a range that is not the one that `order` names. The error omits the split key, because it may be logged.
+fn check_range(order: &Order, range: &RangeDescriptor) -> Outcomes<()> {
     let id = range.group.0;
     if order.range.is_some_and(|wanted| wanted != range.group) {
         let wanted = order.range.map_or(0, |wanted| wanted.0);
-        let key = shown(key);
         let hint = "find a key's range with `flotilla range locate`";
         return Err(Rejection::BadRequest(format!(
-            "{key} lies in range {id}, not in range {wanted}: {hint}"
+            "a split key lies in range {id}, not in range {wanted}: {hint}"
         )));
     }
     match order.generation {

@@ -62,6 +62,13 @@ impl WriteSpans {
         self.divisible.iter().map(|(least, _)| border(least))
     }
 
+    /// Returns the greatest key before `key` at which a divisible write ends. A border that stays above it is
+    /// crossed by no more writes than `key`.
+    pub fn last_end_before(&self, key: &[u8]) -> Option<&[u8]> {
+        let ends = self.divisible.iter().map(|(_, greatest)| &greatest[..]);
+        ends.filter(|end| *end < key).max()
+    }
+
     /// Returns the least crossed split key whose offset lies in `window`. Among equally crossed keys, it returns
     /// the one nearest to `even`, which is always a choice itself. `measured` lists keys of the range in order.
     pub fn least_crossed(

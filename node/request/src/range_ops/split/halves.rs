@@ -9,8 +9,8 @@
 //!
 //! The key must not separate keys that are often written together (`crossings.rs`).
 
-use super::border;
 use super::crossings::WriteSpans;
+use super::{border, separator};
 use bytes::Bytes;
 use flotilla_kv::{Span, Touch};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,22 +32,12 @@ pub enum SplitObstacle {
     /// The range received too few requests. Holds the number of samples.
     #[error("too few requests were sampled to locate its load: {0}, but {FEWEST} are needed")]
     Few(usize),
-    /// Most requests are for a single key.
-    #[error("{share} % of its requests are for the key \"{}\"", .key.escape_ascii())]
-    Key {
-        /// The hot key.
-        key: Bytes,
-        /// The percentage of the requests that are for that key.
-        share: usize,
-    },
-    /// Most requests are for keys that share one tag.
-    #[error("{share} % of its requests are for the tag \"{}\", whose keys stay together", .tag.escape_ascii())]
-    Tag {
-        /// The hot tag.
-        tag: Bytes,
-        /// The percentage of the requests that are for that tag.
-        share: usize,
-    },
+    /// Most requests are for a single key. Holds their percentage. The reason is logged, so it omits the key.
+    #[error("{0} % of its requests are for one key, which `flotilla top` shows")]
+    Key(usize),
+    /// Most requests are for keys that share one tag. Holds their percentage.
+    #[error("{0} % of its requests are for one tag, whose keys stay together")]
+    Tag(usize),
     /// Most requests are scans that would span both halves. Holds their percentage.
     #[error("{0} % of its requests are scans that cross the best split key")]
     Across(usize),
@@ -72,8 +62,8 @@ impl SplitObstacle {
     pub fn place(&self) -> usize {
         match self {
             SplitObstacle::Few(_) => 0,
-            SplitObstacle::Key { .. } => 1,
-            SplitObstacle::Tag { .. } => 2,
+            SplitObstacle::Key(_) => 1,
+            SplitObstacle::Tag(_) => 2,
             SplitObstacle::Across(_) => 3,
             SplitObstacle::Moving => 4,
             SplitObstacle::Uneven => 5,
@@ -141,10 +131,22 @@ pub fn halve(span: Span<'_>, drawn: &[Touch]) -> Result<Bytes, SplitObstacle> {
     };
     let uncrossed = choices.iter().filter(|(_, key)| !spans.cross(key));
     match uncrossed.max_by_key(evenness).filter(divides) {
-        Some((_, key)) if stays(key, touches) => Ok(Bytes::copy_from_slice(key)),
+        Some((_, key)) if stays(key, touches) => Ok(shorten(key, span, drawn)),
         Some(_) => Err(SplitObstacle::Moving),
         None => Err(SplitObstacle::Crossed(spans.percent(most_even))),
     }
+}
+
+/// Returns the shortest prefix of `key` that has the same sampled keys on its left.
+fn shorten(key: &[u8], span: Span<'_>, drawn: &[Touch]) -> Bytes {
+    let sampled = drawn.iter().flat_map(|touch| {
+        let greatest = touch.extent.as_ref().map(|(_, greatest)| &greatest[..]);
+        std::iter::once(&touch.first[..]).chain(greatest)
+    });
+    let floor = sampled
+        .filter(|sampled| *sampled < key)
+        .fold(span.start, Ord::max);
+    Bytes::copy_from_slice(separator::shortest(floor, key))
 }
 
 /// Returns `true` if both the earlier and the later samples lie on both sides of `key`. This fails if keys
@@ -167,12 +169,11 @@ fn explain(best: Option<Sides>, weights: &BTreeMap<&[u8], usize>, touches: &[&To
         return SplitObstacle::Uneven;
     }
     let share = percent(*count);
-    let name = Bytes::copy_from_slice(heaviest);
-    let is_key = |touch: &&&Touch| touch.first == name;
+    let is_key = |touch: &&&Touch| *touch.first == **heaviest;
     if touches.iter().filter(is_key).count() * 2 > *count {
-        SplitObstacle::Key { key: name, share }
+        SplitObstacle::Key(share)
     } else {
-        SplitObstacle::Tag { tag: name, share }
+        SplitObstacle::Tag(share)
     }
 }
 
@@ -211,12 +212,12 @@ mod tests {
 
     #[test]
     fn a_range_is_cut_where_its_requests_fall_into_halves() {
-        assert_eq!(range(&keys(200)), Ok("k100".into()));
+        assert_eq!(range(&keys(200)), Ok("k1".into()));
         let mut with_foreign_keys = keys(200);
         with_foreign_keys.extend((0..300).map(|_| touch("z")));
         assert_eq!(
             range(&with_foreign_keys),
-            Ok("k100".into()),
+            Ok("k1".into()),
             "what a split took away does not count"
         );
         let mut with_a_favourite = keys(200);
@@ -233,10 +234,9 @@ mod tests {
         };
         let span = Span::ALL;
         let two = [tagged("a", 100), tagged("b", 100)].concat();
-        assert_eq!(halve(span, &mixed(two)), Ok("{b}".into()));
+        assert_eq!(halve(span, &mixed(two)), Ok("{b".into()));
         let one = halve(span, &[tagged("a", 190), tagged("b", 10)].concat());
-        let tag = Bytes::from("{a}");
-        assert_eq!(one, Err(SplitObstacle::Tag { tag, share: 95 }));
+        assert_eq!(one, Err(SplitObstacle::Tag(95)));
     }
 
     #[test]
@@ -248,7 +248,7 @@ mod tests {
             };
             range(&[keys(200), vec![write; 4]].concat())
         };
-        assert_eq!(with_writes("k070", "k109"), Ok("k110".into()));
+        assert_eq!(with_writes("k070", "k109"), Ok("k11".into()));
         assert_eq!(with_writes("k010", "k190"), Err(SplitObstacle::Crossed(100)));
     }
 
@@ -264,8 +264,7 @@ mod tests {
         assert_eq!(range(&keys(FEWEST - 1)), Err(SplitObstacle::Few(FEWEST - 1)));
         let mut hot = keys(40);
         hot.extend((0..160).map(|_| touch("k020")));
-        let key = Bytes::from("k020");
-        assert_eq!(range(&hot), Err(SplitObstacle::Key { key, share: 80 }));
+        assert_eq!(range(&hot), Err(SplitObstacle::Key(80)));
         let scan = |at: usize| Touch {
             end: Some("w".into()),
             ..touch(&format!("c{at:03}"))
@@ -283,6 +282,6 @@ mod tests {
             "two thirds on one side do"
         );
         let first = vec![touch("b"); 100];
-        assert!(matches!(range(&first), Err(SplitObstacle::Key { .. })));
+        assert!(matches!(range(&first), Err(SplitObstacle::Key(_))));
     }
 }

@@ -13,7 +13,7 @@ use flotilla_kv::state::user_key;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_placement::words::counted;
 use flotilla_request::range_ops::split::crossings::WriteSpans;
-use flotilla_request::range_ops::split::{PARTS_MAX, border};
+use flotilla_request::range_ops::split::{PARTS_MAX, border, separator};
 use std::collections::BTreeSet;
 use store_redb::Store;
 
@@ -71,19 +71,59 @@ impl Splitter {
                 counted(profile.borders.len(), "part")
             )));
         }
-        if let SplitPoints::Bytes(bytes) = order.at {
-            profile.enclose_tags(bytes);
-        }
+        let large_tags = match order.at {
+            SplitPoints::Bytes(bytes) => profile.enclose_tags(bytes),
+            _ => Vec::new(),
+        };
         let even = profile.divide(whole.bytes, parts, parts == least);
         let keys = even.iter().map(|even| {
             let window = even.offset.saturating_sub(slack)..=even.offset + slack;
             spans.least_crossed(even, window, &profile.borders)
         });
-        Ok(keys.collect())
+        search.shorten_all(keys.collect(), spans, &large_tags).await
     }
 }
 
 impl Search<'_> {
+    /// Cuts each of `keys` to its shortest prefix that leaves the same stored keys and sampled writes on its left.
+    /// The start of a large tag stays whole, because other keys could otherwise join the tag's range.
+    async fn shorten_all(
+        &self,
+        keys: BTreeSet<Bytes>,
+        spans: &WriteSpans,
+        large_tags: &[Bytes],
+    ) -> Outcomes<BTreeSet<Bytes>> {
+        let mut borders = BTreeSet::new();
+        let mut previous = &self.range.start[..];
+        for key in &keys {
+            if large_tags.contains(key) {
+                borders.insert(key.clone());
+            } else {
+                let floor = previous.max(spans.last_end_before(key).unwrap_or_default());
+                borders.insert(self.shorten(floor, key).await?);
+            }
+            previous = key;
+        }
+        Ok(borders)
+    }
+
+    /// Returns the shortest prefix of `key` above `floor` from which no key is stored up to `key`. A range cannot
+    /// return the key before another one, so this is a binary search.
+    async fn shorten(&self, floor: &[u8], key: &Bytes) -> Outcomes<Bytes> {
+        let lengths = separator::lengths(floor, key);
+        let mut least = 0;
+        let mut sufficient = lengths.len() - 1;
+        while least < sufficient {
+            let middle = least.midpoint(sufficient);
+            if self.has_keys(&key.slice(..lengths[middle]), Some(key)).await? {
+                least = middle + 1;
+            } else {
+                sufficient = middle;
+            }
+        }
+        Ok(key.slice(..lengths[sufficient]))
+    }
+
     /// Returns the possible split keys of the range.
     async fn profile(&self) -> Outcomes<Profile> {
         if self.is_indivisible().await? {

@@ -88,17 +88,20 @@ impl Profile {
     }
 
     /// Moves the border after each tag of more than `bytes` to the very end of that tag. No other key can
-    /// then join the tag's range, and cause another split with another recount of the tag.
-    pub(super) fn enclose_tags(&mut self, bytes: u64) {
+    /// then join the tag's range, and cause another split with another recount of the tag. Returns those tags.
+    pub(super) fn enclose_tags(&mut self, bytes: u64) -> Vec<Bytes> {
+        let mut enclosed = Vec::new();
         for at in (1..self.borders.len()).rev() {
             let tag = &self.borders[at - 1];
             let next = &self.borders[at];
             if next.offset - tag.offset > bytes
                 && let Some(end) = after_tag(&tag.key)
             {
+                enclosed.push(tag.key.clone());
                 self.borders[at].key = end;
             }
         }
+        enclosed
     }
 
     /// Returns the borders that are nearest to an even division of `whole` bytes, each with the offset at
@@ -192,7 +195,7 @@ mod tests {
     #[test]
     fn a_large_tag_gets_a_range_that_no_other_key_can_join() {
         let mut profile = profile(&[("b", 1), ("{t}1", 2), ("{t}2", 50), ("{u}1", 98), ("{v}1", 99)]);
-        profile.enclose_tags(25);
+        assert_eq!(profile.enclose_tags(25), ["{t}"]);
         assert_eq!(keys(profile.divide(100, 4, false)), ["{t}", "{t~"]);
     }
 }
