@@ -11,7 +11,8 @@
 //!
 //! The [`Policy`] combines the table with the node's options, and decides who a password or a [`Certificate`]
 //! belongs to. The [`Guard`] is the handle that all gateways of a node share. It holds the current policy,
-//! passes each [`Edit`] to the cluster, and passes each [`Event`] to the security log.
+//! passes each [`Edit`] to the cluster, and passes each [`Event`] to the security log. [`KeyNames`] decides which names
+//! of keys a report or an event may show to a user.
 //!
 //! This crate uses neither the disk nor the network. `node/server/src/access` stores and distributes the table.
 
@@ -21,6 +22,7 @@ mod digest;
 mod edit;
 mod event;
 mod guard;
+mod key_names;
 mod policy;
 pub mod protocol;
 mod rights;
@@ -35,6 +37,7 @@ pub use digest::{NotADigest, random_bytes};
 pub use edit::{Applied, Edit, EditError, EditErrorKind, Existence, NAME_BYTES_MAX, Setting, UserChange};
 pub use event::{Actor, Event, EventKind, EventSink, Port};
 pub use guard::{EditDone, Editor, Guard};
+pub use key_names::{HIDDEN, HiddenBorder, KeyNames};
 pub use policy::{DefaultUser, Judgement, Policy, Refusal};
 pub use rights::{KeyAccess, PATTERNS_MAX, Rights, RuleError};
 pub use role::{Right, Role};

@@ -1,7 +1,7 @@
 //! A user, and the ACL rules that concern its passwords. `rights.rs` handles all other rules.
 
 use crate::digest::Digest;
-use crate::rights::{KeyAccess, Rights, RuleError};
+use crate::rights::{Rights, RuleError};
 use crate::role::{Right, Role};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -119,13 +119,6 @@ impl User {
     /// Returns `true` if the user's role has `right`, or if `right` needs no role.
     pub fn has(&self, right: Right) -> bool {
         right == Right::Connect || self.role.is_some_and(|role| role.has(right))
-    }
-
-    /// Returns `true` if the user's role or rules reveal the name of every key anyway, so that a report may name any.
-    pub fn sees_all_keys(&self) -> bool {
-        let rights = &self.rights;
-        self.has(Right::Snapshot)
-            || (rights.allows_all_keys(KeyAccess::Read) && rights.allows_all_databases())
     }
 
     /// Returns the rules that recreate this user, as `ACL LIST` shows them after the name.

@@ -4,6 +4,7 @@
 
 use super::connect::{ConnectArguments, connect, connect_to, failure, require_role, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_list, table};
+use super::range_table::{bound, is_hidden};
 use super::stuck::StuckReplicas;
 use clap::Args;
 use flotilla_client::{AuditRow, AuditVerdict, NodeRow, RangeRow};
@@ -196,7 +197,13 @@ fn check_tiling(node: u64, ranges: &[RangeRow], key_format: KeyFormat) -> Vec<Fi
             what,
         });
     };
-    let shown = |key: &[u8]| key_format.show_stored(key);
+    let shown = |key: &[u8]| {
+        if is_hidden(key) {
+            bound(Some(key), key_format)
+        } else {
+            key_format.show_stored(key)
+        }
+    };
     // The ranges checked so far cover all keys below `covered`. `None` means that they cover all keys.
     let mut covered = Some(&[][..]);
     for range in ranges {

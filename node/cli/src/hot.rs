@@ -1,8 +1,8 @@
 //! `flotilla range hot`: lists the busiest ranges, using the load that their leaders measure.
 
 use super::connect::{ConnectArguments, connect, connect_to, failure, require_role, runtime};
-use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
-use super::range_table::bound;
+use super::output::{self, Align, Format, KeyFormat, json_list, table};
+use super::range_table::{bound, bound_json};
 use super::watch::WatchArguments;
 use clap::{Args, ValueEnum};
 use flotilla_client::{LoadRow, NodeRow, RangeRow};
@@ -143,8 +143,8 @@ fn render(hottest: &[HotRange], key_format: KeyFormat, output: Format) -> String
         let item = |HotRange { node, load, range }: &HotRange| {
             let mut shown = load_json(load);
             shown["id"] = json!(range.id);
-            shown["start"] = json_bytes(&range.start);
-            shown["end"] = json!(range.end.as_ref().map(|end| json_bytes(end)));
+            shown["start"] = bound_json(&range.start);
+            shown["end"] = json!(range.end.as_deref().map(bound_json));
             shown["leader"] = json!(node);
             shown
         };

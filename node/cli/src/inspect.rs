@@ -3,14 +3,15 @@
 //!
 //! The `show` commands connect to each node involved, so they print that node's own state.
 
-use super::connect::{ConnectArguments, connect, connect_to, failure, require_role, runtime};
+use super::connect::{ConnectArguments, connect, connect_to, denied, failure, require_role, runtime};
 use super::node_name::NodeName;
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
-use super::range_table::{bound, range_cells, range_json, render_ranges};
+use super::range_table::{bound, is_hidden, range_cells, range_json, render_ranges};
 use super::stuck::StuckReplicas;
 use super::watch::WatchArguments;
-use super::{hot, meta};
+use super::{access_client, hot, meta};
 use clap::Args;
+use flotilla_access::{KeyNames, User};
 use flotilla_client::{
     AuditRow, AuditVerdict, Client, LoadRow, NodeRow, RangeRow, ReplicaRole, ReplicaRow, Status,
 };
@@ -18,6 +19,7 @@ use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words;
 use flotilla_request::view::FrozenRange;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 #[derive(Debug, Args)]
 pub(super) struct ShowArguments {
@@ -347,7 +349,11 @@ pub(super) fn locate(arguments: &LocateArguments, output: Format) -> Result<(), 
         .map_err(|why| Failure::new(Code::Usage, why))?;
     let ranges = runtime()?.block_on(async {
         let client = connect(&arguments.connection).await?;
-        client.ranges().await.map_err(failure)
+        let ranges = client.ranges().await.map_err(failure)?;
+        if ranges.iter().any(|range| is_hidden(&range.start)) {
+            require_known_borders(&client, &keys).await?;
+        }
+        Ok::<_, Failure>(ranges)
     })?;
     let found = keys
         .iter()
@@ -365,6 +371,22 @@ pub(super) fn locate(arguments: &LocateArguments, output: Format) -> Result<(), 
         )
         .hint("run `flotilla range check` to compare the ranges of all nodes")),
     }
+}
+
+/// Fails unless the user sees the borders around all `keys`. A hidden border may lie on either side of another key.
+async fn require_known_borders(client: &Client, keys: &[Vec<u8>]) -> Result<(), Failure> {
+    let rules = access_client::identity(client).await?.rules.unwrap_or_default();
+    let user = User {
+        rights: rules.try_into().unwrap_or_default(),
+        ..User::default()
+    };
+    let names = KeyNames::by_rules(&Arc::new(user));
+    if keys.iter().all(|key| names.shows_prefix(key)) {
+        return Ok(());
+    }
+    let why =
+        "permission denied: locating a key needs the role backup or admin, or a rule ~PREFIX* that covers it";
+    Err(denied(why.to_owned()))
 }
 
 /// Returns the range that holds `key`, if there is one. `ranges` must be in key order.

@@ -31,10 +31,11 @@ const RETRIES_MAX: u32 = 2;
 pub(super) struct StepwiseMerge<'a> {
     client: &'a Client,
     left: u64,
-    /// The key at which the left range must end, or `None` for the end of all keys.
-    goal: Option<Vec<u8>>,
-    /// The key at which the left range ended at the last step.
-    reached: Vec<u8>,
+    /// The range at whose start the left range must end, or `None` for the end of all keys. An ID stands for a
+    /// border, because a range never changes its start, and the user may not see the borders.
+    goal: Option<u64>,
+    /// The range at whose start the left range ended at the last step.
+    reached: u64,
     /// The sizes of the ranges that may have to be split.
     sizes: BTreeMap<u64, u64>,
     /// The range and the generation of the last split that was sent.
@@ -99,11 +100,12 @@ impl<'a> StepwiseMerge<'a> {
             let why = format!("the ranges hold {total} together, and a range is split again above {limit}");
             return Err(Failure::new(Code::Conflict, why).hint("raise split.bytes on all nodes first"));
         }
+        check_neighbours(&ranges[count], ranges.get(count + 1))?;
         Ok(Some(StepwiseMerge {
             client,
             left,
-            goal: ranges[count].end.clone(),
-            reached: ranges[1].start.clone(),
+            goal: ranges.get(count + 1).map(|range| range.id),
+            reached: ranges[1].id,
             sizes,
             splitting: None,
             last: Some(ranges[count].id),
@@ -167,33 +169,26 @@ impl<'a> StepwiseMerge<'a> {
             ops::check(&operation).map_err(|why| failed(why.message))?;
         }
         let id = self.left;
-        let mut ranges = ranges_from(self.client, self.left).await?;
-        let is_before_goal = |key: &Vec<u8>| self.goal.as_ref().is_none_or(|goal| key < goal);
-        ranges.retain(|range| is_before_goal(&range.start));
-        let (left, rest) = ranges
+        let ranges = ranges_from(self.client, self.left).await?;
+        let (left, right) = ranges
             .split_first()
             .ok_or_else(|| failed(format!("range {id} no longer exists")))?;
-        let Some(end) = left.end.clone().filter(is_before_goal) else {
+        let rest = self.remaining(left, right)?;
+        let Some(next) = rest.first() else {
             return Ok(true);
         };
         self.last = rest.last().filter(|_| rest.len() > 1).map(|range| range.id);
-        if let Some(last) = rest.last().filter(|last| last.end != self.goal) {
-            let why = format!("the end of range {} has moved during the merge", last.id);
-            return Err(Failure::new(Code::Conflict, why));
-        }
-        if end < self.reached {
+        if rest[1..].iter().any(|range| range.id == self.reached) {
             return Err(failed(format!("range {id} was split during the merge")));
-        } else if end > self.reached {
-            self.reached = end;
+        } else if next.id != self.reached {
+            self.reached = next.id;
             self.retries = 0;
             self.progressed = Instant::now();
             if output != Format::Json {
                 output::remark(&format!("{} left to merge", counted(rest.len(), "part")));
             }
         }
-        if let Some(next) = rest.first()
-            && let Some(bytes) = self.sizes.get(&next.id).filter(|bytes| **bytes > 2 * PART_BYTES)
-        {
+        if let Some(bytes) = self.sizes.get(&next.id).filter(|bytes| **bytes > 2 * PART_BYTES) {
             return self.split(next, *bytes).await.map(|()| false);
         }
         // A dry run comes first, because the meta group's journal would record each refusal.
@@ -201,6 +196,24 @@ impl<'a> StepwiseMerge<'a> {
         order::submit_order(self.client, &request, true).await?;
         self.operation = order::submit_order(self.client, &request, false).await?.operation;
         Ok(false)
+    }
+
+    /// Returns the ranges that must still be merged into `left`, of all ranges to its `right`.
+    fn remaining<'r>(&self, left: &RangeRow, right: &'r [RangeRow]) -> Result<&'r [RangeRow], Failure> {
+        check_neighbours(left, right.first())?;
+        let Some(goal) = self.goal else {
+            return Ok(right);
+        };
+        let is_planned = |range: &RangeRow| self.sizes.contains_key(&range.id);
+        match right.iter().position(|range| range.id == goal) {
+            Some(count) => Ok(&right[..count]),
+            // An automatic merge has taken the next range too.
+            None if !right.iter().any(is_planned) => Ok(&[]),
+            None => {
+                let why = format!("range {goal}, before which the merge should end, no longer exists");
+                Err(Failure::new(Code::Conflict, why))
+            }
+        }
     }
 
     /// Says in an error how to continue the merge.
@@ -263,6 +276,15 @@ impl<'a> StepwiseMerge<'a> {
         self.progressed = Instant::now();
         Ok(())
     }
+}
+
+/// Fails unless `next` starts where `range` ends. A node can briefly lack a range that was just split off.
+fn check_neighbours(range: &RangeRow, next: Option<&RangeRow>) -> Result<(), Failure> {
+    if range.end.as_ref() == next.map(|next| &next.start) {
+        return Ok(());
+    }
+    let why = format!("the node does not know the range after range {} yet", range.id);
+    Err(Failure::new(Code::Conflict, why).hint("run the command again"))
 }
 
 fn indivisible(range: u64, why: &str) -> Failure {

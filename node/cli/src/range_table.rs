@@ -1,6 +1,7 @@
 //! Renders ranges as a table or as JSON.
 
 use super::output::{Align, Format, KeyFormat, json_bytes, json_list, table};
+use flotilla_access::{HIDDEN, HiddenBorder};
 use flotilla_client::RangeRow;
 use serde_json::json;
 
@@ -8,8 +9,23 @@ use serde_json::json;
 pub(super) fn bound(key: Option<&[u8]>, key_format: KeyFormat) -> String {
     match key {
         None | Some([]) => "-".to_owned(),
+        Some(key) if is_hidden(key) => HIDDEN.to_owned(),
         Some(key) => key_format.show_stored(key),
     }
+}
+
+/// Returns a bound of a range as JSON.
+pub(super) fn bound_json(key: &[u8]) -> serde_json::Value {
+    if is_hidden(key) {
+        json!({ "utf8": HIDDEN, "hidden": true })
+    } else {
+        json_bytes(key)
+    }
+}
+
+/// Returns `true` if the node has sent a placeholder, because the user may not see this bound.
+pub(super) fn is_hidden(bound: &[u8]) -> bool {
+    HiddenBorder::decode(bound).is_some()
 }
 
 /// Returns `true` if the responding node has an initialized replica of the range, and so knows its term and
@@ -48,8 +64,8 @@ pub(super) fn range_cells(range: &RangeRow, key_format: KeyFormat) -> Vec<String
 pub(super) fn range_json(range: &RangeRow) -> serde_json::Value {
     json!({
         "id": range.id,
-        "start": json_bytes(&range.start),
-        "end": range.end.as_ref().map(|end| json_bytes(end)),
+        "start": bound_json(&range.start),
+        "end": range.end.as_deref().map(bound_json),
         "leader": range.leader,
         "voters": range.voters,
         "learners": range.learners,

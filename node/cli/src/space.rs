@@ -110,7 +110,7 @@ fn render(space: &Space, format: Format) -> String {
         .map(|(number, size)| (number.to_string(), *size));
     let mut parts = vec![summary, shares("DATABASE", databases, total)];
     if space.hides_keys {
-        parts.push("prefixes and keys are shown only to a user who may see all keys".to_owned());
+        parts.push("prefixes and keys are shown only to a user who may read all keys".to_owned());
     } else {
         let named = |(prefix, size): &(Vec<u8>, Size)| (KeyFormat::Escaped.show_stored(prefix), *size);
         let unlisted = Some(space.unlisted()).filter(|size| size.keys > 0);

@@ -3,7 +3,7 @@
 
 use super::connect::{ConnectArguments, DEFAULT_TIMEOUT, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
-use super::range_table::bound;
+use super::range_table::{bound, bound_json};
 use clap::{ArgGroup, Args, ValueEnum};
 use flotilla_client::{Client, Error, PartRow, Reason, SplitBy, SplitOrder, SplitReport};
 use flotilla_config::exit::{Code, Failure};
@@ -199,8 +199,8 @@ fn cells(when: &str, row: &PartRow, key_format: KeyFormat) -> Vec<String> {
 fn row_json(row: &PartRow) -> Value {
     json!({
         "id": (row.id > 0).then_some(row.id),
-        "start": json_bytes(&row.start),
-        "end": row.end.as_ref().map(|end| json_bytes(end)),
+        "start": bound_json(&row.start),
+        "end": row.end.as_deref().map(bound_json),
         "generation": row.generation,
         "keys": row.keys,
         "bytes": row.bytes,

@@ -336,8 +336,6 @@ pub struct LogOptions {
     pub format: LogFormat,
     /// The duration at which a request is recorded in the slow log. Zero disables the slow log.
     pub slow: Duration,
-    /// Whether the keys of slow requests and hot keys are shown.
-    pub keys: bool,
 }
 
 /// The format of log lines.

@@ -10,6 +10,7 @@
 //! never receives one.
 
 mod answers;
+mod borders;
 mod checked_reply;
 mod checks;
 mod collection_type;
@@ -90,7 +91,13 @@ pub trait Admin: Send + Sync {
     /// Splits ranges as `order` specifies, and reports the result to `done` within `timeout`.
     fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback);
     /// Serves a request for a span of keys, and passes the encoded response to `done`.
-    fn span(self: Arc<Self>, request: SpanRequest, timeout: Duration, done: Box<dyn FnOnce(Bytes) + Send>);
+    fn span(
+        self: Arc<Self>,
+        principal: &Principal,
+        request: SpanRequest,
+        timeout: Duration,
+        done: Box<dyn FnOnce(Bytes) + Send>,
+    );
 }
 
 /// A callback that receives the response to an asynchronous request.
@@ -316,8 +323,10 @@ impl<R: Reply> Native<R> {
         let client = Some(principal.actor.address);
         let done = |reply: CheckedReply<R>| -> ResponseCallback {
             let in_flight = InFlightGuard::new(&reply.usage, payload.len());
-            Box::new(move |response| {
+            let names = principal.key_names();
+            Box::new(move |mut response| {
                 drop(in_flight);
+                borders::hide(&names, &mut response);
                 reply.send(response.encode_in(version));
             })
         };
@@ -345,7 +354,7 @@ impl<R: Reply> Native<R> {
                     drop(in_flight);
                     reply.send(response);
                 };
-                admin.clone().span(*request, timeout, Box::new(done));
+                admin.clone().span(&principal, *request, timeout, Box::new(done));
             }
             SideAction::LimitedScan(scan) => {
                 reply.usage.note_active();
@@ -448,7 +457,10 @@ impl<R> Inner<R> {
             Request::NodeLs => at_once(Response::Nodes(self.admin.nodes())),
             Request::ReplicaShow { range } => Err(SideAction::Replica(GroupId(*range))),
             Request::RangeSplit(order) => Err(SideAction::Split(order.clone(), timeout)),
-            Request::Routes { with_ranges } => at_once(Response::Routes(self.admin.routes(*with_ranges))),
+            Request::Routes { with_ranges } => {
+                let routes = self.admin.routes(*with_ranges);
+                at_once(Response::Routes(borders::visible_routes(principal, routes)))
+            }
             Request::RangeLoads => at_once(Response::Loads(self.admin.loads())),
             Request::Audits => at_once(Response::Audits(self.admin.audits())),
             Request::Clock => at_once(Response::Clock(self.admin.clock())),

@@ -7,7 +7,7 @@ use crate::database::{Database, user_key};
 use crate::long_work::{self, SHORT_ITEMS_MAX};
 use crate::slots::SlotSet;
 use bytes::Bytes;
-use flotilla_access::{KeyAccess, User};
+use flotilla_access::{KeyAccess, KeyNames, User};
 use flotilla_kv::answer::Page;
 use flotilla_kv::database;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct Visibility {
 impl Visibility {
     /// Returns the keys of `database` that `user` may read.
     pub(crate) fn new(database: Database, user: &Arc<User>) -> Visibility {
-        let sees_all = user.rights.allows_all_keys(KeyAccess::Read) && user.rights.allows_all_databases();
+        let sees_all = KeyNames::by_rules(user).shows_all();
         let user = (!sees_all).then(|| user.clone());
         Visibility {
             database,

@@ -13,6 +13,7 @@ pub mod inquiry;
 pub(crate) mod monitor;
 pub(crate) mod orders;
 mod page;
+mod redaction;
 pub(crate) mod refresh;
 mod replica_row;
 mod report;
@@ -38,7 +39,7 @@ use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::Reason;
 use crate::scheduler::gather::Gatherer;
 use bytes::Bytes;
-use flotilla_access::{Actor, EventKind, Guard, Right};
+use flotilla_access::{Actor, EventKind, Guard, KeyNames, Right};
 use flotilla_client::protocol::spans::SpanRequest;
 use flotilla_client::protocol::{
     AuditRow, AuditVerdict, ClockRow, LoadRow, Malformed, NodeRow, RangeRow, Reason as Refusal, Rejection,
@@ -335,7 +336,7 @@ impl Admin for Overview {
             return done(Response::Rejected(denied));
         }
         if let Question::Space { query } = &mut question
-            && !principal.sees_all_keys()
+            && !principal.key_names().shows_all()
         {
             query.with_keys = false;
             // The size of a prefix would reveal whether its keys exist.
@@ -354,7 +355,7 @@ impl Admin for Overview {
         self.runtime.clone().spawn(async move {
             let told = match question {
                 Question::Access { request } => Ok(self.serve_access(&principal, request).await.encode()),
-                question => self.inquiry_json(&question).await,
+                question => self.inquiry_json(&question, &principal.key_names()).await,
             };
             done(Response::Inquired(
                 told.expect("plain data always has a JSON form"),
@@ -362,10 +363,23 @@ impl Admin for Overview {
         });
     }
 
-    fn span(self: Arc<Self>, request: SpanRequest, timeout: Duration, done: Box<dyn FnOnce(Bytes) + Send>) {
+    fn span(
+        self: Arc<Self>,
+        principal: &Principal,
+        request: SpanRequest,
+        timeout: Duration,
+        done: Box<dyn FnOnce(Bytes) + Send>,
+    ) {
+        // A client without a role may ask only for spans whose keys it can read, and its placeholders must not be
+        // translated into other spans.
+        let names = if principal.has(Right::Inspect) {
+            principal.key_names()
+        } else {
+            KeyNames::All
+        };
         self.runtime
             .clone()
-            .spawn(async move { done(self.serve_span(request, timeout).await) });
+            .spawn(async move { done(self.serve_span(request, &names, timeout).await) });
     }
 
     fn audits(&self) -> Vec<AuditRow> {

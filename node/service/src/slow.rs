@@ -1,7 +1,7 @@
 //! The slow log, which holds the most recent client requests that took longer than `log.slow`.
 //!
 //! Each entry records the time that the request spent in each stage. `flotilla slow` and SLOWLOG read the
-//! entries. At most one entry per second is also written to the node's log.
+//! entries. At most one entry per second is also written to the node's log, without its key.
 
 use flotilla_kv::database;
 use serde::{Deserialize, Serialize};
@@ -78,12 +78,25 @@ pub fn escape_key(stored: &[u8]) -> String {
     }
 }
 
+/// Returns the start of the stored key for which [`shortened`] has returned `text`, up to the first escaped byte.
+/// Also returns whether that is the whole key.
+pub fn known_start(text: &str) -> (Vec<u8>, bool) {
+    let numbered = text.strip_prefix("\\db").and_then(|rest| {
+        let (number, name) = rest.split_once(':')?;
+        Some((number.parse().ok()?, name))
+    });
+    let (number, name) = numbered.unwrap_or((0, text));
+    let uncut = name.strip_suffix("...").unwrap_or(name);
+    let literal = uncut.split_once('\\').map_or(uncut, |(literal, _)| literal);
+    let stored = database::key(number, literal.as_bytes()).into_owned();
+    (stored, literal == name)
+}
+
 /// The slow log of one node. In `SlowLog::default()`, no request counts as slow.
 #[derive(Debug, Default)]
 pub struct SlowLog {
     /// The duration from which a request counts as slow. Zero disables the slow log.
     limit: Duration,
-    logs_keys: bool,
     kept: Mutex<SlowEntries>,
 }
 
@@ -98,16 +111,10 @@ struct SlowEntries {
 }
 
 impl SlowLog {
-    /// Returns `true` if log lines may contain keys (the option `log.keys`).
-    pub fn logs_keys(&self) -> bool {
-        self.logs_keys
-    }
-
     /// Creates a slow log for requests that take at least `limit`. A zero `limit` disables it.
-    pub fn new(limit: Duration, logs_keys: bool) -> SlowLog {
+    pub fn new(limit: Duration) -> SlowLog {
         SlowLog {
             limit,
-            logs_keys,
             kept: Mutex::default(),
         }
     }
@@ -146,7 +153,6 @@ impl SlowLog {
             target: LOG_TARGET, node = slow.node,
             took = %milliseconds(slow.micros),
             command = slow.command,
-            key = slow.key.as_deref().filter(|_| self.logs_keys),
             outcome = slow.outcome,
             range = slow.range,
             leader = slow.leader,
@@ -193,7 +199,7 @@ mod tests {
 
     #[test]
     fn the_newest_entries_are_kept_and_ids_continue_after_a_reset() {
-        let log = SlowLog::new(Duration::from_millis(5), true);
+        let log = SlowLog::new(Duration::from_millis(5));
         assert!(log.is_slow(Duration::from_millis(5)) && !log.is_slow(Duration::from_millis(4)));
         assert!(!SlowLog::default().is_slow(Duration::MAX));
         (0..200).for_each(|_| log.note(Slow::default()));

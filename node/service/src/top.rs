@@ -9,6 +9,7 @@ use flotilla_kv::tag::tag;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -102,6 +103,12 @@ impl Hot {
     pub fn requests(&self) -> f64 {
         self.reads + self.writes
     }
+
+    /// Replaces the name. The hash is mixed with `secret`, because it would otherwise confirm a guess of the key.
+    pub fn rename(&mut self, name: &str, secret: &RandomState) {
+        name.clone_into(&mut self.name);
+        self.hash = secret.hash_one(self.hash);
+    }
 }
 
 impl std::fmt::Debug for Top {
@@ -118,7 +125,7 @@ impl Top {
         (number.leading_zeros() >= self.rarity.load(Ordering::Relaxed)).then_some((number >> 8) as usize)
     }
 
-    /// Records a command that `draw` selected.
+    /// Records a command that `draw` selected. `key` is in its stored form.
     pub fn note(&self, key: &[u8], is_write: bool, client: Arc<dyn Caller>) {
         let name = |key: &[u8]| (shortened(key), xxh3_64(key));
         let mut seconds = self.seconds();

@@ -59,7 +59,7 @@ fn stages(slow: &Value) -> Vec<&str> {
 fn a_slow_request_is_logged_with_the_stage_that_delayed_it() {
     // Every request counts as slow, and an isolated leader stays in office for longer than the request
     // timeout.
-    let flags = "--log-slow 1us --log-keys false --limits-request-timeout 4s --raft-election-timeout-min 20s --raft-election-timeout-max 30s";
+    let flags = "--log-slow 1us --limits-request-timeout 4s --raft-election-timeout-min 20s --raft-election-timeout-max 30s";
     let cluster = Cluster::start(3, 1, &flags.split(' ').collect::<Vec<_>>());
     output_of(&cluster, 0, "balance pause");
     wait_until_healthy(&cluster);
@@ -121,7 +121,7 @@ fn a_slow_request_is_logged_with_the_stage_that_delayed_it() {
     assert_eq!(redis::cmd("SLOWLOG").arg("LEN").query(&mut client), Ok(0));
     assert!(
         cluster.nodes.iter().all(|node| !log(node).contains("private")),
-        "log.keys is false"
+        "the log names no key"
     );
     [other, third].iter().for_each(|node| cluster.nodes[*node].thaw());
 }

@@ -3,6 +3,7 @@
 mod faults;
 mod hidden_keys;
 mod input;
+mod key_names;
 mod roles;
 
 use flotilla_tests::cluster::{Cluster, Node, ask, run, wait_until};

@@ -766,16 +766,6 @@ pub const TABLE: &[OptionSpec] = &[
         set: |o, v| values::duration(v).map(|time| o.log.slow = time),
     },
     OptionSpec {
-        key: "log.keys",
-        form: SWITCH,
-        default: "true",
-        doc: "Show hot and slow keys in the log and on the status page. The page then also shows large \
-             keys, prefixes and the borders of ranges. Hot and slow keys are cut to 48 bytes, and values are \
-             never shown.",
-        scope: Scope::Any,
-        set: |o, v| values::switch(v).map(|is_on| o.log.keys = is_on),
-    },
-    OptionSpec {
         key: "security_log.file",
         form: "FILE",
         default: "",
@@ -805,9 +795,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "page.access",
         form: "loopback|any|none",
         default: "loopback",
-        doc: "The clients that may open the status page at /ui/ on `listen.http`. The page shows some \
-             keys if `log.keys` is true, and has no password unless `http.login` is set. A proxy on the \
-             node's machine counts as loopback.",
+        doc: "The clients that may open the status page at /ui/ on `listen.http`. The page has no \
+             password unless `http.login` is set, and names only the keys that its visitor may read. A proxy \
+             on the node's machine counts as loopback.",
         scope: Scope::Any,
         set: |o, v| page_access(v).map(|access| o.page = access),
     },

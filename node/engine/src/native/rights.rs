@@ -5,6 +5,7 @@
 //! an unknown `Action` or `SpanRequest` needs an admin, so a new request is never open by accident.
 
 use super::session::Principal;
+use super::spans::fence_name_without_key;
 use flotilla_access::{CommandId, EventKind, KeyAccess, Right, Rights};
 use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
 use flotilla_client::protocol::{Action, Change, Envelope, Operation, Rejection, Request, Slice};
@@ -64,7 +65,7 @@ impl Need<'_> {
 
 fn of_request<'r>(request: &Request<'_>) -> Need<'r> {
     match request {
-        // A client finds nodes and leaders with these requests. They show the bounds of ranges.
+        // A client finds nodes and leaders with these requests. `borders.rs` hides the keys in their responses.
         Request::Ping
         | Request::Status
         | Request::RangeLs
@@ -81,6 +82,8 @@ fn of_request<'r>(request: &Request<'_>) -> Need<'r> {
         | Request::Picture => Need::Right(Right::Inspect, "inspect the cluster"),
         Request::Meta { query } => match meta::Query::decode(query.0) {
             Ok(meta::Query::Access { .. }) | Err(_) => Need::Right(Right::Administer, "send this query"),
+            // The answer is passed on unchanged, and has the borders of all ranges.
+            Ok(meta::Query::Ranges { .. }) => Need::Right(Right::Snapshot, "read the map of the ranges"),
             Ok(_) => Need::Right(Right::Inspect, "inspect the cluster"),
         },
         Request::MetaOrder { command } => match Command::decode(command.0) {
@@ -234,15 +237,18 @@ pub(super) fn event(action: &Action<'_>) -> Option<(EventKind, String)> {
         Action::Span(SpanRequest::Cut { .. } | SpanRequest::CutAround { .. }) => {
             (EventKind::Snapshot, "take an incremental snapshot".to_owned())
         }
-        Action::Span(SpanRequest::Fence { restore, .. } | SpanRequest::FenceFor { name: restore, .. }) => {
-            (EventKind::Restore, format!("start restore {restore}"))
-        }
-        Action::Span(SpanRequest::Abort(_, restore)) => {
-            (EventKind::Restore, format!("abort restore {restore}"))
-        }
-        Action::Span(SpanRequest::Unfence(_, restore)) => {
-            (EventKind::Restore, format!("finish restore {restore}"))
-        }
+        Action::Span(SpanRequest::Fence { restore, .. } | SpanRequest::FenceFor { name: restore, .. }) => (
+            EventKind::Restore,
+            format!("start restore {}", fence_name_without_key(restore)),
+        ),
+        Action::Span(SpanRequest::Abort(_, restore)) => (
+            EventKind::Restore,
+            format!("abort restore {}", fence_name_without_key(restore)),
+        ),
+        Action::Span(SpanRequest::Unfence(_, restore)) => (
+            EventKind::Restore,
+            format!("finish restore {}", fence_name_without_key(restore)),
+        ),
         _ => return None,
     })
 }

@@ -4,7 +4,8 @@ use super::usage::{ConnectionUsage, UsageTable};
 use arc_swap::ArcSwap;
 use flotilla_access::protocol::Identity;
 use flotilla_access::{
-    Actor, Certificate, EventKind, Fingerprint, Guard, Holder, Judgement, Port, Refusal, Right, Role, User,
+    Actor, Certificate, EventKind, Fingerprint, Guard, Holder, Judgement, KeyNames, Port, Refusal, Right,
+    Role, User,
 };
 use flotilla_client::protocol::{DENIED, Rejection};
 use flotilla_service::Caller;
@@ -172,12 +173,12 @@ impl Principal {
         }
     }
 
-    /// Returns `true` if a report for the client may name any key.
-    pub fn sees_all_keys(&self) -> bool {
+    /// Returns the keys whose names a response to the client may have.
+    pub fn key_names(&self) -> KeyNames {
         match &self.standing {
-            SessionRights::ImplicitAdmin => true,
-            SessionRights::User(user) => user.sees_all_keys(),
-            SessionRights::Refused(_) => false,
+            SessionRights::ImplicitAdmin => KeyNames::All,
+            SessionRights::User(user) => KeyNames::of(user),
+            SessionRights::Refused(_) => KeyNames::None,
         }
     }
 

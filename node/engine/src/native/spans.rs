@@ -4,6 +4,7 @@
 //! messages may gain fields.
 
 use bytes::Bytes;
+use flotilla_access::HIDDEN;
 use flotilla_client::protocol::collections::{Piece, PieceTotals};
 use flotilla_client::protocol::spans::{
     Changes, Effect, Feed, FenceState, FencedSpan, KeyEvent, KeySpan, Listing, Record, Segment, SpanRefusal,
@@ -15,6 +16,18 @@ use flotilla_kv::spans::protocol::{self as range, Action, Body, Read, Refusal, R
 use flotilla_kv::{self as kv, Answer, CollectionChange, Failure, Slice};
 use flotilla_request::view::collection_effect;
 use flotilla_service::Kind;
+
+/// The start of the name of a fence that an import raises around one key. The key follows it.
+const KEY_FENCE_NAME_START: &str = "import of key ";
+
+/// Returns the name of a fence for a log, or for a client that may not see all names of keys.
+pub fn fence_name_without_key(name: &str) -> String {
+    if name.starts_with(KEY_FENCE_NAME_START) {
+        format!("{KEY_FENCE_NAME_START}{HIDDEN}")
+    } else {
+        name.to_owned()
+    }
+}
 
 /// Returns the routing key, the kind and the payload of the range's request. Returns `None` for a request that no
 /// range serves.

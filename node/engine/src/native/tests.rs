@@ -105,7 +105,7 @@ struct StubAdmin {
 }
 
 impl Admin for StubAdmin {
-    fn span(self: Arc<Self>, _: SpanRequest, _: Duration, done: SpanCallback) {
+    fn span(self: Arc<Self>, _: &Principal, _: SpanRequest, _: Duration, done: SpanCallback) {
         match &mut *self.kept.lock().expect("sound") {
             Some(kept) => kept.push(done),
             None => done(Response::Done.encode_in(Version::Two)),

@@ -473,7 +473,7 @@ impl<'a> Call<'a> {
             .and_then(|drawn| drawn.checked_rem(self.keys().count()));
         if let Some(key) = drawn.and_then(|at| self.keys().nth(at)) {
             top.note(
-                key,
+                &self.database().inline_position(key),
                 self.spec.flags.contains(&"write"),
                 self.session.client.clone(),
             );

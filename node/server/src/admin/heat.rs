@@ -5,6 +5,7 @@
 //! current ranges for display.
 
 use bytes::Bytes;
+use flotilla_access::{HIDDEN, KeyNames};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_service::slow::escape_key;
 use serde_json::{Value, json};
@@ -64,10 +65,10 @@ impl Heat {
     }
 
     /// Returns the heat map as JSON. `ranges` must hold all ranges in key order.
-    pub(super) fn json(&self, ranges: &[RangeDescriptor], shows_keys: bool) -> Value {
+    pub(super) fn json(&self, ranges: &[RangeDescriptor], names: &KeyNames) -> Value {
         let rows: Vec<&[RangeDescriptor]> = ranges.chunks(ranges.len().div_ceil(ROWS).max(1)).collect();
         let starts: Vec<&Bytes> = rows.iter().map(|row| &row[0].start).collect();
-        let border = |key: &[u8]| border_text(key, shows_keys);
+        let border = |key: &[u8]| border_text(key, names);
         let row = |row: &&[RangeDescriptor]| {
             let end = row.last().and_then(|last| last.end.as_deref()).map(border);
             json!({ "start": border(&row[0].start[..]), "end": end, "ranges": row.len(), "first": row[0].group.0 })
@@ -109,11 +110,11 @@ impl Column {
 
 /// Returns the border of a range as the page shows it. A split chooses the border among the stored keys, so it is
 /// hidden like a key.
-pub(super) fn border_text(border: &[u8], shows_keys: bool) -> String {
-    if shows_keys || border.is_empty() {
+pub(super) fn border_text(border: &[u8], names: &KeyNames) -> String {
+    if names.shows_prefix(border) {
         escape_key(border)
     } else {
-        "(hidden)".to_owned()
+        HIDDEN.to_owned()
     }
 }
 
@@ -180,13 +181,19 @@ mod tests {
         let two = ranges(2);
         heat.add(10_000, &[written(&two[1], 100.0)]);
         heat.add(15_000, &[]);
-        assert_eq!(heat.json(&two, true)["columns"][0]["writes"], json!([0.0, 50.0]));
         assert_eq!(
-            heat.json(&ranges(4), true)["columns"][0]["writes"],
+            heat.json(&two, &KeyNames::All)["columns"][0]["writes"],
+            json!([0.0, 50.0])
+        );
+        assert_eq!(
+            heat.json(&ranges(4), &KeyNames::All)["columns"][0]["writes"],
             json!([0.0, 0.0, 25.0, 25.0])
         );
-        assert_eq!(heat.json(&ranges(1), true)["columns"][0]["writes"], json!([50.0]));
-        assert_eq!(heat.json(&[], true)["columns"][0]["writes"], json!([]));
+        assert_eq!(
+            heat.json(&ranges(1), &KeyNames::All)["columns"][0]["writes"],
+            json!([50.0])
+        );
+        assert_eq!(heat.json(&[], &KeyNames::All)["columns"][0]["writes"], json!([]));
     }
 
     #[test]
@@ -199,7 +206,8 @@ mod tests {
         assert_eq!(heat.columns.len() as u64, COLUMNS);
         assert!(heat.columns.iter().all(|column| column.spans.len() <= ROWS));
         let writes: Vec<f64> =
-            serde_json::from_value(heat.json(&ranges, true)["columns"][0]["writes"].clone()).unwrap();
+            serde_json::from_value(heat.json(&ranges, &KeyNames::All)["columns"][0]["writes"].clone())
+                .unwrap();
         let hot: Vec<usize> = (0..writes.len()).filter(|row| writes[*row] > 200.0).collect();
         assert_eq!(hot, [2000 / 40]);
         assert!((writes.iter().sum::<f64>() - 13_999.0).abs() < 2.0);

@@ -5,12 +5,16 @@
 //! know.
 
 use super::Overview;
+use super::redaction::{hide_hot_keys, hide_locked_keys, hide_slow_keys};
 use super::space::SpaceQuery;
+use super::transactions::TransactionList;
 use crate::access::node_keys;
 use crate::cluster::ANSWER_TIMEOUT;
 use bytes::Bytes;
-use flotilla_access::{Right, protocol};
+use flotilla_access::{KeyNames, Right, protocol};
 use flotilla_request::call_kind::CallKind;
+use flotilla_service::slow::Slow;
+use flotilla_service::top::Hottest;
 use flotilla_telemetry::log;
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
@@ -136,14 +140,46 @@ pub enum Silence {
 pub type Responses<T> = BTreeMap<u64, Result<T, Silence>>;
 
 impl Overview {
-    /// Answers a client's question with the JSON form of a [`Responses`].
-    pub(super) async fn inquiry_json(self: &Arc<Self>, question: &Question) -> serde_json::Result<Vec<u8>> {
+    /// Answers a client's question with the JSON form of a [`Responses`], which has only the keys that `names`
+    /// shows.
+    pub(super) async fn inquiry_json(
+        self: &Arc<Self>,
+        question: &Question,
+        names: &KeyNames,
+    ) -> serde_json::Result<Vec<u8>> {
         let verdict = match question {
             Question::Health { fresh: true } => self.survey(Duration::ZERO, true).await,
             Question::Health { fresh: false } => self.monitor.recent().await,
+            Question::Slow { .. } => return serde_json::to_vec(&self.slow_requests(question, names).await),
+            Question::Top => return serde_json::to_vec(&self.hottest(names).await),
+            Question::Transactions { .. } => {
+                let mut responses = self.ask_all::<TransactionList>(question).await;
+                let lists = responses.values_mut().flatten();
+                lists.for_each(|list| hide_locked_keys(names, list));
+                return serde_json::to_vec(&responses);
+            }
             _ => return serde_json::to_vec(&self.ask_all::<serde_json::Value>(question).await),
         };
         serde_json::to_vec(&Responses::from([(self.node.0, Ok(&verdict.facts))]))
+    }
+
+    /// Returns the slow log of each node, with only the keys that `names` shows.
+    pub(super) async fn slow_requests(
+        self: &Arc<Self>,
+        question: &Question,
+        names: &KeyNames,
+    ) -> Responses<Vec<Slow>> {
+        let mut responses = self.ask_all::<Vec<Slow>>(question).await;
+        let logs = responses.values_mut().flatten();
+        logs.for_each(|requests| hide_slow_keys(names, requests));
+        responses
+    }
+
+    /// Returns the busiest keys, tags and clients of each node, with only the names that `names` shows.
+    pub(super) async fn hottest(self: &Arc<Self>, names: &KeyNames) -> Responses<Hottest> {
+        let mut responses = self.ask_all::<Hottest>(&Question::Top).await;
+        hide_hot_keys(names, responses.values_mut().flatten());
+        responses
     }
 
     /// Sends `question` to all nodes and waits up to one second. Responses may be long, so they are built and

@@ -11,10 +11,12 @@ use super::stats::Stats;
 use super::warnings::warnings;
 use super::{Overview, backups};
 use crate::cluster::ANSWER_TIMEOUT;
-use crate::gateway::page::{PageSource, PendingJson, SeesKeys};
+use crate::gateway::page::{PageSource, PendingJson, Visitor};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use flotilla_access::KeyNames;
 use flotilla_client::NodeRow;
+use flotilla_config::options::ClientCertificates;
 use flotilla_engine::native::Admin;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{BackupState, NodeState, Operation, OperationKind, OperationState};
@@ -81,7 +83,7 @@ impl Overview {
         })
     }
 
-    pub(crate) async fn ranges_json(self: Arc<Self>, shows_keys: bool) -> Option<String> {
+    pub(crate) async fn ranges_json(self: Arc<Self>, names: KeyNames) -> Option<String> {
         let (used, verdict) = tokio::join!(self.all_used(true), self.monitor.recent());
         let write = move || {
             let range = |range: &RangeDescriptor| {
@@ -97,8 +99,8 @@ impl Overview {
                 let homes: BTreeSet<u64> = range.replicas.values().map(|node| node.0).collect();
                 json!({
                     "id": range.group.0,
-                    "start": border_text(&range.start, shows_keys),
-                    "end": range.end.as_deref().map(|end| border_text(end, shows_keys)),
+                    "start": border_text(&range.start, &names),
+                    "end": range.end.as_deref().map(|end| border_text(end, &names)),
                     "leader": leader,
                     "homes": homes,
                     "replicas": replicas(&verdict, id),
@@ -110,12 +112,12 @@ impl Overview {
                 })
             };
             let ranges: Vec<Value> = self.view.routes().descriptors().map(range).collect();
-            json!({ "ranges": ranges, "showsKeys": shows_keys }).to_string()
+            json!({ "ranges": ranges, "showsKeys": names.shows_all() }).to_string()
         };
         tokio::task::spawn_blocking(write).await.ok()
     }
 
-    pub(crate) fn heat_json(&self, of_hours: bool, shows_keys: bool) -> Value {
+    pub(crate) fn heat_json(&self, of_hours: bool, names: &KeyNames) -> Value {
         let ranges = self.known_ranges();
         let history = self.history();
         (if of_hours {
@@ -123,13 +125,27 @@ impl Overview {
         } else {
             &history.minutes
         })
-        .json(&ranges, shows_keys)
+        .json(&ranges, names)
     }
 
-    /// Returns `true` if the page may name keys. It may have no login, so it never shows keys that are too sensitive
-    /// for the log.
-    fn shows_keys(&self, SeesKeys(sees_keys): SeesKeys) -> bool {
-        sees_keys && self.slow.logs_keys()
+    /// Returns the keys whose names the page may show. A visitor without a login has the rights of a Redis
+    /// connection without one from the same address.
+    fn key_names(&self, visitor: &Visitor) -> KeyNames {
+        let listen = &self.options.listen;
+        let needs_certificate = self.options.resp.tls_clients == ClientCertificates::Required;
+        let can_connect = listen.resp.is_some() || (listen.resp_tls.is_some() && !needs_certificate);
+        match visitor {
+            // The stored table may still have rights that the cluster has withdrawn.
+            _ if !self.guard.is_synchronized() => KeyNames::None,
+            Visitor::User(user) => KeyNames::of(user),
+            Visitor::Anonymous(address) => {
+                let is_trusted = can_connect && address.to_canonical().is_loopback();
+                let policy = self.guard.policy();
+                policy
+                    .without_login(is_trusted)
+                    .map_or(KeyNames::None, KeyNames::by_rules)
+            }
+        }
     }
 
     /// Returns the document `space.json`, whose `space` is null while a node is still measuring.
@@ -243,18 +259,18 @@ impl PageSource for Overview {
         self.monitor.refresh();
     }
 
-    fn ranges(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson {
-        let shows_keys = self.shows_keys(sees_keys);
-        Box::pin(self.ranges_json(shows_keys))
+    fn ranges(self: Arc<Self>, visitor: &Visitor) -> PendingJson {
+        let names = self.key_names(visitor);
+        Box::pin(self.ranges_json(names))
     }
 
-    fn requests(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson {
-        let shows_keys = self.shows_keys(sees_keys);
-        Box::pin(async move { Some(self.requests_json(shows_keys).await) })
+    fn requests(self: Arc<Self>, visitor: &Visitor) -> PendingJson {
+        let names = self.key_names(visitor);
+        Box::pin(async move { Some(self.requests_json(&names).await) })
     }
 
-    fn space(self: Arc<Self>, within: Vec<u8>, sees_keys: SeesKeys) -> PendingJson {
-        let with_keys = self.shows_keys(sees_keys);
+    fn space(self: Arc<Self>, within: Vec<u8>, visitor: &Visitor) -> PendingJson {
+        let with_keys = self.key_names(visitor).shows_all();
         let query = SpaceQuery {
             // The size of a prefix would reveal whether its keys exist.
             within: if with_keys { within } else { Vec::new() },
@@ -268,7 +284,7 @@ impl PageSource for Overview {
         Box::pin(async { Some(self.timeline_json().await) })
     }
 
-    fn heat(&self, of_hours: bool, sees_keys: SeesKeys) -> String {
-        self.heat_json(of_hours, self.shows_keys(sees_keys)).to_string()
+    fn heat(&self, of_hours: bool, visitor: &Visitor) -> String {
+        self.heat_json(of_hours, &self.key_names(visitor)).to_string()
     }
 }

@@ -3,10 +3,12 @@
 //! Most of them are one read or one log entry of a range (`node/kv/src/spans.rs`), and `node/engine/src/native/spans.rs`
 //! translates those. Waiting for a change and reading a pinned cut need one particular node, which `peers.rs` calls.
 
+mod hidden;
 pub(crate) mod peers;
 
 use super::Overview;
 use bytes::Bytes;
+use flotilla_access::KeyNames;
 use flotilla_client::limits::RESPONSE_BYTES_MAX;
 use flotilla_client::protocol::spans::{CutId, KeySpan, SpanRefusal, SpanRequest, SpanResponse};
 use flotilla_client::protocol::{Reason, Rejection, Response, Version};
@@ -30,8 +32,14 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Overview {
-    /// Serves a request that the gateway has checked, and returns the encoded response.
-    pub(super) async fn serve_span(self: &Arc<Self>, request: SpanRequest, timeout: Duration) -> Bytes {
+    /// Serves a request that the gateway has checked, and returns the encoded response. It has only the keys and
+    /// borders that `names` shows.
+    pub(super) async fn serve_span(
+        self: &Arc<Self>,
+        request: SpanRequest,
+        names: &KeyNames,
+        timeout: Duration,
+    ) -> Bytes {
         let deadline = Instant::now() + timeout;
         let served = match request {
             SpanRequest::Cut { span, pin } => return self.cut(&span, Vec::new(), pin).await,
@@ -63,6 +71,10 @@ impl Overview {
             SpanRequest::ReleaseCut(cut) => Ok(self.release_cut(cut)),
             request @ SpanRequest::Changes { .. } => self
                 .changes(request, deadline)
+                .await
+                .map(|response| self.encode(&response)),
+            request if !names.shows_all() => self
+                .ask_range_hiding(request, names, deadline)
                 .await
                 .map(|response| self.encode(&response)),
             request => self

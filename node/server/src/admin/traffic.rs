@@ -7,6 +7,7 @@
 use super::Overview;
 use super::commands::rows_json;
 use super::inquiry::Question;
+use flotilla_access::KeyNames;
 use flotilla_resp::CommandFigures;
 use flotilla_service::slow::Slow;
 use flotilla_service::top::Hottest;
@@ -130,29 +131,25 @@ impl Overview {
         nodes.fold(Traffic::default(), Traffic::combine)
     }
 
-    /// Returns the document `requests.json` of the page. It names keys only if `shows_keys` is set.
-    pub(crate) async fn requests_json(self: Arc<Self>, shows_keys: bool) -> String {
+    /// Returns the document `requests.json` of the page. It has only the keys that `names` shows.
+    pub(crate) async fn requests_json(self: Arc<Self>, names: &KeyNames) -> String {
         let (commands, hot, slow) = tokio::join!(
             self.ask_all::<CommandFigures>(&Question::Commands),
-            self.ask_all::<Hottest>(&Question::Top),
-            self.ask_all::<Vec<Slow>>(&Question::Slow { reset: false })
+            self.hottest(names),
+            self.slow_requests(&Question::Slow { reset: false }, names)
         );
-        let mut hot = Hottest::sum(&hot.values().flatten().collect::<Vec<_>>(), LISTED);
+        let hot = Hottest::sum(&hot.values().flatten().collect::<Vec<_>>(), LISTED);
         let mut slow: Vec<Slow> = slow.into_values().flatten().flatten().collect();
         slow.sort_by_key(|request| Reverse(request.at));
         slow.truncate(LISTED);
         let mut rates = CommandFigures::default();
         commands.values().flatten().for_each(|node| rates.add(node, 1.0));
-        if !shows_keys {
-            hot.keys.clear();
-            slow.iter_mut().for_each(|request| request.key = None);
-        }
         let history = self.history();
         let document = json!({
             "curves": { "minutes": history.minutes_curve.json(), "hours": history.hours_curve.json() },
             "commands": rows_json(&rates.commands),
             "users": rows_json(&rates.users),
-            "showsKeys": shows_keys,
+            "showsKeys": names.shows_all(),
             "keyedPerSecond": hot.all,
             "hotKeys": hot.keys,
             "slow": slow,

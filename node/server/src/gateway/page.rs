@@ -1,9 +1,9 @@
 //! Serves the read-only web page at `/ui/`, which consists of embedded static files and the JSON documents
 //! that they display.
 //!
-//! The page shows keys. By default it is therefore served only to the node's own machine, even if the port is
-//! open for Prometheus. The `Host` header is checked too, because any web site can make its own name resolve
-//! to a loopback address (DNS rebinding).
+//! The page shows addresses, users and keys. By default it is therefore served only to the node's own machine,
+//! even if the port is open for Prometheus. The `Host` header is checked too, because any web site can make its
+//! own name resolve to a loopback address (DNS rebinding).
 
 use axum::extract::{ConnectInfo, RawQuery, Request, State};
 use axum::http::uri::Authority;
@@ -14,6 +14,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use flotilla_access::User;
 use flotilla_config::options::PageAccess;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -25,9 +26,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 /// A JSON document that is being prepared. It resolves to `None` if the node cannot provide it.
 pub(crate) type PendingJson = Pin<Box<dyn Future<Output = Option<String>> + Send>>;
 
-/// A request extension that says whether the client may see the names of all keys. `http/login.rs` sets it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SeesKeys(pub(crate) bool);
+/// A request extension with the client's identity, which decides the keys that it sees. `http/login.rs` sets it.
+#[derive(Clone, Debug)]
+pub(crate) enum Visitor {
+    /// The client at this address has not logged in.
+    Anonymous(IpAddr),
+    /// The client has logged in as this user.
+    User(Arc<User>),
+}
 
 /// Provides the JSON documents that the page shows.
 pub(crate) trait PageSource: Send + Sync {
@@ -36,15 +42,15 @@ pub(crate) trait PageSource: Send + Sync {
     /// Starts to update the verdict on the cluster's health, unless it is recent.
     fn refresh_verdict(&self);
     /// Returns the table of ranges.
-    fn ranges(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson;
+    fn ranges(self: Arc<Self>, visitor: &Visitor) -> PendingJson;
     /// Returns the figures of commands and users, the slow requests and the hot keys.
-    fn requests(self: Arc<Self>, sees_keys: SeesKeys) -> PendingJson;
+    fn requests(self: Arc<Self>, visitor: &Visitor) -> PendingJson;
     /// Returns the sizes of the keys that have the stored prefix `within`.
-    fn space(self: Arc<Self>, within: Vec<u8>, sees_keys: SeesKeys) -> PendingJson;
+    fn space(self: Arc<Self>, within: Vec<u8>, visitor: &Visitor) -> PendingJson;
     /// Returns the recent restarts, elections and administrative changes.
     fn timeline(self: Arc<Self>) -> PendingJson;
     /// Returns the heat map of the last hours if `of_hours` is set, or else of the last minutes. May block.
-    fn heat(&self, of_hours: bool, sees_keys: SeesKeys) -> String;
+    fn heat(&self, of_hours: bool, visitor: &Visitor) -> String;
 }
 
 /// The data source and the access setting of the web page. The default value has no data source.
@@ -139,23 +145,23 @@ async fn cluster(State(source): PageState) -> Response {
     json(source.cluster().await)
 }
 
-async fn ranges(State(source): PageState, Extension(sees_keys): Extension<SeesKeys>) -> Response {
+async fn ranges(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
     let Some(source) = source else {
         return json(None);
     };
-    json(source.ranges(sees_keys).await)
+    json(source.ranges(&visitor).await)
 }
 
-async fn requests(State(source): PageState, Extension(sees_keys): Extension<SeesKeys>) -> Response {
+async fn requests(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
     let Some(source) = source else {
         return json(None);
     };
-    json(source.requests(sees_keys).await)
+    json(source.requests(&visitor).await)
 }
 
 async fn space(
     State(source): PageState,
-    Extension(sees_keys): Extension<SeesKeys>,
+    Extension(visitor): Extension<Visitor>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let id = query
@@ -168,7 +174,7 @@ async fn space(
     let Some(source) = source else {
         return json(None);
     };
-    json(source.space(within, sees_keys).await)
+    json(source.space(within, &visitor).await)
 }
 
 async fn timeline(State(source): PageState) -> Response {
@@ -180,7 +186,7 @@ async fn timeline(State(source): PageState) -> Response {
 
 async fn heat(
     State(source): PageState,
-    Extension(sees_keys): Extension<SeesKeys>,
+    Extension(visitor): Extension<Visitor>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let of_hours = match query.as_deref() {
@@ -194,7 +200,7 @@ async fn heat(
                 .into_response();
         }
     };
-    let write = move || Some(source?.heat(of_hours, sees_keys));
+    let write = move || Some(source?.heat(of_hours, &visitor));
     json(tokio::task::spawn_blocking(write).await.ok().flatten())
 }
 

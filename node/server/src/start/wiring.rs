@@ -262,7 +262,7 @@ impl Core {
         let parts = worker_parts(&opened.store, opened.groups, &traces, id, &watch);
         let options = worker_options(&plan.options, opened.incarnation, &cluster_file);
         let host = workers::start(network.handle(), &intake, &transport, parts, &options, &turns);
-        let slow = Arc::new(SlowLog::new(plan.options.log.slow, plan.options.log.keys));
+        let slow = Arc::new(SlowLog::new(plan.options.log.slow));
         let requests = Requests::start(Wiring {
             node: id,
             incarnation: opened.incarnation,

@@ -126,6 +126,7 @@ fn requests() -> Vec<(Callers, Request<'static>)> {
         (INSPECT, Request::Clocks),
         (INSPECT, Request::Picture),
         (INSPECT, Request::Meta { query: leaked(Query::Operations.encode()) }),
+        ("ba", Request::Meta { query: leaked(Query::Ranges { from: Vec::new(), limit: 1 }.encode()) }),
         ("a", Request::Meta { query: leaked(Query::Access { known_version: 0 }.encode()) }),
         ("oa", Request::MetaOrder { command: leaked(Command::Stay { node: NodeId(1) }.encode()) }),
         ("ba", Request::MetaOrder { command: leaked(Command::NoteBackup(backup).encode()) }),

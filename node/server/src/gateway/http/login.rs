@@ -3,14 +3,14 @@
 //! A path that [`ROUTES`] does not list is never served, so a new route cannot be left unprotected by mistake.
 
 use super::connections::LoggedIn;
-use crate::gateway::page::SeesKeys;
+use crate::gateway::page::Visitor;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use flotilla_access::{Actor, EventKind, Guard, Port, Right};
+use flotilla_access::{Actor, EventKind, Guard, Port, Right, User};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,30 +97,32 @@ pub(super) async fn check(
         // pace: The delay slows down guessing. It applies to open paths too, because they reveal a valid login.
         tokio::time::sleep(FAILURE_DELAY).await;
     }
-    let detail = match (outcome, right) {
+    let detail = match (&outcome, right) {
         (Ok(_), _) => Detail::Reasons,
         (Err(_), None) => Detail::Names,
         (Err(rejection), Some(_)) => return rejection.into_response(),
     };
     request.extensions_mut().insert(detail);
-    let sees_keys = outcome.map_or(SeesKeys(false), |of_user| of_user.unwrap_or(SeesKeys(true)));
-    request.extensions_mut().insert(sees_keys);
+    let user = outcome.ok().flatten();
+    let is_logged_in = user.is_some();
+    let visitor = user.map_or(Visitor::Anonymous(client.ip()), Visitor::User);
+    request.extensions_mut().insert(visitor);
     let mut response = next.run(request).await;
-    if matches!(outcome, Ok(Some(_))) {
+    if is_logged_in {
         response.extensions_mut().insert(LoggedIn);
     }
     response
 }
 
-/// Checks the value of an `Authorization` header, and records a failure in the security log. Returns whether
-/// the user may see all keys.
+/// Checks the value of an `Authorization` header, and records a failure in the security log. Returns the
+/// user.
 fn authorize(
     guard: &Guard,
     address: SocketAddr,
     header: &[u8],
     path: &str,
     right: Option<Right>,
-) -> Result<SeesKeys, Rejection> {
+) -> Result<Arc<User>, Rejection> {
     let policy = guard.policy();
     let (name, password) = basic_credentials(header).unwrap_or_default();
     let record = |kind, result: &str| {
@@ -140,7 +142,7 @@ fn authorize(
     };
     let needed = right.unwrap_or(REASONS);
     if user.has(needed) {
-        return Ok(SeesKeys(user.sees_all_keys()));
+        return Ok(user.clone());
     }
     if right.is_some() {
         record(EventKind::Denied, &format!("needs the role {}", needed.roles()));

@@ -1,7 +1,7 @@
 // Formats numbers, sizes and times for display.
 
 export const DAY = 86400
-export const HIDDEN_KEYS = 'Keys are hidden, because your user may not see all keys or log.keys is false'
+export const HIDDEN_KEYS = 'Keys are hidden unless you may read them. With http.login, you can log in as a user who may'
 
 export const clamp = (value, most) => Math.max(0, Math.min(most, value))
 
