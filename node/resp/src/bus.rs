@@ -5,6 +5,7 @@
 //! skips the numbers that it has seen, so a batch can be repeated. If numbers are missing, it disconnects the
 //! subscribers that may have missed a message, because Redis clients expect no loss on an open connection.
 
+pub(crate) mod key_events;
 mod outbox;
 pub(crate) mod registry;
 pub(crate) mod subscriber;

@@ -52,6 +52,13 @@ impl Invalidations {
             .for_each(|key| self.add(key));
     }
 
+    /// Replaces the keys that `is_shown` rejects with the invalidation of all keys.
+    pub(crate) fn hide_keys(&mut self, is_shown: impl Fn(&[u8]) -> bool) {
+        let count = self.keys.len();
+        self.keys.retain(|key| is_shown(key));
+        self.has_all_keys |= self.keys.len() < count;
+    }
+
     /// Writes the messages. In RESP2, the connection must have a subscription.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         let keys = self.keys.iter().map(|key| &key[..]);

@@ -8,8 +8,8 @@ use crate::limits::RESET_TIMEOUT_FACTOR;
 use crate::lobby::LobbyEntry;
 use crate::node::Node;
 use flotilla_access::{
-    Actor, Certificate, DEFAULT_USER, EventKind, Holder, Judgement, PasswordHash, Policy, Port, Refusal,
-    Rights, User,
+    Actor, Certificate, DEFAULT_USER, EventKind, Holder, Judgement, KeyNames, PasswordHash, Policy, Port,
+    Refusal, Rights, User,
 };
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -105,6 +105,11 @@ impl Login {
     /// Returns the connection's user, or `None` if it is not authenticated.
     pub(crate) fn user(&self) -> Option<&Arc<User>> {
         self.identity.as_ref().ok().map(|identity| &identity.user)
+    }
+
+    /// Returns the keys whose names the connection may see.
+    pub(crate) fn key_names(&self) -> KeyNames {
+        self.user().map_or(KeyNames::None, KeyNames::by_rules)
     }
 
     /// Returns the name of the connection's user, or an empty string if it has none.

@@ -11,7 +11,7 @@ use crate::long_work::{self, SHORT_ITEMS_MAX};
 use crate::node::Node;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
-use flotilla_access::{Rights, User};
+use flotilla_access::{KeyNames, Rights, User};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -132,9 +132,10 @@ impl Subscriptions {
         self.subscriber.is_disconnected()
     }
 
-    /// Writes queued messages until the output has `bytes_max` bytes.
-    pub(crate) fn write_messages(&self, reply: &mut Reply<'_>, bytes_max: usize) {
-        self.subscriber.write(reply, bytes_max);
+    /// Writes queued messages until the output has `bytes_max` bytes. Drops the events of the keys that `names`
+    /// does not show.
+    pub(crate) fn write_messages(&self, reply: &mut Reply<'_>, names: &KeyNames, bytes_max: usize) {
+        self.subscriber.write(reply, names, bytes_max);
     }
 }
 

@@ -1,9 +1,11 @@
 //! Queues the messages of one subscribed connection until its task writes them.
 
+use super::key_events;
 use super::wire::{Kind, Message};
 use crate::limits::SUBSCRIBER_BYTES_MAX;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
+use flotilla_access::KeyNames;
 use flotilla_service::memory::{Charge, ClientMemory};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -115,14 +117,18 @@ impl Subscriber {
         true
     }
 
-    /// Writes queued messages until the output has `bytes_max` bytes.
-    pub(crate) fn write(&self, reply: &mut Reply<'_>, bytes_max: usize) {
+    /// Writes queued messages until the output has `bytes_max` bytes. Drops the events of the keys that `names`
+    /// does not show.
+    pub(crate) fn write(&self, reply: &mut Reply<'_>, names: &KeyNames, bytes_max: usize) {
         let mut queue = self.queue();
         while reply.out.len() < bytes_max
             && let Some(push) = queue.pushes.pop_front()
         {
             queue.bytes -= push.bytes();
-            push.write(reply);
+            let Message { channel, payload, .. } = &push.shared.message;
+            if key_events::is_visible(names, channel, payload) {
+                push.write(reply);
+            }
         }
         if queue.pushes.is_empty() {
             queue.pushes.shrink_to(KEPT_PUSHES);

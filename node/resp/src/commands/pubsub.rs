@@ -1,6 +1,7 @@
 //! The pub/sub commands. Channels are not keys, so all databases share them.
 
 use super::call::{Call, Handler, Outcome, Work, check_length, commands};
+use crate::bus::key_events::is_channel_visible;
 use crate::bus::wire::{Kind, Message, Request, Response};
 use crate::limits::{MESSAGE_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use crate::node::Node;
@@ -12,6 +13,7 @@ use crate::sentinel::SWITCH_CHANNEL;
 use crate::slots::SlotSet;
 use crate::task::{self, Class, Task};
 use bytes::Bytes;
+use flotilla_access::KeyNames;
 use multiraft::Refusal;
 use std::collections::BTreeSet;
 
@@ -195,7 +197,10 @@ fn write_messages(call: &mut Call<'_>) {
         out: call.out,
         protocol: call.session.protocol,
     };
-    call.session.subscriptions.write_messages(&mut reply, usize::MAX);
+    let names = call.session.login.key_names();
+    call.session
+        .subscriptions
+        .write_messages(&mut reply, &names, usize::MAX);
 }
 
 fn confirm(call: &mut Call<'_>, name: Option<&[u8]>) {
@@ -241,6 +246,7 @@ fn inspect(call: &mut Call<'_>) -> Outcome {
         }
     };
     let protocol = call.session.protocol;
+    let keys = call.session.login.key_names();
     Ok(Some(Work::Task(Task::new(
         Class::Alone,
         bytes,
@@ -250,7 +256,7 @@ fn inspect(call: &mut Call<'_>) -> Outcome {
                 let (responses, slots) = survey(&node, kind, request.clone()).await;
                 task::answer(&ticket, protocol, |reply| match request {
                     Request::Counts(_, names) => write_counts(reply, &names, &responses, slots),
-                    _ => write_names(reply, kind, &responses, slots),
+                    _ => write_names(reply, kind, &responses, slots, &keys),
                 });
             });
         },
@@ -281,8 +287,9 @@ fn write_counts(reply: &mut Reply<'_>, names: &[Bytes], responses: &[Response], 
     }
 }
 
-/// Writes the distinct channels in `slots`, or the number of distinct patterns.
-fn write_names(reply: &mut Reply<'_>, kind: Kind, responses: &[Response], slots: SlotSet) {
+/// Writes the distinct channels in `slots`, or the number of distinct patterns. Omits the channel of a key that
+/// `keys` does not show.
+fn write_names(reply: &mut Reply<'_>, kind: Kind, responses: &[Response], slots: SlotSet, keys: &KeyNames) {
     let mut all = BTreeSet::new();
     for response in responses {
         let Response::Names(names) = response else {
@@ -299,6 +306,9 @@ fn write_names(reply: &mut Reply<'_>, kind: Kind, responses: &[Response], slots:
     }
     match kind {
         Kind::Pattern => reply.integer(all.len() as i64),
-        Kind::Channel | Kind::Shard => reply.keys(all.into_iter()),
+        Kind::Channel | Kind::Shard => {
+            all.retain(|channel| is_channel_visible(keys, channel));
+            reply.keys(all.into_iter());
+        }
     }
 }

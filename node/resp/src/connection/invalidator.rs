@@ -11,6 +11,7 @@ use crate::protocol::reply::{Protocol, Reply};
 use crate::tracking::Mode;
 use crate::visibility::Visibility;
 use bytes::BytesMut;
+use flotilla_access::KeyAccess;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -47,7 +48,8 @@ impl Invalidator {
         if out.len() >= OUTPUT_BYTES_SOFT {
             return;
         }
-        if let Some(redirected) = state.client.redirected.take() {
+        if let Some(mut redirected) = state.client.redirected.take() {
+            hide_foreign_keys(&mut redirected, state);
             write(&redirected, state, out);
         }
         if self.oldest.is_some() || state.client.invalidations.has_any() {
@@ -97,6 +99,18 @@ impl Invalidator {
         self.sent_before = is_sent.then_some(next_reply);
         self.deadline.take_if(|_| is_sent);
     }
+}
+
+/// Hides the keys that this connection may not read among the invalidations of another one, which may have another
+/// user.
+fn hide_foreign_keys(redirected: &mut Invalidations, state: &SessionState) {
+    if state.login.key_names().shows_all() {
+        return;
+    }
+    // An invalidation does not name its database. With BCAST, it can come from any database.
+    let rights = state.login.user().map(|user| &user.rights);
+    let rights = rights.filter(|rights| redirected.has_read_keys || rights.allows_all_databases());
+    redirected.hide_keys(|key| rights.is_some_and(|rights| rights.allows_key(key, KeyAccess::Read)));
 }
 
 /// Writes or redirects all `sets` of invalidations. Returns `false` if `out` must reach the socket first.

@@ -565,7 +565,10 @@ impl Session {
             out: &mut self.out,
             protocol: state.protocol,
         };
-        state.subscriptions.write_messages(&mut reply, OUTPUT_BYTES_SOFT);
+        let names = state.login.key_names();
+        state
+            .subscriptions
+            .write_messages(&mut reply, &names, OUTPUT_BYTES_SOFT);
         self.pipeline.note_unsent(self.out.len());
     }
 

@@ -712,3 +712,50 @@ fn each_call_of_a_script_needs_its_rights() {
     ]);
     assert!(words(&site.connect().send("ACL LOG 2\n")).contains("context $3 lua"));
 }
+
+#[test]
+fn events_name_only_the_keys_that_the_user_may_read_now() {
+    let site = Site::new();
+    let mut user = site.login("+@all &* ~shop:* %W~log:* db=0");
+    user.send("HELLO 3\nPSUBSCRIBE *\nSUBSCRIBE __keyevent@0__:set __keyspace@0__:token\n");
+    let mut announce = |database: u16, key: &'static str| {
+        let mut registry = site.node.bus.registry();
+        registry.announce(format!("__keyspace@{database}__:{key}"), "set".into(), &|_| true);
+        registry.announce(format!("__keyevent@{database}__:set"), key.into(), &|_| true);
+        drop(registry);
+        user.turn().matches(key).count()
+    };
+    assert_eq!(announce(0, "shop:1"), 3);
+    for (database, key) in [(0, "token"), (0, "log:1"), (1, "shop:1")] {
+        assert_eq!(announce(database, key), 0, "{key} of database {database}");
+    }
+    site.set("resetkeys ~token");
+    assert_eq!([announce(0, "shop:1"), announce(0, "token")], [0, 4]);
+
+    // The end of a subscription writes the waiting messages in another way.
+    let channel = "__keyevent@0__:set";
+    site.node
+        .bus
+        .registry()
+        .announce(channel, "shop:1".into(), &|_| true);
+    assert!(!user.send("PUNSUBSCRIBE\n").contains("shop"));
+}
+
+#[test]
+fn a_redirected_invalidation_names_only_the_keys_that_its_receiver_may_read() {
+    let site = Site::new();
+    site.set("on >p +@all ~shop:*");
+    let address = (Ipv4Addr::LOCALHOST, 1).into();
+    let client = Arc::new(crate::Client::new(1, address, address));
+    let mut user = Rig::of_client(site.service.clone(), site.node.clone(), client.clone(), None);
+    user.send("HELLO 3 AUTH u p\n");
+    client.redirected.post(&client.wake, |waiting| {
+        waiting.has_read_keys = true;
+        waiting.add(Some(b"shop:1"));
+        waiting.add(Some(b"token"));
+    });
+    assert_eq!(
+        words(&user.turn()),
+        ">2 $10 invalidate *1 $6 shop:1 >2 $10 invalidate _"
+    );
+}
