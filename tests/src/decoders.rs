@@ -188,6 +188,11 @@ pub const TARGETS: &[Target] = &[
         flotilla_server::fuzzing::access_request_seeds,
     ),
     target(
+        "hidden_border",
+        flotilla_server::fuzzing::hidden_border,
+        flotilla_server::fuzzing::hidden_border_seeds,
+    ),
+    target(
         "span",
         flotilla_server::fuzzing::span,
         flotilla_server::fuzzing::span_seeds,

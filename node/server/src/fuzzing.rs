@@ -4,12 +4,14 @@
 //! violated.
 
 mod access;
+mod border;
 mod catch_up;
 mod heartbeat;
 mod http;
 mod spans;
 
 pub use access::{access_exchange, access_exchange_seeds, access_request, access_request_seeds};
+pub use border::{hidden_border, hidden_border_seeds};
 pub use catch_up::{catch_up, catch_up_seeds};
 pub use heartbeat::{heartbeat, heartbeat_seeds};
 pub use http::{http_login, http_login_seeds};
