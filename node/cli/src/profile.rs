@@ -57,7 +57,12 @@ impl Profile {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(unreadable(&path, &error.to_string())),
         };
-        let profile: Profile = toml::from_str(&text).map_err(|error| unreadable(&path, error.message()))?;
+        let profile: Profile = toml::from_str(&text).map_err(|error| {
+            unreadable(
+                &path,
+                &flotilla_config::options::explain_toml_error(&text, &error),
+            )
+        })?;
         Ok(Some(Profile {
             ca: directory.join(profile.ca),
             cert: directory.join(profile.cert),

@@ -18,6 +18,7 @@ pub mod values;
 
 pub use boundaries::{BadBoundaries, boundaries};
 pub use docs::{EXAMPLE_PASSWORDS, markdown, toml};
+pub use file::explain_toml_error;
 pub use table::{OptionSpec, Scope, TABLE};
 
 use crate::exit::{Code, Failure};

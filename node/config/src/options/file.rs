@@ -10,11 +10,35 @@ pub(super) fn read(path: &str, text: &str) -> Result<Vec<RawValue>, ConfigError>
     let file = File { path, text };
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
-        file.error("TOML", at, error.message().to_string(), String::new())
+        file.error("TOML", at, explain_toml_error(text, &error), String::new())
     })?;
     let mut said = Vec::new();
     file.walk("", table.get_ref(), &mut said)?;
     Ok(said)
+}
+
+/// Returns the reason why `text` is not TOML. If the faulty line has a character from a word processor or a web page,
+/// the reason names it, because the parser's message would describe a line that looks correct.
+pub fn explain_toml_error(text: &str, error: &toml::de::Error) -> String {
+    let at = error.span().map_or(0, |span| span.start);
+    let number = text.bytes().take(at).filter(|byte| *byte == b'\n').count();
+    let line = text.split('\n').nth(number).unwrap_or_default();
+    let advice = line.chars().take_while(|c| *c != '#').find_map(|c| {
+        let code = u32::from(c);
+        match c {
+            '\u{2018}'..='\u{201f}' => Some(format!(
+                "replace the curly quote U+{code:04X} with a straight one"
+            )),
+            _ if c == '\u{200b}' || (c.is_whitespace() && !c.is_ascii()) => Some(format!(
+                "replace the invisible character U+{code:04X} with a space"
+            )),
+            _ => None,
+        }
+    });
+    match advice {
+        Some(advice) => format!("{advice} ({})", error.message()),
+        None => error.message().to_owned(),
+    }
 }
 
 struct File<'a> {
@@ -116,4 +140,20 @@ fn is_table(name: &str) -> bool {
     TABLE
         .iter()
         .any(|spec| spec.key.split_once('.').is_some_and(|(table, _)| table == name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_names_the_character_that_a_word_processor_has_inserted() {
+        for (line, part) in [
+            ("advertise = \u{201c}a:1\u{201d}", "curly quote U+201C"),
+            ("advertise =\u{a0}'a:1'", "invisible character U+00A0"),
+        ] {
+            let error = read("f", &format!("node_id = 1\n{line}\n")).err().unwrap();
+            assert!(error.problem.contains(part), "{error}");
+        }
+    }
 }
