@@ -6,30 +6,20 @@
 
 use super::rules;
 use flotilla_access::{Fingerprint, Role, Table, User};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 const ROLE: &str = "role=";
 const CERTIFICATE: &str = "cert-name=";
 const REVOKE: &str = "flotilla cert revoke --fingerprint";
 const STRICT: &str = "flotilla access strict";
-/// Directives by which a `redis.conf` is recognized. In any other file, a line that is not a user is an error,
-/// because skipping a mistyped line would lose a user.
-const DIRECTIVES: [&str; 14] = [
-    "aclfile",
-    "appendonly",
-    "bind",
-    "daemonize",
-    "databases",
-    "dbfilename",
-    "dir",
-    "include",
-    "loglevel",
-    "maxmemory",
-    "port",
-    "protected-mode",
-    "requirepass",
-    "save",
-];
+/// The directives of Redis and Valkey, separated by spaces. Any other line that is not a user is an error, because
+/// skipping a mistyped line would lose a user.
+const DIRECTIVES: &str = include_str!("redis_directives.txt");
+const RENAMED_COMMAND: &str = "`rename-command` cannot be imported: forbid the command with a rule such as \
+    `-flushall` for each user, and delete this line";
+const UNKNOWN_LINE: &str = "expected `user NAME RULE...`, with each user on one line, or a directive of Redis: \
+    correct or delete this line";
 
 /// The content of a file.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -38,6 +28,8 @@ pub(super) struct AclFile {
     pub(super) users: BTreeMap<String, (usize, User)>,
     /// The revoked keys of an export.
     pub(super) revoked: Vec<Fingerprint>,
+    /// Whether the file is the export of a cluster with strict access.
+    pub(super) is_strict: bool,
     /// Sentences about the skipped lines that affect logins.
     pub(super) notes: Vec<String>,
 }
@@ -45,13 +37,34 @@ pub(super) struct AclFile {
 /// Parses `text`. `is_config` states that it is a `redis.conf`, which is otherwise recognized by its directives.
 /// The error starts with the number of the first invalid line.
 pub(super) fn parse(text: &[u8], is_config: bool) -> Result<AclFile, String> {
-    let is_config = is_config || lines(text).any(|line| DIRECTIVES.contains(&keyword(line).as_str()));
+    let is_config = is_config || lines(text).any(|line| is_directive(&keyword(line)));
     let mut file = AclFile::default();
     for (line, number) in lines(text).zip(1..) {
         let read = file.read_line(line, number, is_config);
         read.map_err(|problem| format!("line {number}: {problem}"))?;
     }
     Ok(file)
+}
+
+/// Rejects a line with the quotes of a word processor, which would become a part of a password or a pattern. It is
+/// separate from [`parse`], because the users in a backup of 0.1.4 may have such characters, and cannot be edited.
+pub(super) fn check_typography(text: &[u8]) -> Result<(), String> {
+    for (line, number) in lines(text).zip(1..) {
+        let is_user = keyword(line) == "user";
+        if let Some(quote) = rules::curly_quote(&String::from_utf8_lossy(line)).filter(|_| is_user) {
+            return Err(format!(
+                "line {number}: replace the curly quote U+{:04X} with a straight one, or write it as \"{}\"",
+                u32::from(quote),
+                quote.to_string().as_bytes().escape_ascii()
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn is_directive(word: &str) -> bool {
+    static WORDS: LazyLock<BTreeSet<&str>> = LazyLock::new(|| DIRECTIVES.split_whitespace().collect());
+    WORDS.contains(word)
 }
 
 /// Returns the lines of `text` without the spaces around them. They may end with LF, CR LF or CR.
@@ -74,8 +87,7 @@ fn keyword(line: &[u8]) -> String {
 impl AclFile {
     fn read_line(&mut self, line: &[u8], number: usize, is_config: bool) -> Result<(), String> {
         if let [] | [b'#', ..] = line {
-            self.read_comment(line.get(1..).unwrap_or_default());
-            return Ok(());
+            return self.read_comment(line.get(1..).unwrap_or_default());
         }
         let reply = reply_item(line)?;
         let line = reply.as_deref().unwrap_or(line);
@@ -83,10 +95,11 @@ impl AclFile {
             "user" => return self.read_user(line, number, is_config),
             "requirepass" => "`requirepass` is not imported; set the option resp.password instead",
             "aclfile" | "include" => "the file that this line names is not read; import it separately",
-            word if is_config && word.bytes().all(|byte| byte.is_ascii_graphic()) => return Ok(()),
+            "rename-command" => return Err(RENAMED_COMMAND.to_owned()),
+            word if is_directive(word) => return Ok(()),
             _ => {
                 check_characters(line)?;
-                return Err("expected `user NAME RULE...`, with each user on one line".to_owned());
+                return Err(UNKNOWN_LINE.to_owned());
             }
         };
         self.notes.push(format!("line {number}: {note}"));
@@ -94,17 +107,15 @@ impl AclFile {
     }
 
     /// Reads the comments that [`render`] writes. They are comments so that Redis can load the same file.
-    fn read_comment(&mut self, comment: &[u8]) {
+    fn read_comment(&mut self, comment: &[u8]) -> Result<(), String> {
         let command = std::str::from_utf8(comment).unwrap_or_default().trim();
-        if command == STRICT {
-            self.notes.push(format!(
-                "the mode of access is not imported, so run `{STRICT}` unless access is strict already"
-            ));
+        self.is_strict |= command == STRICT;
+        if let Some(key) = command.strip_prefix(REVOKE) {
+            let key = key.trim().parse();
+            self.revoked
+                .push(key.map_err(|_| "the fingerprint of a revoked key must have 64 hexadecimal digits")?);
         }
-        let key = command
-            .strip_prefix(REVOKE)
-            .map(|key| key.trim().parse::<Fingerprint>());
-        self.revoked.extend(key.and_then(Result::ok));
+        Ok(())
     }
 
     fn read_user(&mut self, line: &[u8], number: usize, is_config: bool) -> Result<(), String> {
@@ -248,7 +259,10 @@ pub(super) fn line(name: &str, user: &User) -> String {
 
 /// Quotes a word if the reader would otherwise reject it, or take a part of it for quoting.
 fn quote(word: String) -> String {
-    if word.contains(['"', '\'']) || check_characters(word.as_bytes()).is_err() {
+    if word.contains(['"', '\''])
+        || rules::curly_quote(&word).is_some()
+        || check_characters(word.as_bytes()).is_err()
+    {
         format!("\"{}\"", word.as_bytes().escape_ascii())
     } else {
         word
@@ -313,6 +327,31 @@ mod tests {
             );
             assert!(!problem.contains("planted"), "{problem}");
         }
+    }
+
+    #[test]
+    fn a_configuration_file_may_have_no_line_that_is_not_understood() {
+        for (line, part) in [
+            ("usr app on >planted", "expected `user NAME"),
+            ("requirepas planted", "expected `user NAME"),
+            ("+get ~a", "expected `user NAME"),
+            ("rename-command FLUSHALL planted", "`rename-command`"),
+            ("# flotilla cert revoke --fingerprint 5e", "64 hexadecimal"),
+            ("user app on >planted ~\u{201c}app:*\u{201d}", "U+201C"),
+            ("user app on >planted \u{2013}@dangerous", "U+2013"),
+        ] {
+            let text = format!("port 6379\nTLS-Port 0\n{line}\nuser other");
+            let parsed = check_typography(text.as_bytes()).and_then(|()| parse(text.as_bytes(), true));
+            let problem = parsed.unwrap_err();
+            assert!(
+                problem.starts_with("line 3: ") && problem.contains(part),
+                "{problem}"
+            );
+            assert!(!problem.contains("planted"), "{problem}");
+        }
+        let exported = line("app", &user(&["~\u{201c}*"]));
+        assert_eq!(check_typography(exported.as_bytes()), Ok(()));
+        assert_eq!(app(&exported), user(&["~\u{201c}*"]));
     }
 
     #[test]

@@ -54,7 +54,9 @@ fn read(arguments: &ImportArguments, name: &str) -> Result<AclFile, Failure> {
         .file
         .extension()
         .is_some_and(|extension| extension.eq_ignore_ascii_case("conf"));
-    let file = acl_file::parse(&small_file::read(&arguments.file)?, is_config).map_err(|problem| {
+    let text = small_file::read(&arguments.file)?;
+    let parsed = acl_file::check_typography(&text).and_then(|()| acl_file::parse(&text, is_config));
+    let file = parsed.map_err(|problem| {
         Failure::new(Code::Usage, format!("{name}, {problem}"))
             .hint("nothing was changed; docs/operating/security.md lists the rules")
     })?;
@@ -134,6 +136,10 @@ impl Plan {
                 .collect(),
             ..Plan::default()
         };
+        if file.is_strict && !table.strict {
+            let note = "the mode of access is not imported, so run `flotilla access strict`";
+            plan.notes.push(note.to_owned());
+        }
         let stored = table.users.iter();
         let mut owners: BTreeMap<String, String> = stored
             .filter_map(|(name, user)| Some((user.certificate.clone()?, name.clone())))
