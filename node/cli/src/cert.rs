@@ -5,10 +5,10 @@ use super::revoke::{self, RevokeArguments};
 use clap::{Args, Subcommand};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
-use flotilla_config::tls::{self, Files, TlsError};
+use flotilla_config::tls::{self, FIRST_CLIENT_NAME, Files, TlsError};
 use multiraft::NodeId;
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use transport_quic::ClusterId;
 
@@ -45,8 +45,10 @@ pub(super) enum CertCommand {
     /// Create a client certificate.
     Client {
         /// The name of the client, which `flotilla user add --cert-name` ties to a user.
-        #[arg(long, default_value = "cli", value_name = "NAME")]
-        name: String,
+        ///
+        /// Only the first client certificate of a CA may omit it, and is then named cli.
+        #[arg(long, value_name = "NAME")]
+        name: Option<String>,
         /// Write the certificate, its key and a copy of ca.crt to this directory [default: that of the CA].
         #[arg(long = "out-dir", alias = "to", value_name = "DIR")]
         to: Option<PathBuf>,
@@ -77,6 +79,9 @@ pub(super) struct Life {
     days: u64,
 }
 
+/// The file in a CA's directory that exists until the CA has issued a client certificate. A copy of the CA lacks it,
+/// and so counts as used.
+const UNUSED_FILE: &str = "no-client-yet";
 const SECONDS_PER_DAY: u64 = 24 * 3600;
 
 fn node_id(text: &str) -> Result<u64, &'static str> {
@@ -98,6 +103,7 @@ pub(super) fn run(command: CertCommand, output: Format) -> Result<(), Failure> {
                 Some(cluster) => tls::create_ca_of(&place.dir, cluster).map(|()| cluster),
             };
             let cluster = made.map_err(failure)?;
+            mark_unused(&place.dir)?;
             (format!("cluster {cluster}"), Files::of_ca(&place.dir))
         }
         CertCommand::Node {
@@ -127,13 +133,47 @@ pub(super) fn run(command: CertCommand, output: Format) -> Result<(), Failure> {
             place,
         } => {
             let target = to.as_ref().unwrap_or(&place.dir);
-            let files = tls::create_client_in(&place.dir, target, &name, life.duration()).map_err(failure)?;
+            let files = create_client(&place.dir, target, name.as_deref(), life.duration())?;
+            let name = name.as_deref().unwrap_or(FIRST_CLIENT_NAME);
             (format!("client {name}"), files)
         }
         CertCommand::Revoke(arguments) => return revoke::run(&arguments, output),
     };
     output::print(&render(&whom, &files, output));
     Ok(())
+}
+
+/// Records that the CA in `directory` has issued no client certificate.
+fn mark_unused(directory: &Path) -> Result<(), Failure> {
+    let path = directory.join(UNUSED_FILE);
+    let text = "This CA has issued no client certificate yet, so the next one needs no --name.\n";
+    std::fs::write(&path, text).map_err(|source| failure(TlsError::Io { path, source }))
+}
+
+/// Creates a client certificate in `target` with the CA in `directory`. Only the first one gets a default name, because
+/// that name usually belongs to the cluster's admin.
+fn create_client(
+    directory: &Path,
+    target: &Path,
+    name: Option<&str>,
+    life: Duration,
+) -> Result<Files, Failure> {
+    let is_first = std::fs::remove_file(directory.join(UNUSED_FILE)).is_ok();
+    if name.is_none() && !is_first && Files::of_ca(directory).key.exists() {
+        let message = format!(
+            "a further client certificate needs a name of its own, because the default name {FIRST_CLIENT_NAME} may \
+             belong to an admin"
+        );
+        return Err(Failure::new(Code::Conflict, message).hint(format!(
+            "pass --name NAME --out-dir DIR, and add a user with --cert-name NAME; to renew the first certificate, \
+             pass --name {FIRST_CLIENT_NAME}"
+        )));
+    }
+    let created = tls::create_client_in(directory, target, name.unwrap_or(FIRST_CLIENT_NAME), life);
+    if is_first && created.is_err() {
+        mark_unused(directory)?;
+    }
+    created.map_err(failure)
 }
 
 fn render(whom: &str, files: &Files, output: Format) -> String {
@@ -160,6 +200,23 @@ fn failure(error: TlsError) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_client_certificate_of_a_ca_may_omit_its_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let ca = folder.path();
+        let create = |target: &str, name| {
+            let created = create_client(ca, &ca.join(target), name, tls::LEAF_LIFETIME);
+            created.map(drop).map_err(|failure| failure.code)
+        };
+        assert_eq!(create("early", None), Err(Code::NotFound));
+        tls::create_ca(ca).unwrap();
+        mark_unused(ca).unwrap();
+        assert_eq!(create("invalid", Some("-")), Err(Code::Failed));
+        assert_eq!(create("first", None), Ok(()));
+        assert_eq!(create("second", None), Err(Code::Conflict));
+        assert_eq!(create("second", Some("shop")), Ok(()));
+    }
 
     #[test]
     fn the_output_names_the_created_files() {

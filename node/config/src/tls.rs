@@ -50,6 +50,8 @@ const LOG_TARGET: &str = "flotilla::trust";
 pub const CA_LIFETIME: Duration = Duration::from_secs(3650 * 24 * 3600);
 /// The default validity period of node and client certificates.
 pub const LEAF_LIFETIME: Duration = Duration::from_secs(730 * 24 * 3600);
+/// The default name of a CA's first client.
+pub const FIRST_CLIENT_NAME: &str = "cli";
 /// Certificates are backdated by this much, to tolerate clock differences between machines.
 const CLOCK_SLACK: Duration = Duration::from_secs(3600);
 /// The maximum length of a client name. With its prefix, the name must fit into a DNS label of 63 bytes.
@@ -362,6 +364,18 @@ pub fn load_client(directory: &Path) -> Result<Credentials, TlsError> {
         &Files::of_client(directory),
         "flotilla cert client",
     )
+}
+
+/// Returns the name of the first client of the CA whose certificate is at `ca`. That is the name in `client.crt` if it
+/// lies beside the CA's key, and otherwise the default name. Without the key, `client.crt` may be any client's.
+pub fn first_client_name(ca: &Path) -> String {
+    let directory = ca.parent().filter(|it| Files::of_ca(it).key.exists());
+    let path = directory.map(|it| Files::of_client(it).certificate);
+    let chain = path.and_then(|path| read_certificates(&path, "flotilla cert client").ok());
+    match chain.map(|chain| certified_or_shared_name(&chain[0])) {
+        Some(Ok(CertifiedName::Client(name))) => name,
+        _ => FIRST_CLIENT_NAME.to_owned(),
+    }
 }
 
 /// Loads the trusted CA certificates, and a certificate with its key. Checks that the key matches, and that
