@@ -4,7 +4,7 @@
 
 use crate::certificate::{Fingerprint, Holder};
 use crate::event::{Actor, Port};
-use crate::policy::{Judgement, Policy};
+use crate::policy::{DefaultUser, Judgement, Policy};
 use crate::role::Role;
 use crate::table::{DEFAULT_USER, Table};
 use crate::user::User;
@@ -53,6 +53,10 @@ pub struct UserChange {
     pub certificate: Setting<String>,
     /// Whether to remove all passwords except the newest, which finishes a rotation.
     pub keep_newest_password: bool,
+    /// Whether the change comes from a file. A login of `default` that the node's options override is then stored
+    /// instead of rejected, so that the other users of the file are still imported.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_import: bool,
 }
 
 /// A condition on the existence of a user.
@@ -234,7 +238,12 @@ impl Draft<'_> {
         let name = &change.name;
         check_name("user", name)?;
         let before = self.table.users.get(name).cloned();
-        let mut user = match (change.existence, before.as_ref().or(self.policy.user(name))) {
+        let current = if name == DEFAULT_USER {
+            Some(Arc::new(self.policy.options().apply_to(before.as_ref())))
+        } else {
+            before.clone()
+        };
+        let mut user = match (change.existence, &current) {
             (Existence::Absent, _) if before.is_some() => {
                 return Err(conflict(format!("the user {name} exists already")));
             }
@@ -258,7 +267,10 @@ impl Draft<'_> {
         change.role.apply_to(&mut user.role);
         self.set_certificate(name, &mut user, &change.certificate)?;
         self.check_port(name, &user)?;
-        if self.ends_logins(before.as_ref().or(self.policy.user(name)), &user) {
+        if name == DEFAULT_USER && !change.is_import {
+            check_default(self.policy.options(), change, &mut user)?;
+        }
+        if self.ends_logins(current.as_ref(), &user) {
             user.logins_from = self.table.version + 1;
         }
         let has_changed = before.as_deref() != Some(&user);
@@ -395,6 +407,31 @@ impl Draft<'_> {
         } else {
             Ok(())
         }
+    }
+}
+
+/// Rejects a change of the user `default` that would have no effect, because the node's `options` decide how that
+/// user logs in. `user` is the result of the change.
+fn check_default(options: DefaultUser, change: &UserChange, user: &mut User) -> Result<(), EditError> {
+    let disables = |rule: &String| rule.eq_ignore_ascii_case("off") || rule.eq_ignore_ascii_case("reset");
+    match options {
+        DefaultUser::Open => Ok(()),
+        DefaultUser::Password(hash) => {
+            user.has_option_password = user.passwords == [hash];
+            let has_no_login = !user.enabled && !user.nopass && user.passwords.is_empty();
+            if user.has_option_password || has_no_login {
+                return Ok(());
+            }
+            Err(conflict(
+                "the option resp.password sets the password of the user default: change that option on all nodes, \
+                 or add another user",
+            ))
+        }
+        DefaultUser::Disabled if !user.enabled && change.rules.iter().any(disables) => Ok(()),
+        DefaultUser::Disabled => Err(conflict(
+            "the option resp.default_user disables the user default: change that option on all nodes, or add \
+             another user",
+        )),
     }
 }
 

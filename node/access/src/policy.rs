@@ -7,21 +7,55 @@ use crate::table::{DEFAULT_USER, Table};
 use crate::user::{PasswordHash, User};
 use std::sync::Arc;
 
-/// The user `default` according to a node's options. It applies until the table has a user of that name.
+/// The login of the user `default` according to a node's options. The table stores only that user's rules, and a
+/// password for the nodes whose options set none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultUser {
-    /// The user has all rights, and needs no password.
+    /// The user needs no password, unless the table has one.
     Open,
-    /// The user has all rights, and needs this password.
+    /// The user needs this password, and accepts no other.
     Password(PasswordHash),
     /// The user is disabled.
     Disabled,
+}
+
+impl DefaultUser {
+    /// Returns the user `default` as it applies on this node, given the one that the table stores.
+    pub(crate) fn apply_to(self, stored: Option<&Arc<User>>) -> User {
+        let mut user = match (stored, self) {
+            (Some(stored), _) => User::clone(stored),
+            (None, DefaultUser::Disabled) => User::default(),
+            (None, _) => User {
+                enabled: true,
+                nopass: true,
+                rights: Rights::all(),
+                ..User::default()
+            },
+        };
+        match self {
+            DefaultUser::Open if user.has_option_password => {
+                user.nopass = true;
+                user.passwords = Vec::new();
+                user.has_option_password = false;
+            }
+            DefaultUser::Open => {}
+            DefaultUser::Password(hash) => {
+                user.nopass = false;
+                user.passwords = vec![hash];
+                user.has_option_password = true;
+            }
+            DefaultUser::Disabled => user.enabled = false,
+        }
+        user
+    }
 }
 
 /// One version of the table, together with the node's default user.
 #[derive(Clone, Debug)]
 pub struct Policy {
     table: Table,
+    options: DefaultUser,
+    /// The user `default`, which results from the table and `options`.
     default: Arc<User>,
 }
 
@@ -69,26 +103,21 @@ impl Judgement<'_> {
 impl Policy {
     /// Combines a table with a node's default user.
     pub fn new(table: Table, default: DefaultUser) -> Policy {
-        let mut user = User {
-            enabled: true,
-            rights: Rights::all(),
-            ..User::default()
-        };
-        match default {
-            DefaultUser::Open => user.nopass = true,
-            DefaultUser::Password(hash) => user.passwords.push(hash),
-            DefaultUser::Disabled => user = User::default(),
-        }
         Policy {
+            default: Arc::new(default.apply_to(table.users.get(DEFAULT_USER))),
+            options: default,
             table,
-            default: Arc::new(user),
         }
     }
 
-    /// Returns a policy with the same default user and another table.
+    /// Returns a policy with the same options and another table.
     pub fn with_table(&self, table: Table) -> Policy {
-        let default = self.default.clone();
-        Policy { table, default }
+        Policy::new(table, self.options)
+    }
+
+    /// Returns the login that the node's options give the user `default`.
+    pub(crate) fn options(&self) -> DefaultUser {
+        self.options
     }
 
     /// Returns the table.
@@ -98,16 +127,20 @@ impl Policy {
 
     /// Returns a user, whether or not it is enabled. The user `default` always exists.
     pub fn user(&self, name: &str) -> Option<&Arc<User>> {
-        let stored = self.table.users.get(name);
-        stored.or((name == DEFAULT_USER).then_some(&self.default))
+        if name == DEFAULT_USER {
+            Some(&self.default)
+        } else {
+            self.table.users.get(name)
+        }
     }
 
     /// Returns all users including `default`, sorted by name.
     pub fn users(&self) -> Vec<(&str, &Arc<User>)> {
         let stored = self.table.users.iter();
         let mut users: Vec<_> = stored.map(|(name, user)| (name.as_str(), user)).collect();
-        if let Err(at) = users.binary_search_by_key(&DEFAULT_USER, |(name, _)| name) {
-            users.insert(at, (DEFAULT_USER, &self.default));
+        match users.binary_search_by_key(&DEFAULT_USER, |(name, _)| name) {
+            Ok(at) => users[at].1 = &self.default,
+            Err(at) => users.insert(at, (DEFAULT_USER, &self.default)),
         }
         users
     }

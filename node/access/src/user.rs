@@ -29,6 +29,9 @@ pub struct User {
     /// passwords. A login with a password ends when this changes, even on a node that has skipped versions.
     #[serde(default)]
     pub logins_from: u64,
+    /// Whether `passwords` is a copy of the option `resp.password`. Only nodes of 0.1.4 use that copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_option_password: bool,
 }
 
 /// The SHA-256 digest of a password, which is the form that Redis uses too.

@@ -139,7 +139,7 @@ pub(super) fn add(arguments: &AddArguments, format: Format) -> Result<(), Failur
             user.cert_name.clone().inspect(|name| warn_if_unusual(name)),
             false,
         ),
-        keep_newest_password: false,
+        ..UserChange::default()
     };
     let output = Output::new(&user.name, password, format);
     with_client(connection, async |client| {
@@ -200,7 +200,7 @@ pub(super) fn set(arguments: &SetArguments, format: Format) -> Result<(), Failur
             user.cert_name.clone().inspect(|name| warn_if_unusual(name)),
             arguments.no_cert,
         ),
-        keep_newest_password: false,
+        ..UserChange::default()
     };
     let output = Output::new(&user.name, password, format);
     with_client(connection, async |client| {

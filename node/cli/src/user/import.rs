@@ -161,6 +161,7 @@ impl Plan {
                 .certificate
                 .or(before.and_then(|before| before.certificate.clone()));
             user.logins_from = before.map_or(0, |before| before.logins_from);
+            user.has_option_password = before.is_some_and(|before| before.has_option_password);
             if before == Some(&user) {
                 plan.unchanged.push(name);
             } else if is_open_default(&name, &user) {
@@ -237,6 +238,7 @@ fn change(name: &str, user: &User, exists: bool) -> UserChange {
         role: user.role.map_or(Setting::Keep, Setting::Set),
         certificate: user.certificate.clone().map_or(Setting::Keep, Setting::Set),
         keep_newest_password: false,
+        is_import: true,
     }
 }
 
@@ -249,7 +251,10 @@ fn is_open_default(name: &str, user: &User) -> bool {
 /// Returns a sentence about an effect of importing `user` that the operator may not expect.
 fn difference(name: &str, user: &User) -> Option<String> {
     if name == DEFAULT_USER {
-        Some("the user default overrides the options resp.password and resp.default_user".to_owned())
+        Some(
+            "the options resp.password and resp.default_user override the login of the user default"
+                .to_owned(),
+        )
     } else if user.enabled && user.nopass {
         Some(format!(
             "the user {name} has `nopass`, which works only on loopback or with a client certificate"

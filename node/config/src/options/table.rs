@@ -519,8 +519,8 @@ pub const TABLE: &[OptionSpec] = &[
         default: "",
         doc: "The password that Redis clients send with AUTH for the user `default`. Set it in the file or \
              the environment, because flags are visible in the process list. A trailing line break is part \
-             of the password, and the node warns about it. By default, no password is required. The option \
-             has no effect once the cluster has stored a user `default`.",
+             of the password, and the node warns about it. By default, no password is required. If the \
+             option is set, it is the only password of that user.",
         scope: Scope::Any,
         set: |o, v| nonempty(v).map(|v| o.resp.password = Some(v.to_string())),
     },
@@ -529,8 +529,7 @@ pub const TABLE: &[OptionSpec] = &[
         form: SWITCH,
         default: "true",
         doc: "Let Redis clients use the user `default`, which has all rights. With `false`, only the users from \
-             `flotilla user add` can log in. The option has no effect once the cluster has stored a user \
-             `default`. See docs/operating/security.md.",
+             `flotilla user add` can log in. See docs/operating/security.md.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|on| o.resp.default_user = on),
     },
