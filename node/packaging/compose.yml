@@ -89,7 +89,7 @@ services:
   # Creates the cluster, unless it exists.
   init:
     <<: *client
-    command: [init, --if-new, --strict, --timeout=60s]
+    command: [init, --if-new, --timeout=60s]
     restart: on-failure:5
     depends_on: [node1, node2, node3]
 

@@ -275,7 +275,7 @@ async function splitsShow(page) {
   await until('the new ranges show', () => rangesAgree(page, 19))
   await until('the heat map has the border', async () => assert.ok((await page.locator('#keys span').allTextContents()).includes(MARKUP)))
   await until('the split is an operation, with its reason', async () => {
-    assert.ok((await rows(page, 'operations')).some((row) => row[1] === 'split-range' && row.at(-1) === 'requested by an operator [by client-cli]'))
+    assert.ok((await rows(page, 'operations')).some((row) => row[1] === 'split-range' && row.at(-1) === 'requested by an operator [by cli]'))
   })
   assert.equal(await page.locator('img').count(), 0)
   // Compared as JavaScript's strings, the first three would be found elsewhere.

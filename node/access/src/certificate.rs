@@ -19,8 +19,10 @@ pub struct Certificate {
 /// The party to which a certificate was issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// A node of the cluster, with the name in its certificate, such as `node-2`.
-    Node(String),
+    /// The node of the cluster with this ID.
+    Node(u64),
+    /// The node with this ID, on a port that may trust another CA. It counts as a client that no user names.
+    NodeAsClient(u64),
     /// A client, with its name as given to `flotilla cert client`.
     Client(String),
 }

@@ -190,6 +190,20 @@ impl Edit {
         }
     }
 
+    /// Returns `true` unless the edit certainly leaves every client the access that it has.
+    pub fn may_restrict(&self) -> bool {
+        let is_addition = |change: &UserChange| {
+            change.existence == Existence::Absent
+                && change.name != DEFAULT_USER
+                && change.certificate == Setting::Keep
+        };
+        match self {
+            Edit::SetUsers(changes) => !changes.iter().all(is_addition),
+            Edit::RemoveUsers(_) | Edit::Strict | Edit::Revoke(..) => true,
+            Edit::Open | Edit::Unrevoke(_) => false,
+        }
+    }
+
     /// Applies the edit of `actor` to the table of `policy`. Returns the new table and the number of changes. If
     /// that number is 0, the table is unchanged. Otherwise it has the next version, and remembers `id`.
     ///

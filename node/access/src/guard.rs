@@ -3,6 +3,7 @@
 use crate::digest::random_bytes;
 use crate::edit::{Applied, Edit, EditError};
 use crate::event::{Actor, Event, EventKind, EventSink};
+use crate::lease::Lease;
 use crate::policy::{DefaultUser, Policy};
 use crate::table::Table;
 use crate::unnamed::UnnamedCertificates;
@@ -29,6 +30,7 @@ pub struct Guard {
     policy: ArcSwap<Policy>,
     version: AtomicU64,
     is_synchronized: AtomicBool,
+    lease: Lease,
     changes: watch::Sender<()>,
     /// Serializes the replacements of `policy`.
     installing: Mutex<()>,
@@ -40,11 +42,13 @@ pub struct Guard {
 impl Guard {
     /// Creates a guard that is not synchronized yet, with the table that the node has stored.
     pub fn new(table: Table, default: DefaultUser) -> Guard {
+        let changes = watch::Sender::new(());
         Guard {
             version: AtomicU64::new(table.version),
             policy: ArcSwap::from_pointee(Policy::new(table, default)),
             is_synchronized: AtomicBool::new(false),
-            changes: watch::Sender::new(()),
+            lease: Lease::new(changes.clone()),
+            changes,
             installing: Mutex::new(()),
             editor: OnceLock::new(),
             sink: OnceLock::new(),
@@ -71,7 +75,8 @@ impl Guard {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Returns a receiver that is notified of each new table, and when the guard becomes synchronized.
+    /// Returns a receiver that is notified of each new table, and when the guard becomes synchronized or its
+    /// lease begins.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
@@ -87,6 +92,24 @@ impl Guard {
     pub async fn synchronized(&self) {
         // The wait cannot fail, because `self` holds the sender.
         let _ = self.changes().wait_for(|()| self.is_synchronized()).await;
+    }
+
+    /// Returns the lease, without which a gateway must serve no key and accept no order either.
+    #[inline]
+    pub fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    /// Returns `true` if the guard is synchronized and holds its lease.
+    #[inline]
+    pub fn is_current(&self) -> bool {
+        self.is_synchronized() && self.lease.term().is_some()
+    }
+
+    /// Waits until [`Guard::is_current`] returns `true`.
+    pub async fn current(&self) {
+        // The wait cannot fail, because `self` holds the sender.
+        let _ = self.changes().wait_for(|()| self.is_current()).await;
     }
 
     /// Records that the node has compared its table with the cluster's.

@@ -1,8 +1,8 @@
 //! Access control: users, their rights, and the checks of passwords and certificates.
 //!
 //! A cluster has one [`Table`] of users and revoked keys. The meta group stores it, and every node keeps a
-//! copy. A gateway checks logins and requests against its node's copy, so no check needs a quorum or waits for
-//! the network.
+//! copy. A gateway checks logins and requests against its node's copy, which the node may rely on while it
+//! holds its [`Lease`].
 //!
 //! A [`User`] has two independent kinds of permission:
 //!
@@ -23,6 +23,7 @@ mod edit;
 mod event;
 mod guard;
 mod key_names;
+mod lease;
 mod policy;
 pub mod protocol;
 mod rights;
@@ -38,6 +39,7 @@ pub use edit::{Applied, Edit, EditError, EditErrorKind, Existence, NAME_BYTES_MA
 pub use event::{Actor, Event, EventKind, EventSink, Port};
 pub use guard::{EditDone, Editor, Guard};
 pub use key_names::{HIDDEN, HiddenBorder, KeyNames};
+pub use lease::{LEASE, Lease};
 pub use policy::{DefaultUser, Judgement, Policy, Refusal};
 pub use rights::{KeyAccess, PATTERNS_MAX, Rights, RuleError};
 pub use role::{Right, Role};

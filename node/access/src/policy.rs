@@ -78,6 +78,9 @@ pub enum Refusal {
     /// The key was revoked. Every port closes the connection, even if the client also has a password.
     #[error("the certificate was revoked")]
     Revoked,
+    /// The certificate belongs to a node that has left the cluster. No password makes up for that either.
+    #[error("the node of the certificate has left the cluster, and its ID cannot be used again")]
+    Left,
     /// The user that names the certificate is `off`.
     #[error("the user of the certificate is disabled")]
     Disabled,
@@ -87,6 +90,13 @@ pub enum Refusal {
     /// The cluster is strict, and no user names the certificate.
     #[error("no user names the certificate, and access is strict")]
     Unknown,
+}
+
+impl Refusal {
+    /// Returns `true` if the holder may not log in with a password either.
+    pub fn excludes_passwords(self) -> bool {
+        matches!(self, Refusal::Revoked | Refusal::Left)
+    }
 }
 
 impl Judgement<'_> {
@@ -170,10 +180,16 @@ impl Policy {
         if self.table.revoked.contains_key(&certificate.fingerprint) {
             return Judgement::Refused(Refusal::Revoked);
         }
-        let Holder::Client(name) = &certificate.holder else {
-            return Judgement::Node;
+        let name = match &certificate.holder {
+            Holder::Node(node) | Holder::NodeAsClient(node) if self.table.left.contains(node) => {
+                return Judgement::Refused(Refusal::Left);
+            }
+            Holder::Node(_) => return Judgement::Node,
+            Holder::NodeAsClient(_) => "",
+            Holder::Client(name) => name.as_str(),
         };
-        match self.table.user_of_certificate(name) {
+        let owner = self.table.user_of_certificate(name);
+        match owner.and_then(|(name, _)| Some((name, self.user(name)?))) {
             Some((name, user)) if user.enabled => Judgement::User(name, user),
             Some(_) => Judgement::Refused(Refusal::Disabled),
             None if self.table.retired.contains(name) => Judgement::Refused(Refusal::Retired),

@@ -13,7 +13,8 @@ use std::sync::Arc;
 /// The name of the user that a Redis connection has before it logs in, and that `AUTH password` logs in.
 pub const DEFAULT_USER: &str = "default";
 
-/// The users and revoked keys of a cluster. The default value is the table of a cluster without any edit.
+/// The users and revoked keys of a cluster. The default value is the table of a cluster that a release before
+/// 0.1.5 has founded, until its first edit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Table {
@@ -29,11 +30,33 @@ pub struct Table {
     /// The certificate names that belonged to a user, and belong to none now. They are refused, so that
     /// removing a user does not make its certificate an admin.
     pub retired: BTreeSet<String>,
+    /// The nodes that have left the cluster, whose certificates are refused. A node of 0.1.4 drops the field, and
+    /// the newer nodes then add it again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub left: BTreeSet<u64>,
     /// The IDs of the latest edits, oldest first. They let a repeated request take effect only once.
     pub edits: Vec<u64>,
 }
 
 impl Table {
+    /// Returns the table of a new cluster. Access is strict, and the certificate `admin` belongs to the only user.
+    pub fn first(admin: &str) -> Table {
+        let user = User {
+            enabled: true,
+            role: Some(Role::Admin),
+            certificate: Some(admin.to_owned()),
+            logins_from: 1,
+            ..User::default()
+        };
+        let name = if admin == DEFAULT_USER { "admin" } else { admin };
+        Table {
+            version: 1,
+            strict: true,
+            users: [(name.to_owned(), Arc::new(user))].into(),
+            ..Table::default()
+        }
+    }
+
     /// Encodes the table.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("plain data always has a JSON form")

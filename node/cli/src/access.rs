@@ -24,14 +24,15 @@ type Nodes = BTreeMap<u64, Option<NodeAccess>>;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AccessCommand {
-    /// Refuse the client certificates that no user names.
+    /// Refuse the client certificates that no user names, as a new cluster does.
     ///
-    /// Until then, each of them is an admin. If no user names the certificate of this command, it becomes an admin
+    /// In a cluster from before 0.1.5, each of them is an admin until then. If no user names the certificate of this command, it becomes an admin
     /// of the same name. --dry-run lists the unnamed certificates that have connected since each node started.
     Strict(OrderArguments),
     /// Treat the client certificates that no user names as admins again.
     ///
-    /// Revoked keys and the certificates of removed or disabled users are still refused.
+    /// Revoked keys and the certificates of removed or disabled users are still refused. The cluster is not healthy
+    /// until access is strict again.
     Open(ConnectArguments),
     /// Show whether access is strict, each node's version of the users, and the revoked keys.
     ///

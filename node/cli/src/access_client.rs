@@ -1,6 +1,6 @@
 //! Sends the requests about access control, and reports the result of an edit.
 //!
-//! `flotilla user`, `flotilla access`, `flotilla cert revoke` and `flotilla init --strict` use this module.
+//! `flotilla user`, `flotilla access` and `flotilla cert revoke` use this module.
 
 use super::bulk::interruption;
 use super::connect::{denied, failure};
@@ -13,9 +13,13 @@ use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::named;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The number of requests with which a command tries to get the hashes of the passwords.
 const READ_ATTEMPTS: usize = 3;
+/// The interval and the timeout of the wait for the refusal of a node's certificate.
+const REFUSAL_INTERVAL: Duration = Duration::from_millis(50);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 const UPGRADE: &str = "upgrade all nodes; `flotilla node ls` shows their versions";
 
 /// Returns the identity that the client's certificate gives it.
@@ -71,6 +75,21 @@ pub(super) async fn nodes(client: &Client) -> Result<BTreeMap<u64, Option<NodeAc
     }
 }
 
+/// Waits briefly until the cluster refuses the certificate of `node`, which has left. Nodes of 0.1.4 never do.
+pub(super) async fn await_refusal(client: &Client, node: u64) {
+    let refused = async {
+        while table(client)
+            .await
+            .is_ok_and(|copy| !copy.table.left.contains(&node))
+        {
+            // pace: The nodes change the table when they next poll the list of nodes.
+            tokio::time::sleep(REFUSAL_INTERVAL).await;
+        }
+    };
+    // The node has left in any case.
+    let _ = tokio::time::timeout(REFUSAL_TIMEOUT, refused).await;
+}
+
 /// Prints a warning if the meta group has not confirmed that `copy` is the newest version.
 pub(super) fn warn_if_stale(copy: &TableCopy) {
     if !copy.is_current {
@@ -119,15 +138,6 @@ pub(super) fn may_have_applied(failure: &Failure) -> bool {
     matches!(failure.code, Code::TimedOut | Code::Interrupted)
 }
 
-/// Returns `true` if the edit was rejected because not all nodes are known to support it.
-pub(super) fn is_outdated(failure: &Failure) -> bool {
-    failure.hint == Some(outdated_hint())
-}
-
-fn outdated_hint() -> String {
-    format!("nothing was changed; {UPGRADE}")
-}
-
 async fn attempt(client: &Client, request: &[u8]) -> Result<Applied, Failure> {
     match client
         .inquire(request)
@@ -156,7 +166,9 @@ fn edit_failure(EditError { kind, message }: EditError) -> Failure {
         EditErrorKind::NotFound => Code::NotFound,
         EditErrorKind::Conflict => Code::Conflict,
         EditErrorKind::Denied => return denied(message),
-        EditErrorKind::Outdated => return Failure::new(Code::Failed, message).hint(outdated_hint()),
+        EditErrorKind::Outdated => {
+            return Failure::new(Code::Failed, message).hint(format!("nothing was changed; {UPGRADE}"));
+        }
         EditErrorKind::Unavailable => {
             let hint = "nothing was changed; run `flotilla status` to see what is wrong";
             return Failure::new(Code::NotHealthy, message).hint(hint);
@@ -185,7 +197,7 @@ pub(super) fn warn_of_unconfirmed(applied: &Applied) {
     if !applied.unconfirmed.is_empty() {
         output::remark(&format!(
             "warning: the change is stored, but {} did not confirm it; a node applies it as soon as it reaches \
-             another node, and `flotilla access status` shows when",
+             the others, and `flotilla access status` shows when",
             named("node", &applied.unconfirmed)
         ));
     }

@@ -1,9 +1,7 @@
-//! `flotilla init`: bootstraps a new cluster on one node.
+//! `flotilla init`: bootstraps a new cluster on one node. The command's certificate becomes its admin.
 
 mod if_new;
-mod strict;
 
-use super::access_client::warn_of_unconfirmed;
 use super::connect::{ConnectArguments, connect_with, failure, runtime};
 use super::output::{self, Format, json_list};
 use clap::Args;
@@ -25,11 +23,6 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub(super) struct InitArguments {
-    /// Also run `flotilla access strict`, which makes this command's certificate the first admin.
-    ///
-    /// In a cluster that exists, the flag has no effect once anybody has changed the users or the mode.
-    #[arg(long)]
-    strict: bool,
     /// Succeed if any endpoint belongs to a cluster, and create one only if all endpoints answer and none does.
     ///
     /// List all nodes in --endpoints. The command is safe to repeat, and to run several times at once. It exits with
@@ -41,21 +34,12 @@ pub(super) struct InitArguments {
 }
 
 pub(super) fn run(arguments: &InitArguments, output: Format) -> Result<(), Failure> {
-    let (is_new, member) = if arguments.if_new {
+    let is_new = if arguments.if_new {
         runtime()?.block_on(if_new::init(&arguments.connection))?
     } else {
-        (
-            runtime()?.block_on(init(&arguments.connection))?,
-            arguments.connection.clone(),
-        )
+        runtime()?.block_on(init(&arguments.connection))?
     };
-    let strict = if arguments.strict {
-        runtime()?.block_on(strict::ensure(&member))?
-    } else {
-        None
-    };
-    output::print(&render(is_new, strict.is_some(), output));
-    strict.iter().for_each(warn_of_unconfirmed);
+    output::print(&render(is_new, output));
     Ok(())
 }
 
@@ -173,17 +157,11 @@ async fn reach(connection: &ConnectArguments, deadline: Instant) -> Result<Clien
     }
 }
 
-fn render(is_new: bool, made_strict: bool, output: Format) -> String {
+fn render(is_new: bool, output: Format) -> String {
     let founded = "initialized the cluster; add more nodes with `flotilla start --join HOST:PORT`, using this node's address";
-    let strict = "access is now strict: only the certificates of users and nodes work, and yours is an admin";
-    match (output, is_new, made_strict) {
-        (Format::Json, ..) => json_list(
-            "ClusterInitList",
-            vec![json!({ "isNew": is_new, "madeStrict": made_strict })],
-        ),
-        (_, true, true) => format!("{founded}\n{strict}"),
-        (_, true, false) => founded.to_owned(),
-        (_, false, true) => format!("the node already belongs to a cluster\n{strict}"),
-        (_, false, false) => "the node already belongs to a cluster: nothing was changed".to_owned(),
+    match (output, is_new) {
+        (Format::Json, _) => json_list("ClusterInitList", vec![json!({ "isNew": is_new })]),
+        (_, true) => founded.to_owned(),
+        (_, false) => "the node already belongs to a cluster: nothing was changed".to_owned(),
     }
 }

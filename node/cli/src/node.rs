@@ -227,6 +227,9 @@ async fn begin(
     let hint = unfinished_hint(node, action);
     wait.until(&format!("{what} node {node}"), hint, LOOK, look)
         .await?;
+    if action != NodeAction::Drain {
+        super::access_client::await_refusal(client, node).await;
+    }
     given.show_end(&format!("node {node} {outcome}"), output);
     Ok(())
 }

@@ -21,6 +21,9 @@ use flotilla_server::admin::{backups, exposures};
 use serde_json::json;
 use std::collections::BTreeSet;
 
+const OPEN_ACCESS: &str = "every client certificate that no user names is an admin: check \
+    `flotilla access strict --dry-run`, and then run it without that flag";
+
 #[derive(Debug, Args)]
 pub(super) struct StatusArguments {
     #[command(flatten)]
@@ -76,7 +79,7 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
         backup_note::fetch_quickly(client)
     );
     let asked = client.status().await.map_err(failure)?;
-    let verdict = verdict?;
+    let mut verdict = verdict?;
     let now = meta::now();
     // The verdict is of use even if the requests for statistics and clocks have failed.
     let stats = stats.unwrap_or_default();
@@ -89,6 +92,10 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
         BTreeSet::new()
     };
     let own = stats.get(&asked.node).and_then(|own| own.as_ref().ok());
+    let strict_access = own.and_then(|own| own.strict_access);
+    if strict_access == Some(false) {
+        verdict.problems.push(OPEN_ACCESS.to_owned());
+    }
     Ok(ClusterStatus {
         warnings,
         exposures: exposures::of_cluster(
@@ -96,7 +103,7 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
                 .iter()
                 .filter_map(|(node, stats)| Some((*node, &stats.as_ref().ok()?.exposures[..]))),
         ),
-        strict_access: own.and_then(|own| own.strict_access),
+        strict_access,
         restores,
         feeds: FeedSummary::of(&stats),
         clocks: clocks.unwrap_or_default(),

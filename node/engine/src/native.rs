@@ -297,12 +297,12 @@ impl<R: Reply> Native<R> {
             .submit_for(source, request.into(), Ticket { sink, number });
     }
 
-    /// Handles a request as soon as the table of users is synchronized. Until then the node has no link to a peer, so
-    /// it fails as a request without a leader does.
+    /// Handles a request as soon as the table of users is known to be current. Until then the node is probably cut
+    /// off, so it fails as a request without a leader does.
     async fn hold(self, session: Arc<Session>, payload: Bytes, timeout: Duration, reply: R) {
         let since = Instant::now();
         // Leave a part of the timeout for the response to reach the client.
-        match tokio::time::timeout(timeout * 3 / 4, session.guard().synchronized()).await {
+        match tokio::time::timeout(timeout * 3 / 4, session.guard().current()).await {
             Ok(()) => self.call_after(since.elapsed(), &session, &payload, reply),
             Err(_) => reply.send(
                 Response::Rejected(Rejection::Refused(Reason::NoLeader)).encode_in(Version::of(&payload)),
@@ -418,7 +418,7 @@ impl<R> Inner<R> {
             .saturating_sub(u32::try_from(waited.as_millis()).unwrap_or(u32::MAX));
         checks::admin_size(&envelope.action)?;
         let need = Need::of(&envelope.action);
-        if need.is_sensitive() && !session.guard().is_synchronized() {
+        if need.is_sensitive() && !session.guard().is_current() {
             return Err(SideAction::Hold(timeout_of(&envelope)));
         }
         let principal = session.principal();

@@ -9,7 +9,7 @@ use crate::lobby::LobbyEntry;
 use crate::node::Node;
 use flotilla_access::{
     Actor, Certificate, DEFAULT_USER, EventKind, Holder, Judgement, KeyNames, PasswordHash, Policy, Port,
-    Refusal, Rights, User,
+    Refusal, Rights, Role, User,
 };
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -57,6 +57,8 @@ pub(crate) struct Login {
     identity: Result<Identity, LobbyEntry>,
     /// The version of the table on which `identity` is based, or `None` until the guard is synchronized.
     version: Option<u64>,
+    /// Whether the node had its lease on the table when the connection last checked.
+    is_leased: bool,
     /// Whether the connection has had a user, and has given it up with RESET.
     was_reset: bool,
 }
@@ -70,6 +72,7 @@ impl Login {
             client,
             certificate,
             version: None,
+            is_leased: true,
             was_reset: false,
         }
     }
@@ -94,6 +97,7 @@ impl Login {
             node,
             client,
             certificate: None,
+            is_leased: true,
             was_reset: false,
         }
     }
@@ -129,10 +133,28 @@ impl Login {
             .is_ok_and(|identity| identity.is_unrestricted)
     }
 
-    /// Returns `true` if the connection's user is based on a table that the node has compared with the
-    /// cluster's.
+    /// Returns `true` if the connection's user is based on a table that the node has recently compared with
+    /// the cluster's.
     pub(crate) fn is_synchronized(&self) -> bool {
+        self.version.is_some() && self.is_leased
+    }
+
+    /// Returns `true` if the node has compared the table with the cluster's since its start, which suffices for logins.
+    pub(crate) fn has_table(&self) -> bool {
         self.version.is_some()
+    }
+
+    /// Records whether the node has its lease on the table.
+    pub(crate) fn set_leased(&mut self, is_leased: bool) {
+        self.is_leased = is_leased;
+    }
+
+    /// Returns the reason why the connection's certificate gives no access, if it has such a certificate.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        match self.judge(&self.node.options.guard.policy())? {
+            Judgement::Refused(refusal) => Some(refusal),
+            _ => None,
+        }
     }
 
     /// Returns the time by which the connection must have a user, or `None` if it has one.
@@ -168,7 +190,7 @@ impl Login {
         let version = guard.is_synchronized().then(|| guard.version());
         let policy = guard.policy();
         let was_synchronized = std::mem::replace(&mut self.version, version).is_some();
-        if self.judge(&policy) == Some(Judgement::Refused(Refusal::Revoked)) {
+        if matches!(self.judge(&policy), Some(Judgement::Refused(refusal)) if refusal.excludes_passwords()) {
             self.set(None);
             return false;
         }
@@ -207,10 +229,13 @@ impl Login {
     /// Returns the identity that the connection has without logging in.
     fn initial(&self, policy: &Policy) -> Option<Identity> {
         match self.judge(policy) {
-            Some(Judgement::User(name, user)) => Some(Identity::new(name, user, Proof::Certificate)),
+            // A cluster's first admin has no rules, so its client logs in as if it had no certificate.
+            Some(Judgement::User(name, user)) if !is_only_admin(user) => {
+                Some(Identity::new(name, user, Proof::Certificate))
+            }
             // Otherwise removing a certificate's user would give its holder the rights of `default`.
             Some(Judgement::Refused(_)) => None,
-            Some(Judgement::Node | Judgement::Unnamed) | None => {
+            Some(Judgement::User(..) | Judgement::Node | Judgement::Unnamed) | None => {
                 let user = policy.without_login(self.is_trusted(policy, DEFAULT_USER))?;
                 Some(Identity::new(DEFAULT_USER, user, Proof::Implicit))
             }
@@ -301,4 +326,9 @@ impl Login {
         }
         self.name().clone_into(&mut self.client.facts().user);
     }
+}
+
+/// Returns `true` if `user` is an admin that has no rules for the Redis port.
+fn is_only_admin(user: &User) -> bool {
+    user.role == Some(Role::Admin) && user.rights == Rights::default()
 }

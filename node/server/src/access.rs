@@ -9,13 +9,19 @@
 //! with one of a higher version, so the order in which copies arrive does not matter. `revocation.rs` keeps
 //! the holders of revoked keys from linking as nodes.
 //!
+//! A node that has lost contact may have missed an edit, so it serves keys only under a lease (`renewal.rs`).
+//! `upkeep.rs` makes the changes that no client sends: it stores the first table of a new cluster, and lists the nodes
+//! that have left.
+//!
 //! The crate `flotilla-access` defines the table and the checks.
 
 mod editor;
 pub(crate) mod exchange;
 mod file;
+mod renewal;
 mod revocation;
 mod sync;
+mod upkeep;
 
 pub(crate) use file::LocalTable;
 pub(crate) use revocation::{check_node_certificate, node_keys};

@@ -272,6 +272,8 @@ fn operate(cluster: &Cluster, released: &Path) {
         "balance pause",
         "balance resume",
     ];
+    // A cluster of the release is not strict, and so not healthy until this step of the changelog.
+    succeed(released, cluster, 0, &["access", "strict"]);
     for binary in [released, &flotilla()] {
         for at in [0, cluster.nodes.len() - 1] {
             for command in commands {

@@ -78,7 +78,6 @@ impl Pods {
         command.args([
             "init",
             "--if-new",
-            "--strict",
             "-ojson",
             "--timeout",
             timeout,

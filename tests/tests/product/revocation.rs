@@ -60,6 +60,7 @@ fn a_revocation_ends_the_writes_on_every_node_even_behind_a_cut_link() {
     ]);
     let certificate = CertificateDer::from_pem_file(dir.join("client.crt")).unwrap();
     let key = Fingerprint::of(&certificate).unwrap();
+    edit(&cluster, 3, Edit::Open);
     let connect = |at| Client::connect(options(&cluster, at, "thief"));
     let written: [AtomicU64; NODES] = Default::default();
     std::thread::scope(|scope| {

@@ -111,7 +111,8 @@ fn orders_name_their_user_in_the_operations_the_journal_and_the_log() {
         text
     };
     let items = |line: &str| serde_json::from_str::<Value>(&command(line)).unwrap()["items"].take();
-    assert!(command("status").contains("access    open: certificates that no user names are admins"));
+    assert!(command("status").contains("access    strict"));
+    command("access open");
     for name in ["client.crt", "client.key"] {
         std::fs::remove_file(certificates.join(name)).unwrap();
     }

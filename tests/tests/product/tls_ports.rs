@@ -147,6 +147,15 @@ fn client_certificates_are_checked_as_configured() {
         ),
     ] {
         let server = Server::start(flags).init();
+        let add = [
+            "user",
+            "add",
+            "shop",
+            "--cert-name=shop",
+            "--no-password",
+            "--rules=+ping",
+        ];
+        assert!(ask(server.dir(), server.node(), &add).status.success());
         assert_eq!(
             [ANONYMOUS, OWN, FOREIGN].map(|client| server.admits(client)),
             admitted,

@@ -4,6 +4,7 @@ mod faults;
 mod hidden_keys;
 mod input;
 mod key_names;
+mod returning;
 mod roles;
 
 use flotilla_tests::cluster::{Cluster, Node, ask, run, wait_until};
@@ -197,14 +198,15 @@ fn strict_access_refuses_unnamed_certificates_and_a_node_is_the_way_back() {
     let admin = Cli::new(&cluster, 0);
     let cron = certificate(&cluster, "cron");
     let cron = admin.with(&cron);
+    cron.fails("kv put a b", 77, "no user names the certificate");
+    admin.eventually("status");
+    admin.ok("access open");
     cron.ok("kv put a b");
     assert_eq!(cron.item("user whoami")["role"], "admin");
     let plan = admin.item("access strict --dry-run");
-    assert_eq!(
-        (&plan["newAdmin"], &plan["unnamed"][0]["certificate"]),
-        (&"cli".into(), &"cron".into())
-    );
-    assert!(text(&cron.output("status").stdout).contains("access    open"));
+    assert_eq!(plan["unnamed"][0]["certificate"], "cron");
+    let status = cron.output("status");
+    assert!(text(&status.stdout).contains("access    open") && status.status.code() == Some(5));
 
     admin.ok("access strict");
     assert_eq!(admin.item("user whoami")["user"], "cli");
@@ -224,14 +226,14 @@ fn strict_access_refuses_unnamed_certificates_and_a_node_is_the_way_back() {
 }
 
 #[test]
-fn init_strict_reaches_a_founder_that_starts_later() {
+fn strict_access_reaches_a_founder_that_starts_later() {
     let mut cluster = Cluster::unstarted(3, 1);
     cluster
         .nodes
         .iter_mut()
         .for_each(|node| node.add_flags(&[SMALL_LOG]));
     cluster.nodes[..2].iter_mut().for_each(Node::spawn);
-    Cli::new(&cluster, 0).ok("init --if-new --strict --timeout 60s");
+    Cli::new(&cluster, 0).eventually("kv put a b");
     cluster.nodes[2].spawn();
     let cli = Cli::new(&cluster, 2);
     wait_until("access is strict on the late node", || {
@@ -241,19 +243,37 @@ fn init_strict_reaches_a_founder_that_starts_later() {
 }
 
 #[test]
-fn init_makes_access_strict_once() {
-    for first in ["init --strict", "init"] {
-        let mut cluster = Cluster::unformed(1, 1);
-        cluster.nodes[0].add_flags(&[SMALL_LOG]);
+fn the_certificate_of_init_is_the_only_admin_of_a_new_cluster() {
+    let mut cluster = Cluster::unformed(1, 1);
+    cluster.nodes[0].add_flags(&[SMALL_LOG]);
+    cluster.nodes[0].spawn();
+    let founder = certificate(&cluster, "founder");
+    let other = Cli::new(&cluster, 0);
+    let founder = other.with(&founder);
+    founder.ok("init --timeout 60s");
+    other.fails("kv put a b", 77, "no user names the certificate");
+    founder.ok("kv put a b");
+    assert_eq!(founder.item("user whoami")["user"], "founder");
+
+    founder.ok("access open");
+    assert!(cluster.nodes[0].stop().success());
+    cluster.nodes[0].spawn();
+    Cli::new(&cluster, 0).eventually("kv get a");
+}
+
+#[test]
+fn a_new_password_option_replaces_the_old_one_of_an_edited_default_user() {
+    let mut cluster = Cluster::unstarted(1, 1);
+    let file = cluster.dir.path().join("flotilla.toml");
+    cluster.nodes[0].add_flags(&[SMALL_LOG, "--config", file.to_str().unwrap()]);
+    for (password, rejected) in [("first", "second"), ("second", "first")] {
+        std::fs::write(&file, format!("resp.password = '{password}'")).unwrap();
         cluster.nodes[0].spawn();
         let cli = Cli::new(&cluster, 0);
-        let again = "init --if-new --strict --timeout 60s";
-        cli.ok(&format!("{first} --timeout 60s"));
-        assert_eq!(cli.item("user whoami")["strict"], first != "init");
-        assert_eq!(cli.item(again)["madeStrict"], first == "init");
-        assert_eq!(cli.item("user whoami")["user"], "cli");
-        cli.ok("access open");
-        cli.ok(again);
-        assert_eq!(cli.item("user whoami")["strict"], false);
+        cli.eventually("user set default --rules -keys");
+        cli.fails("user set default --new-password", 4, "resp.password");
+        login(cli.node, "default", password).unwrap();
+        assert!(is_rejected(cli.node, "default", rejected));
+        assert!(cluster.nodes[0].stop().success());
     }
 }

@@ -127,7 +127,7 @@ fn the_default_user_starts_from_the_options_and_nopass_needs_a_trusted_connectio
     let cli = native("cli");
     cluster.set(&cli, rules("default", "-flushall")).unwrap();
     assert!(cluster.accepts("default", "option") && cluster.0.without_login(true).is_none());
-    cluster.set(&cli, rules("default", "nopass")).unwrap();
+    cluster.0 = Policy::new(cluster.0.table().clone(), DefaultUser::Open);
     assert!(cluster.0.without_login(true).is_some() && cluster.0.login("default", b"x", true).is_some());
     assert!(cluster.0.without_login(false).is_none() && !cluster.accepts("default", "x"));
     assert_eq!(cluster.edit(&cli, remove("default")), Err(EditErrorKind::Invalid));
@@ -152,6 +152,56 @@ fn an_error_names_the_rule_but_never_a_password() {
     for name in ["app >secret", ">secret"] {
         assert!(!Edit::SetUsers(vec![rules(name, "")]).summary().contains("secret"));
     }
+}
+
+#[test]
+fn the_options_decide_how_the_default_user_logs_in_whatever_the_table_stores() {
+    let password = |text: &str| DefaultUser::Password(PasswordHash::of(text.as_bytes()));
+    for (options, edit) in [
+        (password("old"), "-keys"),
+        (DefaultUser::Open, "-keys"),
+        (DefaultUser::Open, "-keys >old"),
+    ] {
+        let mut cluster = Cluster(Policy::new(Table::first("cli"), options));
+        cluster.set(&native("cli"), rules("default", edit)).unwrap();
+        let rights = &cluster.0.user("default").unwrap().rights;
+        let restarted = |options| Cluster(Policy::new(cluster.0.table().clone(), options));
+        let changed = restarted(password("new"));
+        assert!(changed.accepts("default", "new") && !changed.accepts("default", "old"));
+        assert!(changed.0.without_login(true).is_none());
+        assert_eq!(&changed.0.user("default").unwrap().rights, rights);
+        let disabled = restarted(DefaultUser::Disabled);
+        assert!(
+            disabled.0.login("default", b"old", true).is_none() && disabled.0.without_login(true).is_none()
+        );
+    }
+}
+
+#[test]
+fn a_change_of_the_default_user_that_the_options_would_override_is_rejected_unless_it_is_imported() {
+    let cli = native("cli");
+    let mut cluster = Cluster::new();
+    for edit in [">other", "nopass", "resetpass"] {
+        assert_eq!(
+            cluster.set(&cli, rules("default", edit)),
+            Err(EditErrorKind::Conflict)
+        );
+    }
+    let imported = UserChange {
+        is_import: true,
+        ..rules("default", "reset on >other +get")
+    };
+    cluster.set(&cli, imported).unwrap();
+    assert!(cluster.accepts("default", "option") && !cluster.accepts("default", "other"));
+    cluster.set(&cli, rules("default", "off")).unwrap();
+    assert!(!cluster.accepts("default", "option"));
+
+    let mut disabled = Cluster(Policy::new(Table::default(), DefaultUser::Disabled));
+    assert_eq!(
+        disabled.set(&cli, rules("default", "on >a")),
+        Err(EditErrorKind::Conflict)
+    );
+    assert_eq!(disabled.set(&cli, rules("default", "off")), Ok(1));
 }
 
 #[test]

@@ -16,17 +16,16 @@ use tokio::time::timeout;
 
 /// The combined answer of the nodes at one or more addresses.
 enum Finding {
-    /// The node at this address belongs to a cluster.
-    Member(SocketAddr),
+    /// A node belongs to a cluster.
+    Member,
     /// No node belongs to a cluster. The first one has this address.
     New(SocketAddr),
     /// A node did not answer, for this reason.
     Silent(String),
 }
 
-/// Returns whether this command has founded the cluster, and the arguments that connect to one of its
-/// members. Other endpoints may not have joined yet.
-pub(super) async fn init(connection: &ConnectArguments) -> Result<(bool, ConnectArguments), Failure> {
+/// Returns whether this command has founded the cluster. Other endpoints may not have joined yet.
+pub(super) async fn init(connection: &ConnectArguments) -> Result<bool, Failure> {
     let options = connection.resolve()?;
     let deadline = Instant::now() + connection.timeout;
     let only = |address: SocketAddr| {
@@ -36,10 +35,8 @@ pub(super) async fn init(connection: &ConnectArguments) -> Result<(bool, Connect
     };
     loop {
         let founded = match ask_all(&options).await {
-            Finding::Member(address) => return Ok((false, only(address))),
-            Finding::New(address) => found(&only(address), deadline)
-                .await
-                .map(|is_new| (is_new, only(address))),
+            Finding::Member => return Ok(false),
+            Finding::New(address) => found(&only(address), deadline).await,
             Finding::Silent(why) => {
                 let why =
                     format!("cannot tell whether a cluster exists, because there is no answer from {why}");
@@ -85,7 +82,7 @@ async fn ask_all(options: &ClientOptions) -> Finding {
     let mut silent = Vec::new();
     while let Some(answer) = asked.join_next().await {
         match answer.expect("the task that asks an endpoint does not panic") {
-            (_, member @ Finding::Member(_), _) => return member,
+            (_, member @ Finding::Member, _) => return member,
             (0, Finding::New(address), _) => first = Some(address),
             (_, Finding::New(_), _) => {}
             (_, Finding::Silent(why), endpoint) => silent.push(format!("{endpoint} ({why})")),
@@ -115,7 +112,7 @@ async fn ask_endpoint(endpoint: &str, options: ClientOptions) -> Finding {
         .collect();
     while let Some(finding) = asked.join_next().await {
         match finding.expect("the task that asks an address does not panic") {
-            member @ Finding::Member(_) => return member,
+            member @ Finding::Member => return member,
             Finding::Silent(reason) => why = reason,
             Finding::New(address) => {
                 unanswered.retain(|other| *other != address);
@@ -134,16 +131,16 @@ async fn ask_address(address: SocketAddr, mut options: ClientOptions) -> Finding
     let client = match Client::connect(options).await {
         Ok(client) => client,
         // Only a member has a table of users, by which it could deny this certificate.
-        Err(error) if error.denial().is_some() => return Finding::Member(address),
+        Err(error) if error.denial().is_some() => return Finding::Member,
         Err(error) => return Finding::Silent(error.to_string().replacen(&format!("{address}: "), "", 1)),
     };
     match client.status().await {
-        Ok(_) => Finding::Member(address),
+        Ok(_) => Finding::Member,
         Err(Error::Refused(Reason::NoCluster)) => Finding::New(address),
         Err(error) => match failure(error) {
             Failure {
                 code: Code::Denied, ..
-            } => Finding::Member(address),
+            } => Finding::Member,
             other => Finding::Silent(other.message),
         },
     }

@@ -75,8 +75,9 @@ impl<R> CheckedReply<R> {
     }
 
     fn check(&self) -> Result<(), Rejection> {
+        let is_current = self.session.guard().is_current();
         let current = self.session.principal();
-        if Arc::ptr_eq(&current, &self.principal) {
+        if is_current && Arc::ptr_eq(&current, &self.principal) {
             return Ok(());
         }
         let Ok(envelope) = Envelope::read(&self.request) else {
@@ -85,6 +86,9 @@ impl<R> CheckedReply<R> {
         let need = Need::of(&envelope.action);
         if envelope.action.is_write() || !need.is_sensitive() {
             return Ok(());
+        }
+        if !is_current {
+            return Err(Rejection::Refused(Reason::NoLeader));
         }
         need.check(&current, &envelope)?;
         // The page of a scan was filtered by the earlier rules. If they have changed, the client must retry.

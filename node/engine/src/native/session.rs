@@ -49,7 +49,7 @@ impl Session {
     /// Creates the session of a client whose certificate has this fingerprint.
     pub fn new(guard: Arc<Guard>, client: Client, fingerprint: Fingerprint) -> Session {
         let holder = match &client.name {
-            CertifiedName::Node(_) => Holder::Node(client.name.to_string()),
+            CertifiedName::Node(node) => Holder::Node(node.0),
             CertifiedName::Client(name) => Holder::Client(name.clone()),
         };
         let certificate = Certificate { holder, fingerprint };
@@ -233,7 +233,7 @@ impl Principal {
             .certificate
             .iter()
             .map(|certificate| match &certificate.holder {
-                Holder::Node(name) => name.clone(),
+                Holder::Node(node) | Holder::NodeAsClient(node) => transport_quic::node_name(NodeId(*node)),
                 Holder::Client(name) => transport_quic::client_name(name),
             });
         Identity {

@@ -1,5 +1,5 @@
 {{- if .Values.init.enabled -}}
-{{- $steps := list (dict "name" "init" "args" (list "init" "--if-new" "--strict" "--timeout=2m")) -}}
+{{- $steps := list (dict "name" "init" "args" (list "init" "--if-new" "--timeout=2m")) -}}
 {{- if .Values.backup.enabled -}}
 {{- $add := list "user" "add" "backup" "--role=backup" "--cert-name=backup" "--no-password" "--if-not-exists" "--timeout=2m" -}}
 {{- $steps = append $steps (dict "name" "add-backup-user" "args" $add) -}}

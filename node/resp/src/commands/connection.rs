@@ -105,7 +105,7 @@ fn select(call: &mut Call<'_>) -> Outcome {
 
 fn auth(call: &mut Call<'_>) -> Outcome {
     match call.arguments.len() {
-        2 if call.session.login.is_synchronized() && call.session.login.is_default_open() => {
+        2 if call.session.login.has_table() && call.session.login.is_default_open() => {
             return Err(NO_PASSWORD_CONFIGURED.into());
         }
         2 => authenticate(call, DEFAULT_USER.as_bytes(), 1)?,
@@ -138,7 +138,7 @@ fn authenticate(call: &mut Call<'_>, name: &[u8], password_at: usize) -> Result<
         .record(EventKind::LoginFailed, actor, "auth", result);
     // The delays add up, because one transaction can contain many logins.
     *call.session.delayed_until.get_or_insert_with(Instant::now) += options.failed_login_delay;
-    Err(if call.session.login.is_synchronized() {
+    Err(if call.session.login.has_table() {
         "WRONGPASS invalid username-password pair or user is disabled.".into()
     } else {
         // The password may be newer than this node's table, so the client should try again.

@@ -19,7 +19,7 @@ pub(crate) const NOAUTH: &str = "NOAUTH Authentication required.";
 
 /// The error for commands about data, channels or users, until the node's table of users is known to be current.
 pub(crate) const UNSYNCHRONIZED: &str = "REFUSED CLUSTERDOWN this node has not been able to confirm its list of \
-    users with the cluster since its start: nothing was changed";
+    users with the cluster: nothing was changed";
 
 /// The right that a user lacks for a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,10 +94,20 @@ pub(crate) fn is_allowed(call: &Call<'_>, id: CommandId) -> bool {
             .is_some_and(|(user, command)| allows(&user.rights, command))
 }
 
+/// Returns `true` if the command `spec` must not run with a table of users that may be outdated.
+pub(crate) fn needs_current_users(spec: &Spec) -> bool {
+    spec.is_about_data()
+        || spec.group == "pubsub"
+        || matches!(
+            spec.name,
+            "acl" | "exec" | "eval" | "evalsha" | "eval_ro" | "evalsha_ro"
+        )
+}
+
 fn check_restricted(call: &Call<'_>, id: CommandId) -> Result<(), Refused> {
     let spec = call.spec;
     let login = &call.session.login;
-    if !login.is_synchronized() && (spec.is_about_data() || spec.name == "acl" || spec.group == "pubsub") {
+    if !login.is_synchronized() && needs_current_users(spec) {
         return Err(UNSYNCHRONIZED.into());
     }
     let Some(user) = login.user() else {

@@ -57,6 +57,11 @@ impl BlockedCommand {
         self.waiter.interrupt(Interruption::Error(CLOSING.into()));
     }
 
+    /// Ends the command with `error`, unless it has taken an element already.
+    pub(super) fn fail(&self, error: &'static str) {
+        self.waiter.interrupt(Interruption::Error(error.into()));
+    }
+
     /// Ends the command if the connection is closing, or if its user has lost a right that the command needs.
     /// `has_ended` says whether the client has closed its side, which closes the connection once the command waits, or at
     /// `half_closed_until`.

@@ -546,6 +546,12 @@ impl Pipeline {
         self.submit_waiting();
     }
 
+    /// Discards the answer to request `number`, and gives that request an unknown outcome.
+    pub(crate) fn withhold(&mut self, number: u64, answer: &Outcome) {
+        self.memory.receive(answer);
+        self.on_answer(number, Outcome::Unknown);
+    }
+
     fn order(&mut self, group: GroupId) -> &mut GroupOrder {
         let order = self.orders.get_mut(&group);
         order.expect("a group with outstanding requests has an entry")

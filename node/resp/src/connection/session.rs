@@ -4,6 +4,8 @@
 //! buffer in order. `connection.rs` handles the socket and the timeouts, and the `commands` module implements
 //! the commands.
 
+mod lease;
+
 use super::blocked::BlockedCommand;
 use super::invalidator::Invalidator;
 use super::pipeline::Pipeline;
@@ -32,8 +34,9 @@ use crate::protocol::spec::Spec;
 use crate::sharing::UserLink;
 
 use bytes::{Buf, Bytes, BytesMut};
-use flotilla_access::{Certificate, CommandId};
+use flotilla_access::{Certificate, CommandId, Refusal};
 use flotilla_service::memory::{Turn, UPLOAD_STALLED_AFTER};
+use lease::LeaseState;
 use multiraft::{AnswerSink, Outcome};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -88,6 +91,7 @@ pub(crate) struct Session {
     /// The blocking command that has not been answered yet.
     blocked: Option<BlockedCommand>,
     invalidator: Invalidator,
+    lease: LeaseState,
     /// The number of reads after which `advance` stops executing commands, so that the caller can yield its thread.
     pub(super) reads_left: usize,
 }
@@ -143,10 +147,16 @@ impl Session {
             awaits_replies: false,
             blocked: None,
             invalidator: Invalidator::default(),
+            lease: LeaseState::new(),
             reads_left: usize::MAX,
         };
         if !session.state.login.refresh() {
-            session.close_with(b"WRONGPASS the client certificate was revoked");
+            let error = if session.state.login.refusal() == Some(Refusal::Left) {
+                "WRONGPASS the client certificate belongs to a node that has left the cluster"
+            } else {
+                "WRONGPASS the client certificate was revoked"
+            };
+            session.close_with(error.as_bytes());
         }
         session.state.login.report_certificate();
         session
@@ -280,6 +290,7 @@ impl Session {
             && !self.is_full()
             && !is_blocked
             && !self.awaits_replies
+            && !self.lease.is_blocking()
             && self.blocked.is_none()
             && !self.value_turn.as_ref().is_some_and(|turn| turn.is_awaited)
     }
@@ -358,6 +369,7 @@ impl Session {
         delay
             .into_iter()
             .chain(self.pipeline.turn_deadline())
+            .chain(self.lease.deadline())
             // While output is pending, the session is advanced as soon as the socket has taken it.
             .chain(self.invalidator.deadline().filter(|_| self.out.is_empty()))
             .chain(self.value_turn.as_ref().and_then(|turn| turn.deadline))
@@ -428,6 +440,9 @@ impl Session {
 
     /// Passes the outcome of request `number` to the pipeline.
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
+        let Some(outcome) = self.screen_answer(number, outcome) else {
+            return;
+        };
         self.excuse_wait();
         let is_long = matches!(&outcome, Outcome::Answered(answer) if answer.len() > SHORT_BYTES_MAX);
         let timeouts = self.pipeline.timeouts();
@@ -449,6 +464,7 @@ impl Session {
             self.state.closing |= self.pipeline.burst() == 0;
         }
         self.excuse_wait();
+        self.follow_lease();
         self.state.settle_select();
         self.settle_edit();
         self.drain();
@@ -461,8 +477,10 @@ impl Session {
             self.value_turn
                 .take_if(|turn| turn.is_over(self.pipeline.is_answered()));
             self.state.closing |= !self.state.login.refresh();
-            self.write_messages();
-            self.write_monitored();
+            if self.lease.is_held() {
+                self.write_messages();
+                self.write_monitored();
+            }
             self.write_invalidations();
             if let Some(blocked) = &mut self.blocked {
                 blocked.review(&self.node, &mut self.state, self.has_ended);
@@ -507,12 +525,19 @@ impl Session {
         let items = self.decoder.arguments(input).len() + self.state.subscriptions.len();
         let is_long = items > SHORT_ITEMS_MAX || length > SHORT_BYTES_MAX;
         long_work::run(is_long, || self.execute(input));
-        if !matches!(self.edit, Some(EditProgress::Postponed)) && !self.awaits_replies {
+        if !self.has_postponed() {
             input.advance(length);
             self.overdue_bytes = self.overdue_bytes.saturating_sub(length);
         }
         self.decoder.next();
         self.pipeline.note_unsent(self.out.len());
+    }
+
+    /// Returns `true` if the command that was parsed last must stay in the input buffer.
+    fn has_postponed(&self) -> bool {
+        matches!(self.edit, Some(EditProgress::Postponed))
+            || self.awaits_replies
+            || self.lease.has_postponed()
     }
 
     /// Returns `true` if the decoded command of `length` bytes needs a turn among the large values.
@@ -708,6 +733,9 @@ impl Session {
         if !self.node.admits(&self.state.client, spec) {
             let redirection = cluster::redirection(&self.node, &self.state.client, spec, &arguments);
             return self.turn_away(redirection);
+        }
+        if self.lease.postpones(spec) {
+            return;
         }
         if !self.pipeline.is_answered() && users::is_edit(spec, &arguments) {
             self.edit = Some(EditProgress::Postponed);

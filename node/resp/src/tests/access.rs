@@ -433,6 +433,59 @@ fn a_login_before_the_synchronization_lasts_only_if_its_password_is_still_valid(
 }
 
 #[test]
+fn a_node_without_its_lease_postpones_commands_and_withholds_the_answers_of_a_changed_user() {
+    for (rules, in_flight, postponed) in [(">second", "$-1", "$-1"), ("-get", "-UNKNOWN", "-NOPERM")] {
+        let site = Site::new();
+        let lease = site.node.options.guard.lease();
+        let time = Arc::new(Mutex::new(Duration::ZERO));
+        let clock = time.clone();
+        lease.require(move || *clock.lock().unwrap());
+        lease.renew(lease.now());
+        let mut reader = site.login("+get +ping ~*");
+        let mut idle = site.login("+get +ping ~*");
+        site.service.hold();
+        assert_eq!(reader.send("GET a\n"), "");
+
+        *time.lock().unwrap() += flotilla_access::LEASE;
+        site.service.release(0);
+        assert!(reader.turn().is_empty());
+        assert_eq!(idle.send("PING\nGET a\n"), "+PONG\r\n");
+
+        site.set(rules);
+        lease.renew(lease.now());
+        for (rig, expected) in [(&mut reader, in_flight), (&mut idle, postponed)] {
+            let mut reply = rig.turn();
+            if !site.service.held().is_empty() {
+                site.service.release(0);
+                reply += &rig.turn();
+            }
+            assert!(reply.starts_with(expected), "{rules}: {reply}");
+        }
+    }
+}
+
+#[test]
+fn the_certificate_of_a_node_that_has_left_is_refused_despite_a_password() {
+    let site = Site::new();
+    site.set("on >p +ping");
+    let of_node = Certificate {
+        holder: Holder::NodeAsClient(4),
+        ..certificate("")
+    };
+    let connect = || site.connect_from(Ipv4Addr::LOCALHOST, Some(of_node.clone()));
+    let mut open = connect();
+    open.expect(&[("AUTH u p", "+OK")]);
+    let guard = &site.node.options.guard;
+    guard.install(Table {
+        version: guard.version() + 1,
+        left: [4].into(),
+        ..guard.policy().table().clone()
+    });
+    assert!(open.turn().is_empty() && open.session.is_finished());
+    assert!(connect().send("AUTH u p\n").contains("has left the cluster"));
+}
+
+#[test]
 fn a_failed_login_delays_only_its_own_connection() {
     let delay = Duration::from_secs(3600);
     let site = Site::with(Guard::standalone(DefaultUser::Open), delay);

@@ -3,19 +3,21 @@
 use super::Synchronizer;
 use super::exchange::ExchangeResult;
 use flotilla_access::{
-    Actor, Applied, CommandId, Edit, EditDone, EditError, EditErrorKind, Editor, Judgement, Policy, Port,
-    Refusal, Right, Table, User,
+    Actor, Applied, CommandId, Edit, EditDone, EditError, EditErrorKind, Editor, Judgement, LEASE, Policy,
+    Port, Right, Table, User,
 };
 use flotilla_meta::limits::ACCESS_BYTES_MAX;
 use flotilla_meta::{Failed, Refused};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-/// The time in which an edit must reach the meta group. Together with `CONFIRM_TIMEOUT`, it is below the default
-/// timeout of clients.
-const EDIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time in which an edit must reach the meta group. Together with the wait for a lease to end, it is below
+/// the default timeout of clients.
+const EDIT_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The time in which an edit reaches the connected nodes. Until then, they may renew the lease of another node.
+const SPREAD_TIME: Duration = Duration::from_millis(200);
 /// The time for which an edit waits for the other nodes to store the new table.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -59,6 +61,7 @@ impl Synchronizer {
         let (version, count) = committed
             .await
             .unwrap_or_else(|_| Err(unavailable(may_be_written)))?;
+        let leases_end = Instant::now() + SPREAD_TIME + LEASE;
         let (stored, peers) = tokio::join!(
             timeout(CONFIRM_TIMEOUT, self.local.store()),
             self.exchange_with_all(version.saturating_sub(1), CONFIRM_TIMEOUT)
@@ -68,6 +71,10 @@ impl Synchronizer {
             .iter()
             .filter(|(_, exchanged)| version > 0 && !has_it(exchanged));
         let mut unconfirmed: Vec<u64> = unconfirmed.map(|(node, _)| node.0).collect();
+        if !unconfirmed.is_empty() && count > 0 && edit.may_restrict() {
+            // pace: A node that has missed the edit serves with the old table until its lease ends.
+            sleep_until(leases_end).await;
+        }
         unconfirmed.extend(stored.is_err().then_some(self.node.0));
         unconfirmed.sort_unstable();
         Ok(Applied {
@@ -132,7 +139,7 @@ fn check_sender(policy: &Policy, actor: &Actor, edit: &Edit) -> Result<(), EditE
     let may_run = |user: &Arc<User>| user.enabled && command.is_some_and(|it| user.rights.allows_command(it));
     let may_edit = match (actor.port, judgement) {
         (Port::Native, _) => judgement.is_some_and(|judgement| judgement.has(Right::Administer)),
-        (_, Some(Judgement::Refused(Refusal::Revoked))) => false,
+        (_, Some(Judgement::Refused(refusal))) if refusal.excludes_passwords() => false,
         _ => policy.user(&actor.user).is_some_and(may_run),
     };
     let denied = || {

@@ -3,8 +3,10 @@
 //! The file is a JSON object whose first field is a CRC-32 of the bytes after that field. Damage must not go
 //! unnoticed, because the next edit through this node would spread it to the whole cluster.
 
-use flotilla_access::{DefaultUser, Guard, PasswordHash, Table};
+use flotilla_access::{DEFAULT_USER, DefaultUser, Guard, PasswordHash, Table};
 use flotilla_config::options::RespOptions;
+use multiraft::Clock;
+use multiraft::host::HostClock;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -12,6 +14,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 /// The name of the file in the data directory.
 const FILE: &str = "access.json";
@@ -85,6 +88,12 @@ impl LocalTable {
                 has_failed: false,
             }),
         };
+        let clock = HostClock::new();
+        local
+            .guard
+            .lease()
+            .require(move || Duration::from_nanos(clock.now().0));
+        warn_of_stored_password(&local.guard, default);
         if predates_users {
             // This start raises the feature level, so only the file can show the next start that the table is known.
             local.store_now();
@@ -151,6 +160,17 @@ impl LocalTable {
             Err(_) => {}
         }
         stored.has_failed = written.is_err();
+    }
+}
+
+/// Logs a warning if the table has a password of the user `default` that the option `resp.password` overrides.
+fn warn_of_stored_password(guard: &Guard, options: DefaultUser) {
+    let policy = guard.policy();
+    if let (Some(stored), DefaultUser::Password(hash)) = (policy.table().users.get(DEFAULT_USER), options)
+        && !stored.has_option_password
+        && stored.passwords.iter().any(|password| *password != hash)
+    {
+        tracing::warn!("the user default has another stored password, but only resp.password is accepted");
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! * once it has compared that table with all its peers;
 //! * after [`PATIENCE`], if it has compared it with any peer;
-//! * after [`PATIENCE`], if it knows no users and holds the only replica of a range, which needs no link.
+//! * after [`PATIENCE`], if it knows of no edit and holds the only replica of a range, which needs no link.
 
 use super::LocalTable;
 use super::exchange::ExchangeResult;
@@ -16,24 +16,25 @@ use super::revocation::enforce_revocations;
 use crate::meta_client::MetaClient;
 use flotilla_access::Table;
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_meta::{Failed, StoredAccess};
+use flotilla_meta::{Failed, NodeList, StoredAccess};
 use flotilla_request::view::View;
 use multiraft::NodeId;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use transport_quic::Transport;
 
 /// The interval at which a synchronized node checks for a newer table.
-const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which a node that is not synchronized asks again. Clients wait meanwhile.
 const STARTING_INTERVAL: Duration = Duration::from_millis(20);
 /// The time after a start for which a node waits for a better source than a peer that has just started too.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The timeout for comparing the table with a peer's. It is long, so that a large table can cross a slow link.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Connects this node's table with the meta group and the other nodes.
 pub(crate) struct Synchronizer {
@@ -42,6 +43,9 @@ pub(crate) struct Synchronizer {
     pub(crate) meta: MetaClient,
     pub(crate) transport: Weak<Transport>,
     pub(crate) view: View,
+    pub(crate) node_list: watch::Receiver<NodeList>,
+    /// The name in the certificate of the first admin, if this node has founded the cluster with 0.1.5 or later.
+    pub(crate) first_admin: Option<String>,
     /// Serializes the edits through this node, so that they do not conflict with each other.
     pub(crate) editing: tokio::sync::Mutex<()>,
 }
@@ -54,37 +58,21 @@ impl Synchronizer {
             () = self.first_from_peers() => {}
         }
         self.local.guard.set_synchronized();
-        let meta_responded = Mutex::new(Instant::now());
         tokio::join!(
-            self.poll_meta(&meta_responded),
-            self.poll_peers(&meta_responded),
+            self.poll_meta(),
+            self.renew_from_peers(),
+            self.record_departures(),
             self.keep_stored(),
             enforce_revocations(&self.local.guard, &self.transport)
         );
     }
 
-    async fn poll_meta(&self, responded: &Mutex<Instant>) {
+    async fn poll_meta(&self) {
         loop {
-            if self.check_meta().await.is_ok() {
-                *responded.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-            }
+            // If the request fails, the peers renew the lease.
+            let _ = self.check_meta().await;
             // pace: An edit is sent to every node at once, so polling only covers the nodes that it missed.
             sleep(INTERVAL).await;
-        }
-    }
-
-    /// Compares the table with the peers' while the meta group does not respond.
-    async fn poll_peers(&self, meta_responded: &Mutex<Instant>) {
-        loop {
-            // pace: The peers are polled as often as the meta group would be.
-            sleep(INTERVAL).await;
-            let silence = meta_responded
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .elapsed();
-            if silence > 2 * INTERVAL {
-                self.exchange_with_all(u64::MAX, EXCHANGE_TIMEOUT).await;
-            }
         }
     }
 
@@ -98,14 +86,25 @@ impl Synchronizer {
         }
     }
 
-    /// Switches to the meta group's table if that is newer, and returns the meta group's version.
+    /// Switches to the meta group's table if that is newer, renews the lease, and returns the meta group's version.
     pub(crate) async fn read_meta(&self) -> Result<u64, Failed> {
-        let StoredAccess { version, table } = self.meta.access(self.local.guard.version()).await?;
+        let asked = self.local.guard.lease().now();
+        let known = self.local.guard.version();
+        let mut stored = self.meta.access(known).await?;
+        if let Some(admin) = &self.first_admin
+            && stored.version == 0
+            && known == 0
+        {
+            self.store_first_table(admin).await?;
+            stored = self.meta.access(known).await?;
+        }
+        let StoredAccess { version, table } = stored;
         if !table.is_empty() {
             let table = Table::decode(&table).map_err(|_| Failed::NotUnderstood)?;
             self.local.guard.install(table);
         }
         self.local.confirm();
+        self.renew(asked);
         Ok(version)
     }
 
@@ -160,7 +159,7 @@ impl Synchronizer {
         calls.join_all().await.into_iter().collect()
     }
 
-    fn exchange(
+    pub(super) fn exchange(
         &self,
         peer: NodeId,
         assumed: u64,
@@ -177,7 +176,7 @@ impl Synchronizer {
         }
     }
 
-    fn peers(&self) -> Vec<NodeId> {
+    pub(super) fn peers(&self) -> Vec<NodeId> {
         let links = self.transport.upgrade().map(|transport| transport.links());
         links.into_iter().flatten().map(|link| link.peer).collect()
     }
@@ -236,6 +235,7 @@ impl Synchronizer {
         let routes = self.view.routes();
         let is_only_here =
             |range: &RangeDescriptor| range.replicas.len() == 1 && range.replica_on(self.node).is_some();
-        has_response || (self.local.guard.version() == 0 && routes.descriptors().any(is_only_here))
+        let is_unedited = self.local.guard.policy().table().edits.is_empty();
+        has_response || (is_unedited && routes.descriptors().any(is_only_here))
     }
 }

@@ -136,6 +136,8 @@ fn synchronizer(node: u64, group: &Arc<MetaGroup>) -> Arc<Synchronizer> {
         meta: MetaClient::new(group.clone(), Duration::from_secs(5)),
         transport: Weak::new(),
         view: flotilla_request::view::View::default(),
+        node_list: tokio::sync::watch::channel(meta::NodeList::default()).1,
+        first_admin: None,
         editing: tokio::sync::Mutex::default(),
     })
 }

@@ -36,6 +36,8 @@ impl fmt::Display for Endpoint {
 pub(super) struct NoAnswer {
     pub(super) cause: ConnectCause,
     pub(super) message: String,
+    /// The node's explanation if it has denied access to the certificate.
+    pub(super) denial: Option<String>,
 }
 
 impl From<String> for NoAnswer {
@@ -43,6 +45,7 @@ impl From<String> for NoAnswer {
         NoAnswer {
             cause: ConnectCause::Other,
             message,
+            denial: None,
         }
     }
 }
@@ -54,6 +57,7 @@ impl Endpoint {
         let connected = Client::connect(ClientOptions::new([&address], tls.clone())).await;
         connected.map_err(|error| NoAnswer {
             cause: error.cause(),
+            denial: error.denial().map(str::to_owned),
             message: error.to_string().replacen(&format!("{address}: "), "", 1),
         })
     }

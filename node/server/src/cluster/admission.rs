@@ -121,7 +121,7 @@ pub(crate) struct Admission {
     /// Held while a peer's record is read, judged and updated, because several network threads may receive
     /// hellos of one node. No link may open before that record is durable.
     pub(crate) judging: Mutex<()>,
-    /// The source of the revoked keys.
+    /// The source of the revoked keys, and the holder of the lease that a new link may end.
     pub(crate) guard: Arc<Guard>,
 }
 
@@ -218,6 +218,7 @@ impl Gate for Admission {
         if known.is_none_or(|known| known.starts != shown.starts) {
             self.cluster_file.record_identity(node, shown);
         }
+        self.guard.lease().note_link();
         Ok(())
     }
 }
@@ -451,6 +452,7 @@ mod tests {
         let founding = |nodes: u64, key: &'static str, host: &str| {
             let ids: BTreeSet<NodeId> = (1..=nodes).map(NodeId).collect();
             Founding {
+                admin: None,
                 placement: Placement::of_new_cluster(&ids, &[key.into()]),
                 nodes: ids
                     .iter()

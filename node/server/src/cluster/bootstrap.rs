@@ -169,7 +169,11 @@ mod tests {
             (1..=nodes).map(|id| (NodeId(id), format!("n{id}:1"))).collect();
         let keys: Vec<_> = keys.iter().map(|key| (*key).into()).collect();
         let placement = Placement::of_new_cluster(&nodes.keys().copied().collect(), &keys);
-        Founding { nodes, placement }
+        Founding {
+            nodes,
+            placement,
+            admin: None,
+        }
     }
 
     fn born(bootstrap: &Bootstrap) -> Vec<u64> {

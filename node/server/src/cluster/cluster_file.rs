@@ -12,6 +12,7 @@ use flotilla_client::protocol::starts::{NodeStarts, ProcessStart, StartReport};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::NodeOptions;
 use flotilla_config::options::values::{hex, unhex};
+use flotilla_config::tls;
 use flotilla_kv::feature_level::{BASE_LEVEL, CURRENT_LEVEL};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::record::is_declared_lost;
@@ -131,6 +132,8 @@ pub struct Founding {
     pub nodes: BTreeMap<NodeId, String>,
     /// The initial ranges and the placement of their replicas.
     pub placement: Placement,
+    /// The name in the certificate of the first admin, or `None` if a release before 0.1.5 has founded the cluster.
+    pub admin: Option<String>,
 }
 
 impl Founding {
@@ -146,7 +149,11 @@ impl Founding {
         if options.has_auto_id {
             placement.renumber_replicas();
         }
-        Founding { nodes, placement }
+        Founding {
+            nodes,
+            placement,
+            admin: Some(tls::first_client_name(&options.certs.ca)),
+        }
     }
 }
 
@@ -159,6 +166,8 @@ struct FoundingText {
     /// Whether a checkpoint holds this node's initial replicas. Once it does, a replica that is missing from
     /// the store was removed.
     born: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    admin: Option<String>,
 }
 
 impl Notes {
@@ -564,6 +573,7 @@ impl ClusterFile {
                 meta: groups.next()?,
                 ranges: groups.collect(),
             },
+            admin: text.admin,
         };
         Some((founding, text.born))
     }
@@ -757,6 +767,7 @@ impl ClusterFile {
             nodes: nodes.map(|(node, address)| (node.0, address.clone())).collect(),
             groups: groups.map(|range| hex(&range.encode())).collect(),
             born: false,
+            admin: founding.admin.clone(),
         };
         self.write(|notes| notes.founding = Some(text))
     }
@@ -961,7 +972,11 @@ mod tests {
         assert!(cluster_file.founding().is_none());
         let nodes = BTreeMap::from([(NodeId(1), "a:1".to_owned()), (NodeId(2), "b:1".to_owned())]);
         let placement = Placement::of_new_cluster(&nodes.keys().copied().collect(), &["a".into()]);
-        let founding = Founding { nodes, placement };
+        let founding = Founding {
+            nodes,
+            placement,
+            admin: None,
+        };
         cluster_file.found(&founding).unwrap();
         assert_eq!(open().unwrap().founding(), Some((founding.clone(), false)));
         assert_eq!(

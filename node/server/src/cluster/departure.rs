@@ -1,5 +1,5 @@
-//! Logs that this node has left the cluster. The process keeps running and forwards the requests of clients that are still
-//! connected, until the operator stops it.
+//! Logs that this node has left the cluster. The process serves no more keys, and soon loses its links, but it keeps
+//! running until the operator stops it.
 
 use flotilla_meta::{NodeList, NodeState};
 use multiraft::NodeId;

@@ -252,7 +252,13 @@ impl Joins {
         newcomer: &Newcomer,
         own: ProbeResult,
     ) -> Result<Reception, NoAnswer> {
-        let client = endpoint.connect(&self.tls).await?;
+        let client = match endpoint.connect(&self.tls).await {
+            // A member denies a node's certificate only for good.
+            Err(NoAnswer {
+                denial: Some(why), ..
+            }) => return Ok(Reception::Refused(why)),
+            connected => connected?,
+        };
         let members = client.nodes().await;
         old_releases::check_members(members.as_deref().unwrap_or_default())?;
         if own != ProbeResult::Own
@@ -341,7 +347,7 @@ pub(crate) async fn join(
                 Ok(Reception::Welcome(welcome)) => return cluster_file.join(&welcome),
                 Ok(Reception::Refused(why)) => return Err(joins.refused(&why)),
                 Ok(Reception::Later(why)) => reasons.push(format!("{endpoint}: {why}")),
-                Err(NoAnswer { cause, message }) => {
+                Err(NoAnswer { cause, message, .. }) => {
                     certificate_errors += usize::from(cause == ConnectCause::Certificate);
                     reasons.push(format!("{endpoint}: {message}"));
                 }

@@ -129,7 +129,7 @@ impl Acceptor {
 /// Returns the client certificate that the finished handshake of `session` has verified, if there is one.
 ///
 /// The holder is the client among the certificate's DNS names. A certificate without such a name belongs to the
-/// client with its common name. If the name is missing, ambiguous or a node's, it is empty, so no user has it. A
+/// client with its common name. If the name is missing or ambiguous, it is empty, so no user has it. A
 /// node's name gives no privilege here, because another CA may have issued the certificate.
 pub fn client_certificate(session: &ServerConnection) -> Option<Certificate> {
     let certificate = session.peer_certificates()?.first()?;
@@ -138,7 +138,8 @@ pub fn client_certificate(session: &ServerConnection) -> Option<Certificate> {
         Err(IdentityError::Nameless) => {
             Holder::Client(common_name(certificate).unwrap_or_default().to_owned())
         }
-        Ok(CertifiedName::Node(_)) | Err(_) => Holder::Client(String::new()),
+        Ok(CertifiedName::Node(node)) => Holder::NodeAsClient(node.0),
+        Err(_) => Holder::Client(String::new()),
     };
     // The verifier has used the same parser, so this cannot fail.
     let fingerprint = Fingerprint::of(certificate)?;

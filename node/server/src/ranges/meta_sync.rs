@@ -23,7 +23,7 @@ use flotilla_meta::{
 use flotilla_placement::pace;
 use flotilla_request::view::View;
 use multiraft::{GroupId, NodeId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -47,6 +47,8 @@ const MAP_INTERVAL: Duration = Duration::from_secs(5);
 const BACKUPS_INTERVAL: Duration = Duration::from_secs(5);
 /// For this long after its start, a node of a recovered cluster reads the map whenever it has changed.
 const AFTER_RECOVERY: Duration = Duration::from_secs(60);
+/// The time for which a node that has left keeps its links, so that it and a command that waits for it see the result.
+const FAREWELL: Duration = Duration::from_millis(2500);
 /// The timeout for one request to the meta group.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -95,6 +97,8 @@ struct SyncProgress {
     /// The time at which the last backups were last read.
     backups: Option<Instant>,
     routes: RouteRepair,
+    /// The time at which each node was first seen to have left.
+    left: BTreeMap<NodeId, Instant>,
 }
 
 impl MetaSync {
@@ -124,7 +128,12 @@ impl MetaSync {
         loop {
             let links = self.transport.upgrade().map(|transport| transport.links());
             let links = links.unwrap_or_default();
-            if let Some(why) = rejection(&links, Rejection::RolledBack) {
+            if self.knows_own_departure() {
+                // The process runs until the operator stops it, but no longer dials the peers that reject it.
+                for link in links.iter().filter(|link| link.state.peer_rejection().is_some()) {
+                    self.transport.upgrade().inspect(|it| it.remove_peer(link.peer));
+                }
+            } else if let Some(why) = rejection(&links, Rejection::RolledBack) {
                 leave(self.member.node, why);
             }
             self.exit_if_file_differs(&links);
@@ -289,7 +298,7 @@ impl MetaSync {
         }
         let ranges = node_list.ranges;
         self.apply_update(node_list);
-        self.forget_left();
+        self.forget_left(&mut done.left);
         recovery::finish(&self.client, &self.cluster_file, self.member.node).await?;
         let lost = recovery::undeclared(&self.cluster_file, &self.node_list.borrow());
         recovery::declare(&self.client, &lost).await?;
@@ -411,19 +420,27 @@ impl MetaSync {
         });
     }
 
-    /// Stops connecting to nodes that have left the cluster. An existing link is kept while the node still
-    /// runs.
-    fn forget_left(&self) {
+    /// Closes the links to the nodes that have left the cluster. `noticed` has the time at which this node first saw
+    /// each of them as left.
+    fn forget_left(&self, noticed: &mut BTreeMap<NodeId, Instant>) {
         let Some(transport) = self.transport.upgrade() else {
             return;
         };
         let node_list = self.node_list.borrow();
         let nodes = node_list.news.iter().flat_map(|news| &news.nodes);
         for NodeRecord { member, .. } in nodes.filter(|node| node.state == NodeState::Left) {
-            if !transport.is_up(member.node) {
+            let since = noticed.entry(member.node).or_insert_with(Instant::now);
+            if !transport.is_up(member.node) || since.elapsed() >= FAREWELL {
                 transport.remove_peer(member.node);
             }
         }
+    }
+
+    /// Returns `true` if the meta group has told this process that its node has left the cluster.
+    fn knows_own_departure(&self) -> bool {
+        let node_list = self.node_list.borrow();
+        let mut nodes = node_list.news.iter().flat_map(|news| &news.nodes);
+        nodes.any(|node| node.member.node == self.member.node && node.state == NodeState::Left)
     }
 
     /// Makes the transport connect to the node at its advertised address.

@@ -239,6 +239,8 @@ impl Core {
             meta: MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT),
             transport: Arc::downgrade(&self.transport),
             view: self.view.clone(),
+            node_list: self.cluster_info.node_list.subscribe(),
+            first_admin: self.bootstrap.founding.as_ref().and_then(|it| it.admin.clone()),
             editing: tokio::sync::Mutex::default(),
         });
         synchronizer.accept_edits(runtime);

@@ -32,11 +32,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::runtime::Handle;
-use transport_quic::{CallSink, Client, ClientSink, Config, FrameSink, Gate, Reply, Sinks, Transport};
+use transport_quic::{
+    CallSink, CertifiedName, Client, ClientSink, Config, FrameSink, Gate, Reply, Sinks, Transport,
+};
 
 /// The interval at which the node checks whether it has become a member of a cluster.
 const LOOK: Duration = Duration::from_millis(20);
@@ -214,7 +216,7 @@ fn listen(
 ) -> Result<Arc<Transport>, Failure> {
     let door = Arc::new(ClientHandler {
         beginner: Arc::new(ClusterCreator {
-            founding: Founding::of(&plan.options),
+            founding: Mutex::new(Founding::of(&plan.options)),
             cluster_file: cluster_file.clone(),
             joins,
             callers: callers.clone(),
@@ -251,7 +253,8 @@ struct ClientHandler {
 
 /// Creates a cluster in response to `flotilla init`.
 struct ClusterCreator {
-    founding: Founding,
+    /// The cluster to found. Its admin is the client that has last sent `init`.
+    founding: Mutex<Founding>,
     cluster_file: Arc<ClusterFile>,
     joins: Joins,
     callers: Arc<Callers>,
@@ -320,9 +323,14 @@ impl ClusterCreator {
         if let Some(why) = self.callers.objection() {
             return Err(Obstacle::Known(why));
         }
+        let founding = self.founding().clone();
         self.election
-            .round(&self.joins, &self.cluster_file, &self.founding)
+            .round(&self.joins, &self.cluster_file, &founding)
             .await
+    }
+
+    fn founding(&self) -> MutexGuard<'_, Founding> {
+        self.founding.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -337,7 +345,7 @@ impl CallSink for ClientHandler {
 }
 
 impl ClientSink for ClientHandler {
-    fn call(&self, _client: &Arc<Client>, payload: Bytes, reply: Reply) {
+    fn call(&self, client: &Arc<Client>, payload: Bytes, reply: Reply) {
         let later = Reception::Later(
             "it belongs to no cluster itself yet; run `flotilla init` there to create one".to_owned(),
         )
@@ -359,6 +367,9 @@ impl ClientSink for ClientHandler {
                 None => Response::Rejected(Rejection::Refused(Reason::NoCluster)),
             },
             Ok((Request::Init, timeout_ms)) => {
+                if let CertifiedName::Client(name) = &client.name {
+                    self.beginner.founding().admin = Some(name.clone());
+                }
                 let beginner = self.beginner.clone();
                 let timeout = Duration::from_millis(timeout_ms.into());
                 self.runtime

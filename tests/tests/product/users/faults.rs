@@ -53,6 +53,7 @@ fn logins_work_and_changes_fail_without_a_majority() {
 fn a_node_that_was_down_or_lost_its_copy_never_serves_a_revoked_key() {
     let mut cluster = start(3);
     let laptop = certificate(&cluster, "laptop");
+    Cli::new(&cluster, 2).ok("user add laptop --role admin --cert-name laptop --no-password");
     let revoke = format!("cert revoke {}", laptop.join("client.crt").display());
     Cli::new(&cluster, 2).with(&laptop).ok("kv put a b");
     assert!(cluster.nodes[2].stop().success());

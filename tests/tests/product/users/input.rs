@@ -124,7 +124,7 @@ fn an_encrypted_backup_brings_the_users_to_a_new_cluster() {
         file(&old, "identity", &identity)
     );
     let password = from.ok("user add app --rules '~* +get'");
-    from.ok("access strict");
+    to.ok("access open");
     from.ok("kv put a b");
     from.fails(&format!("backup create {repository} --users"), 2, "--recipient");
     from.ok(&create);
@@ -133,7 +133,7 @@ fn an_encrypted_backup_brings_the_users_to_a_new_cluster() {
     from.ok(&format!("{create} --users"));
     assert!(
         to.ok(&format!("{restore} --dry-run"))
-            .contains("would add 2 users: app, cli")
+            .contains("would add 1 user: app")
     );
     to.ok("user add app");
     to.fails(&restore, 4, "the user app exists");

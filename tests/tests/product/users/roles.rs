@@ -68,7 +68,6 @@ fn each_command_needs_its_role_and_no_more() {
         (name, certificate(&cluster, name))
     });
     let user = |name: &str| cli.with(&users.iter().find(|(known, _)| *known == name).unwrap().1);
-    cli.ok("access strict");
     for (line, permitted, denied) in COMMANDS {
         let line = line.replace("{}", &cluster.dir.path().display().to_string());
         if line.starts_with("range transfer-leader") {

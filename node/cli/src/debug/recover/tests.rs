@@ -44,7 +44,13 @@ impl SurvivorDirectory {
             ..LogBatch::default()
         });
         let notes = ClusterFile::open(left.0.path(), NodeId(1)).unwrap();
-        notes.found(&Founding { nodes, placement }).unwrap();
+        notes
+            .found(&Founding {
+                nodes,
+                placement,
+                admin: None,
+            })
+            .unwrap();
         left.plan(|_| {});
         left
     }
