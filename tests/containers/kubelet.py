@@ -126,6 +126,8 @@ class Pod:
                     pass
                 case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}:
                     value = self.name
+                case {"valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}:
+                    value = self.host.address
                 case {"valueFrom": {"fieldRef": {"fieldPath": path}}} if label := re.fullmatch(r"metadata\.labels\['(.*)'\]", path):
                     # The API server adds the labels of the machine when it binds the pod.
                     bound = api("GET", f"pods/{self.name}") or self.manifest

@@ -95,7 +95,7 @@ def add_user(kubelet):
 
 
 def install(kubelet):
-    notes = run("helm", "install", "db", CHART, "--set", f"{VALUES},tls.secret=db-certs", "--wait", "--wait-for-jobs", WAIT)
+    notes = run("helm", "install", "db", CHART, "--set", f"{VALUES},tls.secret=db-certs,redis.plainText=true", "--wait", "--wait-for-jobs", WAIT)
     assert f"redis://db-flotilla.{NAMESPACE}.svc.cluster.local:6380" in notes, notes
     wait_until_healthy(kubelet)
     if int(api("GET", "/version")["minor"]) >= 35:
@@ -221,7 +221,7 @@ def reinstall(kubelet, load):
 def restore_with_cert_manager(kubelet, login, keys):
     """Restores the backup into a second release that uses cert-manager and only TLS, and renews its certificate."""
     cert_manager.define_resources()
-    values = f"{VALUES},certManager.enabled=true,clusterId={secrets.token_hex(16)},redis.tls=true,redis.plainText=false,http.tls=true"
+    values = f"{VALUES},certManager.enabled=true,clusterId={secrets.token_hex(16)},http.tls=true"
     run("helm", "install", "copy", CHART, "--set", values)
     cert_manager.issue_all()
     wait_until_healthy(kubelet, release="copy")

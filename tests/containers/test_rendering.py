@@ -52,11 +52,12 @@ def manual_values(heading):
     return yaml.safe_load(re.search(rf"# {heading}\n.*?```yaml\n(.*?)```", MANUAL, re.DOTALL)[1])
 
 
-WITH_TLS = CERT_MANAGER | {"redis.tls": True, "redis.plainText": False, "http.tls": True}
+PLAIN_TEXT = MINIMAL | {"redis.tls": False, "redis.plainText": True}
+WITH_TLS = CERT_MANAGER | {"http.tls": True}
 PRODUCTION = WITH_TLS | manual_values("Values for production") | manual_values("Monitor the nodes")
 MORE_VOLUMES = WITH_TLS | manual_values("Further volumes")
 CONTINUOUS = EVERYTHING | {"backup.follow": {"enabled": True, "every": "10s", "flags": ["--keep-changes=12h"]}}
-VARIANTS = [MINIMAL, CERT_MANAGER, BACKUP_TO_VOLUME, EVERYTHING, PRODUCTION, MORE_VOLUMES, CONTINUOUS]
+VARIANTS = [MINIMAL, PLAIN_TEXT, CERT_MANAGER, BACKUP_TO_VOLUME, EVERYTHING, PRODUCTION, MORE_VOLUMES, CONTINUOUS]
 
 
 def helm(*arguments, values):
@@ -103,10 +104,10 @@ def run_with_program(script, command, environment):
         return attempt(*command, env=environment | {"PATH": f"{directory}:{os.defpath}"})
 
 
-def node_command(values, pod_labels):
-    """Returns the command and the variables of a node, as a kubelet resolves them for a pod with these labels."""
+def node_command(values, pod_labels, address="10.0.0.1"):
+    """Returns the command and the variables of a node, as a kubelet resolves them for a pod with these labels and this address."""
     (container,) = pod_of("node", values)["spec"]["containers"]
-    fields, environment = {"metadata.name": "db-0"} | {f"metadata.labels['{key}']": it for key, it in pod_labels.items()}, {}
+    fields, environment = {"metadata.name": "db-0", "status.podIP": address} | {f"metadata.labels['{key}']": it for key, it in pod_labels.items()}, {}
     for variable in container["env"]:
         match variable:
             case {"value": value}:
@@ -156,7 +157,7 @@ class Chart(unittest.TestCase):
             (MINIMAL | {"redis.password": ""}, "redis.password"),
             (MINIMAL | {"redis.password": "short"}, "redis.password"),
             (MINIMAL | {"redis.passwordSecret": "password"}, "redis.password"),
-            (MINIMAL | {"redis.plainText": False}, "redis.tls"),
+            (MINIMAL | {"redis.tls": False}, "redis.tls"),
             (MINIMAL | {"replicas": 0}, "replicas"),
             (MINIMAL | {"replicaCount": 5}, "replicaCount"),
             (MINIMAL | {"backup.enabled": True}, "backup.repository"),
@@ -166,8 +167,8 @@ class Chart(unittest.TestCase):
             (MINIMAL | {"options": {"resp": {"password": PASSWORD}}}, "options.resp.password"),
             (MINIMAL | {"options": {"split_keys": ["a", "b"]}}, "options.split_keys"),
             (MINIMAL | {"options": {"http.login": True}}, "http.tls"),
-            (MINIMAL | {"options": {"resp.tls_clients": "required"}}, "redis.tls"),
-            (MINIMAL | {"redis.serverSecret": "server"}, "redis.serverSecret"),
+            (PLAIN_TEXT | {"options": {"resp.tls_clients": "required"}}, "redis.tls"),
+            (PLAIN_TEXT | {"redis.serverSecret": "server"}, "redis.serverSecret"),
             (WITH_TLS | {"options": {"certs.client_ca": "/etc/flotilla/certs/ca.crt"}}, "options.resp.tls_clients"),
             (MINIMAL | {"options": {"security_log.file": "/var/log/flotilla/security.log"}}, "options.security_log.file"),
             (MINIMAL | {"options": {"storage.log_dir": "/tmp/log"}}, "options.storage.log_dir"),
@@ -210,6 +211,14 @@ class Chart(unittest.TestCase):
         ]:
             done = run_with_program('echo "$1,$FLOTILLA_LABELS"', *node_command(MINIMAL | changes, pod_labels))
             self.assertEqual(set(done.stdout.strip().split(",")) - {""}, {"start"} | expected, changes)
+
+    def test_a_node_listens_in_the_family_of_its_pod_and_serves_redis_only_over_tls(self):
+        values = MINIMAL | {"options": {"split_keys": "a b,0.0.0.0:1"}}
+        for address, host in [("10.0.0.1", "0.0.0.0"), ("fd00::1", "[::]")]:
+            words = run_with_program('printf "%s\\n" "$@"', *node_command(values, {}, address)).stdout.splitlines()
+            ports = [f"--listen-quic={host}:7400", f"--listen-http={host}:7401", "--listen-resp=none", f"--listen-resp-tls={host}:6381"]
+            self.assertEqual([word for word in words if word.startswith("--listen-")], ports)
+            self.assertEqual((words[0], words[-1]), ("start", "--split-keys=a b,0.0.0.0:1"))
 
     def test_every_mount_has_a_volume(self):
         claims = {claim["metadata"]["name"] for claim in only("StatefulSet", MORE_VOLUMES)["spec"]["volumeClaimTemplates"]}

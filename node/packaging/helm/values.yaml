@@ -37,10 +37,10 @@ redis:
   # With `options: {resp.default_user: false}`, the nodes get no password, and you need neither value.
   password: ""
   passwordSecret: ""
-  # Serve Redis clients without TLS on port 6380.
-  plainText: true
   # Serve Redis clients with TLS on port 6381.
-  tls: false
+  tls: true
+  # Serve Redis clients without TLS on port 6380.
+  plainText: false
   # The name of a Secret with tls.crt and tls.key, to present to Redis and HTTP clients instead of the nodes' certificate.
   serverSecret: ""
 

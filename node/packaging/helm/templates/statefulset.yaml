@@ -57,14 +57,20 @@ spec:
       containers:
         - name: flotilla
           {{- include "flotilla.container" . | nindent 10 }}
-          {{- if $zoneLabel }}
-          # A node rejects a label without a value, so the shell adds the zone only if the pod has one.
+          # A node rejects a label without a value, so the shell adds the zone only if the pod has one. It also moves the
+          # ports to IPv6 if the pod has such an address. They cannot always use it, because a kernel may lack IPv6.
           command:
             - sh
             - -c
-            - '[ -z "$POD_ZONE" ] || export FLOTILLA_LABELS="zone=$POD_ZONE,$FLOTILLA_LABELS"; exec flotilla "$@"'
+            - |
+              [ -z "$POD_ZONE" ] || export FLOTILLA_LABELS="zone=$POD_ZONE,$FLOTILLA_LABELS"
+              for word; do
+                case "$POD_IP $word" in *:*" --listen-"*=0.0.0.0:*) word="${word%%=*}=[::]:${word##*:}" ;; esac
+                shift
+                set -- "$@" "$word"
+              done
+              exec flotilla "$@"
             - sh
-          {{- end }}
           # No argument depends on `replicas`, so scaling restarts no pod.
           args:
             - start
@@ -94,6 +100,9 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: POD_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
             {{- with $zoneLabel }}
             - name: POD_ZONE
               valueFrom:
