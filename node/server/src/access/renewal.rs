@@ -3,8 +3,8 @@
 //! The first of these sources that responds gives the lease:
 //!
 //! 1. The meta group, which has every edit (`sync.rs`).
-//! 2. A majority of the nodes, because an edit is sent to all nodes that its editor reaches. So an election in the meta
-//!    group interrupts no client.
+//! 2. A majority of the nodes that includes a majority of the meta group, because an edit is sent to all nodes that
+//!    its editor reaches. So an election in the meta group interrupts no client.
 //! 3. All linked nodes, if they and this node are the majority of a range, which must keep serving. They may all have
 //!    missed an edit, so this lease ends when another node connects.
 
@@ -13,7 +13,7 @@ use super::exchange::ExchangeResult;
 use super::sync::EXCHANGE_TIMEOUT;
 use flotilla_access::LEASE;
 use flotilla_meta::descriptor::RangeDescriptor;
-use multiraft::NodeId;
+use multiraft::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -73,15 +73,17 @@ impl Synchronizer {
     /// Renews the lease as far as the times at which the `peers` were `compared` permit.
     fn renew_from(&self, peers: &[NodeId], compared: &BTreeMap<NodeId, Duration>) {
         let lease = self.local.guard.lease();
-        let mut times: Vec<Duration> = peers
-            .iter()
-            .filter_map(|peer| compared.get(peer).copied())
-            .collect();
-        times.push(lease.now());
-        times.sort_unstable_by(|a, b| b.cmp(a));
-        let members = peers.len() + 1;
-        if let Some(asked) = times.get(members / 2) {
-            self.renew(*asked);
+        let mut times = compared.clone();
+        times.insert(self.node, lease.now());
+        let members: Vec<NodeId> = peers.iter().copied().chain([self.node]).collect();
+        let mut asked = majority_time(&members, &times);
+        // In a large cluster, a majority of the nodes can lack every voter that has committed an edit.
+        let voters = self.view.routes().nodes(GroupId::META).to_vec();
+        if !voters.is_empty() {
+            asked = asked.min(majority_time(&voters, &times));
+        }
+        if let Some(asked) = asked {
+            self.renew(asked);
         }
         if lease.remaining() > LEASE - AGE_MAX || self.has_left() {
             return;
@@ -114,9 +116,24 @@ impl Synchronizer {
     }
 }
 
+/// Returns the latest time that a majority of `nodes` has reached in `times`, or `None` if too few have a time.
+fn majority_time(nodes: &[NodeId], times: &BTreeMap<NodeId, Duration>) -> Option<Duration> {
+    let mut times: Vec<Duration> = nodes.iter().filter_map(|node| times.get(node).copied()).collect();
+    times.sort_unstable_by(|a, b| b.cmp(a));
+    times.get(nodes.len() / 2).copied()
+}
+
 /// Returns `true` if `nodes` may hold a majority of the voters of `range`. Half of its replicas can be enough, because
 /// the descriptor also lists the learners.
 fn is_majority(nodes: &BTreeSet<NodeId>, range: &RangeDescriptor) -> bool {
     let held = nodes.iter().filter(|node| range.replica_on(**node).is_some());
     2 * held.count() >= range.replicas.len()
+}
+
+#[test]
+fn a_majority_of_the_nodes_need_not_be_one_of_the_meta_group() {
+    let times = (4..=7).map(|id| (NodeId(id), Duration::from_secs(id))).collect();
+    let nodes: Vec<NodeId> = (1..=7).map(NodeId).collect();
+    assert_eq!(majority_time(&nodes, &times), Some(Duration::from_secs(4)));
+    assert_eq!(majority_time(&nodes[..5], &times), None);
 }
