@@ -237,7 +237,14 @@ fn unescape(letter: u8) -> u8 {
 
 /// Returns a line for each user of `table`. Comments list the commands that recreate its revocations and its mode.
 pub(super) fn render(table: &Table) -> String {
-    let users = table.users.iter().map(|(name, user)| line(name, user));
+    let users = table.users.iter().map(|(name, user)| {
+        let mut user = User::clone(user);
+        // The stored copy of `resp.password` is outdated once that option has changed.
+        if user.has_option_password {
+            user.passwords.clear();
+        }
+        line(name, &user)
+    });
     let revoked = table.revoked.keys().map(|key| format!("# {REVOKE} {key}"));
     let strict = table.strict.then(|| format!("# {STRICT}"));
     users
