@@ -355,6 +355,8 @@ impl Admin for Overview {
         self.runtime.clone().spawn(async move {
             let told = match question {
                 Question::Access { request } => Ok(self.serve_access(&principal, request).await.encode()),
+                // The client's user may have been deleted while this node was cut off.
+                question if !self.guard.is_current() => self.inquiry_json(&question, &KeyNames::None).await,
                 question => self.inquiry_json(&question, &principal.key_names()).await,
             };
             done(Response::Inquired(

@@ -59,11 +59,11 @@ impl Overview {
     async fn table_copy(&self, principal: &Principal) -> TableCopy {
         let read = tokio::time::timeout(ANSWER_TIMEOUT, self.access.read_meta()).await;
         // Judge the client again, because the table that admitted the request may have been older.
-        let is_synchronized = self.guard.is_synchronized();
+        let is_current = self.guard.is_current();
         let policy = self.guard.policy();
         let certificate = principal.actor.certificate.as_ref();
         let has = |right| certificate.is_some_and(|certificate| policy.judge(certificate).has(right));
-        let has_hashes = has(Right::Snapshot) && is_synchronized;
+        let has_hashes = has(Right::Snapshot) && is_current;
         TableCopy {
             table: match (has_hashes, has(Right::Inspect)) {
                 (true, _) => policy.table().clone(),

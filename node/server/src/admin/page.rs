@@ -136,7 +136,7 @@ impl Overview {
         let can_connect = listen.resp.is_some() || (listen.resp_tls.is_some() && !needs_certificate);
         match visitor {
             // The stored table may still have rights that the cluster has withdrawn.
-            _ if !self.guard.is_synchronized() => KeyNames::None,
+            _ if !self.guard.is_current() => KeyNames::None,
             Visitor::User(user) => KeyNames::of(user),
             Visitor::Anonymous(address) => {
                 let is_trusted = can_connect && address.to_canonical().is_loopback();
