@@ -36,6 +36,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval for polling operations while any are running. It is short because the scheduler starts more
 /// as soon as they finish.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval for polling the node list until the cluster is founded. It is short, so that all founders have joined
+/// when the cluster serves its first client.
+const FOUNDING_INTERVAL: Duration = Duration::from_millis(10);
 /// The time for which changes are collected so that they can be reported together.
 const GATHER: Duration = Duration::from_millis(100);
 /// The time after a start in which an existing cluster that knows this node is expected to connect. Its nodes
@@ -288,8 +291,13 @@ impl MetaSync {
         let response = self.client.node_list(known).await;
         self.unknown_nodes.set_list_current(response.is_ok());
         let mut node_list = response?;
-        if node_list.version == 0 {
+        while node_list.version == 0 {
             self.found().await?;
+            node_list = self.client.node_list(known).await?;
+            if node_list.version == 0 {
+                // pace: The meta group's leader is about to found the cluster, and rejects a join until then.
+                tokio::time::sleep(FOUNDING_INTERVAL).await;
+            }
         }
         if !done.has_joined {
             self.register().await?;
