@@ -49,7 +49,10 @@ impl Mirror {
         rows::check_support(&self.rows.cluster).await.map_err(|error| {
             Error::from(error).context("cannot import behind a fence, so nothing was changed")
         })?;
-        let purpose = Purpose::Import { spool };
+        let purpose = Purpose::Import {
+            spool,
+            empty: !may_have_keys,
+        };
         let raised = self
             .cluster
             .raise_fence(&self.spans, &self.name, &purpose, 0, may_have_keys);

@@ -165,6 +165,7 @@ mod tests {
     fn the_name_is_parsed_only_if_the_fence_has_no_purpose() {
         let import = |spool: &str| Purpose::Import {
             spool: Some(spool.to_owned()),
+            empty: false,
         };
         for (purpose, expected) in [
             ("", import("/a, b")),

@@ -68,7 +68,7 @@ impl Spool {
         let paths: BTreeSet<&str> = parts
             .iter()
             .filter_map(|part| match &part.purpose {
-                Purpose::Import { spool } => spool.as_deref(),
+                Purpose::Import { spool, .. } => spool.as_deref(),
                 _ => None,
             })
             .collect();

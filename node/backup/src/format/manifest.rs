@@ -83,10 +83,19 @@ impl LeftOut {
             .unwrap_or_else(|| purpose_in_name::parse(&self.fence))
     }
 
-    /// Returns `true` if the fence belongs to a restore that has found its target empty, so that no key is
-    /// missing.
+    /// Returns `true` if the fence belongs to a restore or an import that has found its target empty, so that no
+    /// key is missing.
     pub(crate) fn began_empty(&self) -> bool {
-        self.purpose().restore().is_some_and(|restore| !restore.replaces)
+        match self.purpose() {
+            Purpose::Restore(restore) => !restore.replaces,
+            Purpose::Import { empty, .. } => empty,
+            Purpose::KeyImport | Purpose::Unknown => false,
+        }
+    }
+
+    /// Returns `true` if the fence belongs to an import into whole databases.
+    pub(crate) fn is_of_databases(&self) -> bool {
+        matches!(self.purpose(), Purpose::Import { .. })
     }
 
     /// Returns the backup that was being restored, or `None` for the fence of an import.
@@ -152,8 +161,7 @@ impl Manifest {
     /// An import into whole databases has found them empty or deletes their keys at once, and may
     /// follow its source for weeks, during which the other databases need backups that count.
     pub fn has_keys_in_use(&self) -> bool {
-        let is_unused =
-            |part: &LeftOut| part.began_empty() || matches!(part.purpose(), Purpose::Import { .. });
+        let is_unused = |part: &LeftOut| part.began_empty() || part.is_of_databases();
         self.contents.left_out.iter().all(is_unused)
     }
 

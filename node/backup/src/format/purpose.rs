@@ -17,6 +17,9 @@ pub enum Purpose {
     Import {
         /// The directory of the follower's spool. It is `None` for an import of files, and for a very long path.
         spool: Option<String>,
+        /// Whether the databases had no keys. Releases before 0.1.5 do not record that.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        empty: bool,
     },
     /// An import that has fenced one large collection.
     KeyImport,

@@ -17,6 +17,7 @@ pub(crate) fn parse(name: &str) -> Purpose {
             .and_then(|(_, rest)| rest.rsplit_once(','));
         return Purpose::Import {
             spool: spool.map(|(path, _)| path.to_owned()),
+            empty: false,
         };
     }
     restore(name).map_or(Purpose::Unknown, Purpose::Restore)

@@ -166,7 +166,10 @@ mod tests {
         assert_eq!(purpose_in_name::parse(of_key), Purpose::KeyImport);
         assert_eq!(
             purpose_in_name::parse(&mirror_name("files")),
-            Purpose::Import { spool: None }
+            Purpose::Import {
+                spool: None,
+                empty: false
+            }
         );
     }
 }

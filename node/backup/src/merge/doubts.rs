@@ -83,7 +83,8 @@ fn of_fences(left_out: &[LeftOut], mapping: &Mapping) -> Vec<Doubt> {
     let is_selected = |part: &&LeftOut| selected.iter().any(|span| span.overlap(&part.span).is_some());
     let doubt = |part @ LeftOut { fence, .. }: &LeftOut| Doubt {
         text: format!("the backup has left out keys that were being loaded at its time ({fence})"),
-        is_grave: false,
+        // The imported keys may have no other copy by now.
+        is_grave: part.is_of_databases(),
         lacks_keys: !part.began_empty(),
     };
     let mut doubts: Vec<Doubt> = left_out.iter().filter(is_selected).map(doubt).collect();
