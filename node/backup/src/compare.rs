@@ -123,6 +123,8 @@ pub struct Verdict {
     pub differences: Vec<Difference>,
     /// The parts of the comparison that could not be made, and the keys that it has left out.
     pub warnings: Vec<String>,
+    /// The databases of the source that have keys, and that are not imported.
+    pub(crate) left_behind: Vec<u16>,
     /// The databases whose counts differ, and in which not all keys were compared.
     unexplained: BTreeSet<u16>,
 }
@@ -280,6 +282,7 @@ impl Comparison {
                 "database {database} of the source is not a part of this move (keys: {})",
                 source.keys
             );
+            self.verdict.left_behind.push(database);
             return self.verdict.warnings.push(warning);
         };
         let count = DatabaseCount {

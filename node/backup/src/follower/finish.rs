@@ -4,6 +4,7 @@
 //! with a refusal if the fence must stay.
 
 use super::spool::{FINISH, FINISH_LOCK, FinishReport, Spool};
+use super::target::FencedTarget;
 use crate::compare::Verdict;
 use crate::{Error, ErrorKind, Progress, Result};
 use std::time::{Duration, Instant, SystemTime};
@@ -31,6 +32,42 @@ impl From<Error> for Halt {
     fn from(error: Error) -> Halt {
         Halt::Failed(error)
     }
+}
+
+/// Refuses to finish if `verdict` shows keys that the operator may not have meant to leave behind.
+pub(super) fn check_left_behind(target: &FencedTarget, verdict: &Verdict) -> Result<(), Halt> {
+    let Some((chosen, _)) = target
+        .settings
+        .databases
+        .filter(|_| !verdict.left_behind.is_empty())
+    else {
+        return Ok(());
+    };
+    let checkpoint = &target.checkpoint;
+    let has_had_keys = checkpoint.snapshot_keys + checkpoint.applied_writes > 0
+        || verdict.counts.values().any(|count| count.source > 0);
+    let (problem, remedy) = if target.settings.sole_target.is_some() {
+        (
+            "was the only one with keys when the import began",
+            format!("resume it with --source-database {chosen}"),
+        )
+    } else if !has_had_keys {
+        ("has had no key to import", "add --force".to_owned())
+    } else {
+        return Ok(());
+    };
+    let others: Vec<String> = verdict.left_behind.iter().map(u16::to_string).collect();
+    let message = format!(
+        "database {chosen} {problem}, but the source has keys in these databases: {}",
+        others.join(", ")
+    );
+    let hint = format!(
+        "the keys stay fenced; to leave those databases behind, stop the follower and {remedy}; otherwise run \
+         `flotilla import --abort`, and begin again with other databases and a new --spool"
+    );
+    Err(Halt::Refused(
+        Error::new(ErrorKind::Conflict, message).with_hint(hint),
+    ))
 }
 
 /// One request to finish.

@@ -9,7 +9,7 @@
 use super::batch::{CommandQueue, describe};
 use super::control::POLL_INTERVAL;
 use super::dialect::{Meaning, meaning};
-use super::finish::{FinishRequest, Halt};
+use super::finish::{FinishRequest, Halt, check_left_behind};
 use super::late::{Deletions, LateWrites};
 use super::streams::{Streams, open_queues};
 use super::target::FencedTarget;
@@ -142,6 +142,7 @@ impl<'f> Replica<'f> {
         };
         let start = Comparison::start(&self.target.cluster, reader, settings, depth, &request.progress);
         let mut comparison = start.await.map_err(Halt::Refused)?;
+        check_left_behind(self.target, &comparison.verdict)?;
         if depth == Depth::Sample {
             comparison.include(&self.target.runner.conditional_keys);
         }

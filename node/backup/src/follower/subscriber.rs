@@ -13,7 +13,7 @@
 //! the last one.
 
 use super::control::POLL_INTERVAL;
-use super::finish::{FinishRequest, Halt};
+use super::finish::{FinishRequest, Halt, check_left_behind};
 use super::late::LateWrites;
 use super::spool::{BEGIN_AGAIN, LINK, LinkReport};
 use super::target::FencedTarget;
@@ -309,6 +309,7 @@ impl Subscriber {
         let mut repaired = None;
         let start = self.compare_all(target, false, &request.progress);
         let mut comparison = start.await.map_err(Halt::Refused)?;
+        check_left_behind(target, &comparison.verdict)?;
         while !comparison.verdict.is_full()
             && let Some(mut differences) = comparison.next().await.map_err(Halt::Refused)?
         {

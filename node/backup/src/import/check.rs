@@ -97,8 +97,9 @@ impl Import {
             }
         }
         if let Some(target) = settings.sole_target
-            && selected.len() > 1
+            && (selected.len() > 1 || !import.left_behind.is_empty())
         {
+            selected.extend(import.left_behind.keys());
             return Err(ambiguous_source(&selected, target));
         }
         match import.skipped.error() {

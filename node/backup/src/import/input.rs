@@ -23,8 +23,8 @@ pub struct Settings {
     pub clock: ClusterClock,
     /// The only database of the input to import and the database that receives it, or `None` for all databases.
     pub databases: Option<(u16, u16)>,
-    /// The database that receives all keys if `databases` is `None`. The keys of the inputs must then lie in a
-    /// single database, which may have any number.
+    /// The database that receives all keys, if the operator has not chosen a database of the input. The keys of
+    /// the inputs must then lie in a single database, which may have any number unless `databases` has a guess.
     pub sole_target: Option<u16>,
     /// Whether keys and commands that cannot be imported are left out. Otherwise they are errors.
     pub skips_unsupported: bool,

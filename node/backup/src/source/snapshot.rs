@@ -6,9 +6,10 @@ use super::connection::SourceConnection;
 use super::keys::KeyReader;
 use super::replication::StreamPosition;
 use super::topology::{Shard, Source};
-use crate::import::{Input, Settings};
+use crate::import::{Input, Settings, ambiguous_source};
 use crate::{Error, ErrorKind, Progress, Result};
 use flotilla_rdb::PayloadFile;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::BufWriter;
 
@@ -130,6 +131,15 @@ impl KeyReader {
             }
         }
         self.check_current()?;
+        if let Some(target) = settings.sole_target {
+            let databases: BTreeSet<u16> = self.counts(settings)?.into_keys().collect();
+            if databases
+                .iter()
+                .any(|database| settings.target_of(*database).is_none())
+            {
+                return Err(ambiguous_source(&databases, target));
+            }
+        }
         out.finish().map_err(unwritable)
     }
 }

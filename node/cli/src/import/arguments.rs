@@ -245,11 +245,12 @@ impl ImportOptions {
         source: Option<&Source>,
     ) -> Result<Settings, Failure> {
         let only = self.source_database(source)?;
+        let is_named = self.source_database.is_some() || source.and_then(Source::database).is_some();
         let settings = Settings {
             limits: limits(cluster).await?,
             clock: ClusterClock::read(cluster).await.map_err(backup_failure)?,
             databases: only.zip(self.database.or(only)),
-            sole_target: self.database.filter(|_| only.is_none()),
+            sole_target: self.database.filter(|_| !is_named),
             skips_unsupported: self.skip_unsupported,
             replaces: self.replace,
             follows: false,
@@ -274,7 +275,8 @@ impl ImportOptions {
         let Some((source, target)) = source.zip(self.database).filter(|_| chosen.is_none()) else {
             return Ok(chosen);
         };
-        // A follower resumes with its first choice, even if other databases have keys by now.
+        // A follower resumes with its first choice, even if other databases have keys by now. Then it cannot
+        // finish until the operator names the database.
         if self.follow
             && let Ok(status) = self.spool().status()
             && let Some((begun, _)) = status.checkpoint.databases

@@ -54,6 +54,30 @@ fn a_finish_keeps_the_fence_while_the_copy_differs() {
 }
 
 #[test]
+fn a_finish_leaves_a_database_behind_only_on_purpose() {
+    let source = RedisServer::start(REDIS_7_0, "", None);
+    let site = start(1);
+    source.run("SET a 1");
+    let url = source.url();
+    let follower = follow(&site, &format!("{url} --database 9"));
+    source.run("SELECT 1; SET later 1");
+    assert_fails(&site.run("import finish"), 4, "has keys in these databases: 1");
+
+    // The import has found its target empty, so a backup beside it lacks no key.
+    ok(&site, "kv put neighbour 1");
+    ok(&site, "backup create beside");
+    assert!(ok(&site, "export --repository beside").contains("neighbour"));
+
+    drop(follower);
+    let _follower = follow(&site, &format!("{url} --database 9 --source-database 0"));
+    ok(&site, "import finish");
+    assert_fails(&site.run("restore beside --replace --yes"), 4, "with --id");
+
+    let _follower = follow(&site, &format!("{url}/5 --spool second"));
+    assert_fails(&site.run("import finish"), 4, "database 5 has had no key");
+}
+
+#[test]
 fn a_finish_compares_all_keys_after_a_skipped_command() {
     let source = RedisServer::start(REDIS_7_0, "", None);
     let site = start(1);
