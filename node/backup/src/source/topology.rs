@@ -255,10 +255,12 @@ fn is_replica(connection: &mut SourceConnection, replication: &InfoFields) -> Re
     if !replication.text("role").is_empty() {
         return Ok(replication.text("role") != "master");
     }
-    let Reply::Array(role) = connection.attempt(&[b"ROLE"])? else {
-        return Ok(false);
-    };
-    Ok(matches!(role.first(), Some(Reply::Text(name)) if name == "slave"))
+    match connection.attempt(&[b"ROLE"])? {
+        Reply::Array(role) => Ok(matches!(role.first(), Some(Reply::Text(name)) if name == "slave")),
+        Reply::Error(error) if error.starts_with("NOPERM") => Err(connection.refused(b"ROLE", &error)),
+        // A server that knows no roles at all offers no replication.
+        _ => Ok(false),
+    }
 }
 
 impl Shard {
