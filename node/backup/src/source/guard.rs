@@ -1,20 +1,22 @@
 //! Closes a replication link while it would harm the source.
 //!
 //! A source treats every link as a replica that could take its place. The link never acknowledges the end of
-//! the stream (`replication.rs`), so neither FAILOVER nor WAIT counts on it. Two effects remain:
+//! the stream (`replication.rs`), so neither FAILOVER nor WAIT counts on it. Three effects remain:
 //!
 //! * SHUTDOWN blocks all writes until every replica has acknowledged the end, for ten seconds by default.
 //!   Docker kills the server after the same time, before it has saved its keys.
 //! * `min-replicas-to-write` counts every replica that is online. A primary that is cut off from its real
 //!   replicas would accept writes that a failover discards.
+//! * FAILOVER is accepted even if the link is the only replica, and then blocks all writes until it is aborted.
+//!   A follower sends no administrative command, so it can only report that, as the reason for closing the link.
 //!
-//! In both cases the source accepts no write without the link, so a follower misses nothing. A replica cannot
-//! send queries, so the guard polls the source through a connection of its own.
+//! In all cases the source accepts no write without the link, which is closed only after it has stored the earlier
+//! ones. A replica cannot send queries, so the guard polls the source through a connection of its own.
 
 use super::address::Server;
 use super::connection::{InfoFields, SourceConnection, attribute};
 use super::link::{Harm, LinkGuard};
-use super::topology::CONNECTED_LAG_SECONDS;
+use super::topology::{CONNECTED_LAG_SECONDS, replicas_in};
 use crate::Result;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,8 +27,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Polls `server` until the `guard` is dropped or the connection fails.
 fn poll(server: &Server, guard: &Weak<LinkGuard>) -> Result<()> {
     let mut connection = SourceConnection::open(server)?;
+    let mut found = None;
     while guard.strong_count() > 0 {
-        if let Some(harm) = connection.harm_of_links(0)?
+        found = match (found, connection.harm_of_links(0)?) {
+            // The link would never reach the latest offset of a busy source, so the first one stays its goal.
+            (Some(Harm::CountsAsReplica(_)), Some(Harm::CountsAsReplica(_))) => found,
+            (_, harm) => harm,
+        };
+        if let Some(harm) = found
             && let Some(guard) = guard.upgrade()
         {
             guard.close_for(harm);
@@ -57,9 +65,14 @@ impl SourceConnection {
     pub(super) fn harm_of_links(&mut self, new_links: u64) -> Result<Option<Harm>> {
         let is_stopping = self.info("server")?.number("shutdown_in_milliseconds").is_some();
         let replication = self.info("replication")?;
+        let end = replication.number("master_repl_offset").unwrap_or(0);
         if is_stopping {
-            let end = replication.number("master_repl_offset").unwrap_or(0);
             return Ok(Some(Harm::DelaysShutdown(end)));
+        }
+        if replication.text("master_failover_state") == "waiting-for-sync"
+            && replicas_in(&replication, u64::MAX).is_empty()
+        {
+            return Ok(Some(Harm::StallsFailover(end)));
         }
         let Some(counted) = counted_replicas(&replication) else {
             return Ok(None);
@@ -67,7 +80,7 @@ impl SourceConnection {
         // One replica is the usual setting, and the survey warns if it has to be assumed.
         let needed = self.replicas_to_write()?.unwrap_or(1);
         let real = counted.saturating_sub(followers_in(&replication));
-        Ok((real < needed && needed <= counted + new_links).then_some(Harm::CountsAsReplica))
+        Ok((real < needed && needed <= counted + new_links).then_some(Harm::CountsAsReplica(end)))
     }
 
     /// Returns the server's `min-replicas-to-write`, or `None` if it does not reveal that.

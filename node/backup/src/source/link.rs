@@ -12,8 +12,11 @@ const NO_STREAM: u64 = u64::MAX;
 pub(super) enum Harm {
     /// The source is waiting for its replicas before it stops. Its stream ends at this offset.
     DelaysShutdown(u64),
-    /// The source would accept writes only because it counts the link as a replica.
-    CountsAsReplica,
+    /// The source would accept writes only because it counts the link as a replica. Its stream had reached this
+    /// offset when that was noticed.
+    CountsAsReplica(u64),
+    /// The source has accepted FAILOVER, but has no replica to promote. Its stream ends at this offset.
+    StallsFailover(u64),
 }
 
 impl Harm {
@@ -21,7 +24,11 @@ impl Harm {
     pub(super) fn reason(self) -> &'static str {
         match self {
             Harm::DelaysShutdown(_) => "it is shutting down",
-            Harm::CountsAsReplica => {
+            Harm::StallsFailover(_) => {
+                "it accepts no writes while its FAILOVER waits for a replica, and a follower cannot take over: run \
+                 FAILOVER ABORT on the source"
+            }
+            Harm::CountsAsReplica(_) => {
                 "it would count the follower in place of a missing replica: restore that replica, or change \
                  min-replicas-to-write"
             }
@@ -56,13 +63,16 @@ impl LinkGuard {
     /// Closes the link because of `harm`, unless it still has to receive the last writes or a snapshot.
     pub(super) fn close_for(&self, harm: Harm) {
         let stored = self.stored.load(Ordering::Relaxed);
-        let is_due = match harm {
-            Harm::DelaysShutdown(end) => end <= stored,
-            Harm::CountsAsReplica => stored != NO_STREAM,
+        let (is_due, direction) = match harm {
+            Harm::DelaysShutdown(end) => (end <= stored, Shutdown::Both),
+            // The source accepts writes until it closes its side, so the receiver keeps reading until then.
+            Harm::CountsAsReplica(end) | Harm::StallsFailover(end) => {
+                (stored != NO_STREAM && end <= stored, Shutdown::Write)
+            }
         };
         if is_due && self.harm.set(harm).is_ok() {
             // This fails only if the link is closed already.
-            let _ = self.socket.shutdown(Shutdown::Both);
+            let _ = self.socket.shutdown(direction);
         }
     }
 }

@@ -66,6 +66,10 @@ impl SourceConnection {
     pub(crate) fn acknowledge(&mut self, stored: u64) -> Result<()> {
         if let Some(guard) = &self.guard {
             guard.set_stored(stored);
+            if guard.harm.get().is_some() {
+                // The guard has closed this direction, but the last writes may still arrive.
+                return Ok(());
+            }
         }
         // A stream without any command ends at 0, and no command is as short as one byte.
         let offset: &[u8] = if stored == 0 { b"1" } else { b"0" };

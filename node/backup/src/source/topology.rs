@@ -300,7 +300,7 @@ impl Shard {
 
 /// Returns the replicas in the section `replication` of INFO that have acknowledged the stream within
 /// `lag_seconds_max`. A follower announces no port, and is left out.
-fn replicas_in(info: &InfoFields, lag_seconds_max: u64) -> BTreeSet<Address> {
+pub(super) fn replicas_in(info: &InfoFields, lag_seconds_max: u64) -> BTreeSet<Address> {
     let address_in = |field: &String| {
         let port: u16 = attribute(field, "port")?.parse().ok()?;
         let lag_seconds: u64 = attribute(field, "lag")?.parse().ok()?;

@@ -1,7 +1,8 @@
 //! Tests that a follower changes neither the failovers, the durability nor the shutdown of its source.
 
-use super::server::{RedisServer, ask, connect};
+use super::server::{RedisServer, ask, assert_same, connect};
 use super::{REDIS_7_0, follow, info, ok, port, start, wait_for_replica};
+use crate::backups::site::assert_fails;
 use flotilla_tests::cluster::wait_until;
 
 fn replica_of(primary: &RedisServer) -> RedisServer {
@@ -18,7 +19,13 @@ fn replica_of(primary: &RedisServer) -> RedisServer {
 fn neither_wait_nor_failover_counts_on_a_follower() {
     let primary = RedisServer::start(REDIS_7_0, "", None);
     let site = start(1);
-    let _follower = follow(&site, &primary.url());
+    let follower = follow(&site, &primary.url());
+    primary.run("FAILOVER");
+    follower.wait_for_remark("run FAILOVER ABORT");
+    primary.run("FAILOVER ABORT");
+    wait_until("the follower has reconnected", || {
+        ok(&site, "import status").starts_with("following")
+    });
     let replica = replica_of(&primary);
     replica.run("CLIENT PAUSE 600000 WRITE");
     let link = &mut connect(primary.port);
@@ -62,4 +69,24 @@ fn a_follower_neither_replaces_a_replica_nor_delays_a_shutdown() {
     drop(follower);
     ok(&site, "import finish --force");
     assert_eq!(ask::<u64>(&mut connect(port(&site)), "GET last", b""), 2);
+}
+
+#[test]
+fn a_follower_disconnects_from_a_busy_source_and_finishes_only_after_it_has_reconnected() {
+    let primary = RedisServer::start(REDIS_7_0, "", None);
+    let site = start(1);
+    let follower = follow(&site, &primary.url());
+    primary.run("SET count 0; CONFIG SET min-replicas-to-write 1");
+    let link = &mut connect(primary.port);
+    wait_until("the source refuses writes", || {
+        redis::cmd("INCR").arg("count").exec(link).is_err()
+    });
+    follower.wait_for_remark("in place of a missing replica");
+    assert_fails(&site.run("import finish"), 4, "change min-replicas-to-write");
+    primary.run("CONFIG SET min-replicas-to-write 0");
+    wait_until("the follower has reconnected", || {
+        ok(&site, "import status").starts_with("following")
+    });
+    ok(&site, "import finish");
+    assert_same(primary.port, port(&site));
 }
