@@ -52,6 +52,19 @@ pub(crate) async fn check_support(cluster: &Cluster) -> Result<(), SpanError> {
         .await
 }
 
+/// Returns `true` if the nodes accept requests for rows from this client, which needs the role admin.
+pub(crate) async fn is_permitted(cluster: &Cluster) -> Result<bool, SpanError> {
+    let outcome = match tokio::time::timeout(LEVEL_TIMEOUT, check_support(&cluster.awaiting_level())).await {
+        Ok(outcome) => outcome,
+        // The cluster may lack the feature level, or may only be slow, so its response must decide.
+        Err(_) => check_support(cluster).await,
+    };
+    match outcome {
+        Err(SpanError::Request(error)) if error.is_denied() || error.is_unsupported() => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}
+
 /// Returns the size of a changed member.
 pub(crate) fn member_bytes((part, value): &(Slice<'_>, Option<Slice<'_>>)) -> usize {
     part.0.len() + value.map_or(0, |value| value.0.len())
@@ -62,15 +75,6 @@ impl RowClient {
         RowClient {
             cluster: cluster.awaiting_level(),
             routes: RefCell::default(),
-        }
-    }
-
-    /// Returns `true` if the nodes accept requests for rows from this client, which needs the role admin.
-    pub(crate) async fn is_permitted(&self) -> Result<bool, SpanError> {
-        match tokio::time::timeout(LEVEL_TIMEOUT, check_support(&self.cluster)).await {
-            Ok(Err(SpanError::Request(error))) if error.is_denied() => Ok(false),
-            Ok(outcome) => outcome.map(|()| true),
-            Err(_) => Ok(false),
         }
     }
 

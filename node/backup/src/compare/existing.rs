@@ -11,7 +11,7 @@ use super::stored;
 use crate::cut::Cluster;
 use crate::import::{Import, Settings, UnsupportedKey, key_hash};
 use crate::lines::Entry;
-use crate::rows::RowClient;
+use crate::rows::{RowClient, is_permitted};
 use crate::{Error, ErrorKind, Progress, Result, pieces};
 use bytes::Bytes;
 use flotilla_client::protocol::spans::stored_key;
@@ -84,10 +84,9 @@ pub fn check<'a>(
             return Ok(import);
         }
         progress.set_total(import.summary.bytes);
-        let rows = RowClient::new(cluster);
         let mut comparer = Comparer {
             cluster,
-            rows: rows.is_permitted().await?.then_some(rows),
+            rows: is_permitted(cluster).await?.then(|| RowClient::new(cluster)),
             settings: import.settings,
             existing: HashMap::new(),
             examples: Vec::new(),
@@ -322,7 +321,7 @@ fn is_live(mut digest: KeyDigest, now_ms: u64) -> bool {
     digest.deadline.take().is_none_or(|deadline| deadline > now_ms) && digest.exists()
 }
 
-/// Compares one entry with the `stored` key. Without `knows_deadline`, a key with the same value keeps its deadline.
+/// Compares one entry with the `stored` key. Without `knows_deadline`, a key with the same value is written again.
 fn likeness(entry: &KeyDigest, stored: &KeyDigest, knows_deadline: bool) -> Likeness {
     if !stored.has_value_of(entry) || !stored.has_groups_of(entry) {
         return Likeness::Different;
@@ -332,8 +331,21 @@ fn likeness(entry: &KeyDigest, stored: &KeyDigest, knows_deadline: bool) -> Like
         .deadline
         .map(|deadline| deadline.min(i64::MAX.cast_unsigned()));
     match (wanted, stored.deadline) {
-        _ if !knows_deadline || wanted == stored.deadline => Likeness::Equal,
+        _ if !knows_deadline => Likeness::Unfinished,
+        _ if wanted == stored.deadline => Likeness::Equal,
         (Some(wanted), Some(found)) if wanted.abs_diff(found) <= DEADLINE_SLACK_MS => Likeness::Unfinished,
         _ => Likeness::Different,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_whose_deadline_is_unknown_is_written_again() {
+        let digest = string_digest(Bytes::from("a"), None, 0);
+        assert_eq!(likeness(&digest, &digest, true), Likeness::Equal);
+        assert_eq!(likeness(&digest, &digest, false), Likeness::Unfinished);
     }
 }

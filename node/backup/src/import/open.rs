@@ -5,7 +5,7 @@ use super::fence::ImportFence;
 use super::large::PieceWriter;
 use super::window::{Window, Windows};
 use crate::cut::Cluster;
-use crate::rows::{IN_FLIGHT, RowClient, batches};
+use crate::rows::{IN_FLIGHT, RowClient, batches, is_permitted};
 use crate::target::ClusterClock;
 use crate::{Progress, Result, pieces};
 use flotilla_client::limits::TTL_MS_MAX;
@@ -18,7 +18,7 @@ use std::time::Duration;
 pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress) -> Result<()> {
     clear_fences(&import, cluster).await?;
     let rows = RowClient::new(cluster);
-    let takes_rows = rows.is_permitted().await?;
+    let takes_rows = is_permitted(cluster).await?;
     // An import with pieces counts as unsorted, so it writes one window at a time.
     let large = PieceWriter::new(cluster, &rows);
     if import.summary.has_pieces {
