@@ -5,6 +5,7 @@
 //! that INFO does not list is scanned, and a scan must return as many keys as INFO has counted.
 
 use super::connection::{SourceConnection, attribute};
+use super::expirations::expirations_in;
 use super::keys::{KeyCount, KeyReader};
 use super::reply::Reply;
 use crate::import::Settings;
@@ -15,6 +16,9 @@ use std::time::Instant;
 
 /// The number of names in a page of a scan that only counts them.
 const COUNTED_KEYS: usize = 1000;
+
+/// The number of times that a short scan is repeated if the source resets its counters meanwhile.
+const SCAN_ATTEMPTS: usize = 3;
 
 /// The number of a database that no server has.
 const ABSENT_DATABASE: &[u8] = b"2147483647";
@@ -107,29 +111,89 @@ impl KeyReader {
         }
     }
 
-    /// Fails if SCAN omits keys of `database`. The caller has counted `lasting` keys without a deadline, and
-    /// its scan has returned fewer.
+    /// Fails if SCAN omits keys of `database`. The caller's scan has returned fewer keys than it had counted.
     ///
-    /// That also happens if clients delete keys, so the scan is repeated, and counts only if nothing changes
-    /// meanwhile. The nodes of a Redis Cluster are reached without a proxy, and are not checked.
-    pub(super) fn check_short_scan(&mut self, database: u16, lasting: u64) -> Result<()> {
-        let is_unchanged = |reader: &mut KeyReader| -> Result<bool> {
-            let listed = reader.links[0].connection.listed_databases()?;
-            Ok(listed.and_then(|listed| listed.get(&database)?.lasting) == Some(lasting))
-        };
-        if self.links.len() > 1 || !is_unchanged(self)? || !self.links[0].select(database)? {
+    /// That also happens if keys are deleted or expire, so the scan is repeated, and may miss one key for each
+    /// change that the source counts meanwhile. The nodes of a Redis Cluster are reached without a proxy, and are
+    /// not checked.
+    pub(super) fn check_short_scan(&mut self, database: u16) -> Result<()> {
+        if self.links.len() > 1 || !self.links[0].select(database)? {
             return Ok(());
         }
-        let changes = self.change_counter()?;
-        let found = self.count_by_scan(0)?;
-        if found >= lasting || !is_unchanged(self)? || self.change_counter()? != changes {
-            return Ok(());
+        for _ in 0..SCAN_ATTEMPTS {
+            // The counters are read first and last, so that they cover every change between the two counts.
+            let earlier = self.activity()?;
+            let before = self.visible_keys(database, earlier)?;
+            let found = self.count_by_scan(0)?;
+            let after = self.visible_keys(database, earlier)?;
+            let later = self.activity()?;
+            let Some(changes) = later.changes_since(earlier) else {
+                continue;
+            };
+            let least = before.min(after).saturating_sub(changes);
+            // Without counters, only equal counts suggest that no key was deleted.
+            if found >= least || (earlier.writes.is_none() && before != after) {
+                return Ok(());
+            }
+            let message = format!(
+                "the source {} has at least {least} keys in database {database}, but SCAN returns only {found}",
+                self.links[0].connection.name
+            );
+            return Err(Error::new(ErrorKind::Conflict, message).with_hint(
+                "name the server itself instead of a proxy, and a user who may read all keys; if the server is \
+                 paused while its keys expire, run CLIENT UNPAUSE",
+            ));
         }
-        let message = format!(
-            "the source {} has at least {lasting} keys in database {database}, but SCAN returns only {found}",
-            self.links[0].connection.name
-        );
-        Err(Error::new(ErrorKind::Conflict, message)
-            .with_hint("name the server itself instead of a proxy, and a user who may read all keys"))
+        Ok(())
+    }
+
+    /// Returns the counters of the only shard.
+    fn activity(&mut self) -> Result<Activity> {
+        let writes = self.change_counter()?.map(|shards| shards[0]);
+        let connection = &mut self.links[0].connection;
+        let is_primary = connection.info("replication")?.text("role") == "master";
+        Ok(Activity {
+            writes,
+            expirations: expirations_in(&connection.info("stats")?).filter(|_| is_primary),
+        })
+    }
+
+    /// Returns the number of keys that a scan of `database` must find, according to INFO.
+    fn visible_keys(&mut self, database: u16, activity: Activity) -> Result<u64> {
+        let listed = self.links[0].connection.listed_databases()?.unwrap_or_default();
+        let count = listed.get(&database).copied().unwrap_or(KeyCount::EMPTY);
+        if activity.expirations.is_some() {
+            Ok(count.visible())
+        } else {
+            Ok(count.lasting.unwrap_or(0))
+        }
+    }
+}
+
+/// The counters of one server that increase whenever it deletes a key.
+#[derive(Clone, Copy)]
+struct Activity {
+    /// The number of changes since the last save, and the time of that save.
+    writes: Option<[u64; 2]>,
+    /// The number of expirations and evictions. A replica has none, because it hides expired keys without
+    /// counting them.
+    expirations: Option<u64>,
+}
+
+impl Activity {
+    /// Returns the number of changes since `earlier`, or `None` if a counter was reset.
+    fn changes_since(self, earlier: Activity) -> Option<u64> {
+        let [writes, saved] = self.writes.unwrap_or_default();
+        let [earlier_writes, earlier_saved] = earlier.writes.unwrap_or_default();
+        let writes = writes
+            .checked_sub(earlier_writes)
+            .filter(|_| saved == earlier_saved)?;
+        Some(
+            writes
+                + self
+                    .expirations
+                    .unwrap_or(0)
+                    .checked_sub(earlier.expirations.unwrap_or(0))?,
+        )
     }
 }

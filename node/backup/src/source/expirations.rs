@@ -3,6 +3,7 @@
 //! A source replicates an expiry or an eviction as DEL, UNLINK or HDEL, exactly as it does a client's
 //! deletion. Only its statistics distinguish the two.
 
+use super::connection::InfoFields;
 use super::topology::Source;
 
 /// The fields of INFO that count such deletions, apart from `expired_keys`. Valkey uses the last one.
@@ -25,6 +26,15 @@ impl Expirations {
     }
 }
 
+/// Returns the count in the section `stats` of one server's INFO, or `None` if it lacks one.
+pub(super) fn expirations_in(stats: &InfoFields) -> Option<u64> {
+    let further: u64 = FURTHER_COUNTERS
+        .iter()
+        .filter_map(|name| stats.number(name))
+        .sum();
+    Some(stats.number("expired_keys")? + further)
+}
+
 impl Source {
     /// Returns the present counts, or `None` if a shard does not report them.
     pub(crate) fn expirations(&self) -> Option<Expirations> {
@@ -32,12 +42,7 @@ impl Source {
         for shard in self.shards().ok()? {
             let mut connection = shard.connect().ok()?;
             let process = connection.info("server").ok()?.text("run_id").to_owned();
-            let stats = connection.info("stats").ok()?;
-            let further: u64 = FURTHER_COUNTERS
-                .iter()
-                .filter_map(|name| stats.number(name))
-                .sum();
-            shards.push((process, stats.number("expired_keys")? + further));
+            shards.push((process, expirations_in(&connection.info("stats").ok()?)?));
         }
         Some(Expirations { shards })
     }

@@ -41,6 +41,13 @@ impl KeyCount {
         keys: 0,
         lasting: Some(0),
     };
+
+    /// Returns the number of keys that a scan of a primary must find if none is deleted meanwhile. A quarter of
+    /// the keys with a deadline may be missing, because a paused server hides expired keys without deleting them.
+    pub(super) fn visible(self) -> u64 {
+        self.lasting
+            .map_or(0, |lasting| self.keys - (self.keys - lasting).div_ceil(4))
+    }
 }
 
 /// The state of one key.
@@ -56,8 +63,8 @@ pub(crate) struct ScanCursor {
     pub(crate) database: u16,
     /// The index and the cursor of each shard that has further keys.
     open: Vec<(usize, Bytes)>,
-    /// The number of keys without a deadline before the scan, or 0 if that is not known.
-    lasting: u64,
+    /// The number of names below which the scan may have omitted keys.
+    expected: u64,
     /// The number of names that the scan has returned.
     found: u64,
 }
@@ -237,7 +244,7 @@ impl KeyReader {
         ScanCursor {
             database,
             open: open.collect(),
-            lasting: count.lasting.unwrap_or(0),
+            expected: count.visible(),
             found: 0,
         }
     }
@@ -245,8 +252,8 @@ impl KeyReader {
     /// Returns the next batch of names, which may be empty, or `None` at the end of the scan.
     pub(crate) fn scan(&mut self, cursor: &mut ScanCursor) -> Result<Option<Vec<Bytes>>> {
         let Some((at, position)) = cursor.open.pop() else {
-            if cursor.found < cursor.lasting {
-                self.check_short_scan(cursor.database, cursor.lasting)?;
+            if cursor.found < cursor.expected {
+                self.check_short_scan(cursor.database)?;
             }
             return Ok(None);
         };

@@ -53,7 +53,9 @@ fn databases_that_info_omits_are_copied_and_compared() {
     ok(&site, "import finish");
     assert_same(source.port, port(&site));
 
-    source.run("ACL SETUSER default -select");
+    source.run("ACL SETUSER default -role");
+    assert_fails(&site.run(&format!("import verify {hidden}")), 75, "refuses ROLE");
+    source.run("ACL SETUSER default +role -select");
     assert_fails(
         &site.run(&format!("import {hidden} --dry-run")),
         75,
@@ -74,4 +76,16 @@ fn a_scan_that_omits_keys_is_refused() {
     source.run("MSET a 1 b 2");
     let short = start_proxy(&source, |line| line.replace(" COUNT", " MATCH a COUNT"));
     assert_fails(&site.run(&format!("import {short}")), 4, "SCAN returns only 1");
+
+    source.run("FLUSHALL; SET a 1 EX 3600");
+    (0..40).for_each(|number| source.run(&format!("SET k{number} 1 EX 3600")));
+    let busy = start_proxy(&source, |line| match line {
+        // This is the scan that checks the first one.
+        "SCAN 0 COUNT 1000" => {
+            r#"EVAL "redis.call('incr', 'n') return redis.call('scan', 0, 'match', 'a', 'count', 1000)" 0"#
+                .to_owned()
+        }
+        _ => line.replace(" COUNT", " MATCH a COUNT"),
+    });
+    assert_fails(&site.run(&format!("import {busy}")), 4, "SCAN returns only 1");
 }
