@@ -26,11 +26,8 @@ const NAME_OVERHEAD_BYTES: usize = 100;
 /// The silence after which a subscriber sends PING.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The events that any source also sends when keys or fields expire.
-const DELETIONS: [&[u8]; 4] = [b"del", b"expired", b"evicted", b"hexpired"];
-
-/// The event with which a replica reports a field that has expired on its primary.
-const REPLICATED_FIELD_EXPIRY: &[u8] = b"hdel";
+/// The events that only expiries and evictions cause.
+const EXPIRIES: [&[u8]; 3] = [b"expired", b"evicted", b"hexpired"];
 
 /// The changes that a subscription has seen since its start.
 #[derive(Clone, Debug, Default)]
@@ -80,14 +77,14 @@ impl Subscription {
                     "the source does not announce all changes: set its notify-keyspace-events to EA";
                 subscription.warning = Some(warning.to_owned());
             }
-            let is_replica = connection.info("replication")?.text("role") == "slave";
+            let role = connection.info("replication")?.text("role").to_owned();
             if let Reply::Error(error) = connection.attempt(&[b"PSUBSCRIBE", PATTERN])? {
                 subscription.warning = Some(connection.refused(b"PSUBSCRIBE", &error).to_string());
                 continue;
             }
             let changes = Arc::downgrade(&subscription.changes);
             std::thread::spawn(move || {
-                if listen(&mut connection, &changes, &settings, is_replica).is_err()
+                if listen(&mut connection, &changes, &settings, &role).is_err()
                     && let Some(changes) = changes.upgrade()
                 {
                     lock(&changes).has_gap = true;
@@ -124,11 +121,12 @@ fn listen(
     connection: &mut SourceConnection,
     changes: &Weak<Mutex<Changes>>,
     settings: &Settings,
-    is_replica: bool,
+    role: &str,
 ) -> Result<()> {
     let mut last_read = Instant::now();
     // A source with both forms announces each change twice, so only the form that arrives first is used.
     let mut used_form = None;
+    let mut expired_hash = None;
     while changes.strong_count() > 0 {
         if !connection.has_input(PING_INTERVAL)? {
             if last_read.elapsed() > SILENCE_MAX {
@@ -144,7 +142,9 @@ fn listen(
             && settings.target_of(notification.database).is_some()
             && let Some(changes) = changes.upgrade()
         {
-            lock(&changes).add(notification, is_replica);
+            let may_be_expiry = notification.may_be_expiry(role, expired_hash.as_ref());
+            expired_hash = (notification.event == "hexpired").then(|| notification.key.clone());
+            lock(&changes).add(notification, may_be_expiry);
         }
     }
     Ok(())
@@ -186,14 +186,25 @@ impl Notification {
         let is_change = notification.event != "keymiss" && notification.key != HEARTBEAT_KEY;
         is_change.then_some(notification)
     }
+
+    /// Returns `true` if a server with this `role` may send the event without a client's write. `expired_hash` is
+    /// the key of the previous event, if that was the expiry of fields.
+    fn may_be_expiry(&self, role: &str, expired_hash: Option<&Bytes>) -> bool {
+        match &self.event[..] {
+            // A replica receives an expiry as a deletion, and a primary deletes a hash with its last field.
+            b"del" => role != "master" || expired_hash == Some(&self.key),
+            b"hdel" => role == "slave",
+            event => EXPIRIES.contains(&event),
+        }
+    }
 }
 
 impl Changes {
-    fn add(&mut self, notification: Notification, is_replica: bool) {
+    fn add(&mut self, notification: Notification, may_be_expiry: bool) {
         let Notification {
             database, event, key, ..
         } = notification;
-        if DELETIONS.contains(&&event[..]) || (is_replica && event == REPLICATED_FIELD_EXPIRY) {
+        if may_be_expiry {
             self.writes.deletions += 1;
         } else {
             self.writes.others += 1;

@@ -386,7 +386,7 @@ fn a_finish_without_psync_refuses_a_busy_source_but_ignores_a_heartbeat() {
         checked.code == Some(0) && !checked.stderr.contains("repl-backlog-size"),
         "{checked:?}"
     );
-    let _follower = follow(&site, &source.url());
+    let follower = follow(&site, &source.url());
 
     let _heartbeat = Writes::start(source.port, "INCR ElastiCacheMasterReplicationTimestamp");
     let application = Writes::start(source.port, "INCR jobs");
@@ -395,6 +395,8 @@ fn a_finish_without_psync_refuses_a_busy_source_but_ignores_a_heartbeat() {
     ok(&site, "import finish");
     let jobs = |port| ask::<u64>(&mut connect(port), "GET jobs", b"");
     assert_eq!(jobs(port(&site)), jobs(source.port));
+    source.run("DEL k1");
+    follower.wait_for_remark("`del k1` after the switch");
 }
 
 #[test]
