@@ -146,7 +146,7 @@ async fn listed_replicas_report_that_role_until_they_get_a_service() {
         session,
         ..
     } = &gateways.rigs[replica];
-    let client = Arc::new(Client::new(8, session.address(), session.address()));
+    let client = Arc::new(crate::Client::new(8, session.address(), session.address()));
     node.clients().insert(client.id, client.clone());
     let mut listener = Rig::of_client(service.clone(), node.clone(), client, None);
     listener.send("CLIENT SETINFO lib-name jedis\nSUBSCRIBE +switch-master +sdown -sdown\n");
