@@ -100,7 +100,7 @@ pub(crate) fn needs_current_users(spec: &Spec) -> bool {
         || spec.group == "pubsub"
         || matches!(
             spec.name,
-            "acl" | "exec" | "eval" | "evalsha" | "eval_ro" | "evalsha_ro" | "slowlog"
+            "acl" | "exec" | "eval" | "evalsha" | "eval_ro" | "evalsha_ro"
         )
 }
 
