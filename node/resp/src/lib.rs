@@ -221,10 +221,14 @@ async fn open(node: &Node, incoming: AcceptedSocket) -> io::Result<Stream> {
 }
 
 async fn refuse(incoming: AcceptedSocket) -> io::Result<()> {
+    let is_tls = incoming.is_tls();
     let mut stream = incoming.open().await?;
     stream.socket().writable().await?;
     // The send buffer of a new socket has room for the whole line.
     stream.try_write(b"-ERR max number of clients reached\r\n")?;
-    stream.close().await;
+    // Waiting for the client to close its side would use up `REFUSED_AT_ONCE`.
+    if is_tls {
+        stream.close().await;
+    }
     Ok(())
 }
