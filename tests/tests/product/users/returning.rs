@@ -28,8 +28,14 @@ fn a_deleted_user_reads_nothing_newer_through_a_node_that_returns() {
         assert_eq!(admin.item("user rm app")["unconfirmed"], serde_json::json!([3]));
         admin.ok("kv put secret new");
         links.heal();
-        let replies = [late.get::<_, String>("secret"), in_flight.join().unwrap()];
-        assert!(replies.iter().all(Result::is_err), "{replies:?}");
+        let late = late.get::<_, String>("secret");
+        assert!(late.is_err(), "{late:?}");
+        // This read began before the user was deleted, and may have been answered by then.
+        let in_flight = in_flight.join().unwrap().ok();
+        assert!(
+            matches!(in_flight.as_deref(), None | Some("old")),
+            "{in_flight:?}"
+        );
     });
 }
 
