@@ -149,7 +149,8 @@ fn until<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
     None
 }
 
-/// The example of release 0.1.4 wrote this directory, and was killed after its second start.
+/// The example of release 0.1.4 wrote this directory, and was killed after its second start. The archive also has
+/// its certificates.
 #[test]
 fn a_directory_of_20c068c0_opens_whole() {
     let mut cluster = Cluster::new();
