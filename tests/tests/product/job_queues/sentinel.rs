@@ -61,6 +61,7 @@ fn queues_fail_over_and_lose_only_jobs_on_their_way_to_a_worker() {
     // The libraries stay connected to the node that was drained, because it still serves.
     let others = [(own + 1) % 3, (own + 2) % 3];
     cut(&links, own, others);
+    queues.may_get_errors = true;
     queues.wait_for_reconnection("their node is cut off");
     links.heal();
 
@@ -82,6 +83,8 @@ fn queues_fail_over_and_lose_only_jobs_on_their_way_to_a_worker() {
 struct Queues {
     all: Vec<Queue>,
     ports: String,
+    /// Whether a node has lacked a majority, and so may have replied with an error to a command in flight.
+    may_get_errors: bool,
 }
 
 impl Queues {
@@ -104,6 +107,7 @@ impl Queues {
                 .map(start)
                 .collect(),
             ports,
+            may_get_errors: false,
         }
     }
 
@@ -150,7 +154,7 @@ impl Queues {
             .collect();
         wait_until(&format!("all queues work after this event: {event}"), || {
             for (at, queue) in self.all.iter_mut().enumerate() {
-                restart_rq(queue, &self.ports);
+                restart_rq(queue, &self.ports, self.may_get_errors);
                 assert!(!queue.has_produced(), "the producer of {} exited", queue.script);
                 if numbers(&queue.done)
                     .into_iter()
@@ -171,12 +175,12 @@ impl Queues {
 }
 
 /// Restarts a worker of RQ that has exited. It does so with Redis too, if it loses its connection while it is
-/// not waiting for a job. An error reply must never be the cause.
-fn restart_rq(queue: &mut Queue, ports: &str) {
+/// not waiting for a job. An error reply must not be the cause unless `may_get_errors` is set.
+fn restart_rq(queue: &mut Queue, ports: &str, may_get_errors: bool) {
     if queue.script.starts_with("rq") && queue.workers[0].try_wait().expect("a child process").is_some() {
         let log = fs::read_to_string(&queue.log).expect("a log");
         assert!(
-            !log.contains("ResponseError") && !log.contains("ClusterDown"),
+            may_get_errors || !(log.contains("ResponseError") || log.contains("ClusterDown")),
             "RQ has got an error reply"
         );
         println!(
