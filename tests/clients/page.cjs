@@ -74,8 +74,8 @@ const rows = (page, table) => page.$$eval(`#${table} tbody tr`, (all) => all.map
 const ids = async (page) => (await rows(page, 'ranges')).map(([id]) => Number(id))
 const state = (page) => page.getAttribute('body', 'data-state')
 const choose = (page, name) => page.getByRole('radio', { name, exact: true }).check()
-const locate = async (key) => (await flotilla('range', 'locate', key))[0].range.id
-const split = (keys) => until('the split is made', () => flotilla('range', 'split', '--at', keys.join(',')))
+const locate = async (key) => (await flotilla('range', 'locate', '--key-format', 'escaped', key))[0].range.id
+const split = (keys) => until('the split is made', () => flotilla('range', 'split', '--key-format', 'escaped', '--at', keys.join(',')))
 
 async function picture(page, name) {
   const directory = process.env.FLOTILLA_PAGE_PICTURES
