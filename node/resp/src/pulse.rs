@@ -1,7 +1,8 @@
 //! Notices that the gateway's threads have not run for seconds, for example because the process was paused.
 //!
-//! Commands wait in their sockets meanwhile. If a client has timed out and closed its connection, it has probably sent
-//! them to another node, so this node must not execute them too. A socket does not show how long its input has waited.
+//! Commands wait in their sockets meanwhile. If a client has timed out and closed its connection, it has
+//! probably sent them to another node, so this node must not execute them too. A socket does not show how
+//! long its input has waited.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,7 +37,8 @@ impl Pulse {
     /// Beats periodically. The function never returns.
     pub(crate) async fn maintain(&self) {
         loop {
-            // A beat is published one interval late, so the connections have that long to read what has waited.
+            // A beat is published one interval late, so the connections have that long to read what has
+            // waited.
             let beat = self.origin.elapsed();
             // pace: The absence of this timer's ticks is what reveals a pause.
             tokio::time::sleep(INTERVAL).await;

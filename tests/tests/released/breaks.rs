@@ -1,9 +1,11 @@
-//! The parts of the releases' interfaces that were changed on purpose. The changelog has the upgrade step of each.
+//! The parts of the releases' interfaces that were changed on purpose. The changelog has the upgrade step of
+//! each.
 
 /// The texts that identify a removed option or field of JSON.
 const REMOVED: [&str; 3] = ["--log-keys", ".madeStrict:", ".inputIsLimited:"];
 
-/// The changed flags. Each has the end of its command's name, the flag, and an old and a new part of its help.
+/// The changed flags. Each has the end of its command's name, the flag, and an old and a new part of its
+/// help.
 const CHANGED: [(&str, &str, &str, &str); 13] = [
     // These defaults follow the memory limit and the cores.
     ("", "--storage-cache-bytes", "default: 64MiB", "default: auto"),
@@ -31,7 +33,8 @@ pub(super) fn is_removed(line: &str) -> bool {
     REMOVED.iter().any(|removed| line.contains(removed))
 }
 
-/// Returns the `line` of a release's list about an argument of `command` as it applies today, unless that is gone.
+/// Returns the `line` of a release's list about an argument of `command` as it applies today, unless that is
+/// gone.
 pub(super) fn as_of_today(command: &str, line: &str) -> Option<String> {
     // Every new cluster is strict.
     if is_removed(line) || (command == "flotilla init" && line.contains("`--strict`")) {

@@ -1,12 +1,14 @@
 //! Ends a connection in a way that makes its client repeat no write.
 //!
-//! Clients send a command again if the connection closes before its reply, and most of them then repeat its whole
-//! pipeline. So a node that stops or dismisses a client first replies to every command that it has received, and closes
-//! the connection only between two pipelines. The protocol does not mark the end of a pipeline, so the node holds its
-//! replies back until the client has stopped sending. A client that waits for them cannot begin another pipeline.
+//! Clients send a command again if the connection closes before its reply, and most of them then repeat its
+//! whole pipeline. So a node that stops or dismisses a client first replies to every command that it has
+//! received, and closes the connection only between two pipelines. The protocol does not mark the end of a
+//! pipeline, so the node holds its replies back until the client has stopped sending. A client that waits for
+//! them cannot begin another pipeline.
 //!
-//! A client that times out closes its connection and repeats the command too, so the node withdraws the first copy. But
-//! a client may also close only its own side, and still expect its replies. The time of the close tells the two apart.
+//! A client that times out closes its connection and repeats the command too, so the node withdraws the first
+//! copy. But a client may also close only its own side, and still expect its replies. The time of the close
+//! tells the two apart.
 
 use super::Connection;
 use std::io;
@@ -16,7 +18,8 @@ use tokio::time::{Instant, timeout};
 
 /// The time without input after which a client is taken to have sent its whole pipeline.
 const QUIET: Duration = Duration::from_millis(20);
-/// The longest wait for a time without input. A client that sends without waiting for replies tracks each command on its own.
+/// The longest wait for a time without input. A client that sends without waiting for replies tracks each
+/// command on its own.
 const QUIET_WAIT_MAX: Duration = Duration::from_millis(250);
 /// The time for which a stopping node executes the rest of a pipeline. It refuses the commands that remain.
 const FINISH_TIME_MAX: Duration = Duration::from_millis(750);
@@ -31,8 +34,8 @@ const GIVES_UP_AFTER: Duration = Duration::from_millis(100);
 const HALF_CLOSED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Connection {
-    /// Takes the next step towards closing the connection, if the node stops or sends the client away. Returns `true`
-    /// if the session must be advanced.
+    /// Takes the next step towards closing the connection, if the node stops or sends the client away.
+    /// Returns `true` if the session must be advanced.
     pub(super) fn depart(&mut self) -> bool {
         if self.abandoned_at().is_some_and(|at| at <= Instant::now()) {
             self.arrived.client.dismiss();
@@ -60,13 +63,14 @@ impl Connection {
         next_look.or(self.abandoned_at())
     }
 
-    /// Returns `true` if the replies must wait, because the client may still be sending the pipeline that they belong to.
+    /// Returns `true` if the replies must wait, because the client may still be sending the pipeline that
+    /// they belong to.
     pub(super) fn holds_replies(&self) -> bool {
         self.departing_since.is_some() && !self.session.is_closing() && self.session.input.is_empty()
     }
 
-    /// Records that the client has closed its side after the connection has `waited` idly. Withdraws its commands if it
-    /// has given up on them.
+    /// Records that the client has closed its side after the connection has `waited` idly. Withdraws its
+    /// commands if it has given up on them.
     pub(super) fn on_end_of_input(&mut self, waited: Duration) {
         if self.session.awaits_answer() && waited >= GIVES_UP_AFTER {
             self.arrived.client.dismiss();
@@ -74,7 +78,8 @@ impl Connection {
         self.session.end();
     }
 
-    /// Withdraws the commands of a broken connection, unless its client has sent them without waiting for the replies.
+    /// Withdraws the commands of a broken connection, unless its client has sent them without waiting for the
+    /// replies.
     pub(super) fn on_broken(&self) {
         if self.waiting_since().elapsed() >= GIVES_UP_AFTER {
             self.arrived.client.dismiss();

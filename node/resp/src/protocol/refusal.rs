@@ -1,11 +1,13 @@
 //! Chooses the code of an error after which nothing was changed, by what clients do with that code.
 //!
-//! In Redis, `TRYAGAIN` and `CLUSTERDOWN` concern all commands of a pipeline, so go-redis repeats the whole pipeline
-//! if its first reply has one of them. Here they concern one range, and the other commands have taken effect. The gateway
-//! therefore writes these errors behind the code `REFUSED`, which no client knows. Only the connection can tell that a
-//! command is alone, and it then removes that code, so that the client may repeat the command.
+//! In Redis, `TRYAGAIN` and `CLUSTERDOWN` concern all commands of a pipeline, so go-redis repeats the whole
+//! pipeline if its first reply has one of them. Here they concern one range, and the other commands have
+//! taken effect. The gateway therefore writes these errors behind the code `REFUSED`, which no client knows.
+//! Only the connection can tell that a command is alone, and it then removes that code, so that the client
+//! may repeat the command.
 //!
-//! `LOADING` is never the reply to a command on keys, because redis-py repeats a pipeline after it at any position.
+//! `LOADING` is never the reply to a command on keys, because redis-py repeats a pipeline after it at any
+//! position.
 
 use bytes::BytesMut;
 

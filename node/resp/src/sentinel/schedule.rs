@@ -1,11 +1,13 @@
 //! Delays the news of a move for the clients that would fail or repeat a write if they got it at once.
 //!
-//! * ioredis 5 never reconnects if an announcement arrives while it is asking for the master. It begins to ask
-//!   when its connection breaks, and its question waits for the same decision that causes the announcement.
-//! * go-redis and node-redis drop their connections at an announcement, and repeat the writes in flight. A node
-//!   that stops or is cut off has replied to those within the delay.
-//! * go-redis also does so when it asks for the master and gets another node. In a *handover*, the previous node
-//!   therefore closes its connections between two pipelines, and all nodes delay their answers until then.
+//! * ioredis 5 never reconnects if an announcement arrives while it is asking for the master. It begins to
+//!   ask when its connection breaks, and its question waits for the same decision that causes the
+//!   announcement.
+//! * go-redis and node-redis drop their connections at an announcement, and repeat the writes in flight. A
+//!   node that stops or is cut off has replied to those within the delay.
+//! * go-redis also does so when it asks for the master and gets another node. In a *handover*, the previous
+//!   node therefore closes its connections between two pipelines, and all nodes delay their answers until
+//!   then.
 //!
 //! Other clients, such as Jedis, get the announcements at once.
 
@@ -31,7 +33,8 @@ impl Delivery {
     /// Returns `true` if the subscriber `client` gets the announcement now.
     pub(super) fn is_for(&self, client: &Client) -> bool {
         let is_due = match self.delayed_since {
-            // A client that has connected after the change knows the new master, and would only drop its connection.
+            // A client that has connected after the change knows the new master, and would only drop its
+            // connection.
             Some(changed) => needs_delay(client) && client.since <= changed,
             None => !needs_delay(client),
         };
@@ -39,7 +42,8 @@ impl Delivery {
     }
 }
 
-/// Returns `true` if `client` gets announcements late. Older versions of those libraries do not send their names.
+/// Returns `true` if `client` gets announcements late. Older versions of those libraries do not send their
+/// names.
 fn needs_delay(client: &Client) -> bool {
     let is_unnamed = client.facts().library.is_empty();
     is_unnamed

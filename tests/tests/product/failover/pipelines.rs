@@ -1,9 +1,10 @@
-//! Counts the effects of the pipelines of real client libraries, which repeat commands by default, during faults.
+//! Counts the effects of the pipelines of real client libraries, which repeat commands by default, during
+//! faults.
 //!
-//! Each language has a program `pipelines` in `tests/clients`. Its arguments are `direct` or `sentinel`, a prefix for its
-//! keys, and ports with commas, of which a direct client uses the first. For each number from 0 on, it sends one pipeline
-//! that reads `cart:0` and appends the number to the list `D:PREFIX` for each `D` of `RANGES`. It prints each number
-//! without an error, and continues after an error.
+//! Each language has a program `pipelines` in `tests/clients`. Its arguments are `direct` or `sentinel`, a
+//! prefix for its keys, and ports with commas, of which a direct client uses the first. For each number from
+//! 0 on, it sends one pipeline that reads `cart:0` and appends the number to the list `D:PREFIX` for each `D`
+//! of `RANGES`. It prints each number without an error, and continues after an error.
 
 use super::writer::Writer;
 use super::{cut, reply_of, settled_choice};
@@ -35,7 +36,8 @@ const SENTINEL: [&str; 6] = [
 ];
 const GO: [&str; 2] = ["go-writer pipelines direct", "go-writer pipelines sentinel"];
 
-/// A seed of `flotilla dev --faults`, and its first round. The pause comes last, because only it may cause a repeat.
+/// A seed of `flotilla dev --faults`, and its first round. The pause comes last, because only it may cause a
+/// repeat.
 const FAULT_SEED: &str = "1384";
 const FAULTS: [&str; 6] = [
     "merge",
@@ -78,7 +80,8 @@ impl Load {
         }
     }
 
-    /// Lets each writer repeat its pipelines in flight once, because a node that is paused or dead cannot reply.
+    /// Lets each writer repeat its pipelines in flight once, because a node that is paused or dead cannot
+    /// reply.
     fn excuse_repeats(&mut self) {
         self.excused_from = self.writers.iter().map(Writer::latest).collect();
     }
@@ -132,7 +135,8 @@ fn ports_of(cluster: &Cluster) -> Vec<u16> {
     cluster.nodes.iter().map(|node| node.resp_port).collect()
 }
 
-/// Runs the writers through one round of `flotilla dev --faults`. Each fault hits the node of the direct clients.
+/// Runs the writers through one round of `flotilla dev --faults`. Each fault hits the node of the direct
+/// clients.
 fn check_round_of_faults(commands: &[&'static str]) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(
