@@ -34,7 +34,14 @@ fn queued(scripts: &[(&str, &str)]) -> Vec<Rig> {
         .map(|(id, script)| send(id, *script))
         .collect();
     rig.service.release(0);
-    wait_until(|| fetches(&rig).len() == PROGRAM_THREADS_MAX);
+    wait_until(|| {
+        // On a slow machine, the released thread has meanwhile sent a probe of its range, and waits for that too.
+        let is_probe = |at: &usize| rig.service.peek(*at).0.payload.is_empty();
+        if let Some(probe) = (0..rig.service.held().len()).find(is_probe) {
+            rig.service.release(probe);
+        }
+        fetches(&rig).len() == PROGRAM_THREADS_MAX
+    });
     connections.append(&mut blockers);
     connections
 }
