@@ -101,7 +101,8 @@ pub fn add_usage(
     }
     let nodes = cluster_state.nodes.iter();
     let live = nodes.filter(|(_, node)| node.health == Health::Live && node.state.serves());
-    cluster_state.clients = ClientFacts::of(&client_reports, live.map(|(id, _)| *id));
+    let leader_of = |range: u64| cluster_state.ranges.get(&range)?.leader;
+    cluster_state.clients = ClientFacts::of(&client_reports, live.map(|(id, _)| *id), leader_of);
     usual.retain(|id, _| cluster_state.ranges.contains_key(id));
     for (id, range) in &mut cluster_state.ranges {
         if let Some(AverageUsage { used, .. }) = usual.get(id) {

@@ -91,6 +91,9 @@ pub(crate) fn explain(planning: &PlanningState<'_>, at: usize, node: u64) -> Opt
     let origin = *origin.filter(|origin| origin.node == node)?;
     let effect = match site_of(planning, at, origin) {
         Ok(_) if planning.settings.is_paused => "but balancing is paused".to_owned(),
+        Ok(_) if origin.percent.is_some_and(|percent| percent <= 50) => {
+            format!("so it keeps the leader until another node has a steady share of {DOMINANT_PERCENT} %")
+        }
         Ok(_) => "so the leader belongs on it".to_owned(),
         Err(Hindrance::NoVoter) => "but it has no available voting replica".to_owned(),
         Err(Hindrance::Ineligible) => {

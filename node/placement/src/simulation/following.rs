@@ -289,6 +289,40 @@ fn a_small_majority_keeps_a_leader_but_does_not_get_one() {
 }
 
 #[test]
+fn a_leader_stays_while_its_node_shares_the_commands_with_one_other_node() {
+    let mut scenario = Scenario::at_first_node();
+    scenario.rate = 100;
+    for percent in [50, 40, 60, 36] {
+        let entry = |command: SimulatedCommand| if command.random < 3 * percent { 1 } else { 2 };
+        assert_eq!(scenario.run(30, entry), 0, "{percent} % at the leader");
+    }
+    scenario.assert_explains(
+        1,
+        "keeps the leader until another node has a steady share of 70 %",
+    );
+    scenario.rate = 0;
+    assert_eq!(scenario.run(MINUTE, |_| 1), 0, "during a pause");
+    // Each leader moves only once, so none passes through node 3.
+    scenario.rate = 100;
+    let entry = |command: SimulatedCommand| if command.random < 30 { 1 } else { 2 };
+    assert_eq!(scenario.run(MINUTE, entry), ALL);
+    assert_eq!(scenario.led_by(2).len(), ALL);
+}
+
+#[test]
+fn leaders_spread_again_if_the_clients_use_all_nodes() {
+    let mut scenario = Scenario::at_first_node();
+    scenario.run(MINUTE, |command| 1 + command.random % 3);
+    assert!(scenario.led_by(1).len() <= ALL / 2);
+    // A pause of these clients does not keep the leaders in place either.
+    scenario.rate = 0;
+    scenario.run(MINUTE, |_| 1);
+    RANGES.for_each(|range| scenario.set_leader(range, 1));
+    scenario.run(MINUTE, |_| 1);
+    assert!(scenario.led_by(1).len() <= ALL / 2);
+}
+
+#[test]
 fn native_requests_do_not_keep_a_leader_in_place() {
     let mut scenario = Scenario::new();
     scenario.native_rate = 10_000;
