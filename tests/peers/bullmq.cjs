@@ -1,9 +1,13 @@
 // Adds jobs to a BullMQ queue while one worker processes them, and prints the jobs per second.
-// Usage: node bullmq.cjs PORT JOBS. applications.py and data_types.py run it.
-const { Queue, Worker } = require('bullmq')
+// Usage: node bullmq.cjs PORT JOBS [postgres]. applications.py and data_types.py run it.
+const { Queue, Worker, createPostgresBackend, setDefaultBackendFactory } = require('bullmq')
 
-const [port, jobs] = process.argv.slice(2).map(Number)
+const [port, jobs] = process.argv.slice(2, 4).map(Number)
 const connection = { host: '127.0.0.1', port }
+if (process.argv[4] === 'postgres') {
+  setDefaultBackendFactory(createPostgresBackend)
+  Object.assign(connection, { user: 'postgres', database: 'postgres', migrate: true })
+}
 const CONCURRENCY = 50
 
 async function main() {

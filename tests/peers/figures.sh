@@ -51,7 +51,7 @@ describe_machine() {
     uname -srm
     df -hT "$out"
     local program
-    for program in "$FLOTILLA" "${ETCD:-etcd}" valkey-server kvrocks redis-benchmark node ruby sidekiq; do
+    for program in "$FLOTILLA" "${ETCD:-etcd}" valkey-server kvrocks postgres redis-benchmark node ruby sidekiq; do
         echo "${program##*/}: $("$program" --version 2>&1 | sed -n 1p)"
     done
     echo "bullmq: $(node -p 'require("bullmq/package.json").version' 2>/dev/null || echo not found)"
@@ -71,8 +71,10 @@ shift 2
 [ $# -gt 0 ] || set -- "${defaults[@]}"
 data=$(mktemp -d "$out/data.XXXXXX") group='' failed=()
 trap clean_up EXIT
+chmod go+x "$data" # Under root, PostgreSQL runs as another user.
 for section in "$@"; do select_section "$section"; done
-export FLOTILLA PYTHONUNBUFFERED=1 NODE_PATH=${NODE_PATH:-$here/../../target/tools/node-clients/node_modules}
+target=$here/../../target
+export FLOTILLA PYTHONUNBUFFERED=1 NODE_PATH=${NODE_PATH:-$target/tools/node-clients/node_modules:$target/pg/node_modules}
 describe_machine | tee -a "$out/machine.txt"
 
 for section in "$@"; do
