@@ -12,6 +12,7 @@ pub use crate::options::{
 pub use crate::probe::{Probe, SpanSize};
 pub use crate::reader::{RowReader, RowUnavailable};
 pub use crate::recovery::files::Files;
+pub use crate::runs::Direction;
 pub use crate::sizes::SizeSample;
 pub use crate::snapshot::incoming::Staging;
 pub use crate::snapshot::outgoing::{Aborted, NoSnapshot, Snapshot};

@@ -30,7 +30,7 @@
 // 6. `engine` owns all of these parts and runs the background work.
 // 7. `snapshot` and `worker` have the handles that callers use.
 // 8. `recovery` opens the files, and `store` starts and stops the threads. `shutdown` closes a store that
-//    must not exit the process. `reader` lets any thread read single rows,
+//    must not exit the process. `reader` lets any thread read rows,
 //    and `probe` lets it estimate what a group holds.
 // 9. `directory` adapts the store to multiraft's builder, and `inspect` works on a stopped store.
 

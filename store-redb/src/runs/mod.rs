@@ -66,7 +66,8 @@ pub(crate) use filter::hash_of;
 pub(crate) use geometry::Geometry;
 pub(crate) use manifest::write_partitions;
 pub(crate) use policy::{Choice, GarbageThreshold, is_cold};
-pub(crate) use range::{Direction, KeyRange, key_after, shared_bytes};
+pub use range::Direction;
+pub(crate) use range::{KeyRange, key_after, shared_bytes};
 pub(crate) use version::Version;
 pub(crate) use writer::{Batch, NewExtent, RunWriter};
 

@@ -64,9 +64,12 @@ pub(crate) fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
     one.iter().zip(two).take_while(|(one, two)| one == two).count()
 }
 
+/// The order in which a scan visits keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Direction {
+pub enum Direction {
+    /// From the smallest key to the greatest.
     Forward,
+    /// From the greatest key to the smallest.
     Backward,
 }
 

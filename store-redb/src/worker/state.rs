@@ -464,6 +464,7 @@ impl WorkerState {
             access,
             visit,
             passed_bytes: 0,
+            deleted_keys_max: u64::MAX,
         };
         while let Some(piece) = direction.next(&mut pieces) {
             let flow = scan.piece(&mut memory, &piece);

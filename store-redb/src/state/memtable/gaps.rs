@@ -231,6 +231,11 @@ impl RemovedKeys {
         self.all += 1;
     }
 
+    /// Returns the number of deleted keys that the scan has passed one by one.
+    pub(crate) fn count(&self) -> u64 {
+        self.all
+    }
+
     /// Records that the scan has skipped a known gap. The deleted keys that follow may extend that gap.
     pub(crate) fn step_over(&mut self, gap: Option<(&Key, &Key)>) {
         if let Some((start, end)) = gap {
