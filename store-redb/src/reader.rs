@@ -124,6 +124,7 @@ impl RowReader {
     /// Fails if a row is not cached, is damaged or is longer than `bytes_max`, if the scan has passed several hundred
     /// deleted keys, if the worker does not hold the group or keeps its memtables locked, or if the store has failed
     /// or is closed. The visitor may have seen some keys already.
+    #[expect(clippy::too_many_arguments)] // These are the arguments of the worker's scans, and two options.
     pub fn scan(
         &self,
         group: GroupId,
