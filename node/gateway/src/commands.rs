@@ -13,6 +13,7 @@ mod clients;
 pub(crate) mod cluster;
 pub(crate) mod collection;
 pub(crate) mod connection;
+pub(crate) mod direct;
 pub(crate) mod dump;
 pub(crate) mod exec_program;
 mod geo;

@@ -6,6 +6,8 @@
 //! with one thread, because a worker wakes their tasks for every answer.
 
 use flotilla_config::exit::{Code, Failure};
+use flotilla_router::programs::limits::PROGRAM_STACK_BYTES;
+use flotilla_router::turn;
 use std::sync::mpsc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -34,6 +36,15 @@ impl Runtime {
                 .worker_threads(threads)
                 .thread_name(name),
         )
+    }
+
+    /// Starts a runtime as [`Self::start_pool`] does, for the connections of Redis clients. Its threads combine their
+    /// writes, and run their short scripts (`flotilla_router::turn`).
+    pub fn start_gateway(name: &str, threads: usize) -> Result<Runtime, Failure> {
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(threads).thread_name(name);
+        builder.thread_stack_size(PROGRAM_STACK_BYTES);
+        Runtime::build(name, builder.on_thread_start(turn::enable_on_this_thread))
     }
 
     fn build(name: &str, builder: &mut Builder) -> Result<Runtime, Failure> {

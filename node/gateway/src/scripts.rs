@@ -105,6 +105,13 @@ impl Scripts {
         self.cache.lock().get(&sha)
     }
 
+    /// Returns the script with this `source` if this node has compiled it.
+    pub(crate) fn known(&self, source: &[u8]) -> Option<Arc<Script>> {
+        let script = Script::new(source).ok()?;
+        let is_known = self.cache.lock().contains(script.sha());
+        is_known.then(|| Arc::new(script))
+    }
+
     /// Returns the script with this SHA-1 if any live node has it. It may block, but not beyond `deadline`. From then
     /// on, only this node's cache is searched.
     pub(crate) fn find(&self, sha: &[u8], deadline: Option<Instant>) -> Option<Arc<Script>> {

@@ -10,6 +10,7 @@ pub use replies::read_reply;
 
 use crate::{RespOptions, serve};
 use bytes::Bytes;
+use flotilla_kv::answer::is_failed;
 use flotilla_kv::description::PayloadForm;
 use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::record::Record;
@@ -26,7 +27,10 @@ use flotilla_kv::{
 };
 use flotilla_range::interests::Interests;
 use flotilla_range::view::RangeRoute;
-use flotilla_router::service::{Kind, Listener, Request, Respond, Service, Target};
+use flotilla_router::programs::limits::PROGRAM_STACK_BYTES;
+use flotilla_router::service::{
+    DirectReads, Kind, LeaderTerm, Listener, Request, Respond, Service, Source, Target,
+};
 use multiraft::{GroupId, NodeId, Outcome, Queried, Refusal, Ticket, Timestamp};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -62,8 +66,8 @@ pub struct MemoryService {
     /// The number of calls of `Service::confirm`, and the number of the first ones that fail.
     pub confirmations: AtomicUsize,
     pub failing_confirmations: AtomicUsize,
-    /// The answer to `Service::try_confirmed_get`.
-    pub takes_lone_gets: AtomicBool,
+    /// Whether `Service::try_read` and `Service::try_gets` have answers, which then need a confirmation.
+    pub reads_directly: AtomicBool,
 }
 
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -91,7 +95,7 @@ impl MemoryService {
             is_alone: AtomicBool::new(false),
             confirmations: AtomicUsize::new(0),
             failing_confirmations: AtomicUsize::new(0),
-            takes_lone_gets: AtomicBool::new(false),
+            reads_directly: AtomicBool::new(false),
             has_old_node: AtomicBool::new(false),
         };
         let listeners = service.listeners.clone();
@@ -542,7 +546,7 @@ impl Service for MemoryService {
         self.is_unsettled.load(Ordering::Relaxed)
     }
 
-    fn confirm(&self, _leader: flotilla_router::service::LeaderTerm, ticket: Ticket) {
+    fn confirm(&self, _leader: LeaderTerm, ticket: Ticket) {
         let earlier = self.confirmations.fetch_add(1, Ordering::SeqCst);
         ticket.answer(if earlier < self.failing_confirmations.load(Ordering::SeqCst) {
             Outcome::Refused(Refusal::NotLeader(None))
@@ -551,21 +555,33 @@ impl Service for MemoryService {
         });
     }
 
-    fn try_confirmed_get(
-        &self,
-        _source: flotilla_router::service::Source,
-        key: &Bytes,
-        ticket: Ticket,
-    ) -> Option<Bytes> {
-        if !self.takes_lone_gets.load(Ordering::Relaxed) {
-            return None;
-        }
-        let payload = Query::Get { key: Slice(key) }.encode();
-        let answer = self.run_in(self.group_of(key), Kind::Read, &payload);
-        // The request stands for the confirmation, so that a test can hold or refuse it.
-        let request = Request::new(Target::Key(key.clone()), Kind::Read, payload, Duration::ZERO);
-        self.submit(request, ticket);
+    fn try_read(&self, query: &Query<'_>, reads: &mut DirectReads) -> Option<Bytes> {
+        self.reads_directly.load(Ordering::Relaxed).then_some(())?;
+        let group = self.group_of(query.routing_key()?);
+        let answer =
+            Some(self.run_in(group, Kind::Read, &query.encode())).filter(|answer| !is_failed(answer))?;
+        reads.unconfirmed.push(LeaderTerm {
+            group,
+            term: multiraft::Term(1),
+        });
+        reads.count += 1;
         Some(answer)
+    }
+
+    fn try_gets(&self, keys: &[Slice<'_>], reads: &mut DirectReads) -> Option<Vec<Bytes>> {
+        self.try_read(&Query::Versions { keys: vec![keys[0]] }, reads)?;
+        let get =
+            |&key: &Slice<'_>| self.run_in(self.group_of(key.0), Kind::Read, &Query::Get { key }.encode());
+        Some(keys.iter().map(get).collect())
+    }
+
+    fn finish_reads(&self, _source: Source, _reads: DirectReads, _bytes: usize, ticket: Ticket) {
+        // A request stands for the confirmation, so that a test can hold or refuse it.
+        let payload = Query::Get { key: Slice(b"") }.encode();
+        self.submit(
+            Request::new(Target::Key(Bytes::new()), Kind::Read, payload, Duration::ZERO),
+            ticket,
+        );
     }
 
     fn has_only_replica(&self, _group: GroupId) -> bool {
@@ -641,7 +657,12 @@ impl Gateway {
             listener,
             handshake: None,
         }];
-        let thread = thread::spawn(move || runtime.block_on(serve(ports, service, options, stopped)));
+        let thread = thread::Builder::new()
+            .stack_size(PROGRAM_STACK_BYTES)
+            .spawn(move || {
+                flotilla_router::turn::enable_on_this_thread();
+                runtime.block_on(serve(ports, service, options, stopped))
+            })?;
         Ok(Gateway {
             address,
             stop,

@@ -7,6 +7,7 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::testing::MemoryService;
 use crate::{Client, Node, RespOptions};
 use flotilla_access::{Certificate, DefaultUser, Guard, PasswordHash};
+use flotilla_range::seams::{self, Check};
 use flotilla_router::service::Kind;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal};
 use parking_lot::Mutex;
@@ -21,6 +22,7 @@ mod batches;
 mod bitfield;
 mod blocking;
 mod bounds;
+mod combining;
 mod costly;
 mod costs;
 mod databases;
@@ -31,12 +33,13 @@ mod failover;
 mod fences;
 mod forms;
 mod hash;
+mod held_reads;
 mod honesty;
 mod hyperloglog;
+mod inline;
 mod joined;
 mod leased_reads;
 mod list;
-mod lone_get;
 mod long_reads;
 mod mixed_batches;
 mod monitor;
@@ -67,12 +70,17 @@ pub(crate) struct Rig {
     answers: Arc<Answers>,
 }
 
+/// The outcomes that a session has not got yet, and whether its client has withdrawn its requests.
 #[derive(Default)]
-struct Answers(Mutex<Vec<(u64, Outcome)>>);
+struct Answers(Mutex<Vec<(u64, Outcome)>>, std::sync::atomic::AtomicBool);
 
 impl AnswerSink for Answers {
     fn answer(&self, number: u64, outcome: Outcome) {
         self.0.lock().push((number, outcome));
+    }
+
+    fn may_propose(&self, _number: u64, _term: multiraft::Term) -> bool {
+        !self.1.load(std::sync::atomic::Ordering::Relaxed)
     }
 }
 
@@ -117,6 +125,19 @@ impl Rig {
             session,
             answers,
         }
+    }
+
+    /// Returns the session of another client on the same node.
+    fn beside(&self, id: u64) -> Rig {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+        let client = Arc::new(Client::new(id, address, address));
+        Rig::of_client(self.service.clone(), self.node.clone(), client, None)
+    }
+
+    /// Executes commands without waiting for programs, which may need the end of the runtime's turn.
+    fn begin(&mut self, input: &str) {
+        self.session.input.extend_from_slice(input.as_bytes());
+        self.session.advance();
     }
 
     /// Sends inline commands or raw RESP, and returns the replies that are ready.
@@ -187,6 +208,22 @@ impl Rig {
 /// Returns `replies` on one line.
 fn words(replies: &str) -> String {
     replies.trim_end().replace("\r\n", " ")
+}
+
+/// Lets the current runtime end its turn.
+async fn end_turn() {
+    for _ in 0..3 {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Returns the results of `scenario` without and with the seeded bug that skips `check` on this thread.
+async fn with_and_without<T>(check: Check, scenario: impl AsyncFn() -> T) -> [T; 2] {
+    let sound = scenario().await;
+    seams::set(Some(check), || {});
+    let seeded = scenario().await;
+    seams::set(None, || {});
+    [sound, seeded]
 }
 
 const LEFT: GroupId = GroupId(2);

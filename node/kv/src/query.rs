@@ -329,6 +329,42 @@ pub fn evaluate_within<S: State + ?Sized>(
     }
 }
 
+/// Evaluates an encoded read as [`evaluate_within`] does, in a range without a fence. Returns `None` unless the
+/// rows of its named keys alone decide its answer, and the group clock need not advance.
+pub fn evaluate_named<S: State + ?Sized>(
+    state: &S,
+    query: &[u8],
+    timestamp: impl FnOnce() -> Option<u64>,
+    span: Span<'_>,
+) -> Option<Bytes> {
+    let decoded = Query::decode(query).ok();
+    let is_named = match &decoded {
+        // Only the worker can order a subscription against the changes of its key.
+        Some(Query::Await { .. }) => false,
+        Some(decoded) => matches!(decoded.info().keys, keys @ Keys::Named(_) if keys.are_within(span)),
+        // The other forms of a `MultiGet` need the worker's record of recent writes.
+        None => query.first() == Some(&multi_get::FORMAT),
+    };
+    if !is_named {
+        return None;
+    }
+    let counters = Counters::load(state);
+    let reader = Reader {
+        state,
+        clock: counters.clock,
+        timestamp: timestamp()?.max(counters.clock),
+        span,
+        bounds: &OF_A_READ,
+        budget: &Budget::of_read(query.len()),
+    };
+    if let Some(decoded) = decoded {
+        return reader.answer(&decoded, &counters).ok();
+    }
+    let read = MultiGet::decode(query).ok()?;
+    let is_within = span.contains(read.keys.first()?.0);
+    is_within.then(|| reader.multi_get(&read, query, counters.version).ok())?
+}
+
 /// Returns the part of the range's `bounds` within which `query` may run, or `None` if it needs a fenced key. A
 /// page of keys ends before the first fence.
 fn unfenced<'a>(spans: &'a Spans, query: &[u8], bounds: Span<'a>) -> Option<Span<'a>> {

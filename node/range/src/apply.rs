@@ -87,7 +87,7 @@ mod tests;
 
 pub use audits::{AuditResult, Audits, Barred, Finding};
 pub use expiries::{DueWork, Expiries};
-pub use leases::{LeasedRead, Leases, RangeTime};
+pub use leases::{Closed, LEASED_BYTES_MAX, LeasedRange, Leases};
 pub use loads::{Load, Loads};
 pub use side_thread::{SideJob, SideThread};
 

@@ -24,6 +24,14 @@ pub enum Check {
     SilentPath,
     /// A transaction locks no key that a program has reserved.
     Reservations,
+    /// The writes of a combined entry whose outcome is unknown are not sent again.
+    CombinedOutcome,
+    /// The replies to held reads wait for a successful confirmation.
+    HeldReads,
+    /// An inline batch runs again if its `Install` has met a conflict.
+    InlineConflict,
+    /// A program that only reads several ranges notices a key that has come and gone.
+    AbsentKeys,
 }
 
 thread_local! {

@@ -1,7 +1,8 @@
 //! The path of a request, from the gateway that accepted it to the leader of its range.
 //!
 //! - [`Router`] has the entry points for the requests and the scripts of clients. It decides which requests run as
-//!   programs (`way.rs`), and which writes get a mark.
+//!   programs (`way.rs`), and which writes get a mark. `combiner.rs` lets the writes of a gateway's turn ([`turn`]) share
+//!   their log entries.
 //! - [`programs`] runs scripts and long commands.
 //! - [`service`] is the interface through which both of them send requests. Its [marker](service::marker) gives a
 //!   write an ID, so that it is safe to repeat.
@@ -18,6 +19,7 @@
 //! `flotilla-server` connects it to the gateways.
 
 pub mod call_kind;
+mod combiner;
 pub mod load;
 pub mod long_work;
 pub mod memory;
@@ -28,7 +30,9 @@ mod router;
 pub mod service;
 pub mod sharing;
 pub mod slow;
+pub mod turn;
 mod way;
 pub mod wiring;
 
+pub use combiner::pipeline_entry;
 pub use router::{Router, RouterOptions};

@@ -1,7 +1,7 @@
 //! Runs programs: scripts, commands that access many members, and commands on collections in several ranges.
 //!
 //! `flotilla_kv::program` describes how a program takes effect. Its commands wait for rows, so they run on threads of
-//! their own, which start on demand.
+//! their own, which start on demand. Short ones first try to run on the thread that has submitted them (`inline.rs`).
 //!
 //! * `queue.rs` decides which programs run next. Programs that share a key or a connection run in order, as one
 //!   *batch* with one workspace and one log entry. A busy key therefore serves many programs in each round of its log.
@@ -9,6 +9,7 @@
 //!   of `pending.rs`, and `reservations.rs` renews and releases them.
 //! * `delegating.rs` hands a batch of scripts to the leader of their range, where `delegated.rs` runs it. `wire.rs` is
 //!   the encoding of such a batch.
+//! * `setbacks.rs` remembers the scripts that keep failing to run inline or at their leader.
 //! * `prefetch_run.rs` finds the undeclared keys of a script, and `indexing.rs` builds the index of a sorted
 //!   set.
 //! * `job.rs` defines the trait [`Program`], through which a gateway provides its scripts. `request.rs` is the program
@@ -24,6 +25,7 @@ mod delegated;
 mod delegating;
 mod feeds;
 mod indexing;
+mod inline;
 mod job;
 pub mod limits;
 mod memory;
@@ -34,6 +36,7 @@ mod queue;
 mod remote;
 mod request;
 mod reservations;
+mod setbacks;
 mod unconfirmed;
 pub mod wire;
 
@@ -46,15 +49,14 @@ use crate::memory::ClientMemory;
 use crate::service::marker::Marker;
 use crate::service::{Caller, Connection, Fallback, Request, Service, callback_ticket};
 use crate::sharing::{UserLoad, admits};
-use delegating::Declines;
 use feeds::FeedHint;
 use limits::{PROGRAM_STACK_BYTES, PROGRAM_THREADS_MAX};
-
 use memory::Memory;
 use multiraft::{Outcome, Refusal, Ticket};
 use parking_lot::{Condvar, Mutex};
 use queue::{Entry, Queue};
 use reservations::Holders;
+use setbacks::Setbacks;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -89,7 +91,10 @@ pub struct Runner {
     counters: Arc<ProgramCounters>,
     memory: Arc<ClientMemory>,
     holders: Holders,
-    declines: Declines,
+    /// The scripts that their leaders have declined.
+    declines: Setbacks,
+    /// The programs that have needed a thread although they seemed short.
+    handovers: Setbacks,
     feeds: FeedHint,
     /// The time at which this node has last delegated a batch.
     delegated_at: Mutex<Option<Instant>>,
@@ -105,6 +110,8 @@ struct Pool {
     idle: usize,
     /// Whether a thread was woken or started, and has not looked at the queue yet.
     is_thread_coming: bool,
+    /// Whether the end of a gateway's turn will run the inline programs.
+    is_turn_coming: bool,
 }
 
 impl Fallback for Runner {
@@ -142,12 +149,32 @@ impl Runner {
             memory,
             holders: Holders::default(),
             noloop_clients,
-            declines: Declines::default(),
+            declines: Setbacks::new(delegating::DECLINES),
+            handovers: Setbacks::new(inline::HANDOVERS),
             feeds: FeedHint::default(),
             delegated_at: Mutex::default(),
             pool: Mutex::default(),
             wake: Condvar::new(),
         })
+    }
+
+    /// Queues one program, which runs at the end of the current turn if it is short. It never blocks, so any thread may
+    /// call it.
+    pub(crate) fn submit_one(self: &Arc<Self>, mut job: Job) {
+        let user = self.memory.sharing.user_of(job.client);
+        if let Some(short) = self.short_program(&mut job) {
+            let mut pool = self.pool.lock();
+            match pool.queue.push_inline(job, user.clone(), short) {
+                Ok(()) if std::mem::replace(&mut pool.is_turn_coming, true) => return,
+                Ok(()) => {
+                    drop(pool);
+                    let runner = self.clone();
+                    return crate::turn::at_end(move || runner.end_turn());
+                }
+                Err(returned) => job = returned,
+            }
+        }
+        self.enqueue([job], &user);
     }
 
     /// Queues the `jobs` of one connection at once. It never blocks, so any thread may call it.
@@ -192,6 +219,7 @@ impl Runner {
     pub fn tick(self: &Arc<Self>, now: Instant) {
         self.holders.renew(&*self.service, now);
         self.declines.expire(now);
+        self.handovers.expire(now);
         let mut pool = self.pool.lock();
         let expired = pool.queue.expire(now);
         let probes = pool.queue.take_probes();

@@ -6,9 +6,10 @@
 //! destination.
 //!
 //! **Batches.** The Redis gateway sends the commands of one connection to one group as one request (`Target::Batch`). The
-//! router returns such a request instead of retrying it if only some of its commands may be at fault.
+//! router returns such a request instead of retrying it if only some of its commands may be at fault. The writes of
+//! several connections travel in the same way (`crate::combiner`).
 //!
-//! **Leased reads.** `leased_reads.rs` answers most reads of one key at the leader, without its worker.
+//! **Leased reads.** `leased_reads.rs` answers most short reads at the leader, without its worker.
 //!
 //! **Confirmed reads.** Unless the node trusts leases, `confirmation.rs` holds each answer to a read until other nodes have
 //! confirmed the leadership.
@@ -65,17 +66,18 @@ pub use txn::OpenTransaction;
 
 use crate::service::delegation::Receiver;
 use crate::service::{
-    Kind, LeaderTerm, LeasedHead, Listener, Request, Respond, Service, Source, Submission, Target,
+    DirectReads, Kind, LeaderTerm, LeasedHead, Listener, Request, Respond, Service, Source, Submission,
+    Target,
 };
 use crate::slow::SlowLog;
 use bytes::Bytes;
 use chunked::{ChunkedResponses, IncomingResponse};
 use deadline_timer::DeadlineTimer;
 use fence::{Checker, Fence, Issuer, Tenure};
-use flotilla_kv::Failure;
 use flotilla_kv::answer::{failed, is_locked};
 use flotilla_kv::description::PayloadForm;
 use flotilla_kv::feature_level::BASE_LEVEL;
+use flotilla_kv::{Failure, Query, Slice};
 use flotilla_range::journal::Journal;
 use flotilla_range::view::{RangeRoute, Routes, View};
 use flotilla_telemetry::metrics::{Api, Code, Metrics, Op};
@@ -355,12 +357,16 @@ impl Service for ServiceHandle {
         shared.begin(OpenRequest::new(self.api, submission, (shared.now)()));
     }
 
-    fn try_get(&self, source: &Source, key: &[u8]) -> Option<Bytes> {
-        self.shared.read_leased(self.api, source, self.group_of(key), key)
+    fn try_read(&self, query: &Query<'_>, reads: &mut DirectReads) -> Option<Bytes> {
+        self.shared.read_query(query, reads)
     }
 
-    fn try_confirmed_get(&self, source: Source, key: &Bytes, ticket: Ticket) -> Option<Bytes> {
-        self.shared.get_confirmed((self.api, source), key, ticket)
+    fn try_gets(&self, keys: &[Slice<'_>], reads: &mut DirectReads) -> Option<Vec<Bytes>> {
+        self.shared.read_keys(keys, reads)
+    }
+
+    fn finish_reads(&self, source: Source, reads: DirectReads, bytes: usize, ticket: Ticket) {
+        self.shared.finish_reads((self.api, source), reads, bytes, ticket);
     }
 
     fn try_head(&self, key: &[u8]) -> Option<LeasedHead> {
@@ -563,7 +569,9 @@ impl Shared {
         let kind = open.request.kind;
         let form = open.request.form();
         let payload = open.request.payload.clone();
+        let is_held_back = !open.request.target.waits() && self.is_reserved(group, &payload);
         match self.table.insert(open) {
+            Ok(number) if is_held_back => self.ticket(number).answer(locked()),
             Ok(number) => self.push_request(group, kind, form, payload, self.ticket(number)),
             Err(open) => self.refuse(*open, Refusal::Overloaded),
         }
@@ -601,6 +609,7 @@ impl Shared {
         }
         let group = open.group;
         let kind = open.request.kind;
+        let waits = open.request.target.waits();
         let is_fenced = kind == Kind::Write;
         #[cfg(any(test, feature = "testing"))]
         let is_fenced = is_fenced && self.without_fences.get().is_none();
@@ -642,6 +651,7 @@ impl Shared {
             kind,
             group,
             fence,
+            waits,
             payload,
         };
         self.call_over(path, group, item.encode(), done);
@@ -762,6 +772,11 @@ pub fn refusal(refusal: Refusal) -> Bytes {
 /// Returns `true` if a range has rejected a request because of a lock.
 fn met_lock(group: GroupId, outcome: &Outcome) -> bool {
     group != GroupId::META && matches!(outcome, Outcome::Answered(answer) if is_locked(answer))
+}
+
+/// Returns the outcome of a request that has met a lock, and has changed nothing.
+fn locked() -> Outcome {
+    Outcome::Answered(failed(Failure::Locked))
 }
 
 /// Returns the bit that stands for `group`, and for some other groups, in a filter of 64 bits.

@@ -20,13 +20,14 @@ pub(crate) use submission::{Fallback, RetryPlan};
 pub use tickets::{Joiner, callback_ticket, is_wanted, joined_tickets, oneshot_ticket, withdrawable_ticket};
 
 use bytes::Bytes;
-use flotilla_kv::{Slice, Step};
+use flotilla_kv::{Query, Slice, Step};
 use flotilla_range::journal::Journal;
 use flotilla_range::view::RangeRoute;
 use multiraft::{GroupId, NodeId, Outcome, Term, Ticket};
+use smallvec::SmallVec;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// The destination of a request.
@@ -47,6 +48,9 @@ pub enum Target {
         group: GroupId,
         /// The number of commands, for the metrics.
         commands: u64,
+        /// Whether the commands belong to several clients. The request then waits for no lock and no reservation. It
+        /// needs `ATOMIC_LEVEL`.
+        is_shared: bool,
     },
 }
 
@@ -54,6 +58,11 @@ impl Target {
     /// Returns `true` if the request must stay atomic when its keys lie in several ranges.
     pub fn is_atomic(&self) -> bool {
         matches!(self, Target::Keys(_))
+    }
+
+    /// Returns `true` if the request may wait for a lock or a reservation.
+    pub fn waits(&self) -> bool {
+        !matches!(self, Target::Batch { is_shared: true, .. })
     }
 
     /// Returns the group, unless the request is routed by a key.
@@ -168,6 +177,17 @@ pub struct LeaderTerm {
     pub term: Term,
 }
 
+/// The reads that a caller has evaluated on its own thread since its last call of [`Service::finish_reads`].
+#[derive(Default)]
+pub struct DirectReads {
+    /// The leaderships that must be confirmed before the answers may leave.
+    pub unconfirmed: SmallVec<LeaderTerm, 2>,
+    /// The number of commands.
+    pub count: u64,
+    /// The start, the group and a key of the first read, for the metrics and the slow log.
+    pub(crate) first: Option<(Instant, GroupId, SmallVec<u8, 64>)>,
+}
+
 /// The maximum size of a message between the gateways of two nodes, and of its response, in bytes.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 12 << 20;
 
@@ -193,18 +213,22 @@ pub trait Service: Send + Sync {
         let (source, request, ticket) = submission.into_attempt();
         self.submit_for(source, request, ticket);
     }
-    /// Returns the answer to a linearizable `Query::Get` of `key`, if this thread can give it at once and it is
-    /// short. After `None`, the caller submits the query.
-    fn try_get(&self, source: &Source, key: &[u8]) -> Option<Bytes> {
-        let _ = (source, key);
+    /// Returns the answer to `query` if this thread can evaluate it at once, and it is short and no failure. The read
+    /// is then added to `reads`. After `None`, the caller submits the query.
+    fn try_read(&self, query: &Query<'_>, reads: &mut DirectReads) -> Option<Bytes> {
+        let _ = (query, reads);
         None
     }
-    /// Returns the answer to a `Query::Get` of `key` if this thread can evaluate it, and it is short and needs a
-    /// confirmation. The caller must hold it back until `ticket` gets an empty answer. After a refusal or `None`, the
-    /// caller submits the query.
-    fn try_confirmed_get(&self, source: Source, key: &Bytes, ticket: Ticket) -> Option<Bytes> {
-        let _ = (source, key, ticket);
+    /// Returns the answer to a `Query::Get` of each of `keys` at one moment, as `try_read` does for one query. The keys
+    /// may lie in any ranges.
+    fn try_gets(&self, keys: &[Slice<'_>], reads: &mut DirectReads) -> Option<Vec<Bytes>> {
+        let _ = (keys, reads);
         None
+    }
+    /// Counts `reads`, whose answers have `bytes` bytes. If some are unconfirmed, the caller must hold all answers back
+    /// until `ticket` gets an empty answer, and must submit the queries after a refusal. Otherwise the ticket is dropped.
+    fn finish_reads(&self, source: Source, reads: DirectReads, bytes: usize, ticket: Ticket) {
+        let _ = (source, reads, bytes, ticket);
     }
     /// Returns the row of `key` as `Query::Heads` would, if this thread can read it at once and no program has
     /// reserved the key. After `None`, the caller submits the query.

@@ -7,7 +7,7 @@ use crate::long_work;
 use crate::service::{Kind, Request};
 use bytes::Bytes;
 use flotilla_kv::cost::{COST_MAX, is_cheaper_as_program};
-use flotilla_kv::description::Involvement;
+use flotilla_kv::description::{Involvement, ReadingSteps};
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
 use multiraft::GroupId;
 
@@ -35,7 +35,10 @@ pub(crate) fn choose(request: &mut Request, wants_events: bool, group_of: impl F
         && (is_write || collections == Involvement::Reads);
     // A `MultiGet` reads only strings, and may have very many keys.
     let may_span_ranges = request.target.is_atomic() && !request.form().is_multi_get();
-    if !is_heavy && !may_span_ranges {
+    // A program checks its reads without locks and without a log entry.
+    let is_reading_transaction =
+        request.description.reading_steps == ReadingSteps::All && request.target.group().is_none();
+    if !is_heavy && !may_span_ranges && !is_reading_transaction {
         return Way::Ranges;
     }
     long_work::run(is_heavy, || {
@@ -49,7 +52,7 @@ pub(crate) fn choose(request: &mut Request, wants_events: bool, group_of: impl F
         let is_costly = is_heavy && is_cheaper_as_program(cost, count);
         // The ranges of a transaction only install its results, so they cannot report the events of its commands.
         let has_events = wants_events && spans_ranges && is_write;
-        if (is_costly || has_events) && count <= TRANSACTION_KEYS_MAX {
+        if (is_costly || has_events || is_reading_transaction) && count <= TRANSACTION_KEYS_MAX {
             return Way::ProgramIfPossible(keys.keys().cloned().collect());
         }
         Way::Ranges

@@ -16,10 +16,11 @@ use super::world::World;
 use super::{keys, product};
 use bytes::Bytes;
 use flotilla_history::serializable::{Fate, Transaction};
+use flotilla_kv::Slice;
 use flotilla_kv::record::Record;
 use flotilla_range::apply::Machine;
 use flotilla_range::seams::{self, Check};
-use flotilla_router::service::{Service, Source};
+use flotilla_router::service::{DirectReads, Service};
 use multiraft::{GroupId, Lease, NodeId, StateMachine, Turn};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -69,9 +70,9 @@ impl Probe {
         let answers = self.keys.iter().flat_map(|key| {
             let services = self.services.iter();
             services.filter_map(|service| {
-                service
-                    .try_get(&Source::default(), key)
-                    .map(|answer| (key.clone(), answer))
+                let mut reads = DirectReads::default();
+                let answer = service.try_gets(&[Slice(key)], &mut reads)?.pop()?;
+                reads.unconfirmed.is_empty().then(|| (key.clone(), answer))
             })
         });
         let answers = answers.collect();

@@ -3,6 +3,7 @@
 //! A `Call` gives the handler the command's arguments, the state of the connection, and methods to write a
 //! reply or to build requests to ranges. After MULTI, calls are stored as `QueuedCommand` until EXEC.
 
+use super::direct::DirectReplies;
 use super::help::HELP;
 use crate::clients::client::Client;
 use crate::clients::tracking::Mode;
@@ -16,12 +17,12 @@ use crate::fanout::exec::Exec;
 use crate::fanout::gather::{Gather, Join};
 use crate::fanout::part::answer_bytes;
 use crate::fanout::watch::Watch;
-use crate::limits::{BYTES_PER_READ, PAYLOAD_BYTES_MAX};
+use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::login::Login;
 use crate::node::Node;
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused, Reply};
-use crate::protocol::shape::{Shape, write_outcome};
+use crate::protocol::shape::Shape;
 use crate::protocol::spec::{Spec, takes};
 use bytes::{Bytes, BytesMut};
 use flotilla_access::{Applied, EditError};
@@ -31,9 +32,10 @@ use flotilla_kv::growth::growth_of;
 use flotilla_kv::info::CommandInfo;
 use flotilla_kv::program::DecodedStep;
 use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
-use flotilla_router::service::{Estimate, Kind, Request, Source, Target};
+use flotilla_router::service::{Estimate, Kind, Request, Target};
 use multiraft::{GroupId, Ticket};
 use smallvec::SmallVec;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -83,7 +85,7 @@ macro_rules! commands {
 pub(crate) use commands;
 
 /// The result of a command handler. `Ok(None)` means that the handler has already written the reply, or has
-/// left it to an [`Executor`]. `Ok(Some(_))` holds the requests that the reply needs.
+/// left it to an [`Executor`] or in the [`DirectReplies`]. `Ok(Some(_))` holds the requests that the reply needs.
 pub(crate) type Outcome = Result<Option<Work>, Refused>;
 
 /// The requests that must be answered before a command's reply can be written.
@@ -142,9 +144,8 @@ pub(crate) struct Call<'a> {
     pub(crate) out: &'a mut BytesMut,
     /// Whether the command runs as a part of EXEC or of a script.
     pub(crate) is_queued: bool,
-    /// The reads that the connection may still run before it yields its thread. It is `None` if no read may run at
-    /// once, because an earlier command has no reply yet or the output has no room.
-    pub(crate) reads_left: Option<&'a mut usize>,
+    /// The replies of the reads that need no request. It is `None` if an earlier command is in the pipeline.
+    pub(crate) direct: Option<&'a RefCell<DirectReplies>>,
     /// The executor that takes the command's request, unless the handler builds a `Request` itself.
     pub(crate) executor: Option<&'a dyn Executor>,
 }
@@ -216,6 +217,7 @@ impl<'a> Call<'a> {
     pub(crate) fn read(&self, query: Query<'_>, shape: Shape) -> Outcome {
         match self.executor {
             Some(executor) => self.execute_with(executor, &DecodedStep::Read(query), &shape),
+            None if self.read_directly(&query, &shape).is_some() => Ok(None),
             None => Ok(Some(Work::One(self.read_part(&query)?, shape))),
         }
     }
@@ -242,29 +244,8 @@ impl<'a> Call<'a> {
         Ok(None)
     }
 
-    /// Reads the string at `key`. Writes the reply at once if the service can answer on this thread, and otherwise
-    /// sends the query to the key's range.
-    pub(crate) fn get(&mut self, key: Slice<'_>, shape: Shape) -> Outcome {
-        let spec = self.spec;
-        let source = Source {
-            command: spec.name,
-            client: Some(self.session.client.clone()),
-        };
-        if let Some(reads_left) = self.reads_left.as_deref_mut()
-            && let Some(answer) = self.node.service.try_get(&source, key.0)
-        {
-            if spec.name == "get" {
-                self.node.options.counters.looked_up(&answer);
-            }
-            *reads_left = reads_left.saturating_sub(answer.len() / BYTES_PER_READ);
-            write_outcome(
-                &mut self.reply(),
-                spec,
-                &shape,
-                multiraft::Outcome::Answered(answer),
-            );
-            return Ok(None);
-        }
+    /// Reads the string at `key`, as `read` does.
+    pub(crate) fn get(&self, key: Slice<'_>, shape: Shape) -> Outcome {
         self.read(Query::Get { key }, shape)
     }
 
@@ -292,7 +273,7 @@ impl<'a> Call<'a> {
     }
 
     /// Returns an error if some node does not support the feature level `level`.
-    fn check_level(&self, level: u16) -> Result<(), Refused> {
+    pub(super) fn check_level(&self, level: u16) -> Result<(), Refused> {
         // The commands of a script run on this node, but an older replica may be unable to store their results.
         if level == BASE_LEVEL || self.node.service.allows(level) {
             return Ok(());
@@ -439,7 +420,7 @@ impl<'a> Call<'a> {
             arguments: Arguments::new(&bytes, &ranges),
             out: self.out,
             is_queued: self.is_queued,
-            reads_left: self.reads_left.as_deref_mut(),
+            direct: self.direct,
             executor: self.executor,
         };
         call.run_sampled(handler)
@@ -772,7 +753,7 @@ impl QueuedCommand {
             arguments: self.arguments(),
             out,
             is_queued: true,
-            reads_left: None,
+            direct: None,
             executor: None,
         }
     }
@@ -836,7 +817,7 @@ mod tests {
             arguments: Arguments::new(&[], &[]),
             out: &mut BytesMut::new(),
             is_queued: false,
-            reads_left: None,
+            direct: None,
             executor: None,
         };
         // A release may have no Redis command above the base level, so the test raises the level of GET.

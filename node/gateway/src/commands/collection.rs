@@ -40,7 +40,10 @@ impl<'a> Call<'a> {
     pub(crate) fn operate_as(&self, operation: TypedOperation<'_>, shape: Shape) -> Outcome {
         match self.executor {
             Some(executor) => self.execute_with(executor, &self.typed_request(operation)?, &shape),
-            None => Ok(Some(Work::One(self.typed_part(operation)?, shape))),
+            None => match self.typed_request(operation)? {
+                DecodedStep::Read(query) if self.read_directly(&query, &shape).is_some() => Ok(None),
+                request => Ok(Some(Work::One(self.part_of(request)?, shape))),
+            },
         }
     }
 
@@ -79,7 +82,12 @@ impl<'a> Call<'a> {
         &self,
         operation: impl Into<TypedOperation<'o>>,
     ) -> Result<Request, Refused> {
-        let part = match self.typed_request(operation.into())? {
+        self.part_of(self.typed_request(operation.into())?)
+    }
+
+    /// Encodes a `request` for the keys of the command.
+    fn part_of(&self, request: DecodedStep<'_>) -> Result<Request, Refused> {
+        let part = match request {
             DecodedStep::Read(query) => self.read_part(&query)?,
             DecodedStep::Write(command) => self.write_part(command)?,
         };

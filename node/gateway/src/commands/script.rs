@@ -20,6 +20,7 @@ use crate::scripts::lua_budget;
 use bytes::Bytes;
 use flotilla_access::Rights;
 use flotilla_kv::Slice;
+use flotilla_router::programs::limits::{INLINE_BYTES_MAX, INLINE_SCRIPT_BYTES_MAX};
 use flotilla_router::programs::wire::ScriptCall;
 use flotilla_router::programs::{Environment, Job, Limit, PortableScript, ScriptBudget};
 use flotilla_script::{Limits, Script, Stop, Value};
@@ -88,6 +89,23 @@ impl Body for Invocation {
         true
     }
 
+    fn inline_identity(&mut self) -> Option<u64> {
+        if self.command.bytes.len() > INLINE_BYTES_MAX {
+            return None;
+        }
+        // Only a cached script is sure to need no other node and no file.
+        let scripts = &self.session.login.node().scripts;
+        let given = self.command.arguments().get(1);
+        let script = if self.is_by_sha() {
+            scripts.cached(given)?
+        } else {
+            scripts.known(given)?
+        };
+        let identity = (script.source().len() <= INLINE_BYTES_MAX).then(|| identity_of(&script));
+        self.script = Some(Ok(script));
+        identity
+    }
+
     fn portable(&mut self) -> Option<PortableScript<'_>> {
         // This node must cache the script too, because the client may call it by its SHA-1 after the leader has failed.
         let node = self.session.login.node().clone();
@@ -99,7 +117,7 @@ impl Body for Invocation {
         }
         let rights = &session.login.user()?.rights;
         Some(PortableScript {
-            identity: xxh3_64(script.sha().as_bytes()),
+            identity: identity_of(&script),
             user_name: session.login.name(),
             rights: (*rights != *ALL_RIGHTS).then_some(rights),
             call: ScriptCall {
@@ -114,7 +132,15 @@ impl Body for Invocation {
     }
 }
 
+fn identity_of(script: &Script) -> u64 {
+    xxh3_64(script.sha().as_bytes())
+}
+
 impl Invocation {
+    fn is_by_sha(&self) -> bool {
+        self.command.handler.spec.name.starts_with("evalsha")
+    }
+
     fn into_routine(self) -> Routine {
         let keys = self.command.arguments().from(FIRST_KEY);
         Routine {
@@ -132,8 +158,9 @@ impl Invocation {
     /// Returns the script, or the error that replaces it.
     fn script(&mut self, node: &Node) -> Result<Arc<Script>, Vec<u8>> {
         let given = self.command.arguments().get(1);
+        let is_by_sha = self.is_by_sha();
         let find = || {
-            if self.command.handler.spec.name.starts_with("evalsha") {
+            if is_by_sha {
                 node.scripts
                     .cached(given)
                     .or_else(|| node.scripts.find(given, None))
@@ -159,14 +186,18 @@ impl Invocation {
         let node = self.session.login.node().clone();
         let script = match self.script(&node) {
             Ok(script) => script,
-            Err(error) => return environment.require_own_client().map(|()| Value::Error(error)),
+            Err(error) => return environment.require_own_thread().map(|()| Value::Error(error)),
         };
         let words = self.command.arguments().from(FIRST_KEY);
         let keys: Vec<&[u8]> = words.iter().take(self.keys).map(user_key).collect();
         let arguments: Vec<&[u8]> = words.iter().skip(self.keys).collect();
         let limits = Limits {
             deadline: environment.latest_deadline,
-            memory_bytes: SCRIPT_BYTES_MAX,
+            memory_bytes: if environment.is_inline() {
+                INLINE_SCRIPT_BYTES_MAX
+            } else {
+                SCRIPT_BYTES_MAX
+            },
             budget: Some(lua_budget(budget.clone())),
         };
         let mut host = ScriptHost {

@@ -106,6 +106,9 @@ fn getex(call: &mut Call<'_>) -> Outcome {
 /// Reads all keys in the arguments. The reply holds their values if `values` is set, and otherwise the number
 /// of keys that exist.
 pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
+    if call.read_many_directly(values).is_some() {
+        return Ok(None);
+    }
     let value_bytes_max = call.node.options.value_bytes_max.min(RESERVED_VALUE_BYTES_MAX);
     let service = &*call.node.service;
     let groups = if call.is_queued {

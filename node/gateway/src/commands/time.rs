@@ -16,7 +16,7 @@ pub(super) fn time(call: &mut Call<'_>) -> Outcome {
         call.session.transaction_time
     } else {
         // While earlier commands are in flight, a program reads the time after them.
-        call.reads_left.as_ref().and_then(|_| node_time(call.node))
+        call.direct.and_then(|_| node_time(call.node))
     };
     if let Some(time) = time {
         write_time(&mut call.reply(), time);

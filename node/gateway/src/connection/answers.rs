@@ -1,10 +1,10 @@
 //! Passes the answers to a connection's requests to its task, which other threads wake once for each batch.
 //!
 //! Waking a task whose state has left the core's cache costs a fifth of a `GET`. So a connection that only
-//! waits for the confirmation of a `GET` lends the reply to its queue, and the thread that delivers the
-//! confirmation sends it. The task takes the reply back whenever it wakes, usually for the next command.
+//! waits for the confirmation of reads lends their replies to its queue, and the thread that delivers the
+//! confirmation sends them. The task takes them back whenever it wakes, usually for the next command.
 
-use super::session::lone_get::{HeldReply, LONE_GET};
+use super::session::held_reads::{HELD_READS, HeldReply};
 use crate::clients::client::Client;
 use crate::node::RespCounters;
 use multiraft::{AnswerSink, Outcome, Term};
@@ -53,7 +53,7 @@ impl AnswerQueue {
         state.lent.take()
     }
 
-    /// Keeps the reply to a lone `GET` until the next `take`, and sends it if it is confirmed meanwhile. The
+    /// Keeps the replies to held reads until the next `take`, and sends them if they are confirmed meanwhile. The
     /// task must not write to the socket until then.
     pub(super) fn lend(&self, reply: HeldReply) {
         self.state.lock().lent = Some(reply);
@@ -64,7 +64,7 @@ impl AnswerQueue {
     fn send(&self, reply: &mut HeldReply) -> bool {
         let socket = self.socket.as_ref().and_then(Weak::upgrade);
         let written = socket.and_then(|socket| socket.try_write(&reply.bytes).ok());
-        reply.count_lookup(&self.counters);
+        reply.count_lookups(&self.counters);
         reply.sent = written.unwrap_or(0);
         self.counters
             .bytes_out
@@ -75,11 +75,11 @@ impl AnswerQueue {
 
 impl AnswerSink for AnswerQueue {
     fn answer(&self, number: u64, outcome: Outcome) {
-        let is_confirmation = number == LONE_GET && matches!(outcome, Outcome::Answered(_));
+        let is_confirmation = number == HELD_READS && matches!(outcome, Outcome::Answered(_));
         let mut state = self.state.lock();
         state.answers.push((number, outcome));
         // The lock keeps the task from taking the reply back, and from writing later ones, during this write.
-        // A lone `GET` is the only request in flight, so no later answer depends on a wake-up that is left out.
+        // The held reads are the only request in flight, so no later answer depends on a wake-up that is left out.
         let lent = state.lent.as_mut().filter(|_| is_confirmation);
         let is_sent = lent.is_some_and(|reply| self.send(reply));
         let must_wake = state.answers.len() == 1 && !is_sent;

@@ -8,8 +8,9 @@ use crate::limits::{JOINED_ANSWER_BYTES_MAX, PASSES_ANSWER_BYTES_MAX};
 use bytes::Bytes;
 use flotilla_kv::answer::{failure_in, is_failed, is_locked, parts};
 use flotilla_kv::limits::READ_BATCH_BYTES_SOFT;
-use flotilla_kv::{Command, Failure, Slice, read_batch};
-use flotilla_router::service::{Kind, Request, Target};
+use flotilla_kv::{Failure, Slice, read_batch};
+use flotilla_router::pipeline_entry;
+use flotilla_router::service::{Estimate, Kind, Request, Target};
 use multiraft::{Outcome, Refusal};
 use std::time::{Duration, Instant};
 
@@ -53,22 +54,29 @@ impl Joined {
             let queries: Vec<_> = self.parts().map(|part| Slice(&part.payload)).collect();
             read_batch::encode(&queries)
         } else {
-            let command = Command::Exec {
-                watched: Vec::new(),
-                steps: self.parts().map(Request::step).collect(),
-                bytes_max: JOINED_ANSWER_BYTES_MAX as u64,
-                is_pipeline: true,
-            };
-            command.encode()
+            pipeline_entry(self.parts().map(Request::step).collect())
         };
         let (target, timeout) = match self.way {
             JoinedWay::WaitingEntry => (
                 Target::Group(group),
                 self.deadline.saturating_duration_since(Instant::now()),
             ),
-            _ => (Target::Batch { group, commands }, timeout),
+            _ => (
+                Target::Batch {
+                    group,
+                    commands,
+                    is_shared: false,
+                },
+                timeout,
+            ),
         };
-        Request::new(target, self.kind(), payload, timeout)
+        let mut request = Request::in_group(group, target, self.kind(), payload).with_timeout(timeout);
+        request.estimate = Some(
+            self.parts()
+                .filter_map(|part| part.estimate)
+                .fold(Estimate::default(), Estimate::plus),
+        );
+        request
     }
 
     /// Returns `true` if the request must be sent again to wait for a lock. Sending the commands apart would not help,

@@ -9,8 +9,8 @@
 //!
 //! Only consecutive scripts, and consecutive messages, start without waiting for each other (`task::Class`).
 //!
-//! A `GET` that finds the pipeline empty has nothing to overtake. It never enters the pipeline if the service can
-//! answer it at once (`Call::get`).
+//! A read that finds the pipeline empty has nothing to overtake. It never enters the pipeline if the service can
+//! answer it at once (`session/held_reads.rs`).
 //!
 //! A connection starts only as many commands as can be answered well within their timeout (see `window`).
 //!

@@ -121,6 +121,11 @@ impl HeldCommand {
         matches!(self.role, Role::Step { .. })
     }
 
+    /// Returns `true` if the command is a write that can share its entry with those of other connections.
+    pub(super) fn is_combinable(&self) -> bool {
+        self.is_step() && !self.is_read() && self.group().is_some()
+    }
+
     fn may_be_program(&self) -> bool {
         let is_whole = matches!(
             self.role,

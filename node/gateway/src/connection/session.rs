@@ -4,8 +4,8 @@
 //! buffer in order. `connection.rs` handles the socket and the timeouts, and the `commands` module implements
 //! the commands.
 
+pub(super) mod held_reads;
 mod lease;
-pub(super) mod lone_get;
 
 use super::blocked::BlockedCommand;
 use super::invalidator::Invalidator;
@@ -38,8 +38,8 @@ use flotilla_router::sharing::UserLink;
 use crate::memory::{Turn, UPLOAD_STALLED_AFTER};
 use bytes::{Buf, Bytes, BytesMut};
 use flotilla_access::{Certificate, CommandId, Refusal};
+use held_reads::{HELD_READS, HeldReads};
 use lease::LeaseState;
-use lone_get::{LONE_GET, LoneGet};
 use multiraft::{AnswerSink, Outcome};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,8 +60,8 @@ pub(crate) struct Session {
     /// The entry of that command or of its subcommand in the catalog.
     last_id: Option<CommandId>,
     pipeline: Pipeline,
-    /// The `GET` that waits outside the pipeline, and the sink for its answer.
-    lone_get: Option<LoneGet>,
+    /// The reads that wait outside the pipeline, and the sink for their confirmation.
+    held: HeldReads,
     sink: Arc<dyn AnswerSink>,
     /// The link to the user who has sent the latest command.
     pub(super) user_link: UserLink,
@@ -155,7 +155,7 @@ impl Session {
         let node = state.login.node().clone();
         Session {
             pipeline: Pipeline::new(&node, state.client.clone(), sink.clone()),
-            lone_get: None,
+            held: HeldReads::default(),
             sink,
             user_link: UserLink::new(node.options.memory.sharing.clone(), state.client.id),
             node,
@@ -251,7 +251,8 @@ impl Session {
             + self.decoder.memory()
             + self.transaction_bytes()
             + watched.map(|key| key.len() + WATCHED_KEY_BYTES).sum::<usize>();
-        self.pipeline.settle(buffered, self.out_sent + self.out.len());
+        self.pipeline
+            .settle(buffered, self.out_sent + self.out.len() + self.held.memory());
         let held = buffered + self.pipeline.request_bytes();
         self.memory = if self.is_too_much(held) {
             CommandMemory::Exhausted
@@ -279,6 +280,12 @@ impl Session {
     #[cfg(test)]
     pub(crate) fn held(&self) -> usize {
         self.pipeline.replies()
+    }
+
+    /// Returns `true` if every command that has arrived has its reply in `out`.
+    #[cfg(test)]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.input.is_empty() && self.pipeline.is_empty() && self.held.is_empty()
     }
 
     /// Returns the client's address.
@@ -314,7 +321,7 @@ impl Session {
             && !self.awaits_replies
             && !self.lease.is_blocking()
             && self.blocked.is_none()
-            && self.lone_get.is_none()
+            && !self.held.is_closed()
             && !self.value_turn.as_ref().is_some_and(|turn| turn.is_awaited)
     }
 
@@ -364,7 +371,7 @@ impl Session {
 
     /// Returns `true` if all replies have been sent and no more commands will be executed.
     pub(crate) fn is_finished(&self) -> bool {
-        let is_waiting = self.edit.is_some() || self.lone_get.is_some();
+        let is_waiting = self.edit.is_some() || !self.held.is_empty();
         self.state.closing && self.pipeline.is_empty() && self.out.is_empty() && !is_waiting
     }
 
@@ -458,9 +465,9 @@ impl Session {
 
     /// Passes the outcome of request `number` to the pipeline.
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
-        // The read was evaluated when the command started, so a later change of the users does not concern it.
-        if number == LONE_GET {
-            return self.finish_lone_get(&outcome);
+        // The reads were evaluated when their commands started, so a later change of the users does not concern them.
+        if number == HELD_READS {
+            return self.on_confirmation(&outcome);
         }
         let Some(outcome) = self.screen_answer(number, outcome) else {
             return;
@@ -494,7 +501,7 @@ impl Session {
         self.blocked.take_if(|_| self.pipeline.is_answered());
         let mut input = std::mem::take(&mut self.input);
         let buffered = input.len();
-        while self.lone_get.is_none() {
+        while !self.held.is_closed() {
             self.state.delayed_until.take_if(|until| *until <= Instant::now());
             self.value_turn
                 .take_if(|turn| turn.is_over(self.pipeline.is_answered()));
@@ -523,7 +530,12 @@ impl Session {
                 Ok(Some(length)) => self.consume(&mut input, length),
                 Err(error) => self.on_protocol_error(&error),
             }
+            if self.held.is_closed() {
+                // Reads that need no confirmation end here, and further ones follow.
+                self.confirm_held_reads();
+            }
         }
+        self.confirm_held_reads();
         let left = input.len();
         self.input = input;
         if left < buffered && self.input_allocated > KEPT_BUFFER_BYTES.max(4 * left) {
@@ -546,7 +558,7 @@ impl Session {
     fn consume(&mut self, input: &mut BytesMut, length: usize) {
         let items = self.decoder.arguments(input).len() + self.state.subscriptions.len();
         let is_long = items > SHORT_ITEMS_MAX || length > SHORT_BYTES_MAX;
-        long_work::run(is_long, || self.execute(input, length == input.len()));
+        long_work::run(is_long, || self.execute(input));
         if !self.has_postponed() {
             input.advance(length);
             self.overdue_bytes = self.overdue_bytes.saturating_sub(length);
@@ -707,6 +719,7 @@ impl Session {
 
     /// Sends `error` after the pending replies.
     fn reply_error(&mut self, error: &[u8]) {
+        self.end_held_reads();
         let mut reply = Reply::new(&mut self.scratch, self.state.protocol);
         reply.error(error);
         let silent = self.state.replies != Replies::On;
@@ -719,8 +732,7 @@ impl Session {
     }
 
     /// Executes the command that the decoder has just parsed, or postpones it if it must wait for earlier commands.
-    /// `is_last` says whether it ends the input.
-    fn execute(&mut self, input: &BytesMut, is_last: bool) {
+    fn execute(&mut self, input: &BytesMut) {
         let arguments = self.decoder.arguments(input);
         if arguments.len() == 0 {
             return;
@@ -733,6 +745,8 @@ impl Session {
         let handler = found.map_or(&UNKNOWN_COMMAND, |at| COMMANDS[at]);
         let spec = &handler.spec;
         self.last_id = found.and_then(|at| permission::resolve(spec, IDS[at], &arguments).ok());
+        let mark = self.prepare_held_reads(spec);
+        let arguments = self.decoder.arguments(input);
         if spec.name == "client" {
             self.publish_activity(Instant::now());
         }
@@ -762,7 +776,7 @@ impl Session {
             .note_command(self.state.login.name(), spec.is_about_data());
         self.reads_left -= usize::from(self.user_link.is_node_shared() || spec.flags.contains(&"readonly"));
         self.state.replies = self.state.replies.of_next();
-        let direct = self.pipeline.is_empty();
+        let direct = self.pipeline.is_empty() && self.held.is_empty();
         let out = if direct { &mut self.out } else { &mut self.scratch };
         let start = out.len();
         let mut call = Call {
@@ -772,7 +786,7 @@ impl Session {
             arguments,
             out,
             is_queued: false,
-            reads_left: (direct && start < OUTPUT_BYTES_SOFT).then_some(&mut self.reads_left),
+            direct: self.pipeline.is_empty().then_some(&self.held.replies),
             executor: None,
         };
         let work = dispatch(&mut call, handler, found.map(|at| IDS[at]));
@@ -781,13 +795,10 @@ impl Session {
             self.blocked = BlockedCommand::of(&self.state, IDS[at], command);
         }
         self.state.has_opted &= spec.name == "client" || self.state.transaction.is_some();
-        let work = match work {
-            Some(work) if direct && is_last => self.start_lone_get(spec, work, timed),
-            work => work,
-        };
-        if self.lone_get.is_some() {
-            return;
+        if self.held.keep(mark, (handler, arguments), timed) {
+            return self.count_held_answers();
         }
+        self.end_held_reads();
         self.time_command(timed, work.is_some());
         self.queue_result(spec, work, direct.then_some(start));
         let end = self.pipeline.unwritten().end;

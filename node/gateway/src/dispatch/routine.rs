@@ -30,6 +30,11 @@ pub(crate) trait Body: Send {
         false
     }
 
+    /// See `Program::inline_identity`.
+    fn inline_identity(&mut self) -> Option<u64> {
+        None
+    }
+
     /// See `Program::portable`.
     fn portable(&mut self) -> Option<PortableScript<'_>> {
         None
@@ -147,6 +152,10 @@ impl Program for RoutineProgram {
 
     fn is_script(&self) -> bool {
         self.body.is_script()
+    }
+
+    fn inline_identity(&mut self) -> Option<u64> {
+        self.body.inline_identity()
     }
 
     fn portable(&mut self) -> Option<PortableScript<'_>> {

@@ -166,6 +166,7 @@ impl Pass {
             let target = Target::Batch {
                 group: range.group,
                 commands: if is_first { range.reads.len() as u64 } else { 0 },
+                is_shared: false,
             };
             let request = Request::new(target, Kind::Read, payload, timeout);
             passes.service.submit_for(passes.source.clone(), request, ticket);

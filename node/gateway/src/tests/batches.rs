@@ -93,6 +93,9 @@ fn a_transaction_has_no_mark_if_it_only_reads_or_is_too_large_with_one() {
     let is_marked = |rig: &Rig| flotilla_kv::program::is_marked(&rig.service.peek(0).0.payload);
     let mut rig = sent("");
     rig.send("MULTI\nGET a\nGET z\nEXEC\n");
+    // Such a transaction takes locks only if it is too large for a program.
+    rig.service.refuse(0, Outcome::Refused(Refusal::TooLarge));
+    rig.turn();
     rig.service.lose_answer(0);
     assert!(!is_marked(&rig));
     assert_eq!(rig.finish(), "*2\r\n$-1\r\n$-1\r\n");

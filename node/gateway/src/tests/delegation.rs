@@ -272,11 +272,14 @@ fn a_script_that_the_leader_declines_runs_once_on_its_own_node() {
 }
 
 #[test]
-fn a_declined_script_is_not_offered_again_at_once() {
+fn a_script_is_offered_until_it_has_been_declined_several_times_in_a_row() {
     let mut follower = Follower::new();
     let script = "EVAL \"return redis.call('incr', 'z')\" 1 a";
     let (_, first) = follower.send(script);
-    assert_eq!(follower.send(script), (":2".to_owned(), first - 1));
+    for count in 2..=4 {
+        assert_eq!(follower.send(script), (format!(":{count}"), first));
+    }
+    assert_eq!(follower.send(script), (":5".to_owned(), first - 1));
 }
 
 #[test]

@@ -7,11 +7,12 @@ use flotilla_kv::{self as kv, Condition, Lifetime, Query, Slice, Span, StringCom
 use flotilla_range::apply::Machine;
 use flotilla_range::apply::testing::{GROUP, UncachedGroup, entries, name, put};
 use flotilla_router::requests::{Requests, Wiring};
-use flotilla_router::service::{Kind, Request, Service, Source, Target, oneshot_ticket};
+use flotilla_router::service::{
+    DirectReads, Kind, Request, Service, Source, Target, callback_ticket, oneshot_ticket,
+};
 use flotilla_telemetry::metrics::Api;
 use multiraft::internal::Event;
 use multiraft::{Instant, NodeId, Outcome, Payload, Queried, ReadPolicy, StateMachine, Timestamp};
-use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
@@ -77,7 +78,12 @@ impl Leader {
     /// Returns `true` if a leased read of `key` at the time `now_ms` has an answer.
     fn serves(&self, key: &str, now_ms: u64) -> bool {
         self.now_ms.store(now_ms, Ordering::Relaxed);
-        self.service.try_get(&Source::default(), key.as_bytes()).is_some()
+        let key = Slice(key.as_bytes());
+        let mut reads = DirectReads::default();
+        let answer = self.service.try_read(&Query::Get { key }, &mut reads);
+        self.service
+            .finish_reads(Source::default(), reads, 0, callback_ticket(drop));
+        answer.is_some()
     }
 
     /// Starts a gateway on a runtime with one thread, and connects to it. It runs while the returned sender exists.
@@ -249,17 +255,14 @@ fn a_lease_is_removed_when_its_replica_leaves_the_worker() {
 
 /// Returns `true` if a leased read has an answer although the worker runs `meanwhile` just before the row is read.
 fn is_answered_despite(meanwhile: fn(&mut Leader)) -> bool {
-    let leader = RefCell::new(Leader::new());
-    let leases = leader.borrow().group.machine.watch().leases.clone();
-    let pending = Cell::new(Some(meanwhile));
-    let clock = || {
-        if let Some(meanwhile) = pending.take() {
-            meanwhile(&mut leader.borrow_mut());
-        }
-        Instant(0)
-    };
-    let read = leases.read(GROUP, b"fresh", (&clock, true), |row, _| row);
-    read.is_some()
+    let mut leader = Leader::new();
+    let range = leader.group.machine.watch().leases.open(GROUP).unwrap();
+    meanwhile(&mut leader);
+    let length = Query::Length { key: Slice(b"fresh") }.encode();
+    let is_valid = range.row(b"fresh").is_some() && range.close(Some(Instant(0))).is_some();
+    // A query of several rows must not even see one that was read after the withdrawal.
+    assert_eq!(range.answer(&length, &|| Instant(0)).is_some(), is_valid);
+    is_valid
 }
 
 #[test]
@@ -338,5 +341,8 @@ fn a_fence_an_unconfirmed_clock_and_a_closed_store_end_leased_reads() {
     }
     let leader = Leader::new();
     leader.group.store.close();
-    assert_eq!(leader.service.try_get(&Source::default(), b"fresh"), None);
+    let answers = leader
+        .service
+        .try_gets(&[Slice(b"fresh")], &mut DirectReads::default());
+    assert_eq!(answers, None);
 }

@@ -24,6 +24,11 @@ fn a_transaction_that_only_reads_collections_is_repeated_if_its_response_is_lost
     rig.send("RPUSH a x\nMULTI\nLLEN a\nLLEN b\n");
     rig.service.hold();
     rig.send("EXEC\n");
+    // The transaction becomes a log entry only if it is too large for a program.
+    rig.service
+        .refuse(0, Outcome::Refused(multiraft::Refusal::TooLarge));
+    rig.turn();
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Write)]);
     rig.service.refuse(0, Outcome::Unknown);
     assert_eq!(rig.finish(), "*2\r\n:1\r\n:0\r\n");
 }

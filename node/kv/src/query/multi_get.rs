@@ -95,6 +95,11 @@ pub fn is_dated(payload: &[u8]) -> bool {
     payload.first() == Some(&DATED_FORMAT)
 }
 
+/// Returns `true` if `version`, which a query of [`MultiGet::encode_versions`] has returned, is that of an absent key.
+pub fn is_absent_version(version: &[u8]) -> bool {
+    version.len() > size_of::<u64>()
+}
+
 /// Appends `age` to the encoded answer to a dated `MultiGet`. Returns a failure unchanged.
 pub fn with_age(encoded: Bytes, age: Duration) -> Bytes {
     let Some(Answer::Values(mut values)) = Answer::decode(encoded.clone()) else {

@@ -1,4 +1,4 @@
-//! Publishes the leases of the ranges that this node leads, so that any thread can read one of their keys.
+//! Publishes the leases of the ranges that this node leads, so that any thread can read their keys.
 //!
 //! Such a *leased read* either gives the answer that the range's worker would give, or gives none. The request
 //! then goes to the worker, which handles all other cases.
@@ -11,7 +11,7 @@
 //! read that has an answer, and the following holds throughout that read:
 //!
 //! 1. **No other replica leads.** The reader checks the lease's end against the workers' clock after it has read
-//!    the row, so a pause cannot hide an expiry. The worker withdraws the lease before it sends `TimeoutNow` or
+//!    the rows, so a pause cannot hide an expiry. The worker withdraws the lease before it sends `TimeoutNow` or
 //!    a vote (`multiraft/src/worker/leases.rs`). A node without `raft.lease` ignores the lease's end. It uses the
 //!    publication only for rules 2 to 5, and confirms the read afterwards
 //!    (`node/router/src/requests/confirmation.rs`).
@@ -23,13 +23,17 @@
 //!    rule 2, and a leader installs no snapshot. So no reader sees half an entry, and the bounds and the
 //!    conditions that were checked at the publication still hold. A checkpoint only moves rows, and does so
 //!    under the lock of the memtables.
-//! 4. **The row alone decides the answer.** A range publishes no lease while it is frozen, repairs its clock, or
+//! 4. **The rows alone decide the answer.** A range publishes no lease while it is frozen, repairs its clock, or
 //!    has the fence of a restore or the intent of a transaction, which may have committed elsewhere.
 //! 5. **The replica is running.** The worker withdraws the lease when it stops, and when the replica is barred,
 //!    removed or passed to another worker. A store that has failed or halted returns no row.
 //!
-//! A leased read never reports an expiry, because the log must record that first. It returns a key with a deadline
-//! only while the range's time is before that deadline. Like all requests, it needs a confirmed clock.
+//! A leased read reports no expiry that the log has not recorded. It returns a key with a deadline only while the
+//! range's time is before that deadline. Like all requests, it needs a confirmed clock.
+//!
+//! A reader may use several ranges. If it opens all of them before it closes the first, there is a moment at which
+//! none of their leases was withdrawn, and its answers show that moment. No transaction is half installed then, because
+//! one of its ranges would have an intent.
 //!
 //! Reservations hold back only writers, and no read settles a write of unknown outcome, so neither matters here.
 //! `node/router/src/requests/leased_reads.rs` observes the hold of a cut. The gateways check rights and
@@ -51,31 +55,34 @@
 //!   loads a higher number.
 //!
 //! A discarded read may have seen half an entry, but each row is whole, and nothing is counted before the second load.
+//! A query of several rows also loads the number after each of them (`leases/leased_rows.rs`).
 //! The bounds and the node grants of a [`PublishedLease`] never change. If those of the range do, the worker
 //! publishes a new lease, and the number of the old one stays odd.
 //!
 //! # Waiting
 //!
-//! A reader gives up if it finds the lease withdrawn, a lock taken or a row not cached. A withdrawal never waits. To
-//! replace or remove a lease, a worker waits at most for the lookups that have begun, which may read blocks from the
-//! page cache, but never wait for the disk.
+//! A reader gives up if it finds the lease withdrawn, a lock taken or a row not cached. The worker never waits for a
+//! reader to close its range.
+
+mod leased_rows;
 
 use super::expiries::GroupTimers;
 use super::loads::RangeCounters;
 use super::{Expiries, LocalGroup, Machine};
 use crate::seams::{self, Check};
 use bytes::Bytes;
+use flotilla_kv::query::evaluate_named;
 use flotilla_kv::{Span, point_read};
+use leased_rows::LeasedRows;
 use multiraft::{GroupId, Instant, Lease};
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 use store_redb::internal::RowReader;
 
-/// The size of the longest row that a leased read returns. A gateway reserves no memory for such a reply.
-const ROW_BYTES_MAX: usize = 64 << 10;
+/// The most bytes that one leased read accesses in a range or returns. A gateway reserves no memory for such a reply.
+pub const LEASED_BYTES_MAX: usize = 64 << 10;
 
 /// A read renews a lease in the last quarter of its duration. Node grants, or the heartbeats of a group
 /// that is not resting, usually extend it earlier.
@@ -124,33 +131,35 @@ pub(super) struct LeaseHandle {
     leases: Arc<Leases>,
 }
 
-/// A function that returns the time that the worker would give a read, if it is known.
-pub type RangeTime<'t> = &'t dyn Fn() -> Option<u64>;
+/// A range that a thread is reading under its lease. Nothing that it returns counts until [`Self::close`] succeeds.
+pub struct LeasedRange {
+    group: GroupId,
+    published: Arc<PublishedLease>,
+    /// The sequence number when the range was opened.
+    sequence: u64,
+}
 
-/// The result of a leased read.
-pub struct LeasedRead<T> {
-    pub answer: T,
-    pub took: Duration,
-    /// Whether the caller must renew the lease, by repeating the read as a confirmed one. This is set once for each
+/// The task that remains after a successful leased read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Closed {
+    /// The caller must count the read as load of the range.
+    Valid,
+    /// The caller must renew the lease, by repeating the read as a confirmed one. This is returned once for each
     /// extension. Only the repetition then counts as load of the range.
-    pub must_renew: bool,
+    Ending,
 }
 
 impl Leases {
-    /// Reads `key` under the lease of `group`. Returns `None` if the worker must read it instead. `clock` must
-    /// return the workers' time, and `answer` converts the key's row. Unless the lease `is_trusted`, its end is ignored, and
-    /// the caller must confirm the read.
-    pub fn read<T>(
-        &self,
-        group: GroupId,
-        key: &[u8],
-        (clock, is_trusted): (&dyn Fn() -> Instant, bool),
-        answer: impl FnOnce(Option<Bytes>, RangeTime<'_>) -> Option<T>,
-    ) -> Option<LeasedRead<T>> {
-        self.shard(group)
-            .try_read()?
-            .get(&group)?
-            .read(group, key, (clock, is_trusted), answer)
+    /// Begins a read under the lease of `group`. Returns `None` if the worker must read instead.
+    pub fn open(&self, group: GroupId) -> Option<LeasedRange> {
+        let published = self.shard(group).try_read()?.get(&group)?.clone();
+        let sequence = published.sequence.load(Ordering::SeqCst);
+        let is_valid = sequence.is_multiple_of(2) || seams::skips(Check::Sequence);
+        (is_valid && !published.expiries.wall.is_unconfirmed()).then_some(LeasedRange {
+            group,
+            published,
+            sequence,
+        })
     }
 
     fn shard(&self, group: GroupId) -> &RwLock<LeaseMap> {
@@ -158,50 +167,80 @@ impl Leases {
     }
 }
 
-impl PublishedLease {
-    fn read<T>(
-        &self,
-        group: GroupId,
-        key: &[u8],
-        (clock, is_trusted): (&dyn Fn() -> Instant, bool),
-        answer: impl FnOnce(Option<Bytes>, RangeTime<'_>) -> Option<T>,
-    ) -> Option<LeasedRead<T>> {
-        let is_checked = !seams::skips(Check::Sequence);
-        let sequence = self.sequence.load(Ordering::SeqCst);
-        if is_checked && !sequence.is_multiple_of(2) {
-            return None;
-        }
-        let start = &self.start[..];
-        let end = self.end.as_deref();
-        if !(Span { start, end }).contains(key) || self.expiries.wall.is_unconfirmed() {
-            return None;
-        }
-        let began = clock();
-        let row = self.rows.get(group, &point_read::row_key(key), ROW_BYTES_MAX);
-        // Read the clock after the row, so that a pause of this thread cannot hide the lease's end (rule 1).
-        let now = clock();
-        let end = if is_trusted { self.end() } else { Instant(u64::MAX) };
-        if now >= end {
-            return None;
-        }
-        let answer = answer(row.ok()?, &|| self.range_time(now))?;
-        // If the lease was withdrawn meanwhile, the row may be outdated or part of half an entry (rules 2 and
-        // 3).
-        if is_checked && self.sequence.load(Ordering::SeqCst) != sequence {
-            return None;
-        }
-        let is_ending = is_trusted && end.0 - now.0 <= self.renewal_margin.load(Ordering::Relaxed);
-        let must_renew = is_ending && !self.is_renewing.swap(true, Ordering::Relaxed);
-        if !must_renew {
-            self.load.read_key(key);
-        }
-        Some(LeasedRead {
-            answer,
-            took: now - began,
-            must_renew,
-        })
+impl LeasedRange {
+    /// Returns the range's group.
+    pub fn group(&self) -> GroupId {
+        self.group
     }
 
+    /// Returns the row of `key`, or `Some(None)` if it has none. Returns `None` if the worker must read it.
+    pub fn row(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let rows = self.span().contains(key).then_some(&self.published.rows)?;
+        rows.get(self.group, &point_read::row_key(key), LEASED_BYTES_MAX)
+            .ok()
+    }
+
+    /// Returns the answer to an encoded query, or `None` if the worker must evaluate it. `clock` must return the
+    /// workers' time.
+    pub fn answer(&self, query: &[u8], clock: &dyn Fn() -> Instant) -> Option<Bytes> {
+        if let Some(key) = point_read::key_of(query) {
+            return point_read::answer(self.row(key)?, || self.time(clock()));
+        }
+        let rows = LeasedRows::new(self);
+        let answer = evaluate_named(&rows, query, || self.time(clock()), self.span())?;
+        (rows.is_complete() && answer.len() <= LEASED_BYTES_MAX).then_some(answer)
+    }
+
+    /// Returns the time that the worker would give a read at `now`, if it is known.
+    pub fn time(&self, now: Instant) -> Option<u64> {
+        self.published.range_time(now)
+    }
+
+    /// Ends the read. Returns `None` if its results must be discarded.
+    ///
+    /// A caller that trusts the lease passes the workers' time, which it must read after the rows, so that a pause
+    /// cannot hide the lease's end (rule 1). Any other caller must confirm the read afterwards.
+    pub fn close(&self, trusted_at: Option<Instant>) -> Option<Closed> {
+        let published = &*self.published;
+        let remaining = trusted_at.map(|now| published.end().0.saturating_sub(now.0));
+        if remaining == Some(0) || !self.is_unchanged() {
+            return None;
+        }
+        let is_ending =
+            remaining.is_some_and(|left| left <= published.renewal_margin.load(Ordering::Relaxed));
+        Some(
+            if is_ending && !published.is_renewing.swap(true, Ordering::Relaxed) {
+                Closed::Ending
+            } else {
+                Closed::Valid
+            },
+        )
+    }
+
+    /// Counts a read of `key` as load of the range.
+    pub fn count_key(&self, key: &[u8]) {
+        self.published.load.read_key(key);
+    }
+
+    /// Counts an encoded read as load of the range.
+    pub fn count_query(&self, read: &Bytes) {
+        self.published.load.read(read);
+    }
+
+    /// Returns `false` if the lease has been withdrawn since the range was opened. The rows that were read may then be
+    /// outdated, or part of half an entry (rules 2 and 3).
+    fn is_unchanged(&self) -> bool {
+        self.published.sequence.load(Ordering::SeqCst) == self.sequence || seams::skips(Check::Sequence)
+    }
+
+    fn span(&self) -> Span<'_> {
+        let start = &self.published.start[..];
+        let end = self.published.end.as_deref();
+        Span { start, end }
+    }
+}
+
+impl PublishedLease {
     fn end(&self) -> Instant {
         let extended_until = Instant(self.extended_until.load(Ordering::SeqCst));
         self.lease.end().max(extended_until)
@@ -255,6 +294,8 @@ impl LeaseHandle {
 
 impl Drop for LeaseHandle {
     fn drop(&mut self) {
+        // Readers that have opened the range still refer to the lease.
+        self.published.withdraw();
         let mut shard = self.leases.shard(self.group).write();
         // A handle is dropped after its replacement was published, and must not remove that one.
         let is_own = |published: &Arc<PublishedLease>| Arc::ptr_eq(published, &self.published);

@@ -5,11 +5,12 @@
 //! to the queue, which parks those that need it. So no program fails because of another.
 //!
 //! If another node has delegated the batch, it has a short deadline, stays in one range, and gets only one `Install`.
+//! An inline batch gets one attempt, which ends where it would have to wait.
 
 use super::job::{Environment, Limit};
 use super::limits::{
     BATCH_BYTES_SOFT, BATCH_TIME_SOFT, BATCH_WAIT_SOFT, DELEGATED_REPLIES_BYTES_MAX, FETCH_PATIENCE,
-    FETCHED_KEYS_MAX, LATER_PROGRAM_TIME_MAX,
+    FETCHED_KEYS_MAX, INLINE_PROGRAM_TIME_MAX, LATER_PROGRAM_TIME_MAX,
 };
 use super::memory::Memory;
 use super::pacer::Pacer;
@@ -18,6 +19,7 @@ use super::prefetch_run::FIRST_ROUND_TRIPS;
 use super::queue::{Entry, halve_mixing, is_mixed};
 use super::remote::{Fault, RemoteRows, Timing};
 use super::reservations::Reservations;
+use super::unconfirmed::UnconfirmedReads;
 use super::{Runner, indexing};
 use crate::service::delegation::{Delegation, Ending};
 use crate::service::marker::Repetition;
@@ -25,7 +27,8 @@ use crate::service::{Kind, Request, Service, Source, Target};
 use crate::sharing::UserLoad;
 use bytes::Bytes;
 use flotilla_kv::answer::is_failed;
-use flotilla_kv::limits::{KEYS_AT_ONCE_MAX, PARTICIPANT_KEYS_MAX};
+use flotilla_kv::feature_level::ATOMIC_LEVEL;
+use flotilla_kv::limits::PARTICIPANT_KEYS_MAX;
 use flotilla_kv::notices::News;
 use flotilla_kv::program::{BulkSizes, Workspace};
 use flotilla_kv::{Answer, Command, Slice};
@@ -60,6 +63,19 @@ pub(super) struct BatchResult {
     pub(super) stalled_at: Option<Bytes>,
 }
 
+/// The steps that remain when the programs of an inline batch have run.
+pub(super) struct Conclusion {
+    /// The reads that must be confirmed first, if any.
+    pub(super) unconfirmed: Option<UnconfirmedReads>,
+    /// The encoded `Install`, unless the programs have changed nothing.
+    pub(super) install: Option<Bytes>,
+    /// The time within which the `Install` must reach its logs, if it has such a limit.
+    pub(super) delay_max: Option<Duration>,
+    pub(super) source: Source,
+    /// The holder of the reservations that the caller must release.
+    pub(super) holder: Option<u64>,
+}
+
 /// Runs `jobs` with the memory and the cores of `user`, and finishes or defers each of them. If another node has
 /// delegated them, the batch ends that node's write.
 pub(super) fn run(
@@ -68,25 +84,12 @@ pub(super) fn run(
     jobs: Vec<Entry>,
     delegation: Option<Delegation>,
 ) -> BatchResult {
-    assert!(!jobs.is_empty(), "a batch has a program");
+    let memory = runner.memory(user.clone());
+    let pacer = Pacer::new(&runner.memory.sharing, user);
     let mut batch = Batch {
-        runner,
-        service: &*runner.service,
-        memory: &runner.memory(user.clone()),
-        pacer: &Pacer::new(&runner.memory.sharing, user),
-        jobs,
-        deferred: Vec::new(),
-        found_keys: BTreeSet::new(),
-        install_delay_max: INSTALL_DELAY_MAX,
         round_trips_max: delegation.is_none().then_some(FIRST_ROUND_TRIPS),
         delegation,
-        may_index: true,
-        likely_limit: None,
-        was_outdated: false,
-        bulk: BulkSizes::default(),
-        always_stages: false,
-        retries: 0,
-        stalled_at: None,
+        ..Batch::new(runner, (&memory, &pacer), jobs)
     };
     let result = batch.repeat().map_err(|outcome| batch.explain(outcome));
     // If the delegation is still here, no `Install` was proposed, so the other node may run the programs again.
@@ -120,6 +123,24 @@ pub(super) fn run(
     }
 }
 
+/// Runs `jobs` once without waiting, and starts none of them after `until`. Returns those that have run, those that were
+/// deferred, and the steps that remain. Without such steps, nothing has taken effect and all programs need a thread.
+pub(super) fn run_inline(
+    runner: &Arc<Runner>,
+    jobs: Vec<Entry>,
+    until: Instant,
+) -> (Vec<Entry>, Vec<Entry>, Option<Conclusion>) {
+    let user = jobs[0].user.clone();
+    let memory = runner.memory(user.clone());
+    let pacer = Pacer::new(&runner.memory.sharing, &user);
+    let mut batch = Batch {
+        inline_until: Some(until),
+        ..Batch::new(runner, (&memory, &pacer), jobs)
+    };
+    let conclusion = batch.attempt_inline();
+    (batch.jobs, batch.deferred, conclusion)
+}
+
 struct Batch<'b> {
     runner: &'b Arc<Runner>,
     service: &'b dyn Service,
@@ -129,6 +150,8 @@ struct Batch<'b> {
     deferred: Vec<Entry>,
     /// The write of the node that has delegated the programs, until it has ended.
     delegation: Option<Delegation>,
+    /// The time from which an inline batch starts no further program, or `None` if the batch has a thread.
+    inline_until: Option<Instant>,
     /// The keys that the last attempt has accessed. The next one takes them at its start.
     found_keys: BTreeSet<Bytes>,
     install_delay_max: Duration,
@@ -148,14 +171,48 @@ struct Batch<'b> {
     stalled_at: Option<Bytes>,
 }
 
-impl Batch<'_> {
+impl<'b> Batch<'b> {
+    fn new(
+        runner: &'b Arc<Runner>,
+        (memory, pacer): (&'b Memory, &'b Pacer<'b>),
+        jobs: Vec<Entry>,
+    ) -> Batch<'b> {
+        assert!(!jobs.is_empty(), "a batch has a program");
+        Batch {
+            runner,
+            service: &*runner.service,
+            memory,
+            pacer,
+            jobs,
+            deferred: Vec::new(),
+            delegation: None,
+            inline_until: None,
+            found_keys: BTreeSet::new(),
+            install_delay_max: INSTALL_DELAY_MAX,
+            round_trips_max: None,
+            may_index: true,
+            likely_limit: None,
+            was_outdated: false,
+            bulk: BulkSizes::default(),
+            always_stages: false,
+            retries: 0,
+            stalled_at: None,
+        }
+    }
+
+    /// Returns the reservations for the first attempt. Reads reserve their keys only after a conflict, so that they do
+    /// not wait for each other.
+    fn first_reservations(&self) -> Option<Reservations<'b>> {
+        let may_write = self.jobs.iter().any(|entry| !entry.job.is_read);
+        may_write.then(|| Reservations::new(self.service, &self.runner.holders))
+    }
+
     /// Makes attempts until one has a result for the programs that remain in `jobs`.
     fn repeat(&mut self) -> Result<(), Outcome> {
         let service = self.service;
         let holders = &self.runner.holders;
         let reserve = || Reservations::new(service, holders);
-        // Reads reserve their keys only after a conflict, so that they do not wait for each other.
-        let mut reservations = self.jobs.iter().any(|entry| !entry.job.is_read).then(reserve);
+        let mut reservations = self.first_reservations();
         loop {
             let fault = match self.attempt(reservations.as_ref()) {
                 Ok(result) => return result,
@@ -213,14 +270,14 @@ impl Batch<'_> {
                 | Fault::TooMuch
                 | Fault::OverBudget
                 | Fault::MemoryShort
-                | Fault::NeedsOwnNode
+                | Fault::NeedsOwnThread
                     if self.jobs.len() > 1 =>
                 {
                     self.defer_from(self.jobs.len() / 2);
                     self.found_keys.clear();
                 }
                 Fault::Failed(outcome) => return Err(outcome),
-                Fault::NeedsOwnNode => return Err(Limit::Interrupted.outcome()),
+                Fault::NeedsOwnThread => return Err(Limit::Interrupted.outcome()),
                 Fault::TooMuch => return Err(Limit::Fetched.outcome()),
                 Fault::OverBudget => return Err(Limit::Budget.outcome()),
                 Fault::MemoryShort => return Err(Limit::Overloaded.outcome()),
@@ -301,25 +358,8 @@ impl Batch<'_> {
             self.defer_from(1);
             return Err(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
         }
-        let timing = timing_of(&self.jobs[0]);
-        let remote = RemoteRows::new(self.service, reservations, self.memory, self.pacer, timing);
-        remote.may_index.set(self.may_index);
-        remote.is_optimistic.set(self.retries == 0);
-        remote.may_wait.set(!is_mixed(&self.jobs));
-        remote
-            .only_group
-            .set(self.delegation.as_ref().map(|delegation| delegation.group));
-        let declared = self.jobs.iter().flat_map(|entry| &entry.job.keys);
-        let mut keys: Vec<Bytes> = declared.cloned().collect();
-        keys.extend(std::mem::take(&mut self.found_keys));
-        let mut workspace = Workspace::new(&remote, &keys);
-        workspace.bulk = Some(self.bulk);
-        workspace.set_earlier_changes(self.runner.feeds.earlier_changes(self.service, &keys));
-        workspace.always_stages = self.always_stages;
-        if self.jobs.len() > 1 {
-            workspace.sample(&self.jobs[0].job.keys);
-        }
-        workspace.notices.is_on = self.service.journal().is_some_and(Journal::wants_events);
+        let remote = self.remote_rows(reservations);
+        let mut workspace = self.workspace(&remote);
         let limit = self.run_programs(&mut workspace, &remote);
         if self.jobs.is_empty() {
             return Ok(Ok(()));
@@ -329,6 +369,75 @@ impl Batch<'_> {
         }
         let limit = limit.or_else(|| self.stage(&mut workspace, &remote));
         self.end_attempt(limit, &mut workspace, &remote)
+    }
+
+    /// Runs the programs once without waiting. Returns the steps that make those in `jobs` take effect.
+    fn attempt_inline(&mut self) -> Option<Conclusion> {
+        let reservations = self.first_reservations();
+        let remote = self.remote_rows(reservations.as_ref());
+        let mut workspace = self.workspace(&remote);
+        self.run_programs(&mut workspace, &remote);
+        remote.check_late_reads(&workspace);
+        // The events of commands are added to the journal from a workspace, which ends with this call.
+        if self.jobs.is_empty() || remote.has_failed() || workspace.notices.is_on {
+            return None;
+        }
+        let install = workspace.install();
+        if install.is_none()
+            && (self.needs_logged_check(&workspace, &remote) || !had_one_moment(&workspace, &remote))
+        {
+            return None;
+        }
+        let unconfirmed =
+            (install.is_none() || depends_on_time(&workspace)).then(|| remote.unconfirmed.clone());
+        let delay_max = self.delay_max(workspace.shortest_lifetime_ms());
+        drop(workspace);
+        drop(remote);
+        Some(Conclusion {
+            unconfirmed,
+            install,
+            delay_max,
+            source: self.source(),
+            holder: reservations.map(Reservations::keep),
+        })
+    }
+
+    /// Returns the source of the rows for the next attempt.
+    fn remote_rows<'s>(&self, reservations: Option<&'s Reservations<'s>>) -> RemoteRows<'s>
+    where
+        'b: 's,
+    {
+        let timing = timing_of(&self.jobs[0]);
+        let remote = RemoteRows::new(self.service, reservations, self.memory, self.pacer, timing);
+        remote.may_index.set(self.may_index);
+        remote.is_optimistic.set(self.retries == 0);
+        remote.is_inline.set(self.inline_until.is_some());
+        remote.may_wait.set(self.has_first());
+        remote
+            .only_group
+            .set(self.delegation.as_ref().map(|delegation| delegation.group));
+        remote
+    }
+
+    /// Returns the workspace of an attempt, which has fetched the declared keys and those that the last attempt has found.
+    fn workspace<'s>(&mut self, remote: &'s RemoteRows<'s>) -> Workspace<'s> {
+        let declared = self.jobs.iter().flat_map(|entry| &entry.job.keys);
+        let mut keys: Vec<Bytes> = declared.cloned().collect();
+        keys.extend(std::mem::take(&mut self.found_keys));
+        let mut workspace = Workspace::new(remote, &keys);
+        workspace.bulk = Some(self.bulk);
+        workspace.set_earlier_changes(self.runner.feeds.earlier_changes(self.service, &keys));
+        workspace.always_stages = self.always_stages;
+        if self.jobs.len() > 1 {
+            workspace.sample(&self.jobs[0].job.keys);
+        }
+        workspace.notices.is_on = self.service.journal().is_some_and(Journal::wants_events);
+        workspace
+    }
+
+    /// Returns `true` if the first program may use all its time and all limits, and may wait for reserved keys.
+    fn has_first(&self) -> bool {
+        self.inline_until.is_none() && !is_mixed(&self.jobs)
     }
 
     /// Makes programs that have run take effect unless they have exceeded a `limit`, and prepares a retry after a fault.
@@ -416,7 +525,7 @@ impl Batch<'_> {
     }
 
     /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any. None
-    /// counts as the first in a mixed batch.
+    /// counts as the first in a mixed or an inline batch.
     fn run_programs<'s>(
         &mut self,
         workspace: &mut Workspace<'s>,
@@ -425,11 +534,13 @@ impl Batch<'_> {
         let started = Instant::now();
         remote.begin_running();
         let mut reply_bytes = 0;
-        let has_first = !is_mixed(&self.jobs);
+        let has_first = self.has_first();
         for at in 0..self.jobs.len() {
+            let now = Instant::now();
+            let is_late = self.inline_until.is_some_and(|until| until <= now);
             if remote.has_failed() {
                 break;
-            } else if at > 0 && is_full(workspace, remote, started.elapsed()) {
+            } else if at > 0 && (is_late || is_full(workspace, remote, now - started)) {
                 self.defer_from(at);
                 break;
             }
@@ -437,8 +548,10 @@ impl Batch<'_> {
             let is_first = at == 0 && has_first;
             let latest_deadline = if is_first {
                 job.deadline + remote.overtime_max()
+            } else if self.inline_until.is_some() {
+                now + INLINE_PROGRAM_TIME_MAX
             } else {
-                Instant::now() + LATER_PROGRAM_TIME_MAX
+                now + LATER_PROGRAM_TIME_MAX
             };
             workspace.checkpoint();
             remote
@@ -494,13 +607,7 @@ impl Batch<'_> {
             self.defer_from(at.max(1));
             return Err(Fault::Changed);
         }
-        // An `Install` checks the rows and the expiry of their keys, but no other use of the programs' time. The clock of a
-        // leader that was paused and deposed may be far behind.
-        if workspace.has_shown_time
-            || workspace.has_used_stream()
-            || workspace.shortest_lifetime_ms().is_some()
-            || workspace.has_fetched_field_deadline()
-        {
+        if depends_on_time(workspace) {
             remote.confirm()?;
         }
         if let Some(key) = self.delegation.as_ref().map(|delegation| delegation.key.clone()) {
@@ -512,22 +619,7 @@ impl Batch<'_> {
         } else if let Some(install) = workspace.install() {
             return self.install(remote, install, workspace.shortest_lifetime_ms());
         }
-        let versions = workspace.versions();
-        // A write that ended as unknown must not take effect after a later one, even if that finds nothing to change.
-        let must_settle =
-            self.jobs.iter().any(|entry| !entry.job.is_read) && remote.has_unsettled_write.get();
-        // One read of heads shows one moment, and each read of members has checked its key's version.
-        let is_one_moment = remote.head_reads.get() <= usize::from(!remote.needs_check.get());
-        // A read that needs locks would wait for the batch's own reservations, which only an `Install` passes.
-        let needs_locks = || {
-            let group = |version: Option<&(Bytes, _)>| version.map(|(key, _)| self.service.group_of(key));
-            versions.len() > FETCHED_KEYS_MAX || group(versions.first()) != group(versions.last())
-        };
-        if must_settle
-            || workspace.has_absences()
-            || versions.len() > KEYS_AT_ONCE_MAX
-            || (!is_one_moment && remote.reservations.is_some() && needs_locks())
-        {
+        if self.needs_logged_check(workspace, remote) {
             return self
                 .install(remote, workspace.check(), None)
                 .map_err(|fault| match fault {
@@ -538,11 +630,21 @@ impl Batch<'_> {
                     fault => fault,
                 });
         }
-        if is_one_moment || remote.has_versions(&versions) {
+        if had_one_moment(workspace, remote) {
             remote.confirm()
         } else {
             Err(remote.fault.take().unwrap_or(Fault::Changed))
         }
+    }
+
+    /// Returns `true` if programs without changes still need an `Install` that checks their keys.
+    fn needs_logged_check(&self, workspace: &Workspace<'_>, remote: &RemoteRows<'_>) -> bool {
+        // A write that ended as unknown must not take effect after a later one, even if that finds nothing to change.
+        let must_settle =
+            self.jobs.iter().any(|entry| !entry.job.is_read) && remote.has_unsettled_write.get();
+        // Nodes of 0.1.4 give no versions to absent keys.
+        let lacks_versions = !is_one_read(remote) && !self.service.allows(ATOMIC_LEVEL);
+        must_settle || lacks_versions || workspace.has_absences()
     }
 
     /// Sends an encoded `Install`, and waits for it. `lifetime_ms` is the shortest time to live that it sets.
@@ -555,18 +657,8 @@ impl Batch<'_> {
         payload: Bytes,
         lifetime_ms: Option<u64>,
     ) -> Result<(), Fault> {
-        let key = Command::decode(&payload)
-            .ok()
-            .and_then(|command| command.routing_key());
-        let key = Bytes::copy_from_slice(key.expect("a check has a key"));
-        let timeout = remote
-            .deadline()
-            .saturating_duration_since(Instant::now())
-            .max(INSTALL_TIMEOUT_MIN);
-        let wanted_until = self.wanted_until(lifetime_ms, timeout);
-        let request = Request::new(Target::Keys(key), Kind::Write, payload, timeout);
-        // A second copy could arrive after `wanted_until`, so an `Install` with that limit is never repeated.
-        let repetition = wanted_until.map_or(Repetition::SameWrite, |_| Repetition::Substitute);
+        let (request, repetition, wanted_until) =
+            install_request(payload, remote.deadline(), self.delay_max(lifetime_ms));
         let submit = |ticket| {
             self.runner
                 .marker
@@ -616,7 +708,7 @@ impl Batch<'_> {
     /// Proposes the `Install` of delegated programs. Their node gets its outcome, and decides about another attempt.
     fn install_delegated(&mut self, payload: Bytes, lifetime_ms: Option<u64>) -> Result<(), Fault> {
         let delegation = self.delegation.take().expect("the programs are delegated");
-        let wanted_until = self.wanted_until(lifetime_ms, INSTALL_TIMEOUT_MIN);
+        let wanted_until = wanted_until(self.delay_max(lifetime_ms), INSTALL_TIMEOUT_MIN);
         let propose = |ticket| (delegation.end)(Ending::Install(payload, ticket));
         if let Outcome::Answered(answer) = Pending::new(wanted_until, propose).wait() {
             match Answer::decode(answer) {
@@ -628,12 +720,57 @@ impl Batch<'_> {
         Err(Fault::Failed(Outcome::Unknown))
     }
 
-    /// Returns the time at which an `Install` that sets a time to live of `lifetime_ms` must be withdrawn, if that is
-    /// within its `timeout`.
-    fn wanted_until(&self, lifetime_ms: Option<u64>, timeout: Duration) -> Option<Instant> {
-        let delay_max = Duration::from_millis(lifetime_ms? / 100).max(self.install_delay_max);
-        (delay_max < timeout).then(|| Instant::now() + delay_max)
+    /// Returns the time within which an `Install` must reach its logs, if it sets a time to live of `lifetime_ms`.
+    fn delay_max(&self, lifetime_ms: Option<u64>) -> Option<Duration> {
+        Some(Duration::from_millis(lifetime_ms? / 100).max(self.install_delay_max))
     }
+}
+
+/// Returns the time at which an `Install` with this `delay_max` must be withdrawn, if that is within its `timeout`.
+fn wanted_until(delay_max: Option<Duration>, timeout: Duration) -> Option<Instant> {
+    Some(Instant::now() + delay_max.filter(|delay| *delay < timeout)?)
+}
+
+/// Returns the request for an encoded `Install`, the way to repeat it, and the time at which it must be withdrawn.
+pub(super) fn install_request(
+    payload: Bytes,
+    deadline: Instant,
+    delay_max: Option<Duration>,
+) -> (Request, Repetition, Option<Instant>) {
+    let key = Command::decode(&payload)
+        .ok()
+        .and_then(|command| command.routing_key());
+    let key = Bytes::copy_from_slice(key.expect("a check has a key"));
+    let timeout = deadline
+        .saturating_duration_since(Instant::now())
+        .max(INSTALL_TIMEOUT_MIN);
+    let wanted_until = wanted_until(delay_max, timeout);
+    // A second copy could arrive after `wanted_until`, so an `Install` with that limit is never repeated.
+    let repetition = wanted_until.map_or(Repetition::SameWrite, |_| Repetition::Substitute);
+    (
+        Request::new(Target::Keys(key), Kind::Write, payload, timeout),
+        repetition,
+        wanted_until,
+    )
+}
+
+/// Returns `true` if the reads must be confirmed even before an `Install`. That checks the rows and the expiry of their
+/// keys, but no other use of the programs' time. The clock of a leader that was paused and deposed may be far behind.
+fn depends_on_time(workspace: &Workspace<'_>) -> bool {
+    workspace.has_shown_time
+        || workspace.has_used_stream()
+        || workspace.shortest_lifetime_ms().is_some()
+        || workspace.has_fetched_field_deadline()
+}
+
+/// Returns `true` if one read of heads has shown all keys at one moment. Each read of members checks its key's version.
+fn is_one_read(remote: &RemoteRows<'_>) -> bool {
+    remote.head_reads.get() <= usize::from(!remote.needs_check.get())
+}
+
+/// Returns `true` if the fetched keys had their versions at one moment, and ends the attempt otherwise.
+fn had_one_moment(workspace: &Workspace<'_>, remote: &RemoteRows<'_>) -> bool {
+    is_one_read(remote) || remote.had_versions_at_once(&workspace.versions())
 }
 
 /// Returns `true` if a batch whose programs have run for `elapsed` must start no further one.

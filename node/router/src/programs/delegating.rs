@@ -20,6 +20,7 @@ use super::batch::INSTALL_TIMEOUT_MIN;
 use super::limits::{DELEGATED_BYTES_MAX, FETCH_PATIENCE};
 use super::pending::PROGRAM_SOURCE;
 use super::queue::{Claim, Entry, halve_mixing, is_mixed};
+use super::setbacks::{ScriptInRange, Tolerance};
 use super::wire::{ScriptBatch, ScriptUser};
 use super::{Job, Runner};
 use crate::service::marker::Repetition;
@@ -29,40 +30,20 @@ use flotilla_kv::limits::PARTICIPANT_KEYS_MAX;
 use flotilla_kv::{Answer, Command, Slice};
 use flotilla_range::journal::Journal;
 use multiraft::{GroupId, Outcome, Refusal};
-use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::ptr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// The time for which a script runs on this node after its leader has declined it. Otherwise a script that is always
-/// declined would run twice each time.
-const DECLINED_FOR: Duration = Duration::from_secs(10);
+/// The declines after which a script runs on this node for a while. Otherwise a script that is always declined would run
+/// twice each time.
+pub(super) const DECLINES: Tolerance = Tolerance {
+    failures: 4,
+    kept_for: Duration::from_secs(10),
+};
 /// The time within which a leader declines a slow script, and that script runs here for long enough to be killed.
 const RETURN_TIME: Duration = FETCH_PATIENCE.saturating_mul(3);
-/// The number of declines that a node remembers.
-const DECLINES_MAX: usize = 4096;
-
-/// A script's identity, and the range of its keys.
-type ScriptInRange = (u64, GroupId);
-
-/// The scripts that a leader has recently declined, each with the time at which it may be delegated again.
-#[derive(Default)]
-pub(super) struct Declines(Mutex<HashMap<ScriptInRange, Instant>>);
-
-impl Declines {
-    fn add(&self, script: ScriptInRange) {
-        let mut declines = self.0.lock();
-        if declines.len() < DECLINES_MAX {
-            declines.insert(script, Instant::now() + DECLINED_FOR);
-        }
-    }
-
-    pub(super) fn expire(&self, now: Instant) {
-        self.0.lock().retain(|_, until| now < *until);
-    }
-}
 
 /// The write that delegates the first scripts of a batch.
 pub(super) struct Offer {
@@ -96,10 +77,11 @@ impl DelegatedBatch {
                 self.divide_or_keep_here(jobs)
             }
             Some(Answer::Values(replies)) if replies.is_empty() => {
-                self.runner.declines.add(self.first);
+                self.runner.declines.note_failure(self.first);
                 self.divide_or_keep_here(jobs)
             }
             Some(Answer::Values(replies)) if replies.len() <= self.count => {
+                self.runner.declines.note_success(self.first);
                 let deferred = jobs.split_off(replies.len());
                 let counter = &self.runner.counters.completed;
                 counter.fetch_add(jobs.len() as u64, Ordering::Relaxed);
@@ -141,7 +123,7 @@ impl DelegatedBatch {
     }
 }
 
-fn finish_as_unknown(job: Job) {
+pub(super) fn finish_as_unknown(job: Job) {
     // A script that only reads has certainly changed nothing.
     let outcome = if job.is_read {
         Outcome::Refused(Refusal::NotLeader(None))
@@ -217,7 +199,7 @@ impl Runner {
         let mut first = None;
         for Entry { job, .. } in jobs {
             let mut script = job.program.portable()?;
-            if self.declines.0.lock().contains_key(&(script.identity, group)) {
+            if self.declines.is_barred((script.identity, group)) {
                 return None;
             }
             keys.extend(&job.keys);

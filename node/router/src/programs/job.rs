@@ -47,6 +47,12 @@ pub trait Program: Send {
         false
     }
 
+    /// Returns a hash of the program's code if it may run on a thread that must not wait, and `None` otherwise. The
+    /// program must then wait only through its [`Environment`].
+    fn inline_identity(&mut self) -> Option<u64> {
+        None
+    }
+
     /// Returns the program in the form in which another node can run it, or `None` if it must run on this one. It may
     /// block.
     fn portable(&mut self) -> Option<PortableScript<'_>> {
@@ -307,14 +313,19 @@ impl<'e, 's> Environment<'e, 's> {
         self.remote.prefetch_run.has_begun()
     }
 
-    /// Returns `true` if the program runs for a client of another node.
-    pub fn is_delegated(&self) -> bool {
-        self.remote.only_group.get().is_some()
+    /// Returns `true` if the program runs on a thread that serves connections, and must be short.
+    pub fn is_inline(&self) -> bool {
+        self.remote.is_inline.get()
     }
 
-    /// Fails if the program runs for a client of another node, which must then run it itself.
-    pub fn require_own_client(&self) -> Result<(), Limit> {
-        self.remote.require_own_client().ok_or(Limit::Interrupted)
+    /// Returns `true` if the program may only access keys, because it runs inline or for a client of another node.
+    pub fn is_restricted(&self) -> bool {
+        self.remote.is_restricted()
+    }
+
+    /// Fails if the program is restricted. It must then run again, on a thread of its client's node.
+    pub fn require_own_thread(&self) -> Result<(), Limit> {
+        self.remote.require_own_thread().ok_or(Limit::Interrupted)
     }
 
     /// Returns the keys that the batch has created or deleted, each with whether it now exists.
@@ -357,7 +368,7 @@ impl<'e, 's> Environment<'e, 's> {
     /// Sends a read to a range. A page of keys shows the batch's changes, and other answers do not. The keys of
     /// the read are not checked. Matching the changed keys against a pattern may take `steps_max` steps.
     pub fn read_range(&self, target: Target, payload: Bytes, steps_max: usize) -> Result<Outcome, Limit> {
-        self.require_own_client()?;
+        self.require_own_thread()?;
         let mut outcome = self
             .remote
             .request(target, payload.clone(), RANGE_READ_YIELDS_AFTER)

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// The maximum number of threads that run programs. Each runs one batch at a time. This limit and
 /// `PROGRAMS_WAITING_MAX` each have a reserve for other users (`sharing::admits`).
 pub const PROGRAM_THREADS_MAX: usize = 64;
-/// The size of the stack of such a thread, in bytes. Lua's parser and its libraries recurse.
-pub(super) const PROGRAM_STACK_BYTES: usize = 8 << 20;
+/// The size of the stack of a thread that runs programs, in bytes. Lua's parser and its libraries recurse.
+pub const PROGRAM_STACK_BYTES: usize = 8 << 20;
 /// The maximum number of programs that wait for a thread. Further ones are rejected as overloaded.
 pub const PROGRAMS_WAITING_MAX: usize = 64 << 10;
 /// The number of unrelated programs that are passed in the search for those that join a batch.
@@ -24,6 +24,16 @@ pub(super) const BATCH_WAIT_SOFT: Duration = Duration::from_millis(200);
 pub(super) const BATCH_BYTES_SOFT: usize = 256 << 10;
 /// The time after which a script that is not the first of its batch is stopped, and is run again in the next batch.
 pub(super) const LATER_PROGRAM_TIME_MAX: Duration = Duration::from_millis(100);
+/// The time after which a program that runs inline is stopped, and is run again on a thread.
+pub(super) const INLINE_PROGRAM_TIME_MAX: Duration = Duration::from_millis(1);
+/// The time after which the end of a gateway's turn starts no further inline program.
+pub(super) const INLINE_TURN_TIME_SOFT: Duration = Duration::from_millis(10);
+/// The maximum size of the arguments, and that of the code, of a program that runs inline, in bytes.
+pub const INLINE_BYTES_MAX: usize = 64 << 10;
+/// The maximum estimated cost of a request that runs inline (`flotilla_kv::cost`).
+pub(super) const INLINE_COST_MAX: u64 = 500_000;
+/// The maximum memory that Lua allocates for a script that runs inline, in bytes. It bounds the time of one operation.
+pub const INLINE_SCRIPT_BYTES_MAX: usize = 1 << 20;
 /// The maximum size of the arguments of the scripts that are handed to their leader together, in bytes.
 pub(super) const DELEGATED_BYTES_MAX: usize = 256 << 10;
 /// The maximum size of the replies of those scripts, in bytes. The range stores them if the scripts write.

@@ -64,6 +64,11 @@ impl Pending {
         outcome.take()
     }
 
+    /// Returns the outcome if it has arrived.
+    pub(super) fn take(&self) -> Option<Outcome> {
+        self.0.outcome.lock().take()
+    }
+
     /// Returns `true` if the request has been withdrawn because its time is over.
     pub(super) fn is_late(&self) -> bool {
         self.0.wanted_until.is_some_and(|until| until <= Instant::now())

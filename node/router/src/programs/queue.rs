@@ -9,6 +9,9 @@
 //! for a reserved key either. Its scripts return to the queue and form batches of half the size, until only those that
 //! need the key wait for it.
 //!
+//! A short program that need not wait for another is *inline*: the end of its gateway's turn takes it, in a mixed batch
+//! for each range (`inline.rs`). Threads take such a program only behind a related one.
+//!
 //! A program that needs a range which does not answer is *parked* until a probe of that range succeeds. It holds no thread
 //! and no key meanwhile, and only the later programs of its connection wait for it.
 //!
@@ -19,16 +22,22 @@ use super::job::Job;
 use super::limits::{
     BATCH_PROGRAMS_MAX, BUSY_BATCHES, PROGRAM_THREADS_MAX, PROGRAMS_EXAMINED_MAX, PROGRAMS_WAITING_MAX,
 };
+use super::setbacks::ScriptInRange;
 use crate::sharing::{UserLoad, admits};
 use bytes::Bytes;
 use multiraft::{GroupId, Outcome, Refusal};
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
-use std::sync::Arc;
+use rustc_hash::{FxHashMap, FxHashSet};
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The IDs of connections and the hashes of keys. A collision only puts two programs in order.
-pub(super) type Claim = HashSet<u64>;
+pub(super) type Claim = FxHashSet<u64>;
+
+/// The seed of the hashes of keys, which keeps clients from making them collide.
+static SEED: LazyLock<u64> = LazyLock::new(rand::random);
 
 /// A program that was submitted.
 pub(super) struct Entry {
@@ -37,7 +46,12 @@ pub(super) struct Entry {
     /// The program's place in the order of submission.
     number: u64,
     /// The program's part of a claim.
-    names: Vec<u64>,
+    names: SmallVec<u64, 2>,
+    /// The program's identity and range, while it may run inline. The group is `GroupId::META` unless it has one range.
+    inline: Option<ScriptInRange>,
+    /// That identity and range, once an inline batch has taken the program. It may then be mixed although the node is
+    /// not busy.
+    pub(super) tried_inline: Option<ScriptInRange>,
     /// The time that the program had when it was submitted.
     pub(super) timeout: Duration,
     /// The number of attempts that have ended at a range that did not answer.
@@ -82,7 +96,9 @@ impl Entry {
     pub(super) fn unqueued(job: Job, user: Arc<UserLoad>) -> Entry {
         Entry {
             number: 0,
-            names: Vec::new(),
+            names: SmallVec::new(),
+            inline: None,
+            tried_inline: None,
             timeout: job.deadline.saturating_duration_since(Instant::now()),
             stalls: 0,
             stalled_at: None,
@@ -106,6 +122,8 @@ pub(super) struct Queue {
     /// The numbers of batches that have a thread.
     batches: UserCounts,
     submitted: u64,
+    /// The number of inline programs in `waiting`.
+    inline: usize,
     /// The programs that need a silent range, and the later ones of their connections.
     parked: Vec<Entry>,
     /// The number of the first parked program of each connection.
@@ -144,6 +162,15 @@ impl UserCounts {
     }
 }
 
+/// Returns the part of a claim that `job` needs.
+fn names_of(job: &Job) -> SmallVec<u64, 2> {
+    let keys = job.keys.iter().map(|key| xxh3_64_with_seed(key, *SEED));
+    keys.chain([job.client]).collect()
+}
+
+/// The programs of one inline batch, and their claim.
+pub(super) type InlineBatch = (Vec<Entry>, Claim);
+
 fn overlaps(claim: &Claim, names: &[u64]) -> bool {
     names.iter().any(|name| claim.contains(name))
 }
@@ -161,7 +188,7 @@ impl Queue {
 
     /// Returns `true` if another thread may find a program to run.
     pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty() && self.queued.by_name.keys().any(|name| self.has_thread(name))
+        self.waiting.len() > self.inline && self.queued.by_name.keys().any(|name| self.has_thread(name))
     }
 
     #[cfg(feature = "testing")]
@@ -171,21 +198,86 @@ impl Queue {
 
     /// Adds a program. Returns `false` if it must wait for a running batch or for a thread.
     pub(super) fn push(&mut self, job: Job, user: Arc<UserLoad>) -> bool {
-        let names: Vec<u64> = job
-            .keys
-            .iter()
-            .map(|key| xxh3_64(key))
-            .chain([job.client])
-            .collect();
+        let names = names_of(&job);
         let is_free = !overlaps(&self.running, &names) && self.has_thread(&user.name);
-        self.queued.add(&user);
-        self.submitted += 1;
-        self.waiting.push_back(Entry {
-            number: self.submitted,
+        self.append(Entry {
             names,
             ..Entry::unqueued(job, user)
         });
         is_free
+    }
+
+    /// Adds an inline program. Returns it if it must wait for a running batch, or if many programs wait for threads.
+    pub(super) fn push_inline(
+        &mut self,
+        job: Job,
+        user: Arc<UserLoad>,
+        program: ScriptInRange,
+    ) -> Result<(), Job> {
+        let names = names_of(&job);
+        let has_backlog =
+            self.waiting.len() - self.inline >= PROGRAMS_EXAMINED_MAX || !self.silent.is_empty();
+        if has_backlog || overlaps(&self.running, &names) || !self.has_room(&user) {
+            return Err(job);
+        }
+        self.inline += 1;
+        self.append(Entry {
+            names,
+            inline: Some(program),
+            ..Entry::unqueued(job, user)
+        });
+        Ok(())
+    }
+
+    fn append(&mut self, entry: Entry) {
+        self.queued.add(&entry.user);
+        self.submitted += 1;
+        self.waiting.push_back(Entry {
+            number: self.submitted,
+            ..entry
+        });
+    }
+
+    /// Removes the inline programs, in one batch for each range and user. Those that would overtake a program outside their batch
+    /// stay, and wait for a thread.
+    pub(super) fn take_inline(&mut self) -> Vec<InlineBatch> {
+        let mut batches: Vec<InlineBatch> = Vec::new();
+        // The batch that each range and user is filling.
+        let mut open = FxHashMap::default();
+        let mut passed_claim = Claim::default();
+        for mut entry in std::mem::take(&mut self.waiting) {
+            let place = entry.inline.map(|(_, group)| (group, Arc::as_ptr(&entry.user)));
+            let own = place.and_then(|place| open.get(&place).copied());
+            let own = own.filter(|at: &usize| batches[*at].0.len() < BATCH_PROGRAMS_MAX);
+            // `running` already includes the batches of this call.
+            let is_held = |name: &u64| {
+                passed_claim.contains(name)
+                    || (self.running.contains(name) && own.is_none_or(|at| !batches[at].1.contains(name)))
+            };
+            let Some(place) = place.filter(|_| self.silent.is_empty() && !entry.names.iter().any(is_held))
+            else {
+                entry.inline = None;
+                passed_claim.extend(entry.names.iter());
+                self.waiting.push_back(entry);
+                continue;
+            };
+            let at = own.unwrap_or_else(|| {
+                // Programs with keys in several ranges would make their batch a transaction.
+                if place.0 != GroupId::META {
+                    open.insert(place, batches.len());
+                }
+                batches.push(InlineBatch::default());
+                batches.len() - 1
+            });
+            let (jobs, claim) = &mut batches[at];
+            self.queued.remove(&entry.user);
+            self.running.extend(entry.names.iter());
+            claim.extend(entry.names.iter());
+            entry.tried_inline = entry.inline.take();
+            jobs.push(entry);
+        }
+        self.inline = 0;
+        batches
     }
 
     /// Removes the first program that may run, together with the later ones that would have to wait for it, and
@@ -196,17 +288,18 @@ impl Queue {
         }
         let is_busy = self.batches.total >= BUSY_BATCHES;
         let mut jobs: Vec<Entry> = Vec::new();
-        let mut claim = Claim::new();
+        let mut claim = Claim::default();
         // The range of all programs so far, if others may be mixed with them.
         let mut mixed_group = None;
         let mut mixed_size_max = BATCH_PROGRAMS_MAX;
         let mut passed = Vec::new();
-        let mut passed_claim = Claim::new();
+        let mut passed_claim = Claim::default();
         while jobs.len() < BATCH_PROGRAMS_MAX && (jobs.is_empty() || passed.len() < PROGRAMS_EXAMINED_MAX) {
             let Some(mut entry) = self.waiting.pop_front() else {
                 break;
             };
             if self.must_park(&entry, &group_of) {
+                self.inline -= usize::from(entry.inline.take().is_some());
                 let first = self.first_parked.entry(entry.job.client).or_insert(entry.number);
                 *first = entry.number.min(*first);
                 self.parked.push(entry);
@@ -215,7 +308,7 @@ impl Queue {
             // A program that shares a name with one that was passed over must not overtake it.
             let must_wait = overlaps(&self.running, &entry.names) || overlaps(&passed_claim, &entry.names);
             let is_related = overlaps(&claim, &entry.names);
-            let group = (is_busy && !must_wait)
+            let group = ((is_busy || entry.tried_inline.is_some()) && !must_wait)
                 .then(|| entry.mixable_group(&group_of))
                 .flatten();
             let size_max = mixed_size_max.min(entry.mixed_size_max);
@@ -226,20 +319,21 @@ impl Queue {
                     && Arc::ptr_eq(&first.user, &entry.user)
             };
             let fits = match jobs.first() {
-                _ if must_wait => false,
+                _ if must_wait || (entry.inline.is_some() && !is_related) => false,
                 None => self.has_thread(&entry.user.name),
                 Some(first) if is_mixed(&jobs) => may_mix(first),
                 Some(first) => is_related || may_mix(first),
             };
             if fits {
+                self.inline -= usize::from(entry.inline.take().is_some());
                 entry.is_unrelated = !jobs.is_empty() && !is_related;
                 mixed_group = group.filter(|_| jobs.is_empty() || group == mixed_group);
                 mixed_size_max = size_max;
                 self.queued.remove(&entry.user);
-                claim.extend(&entry.names);
+                claim.extend(entry.names.iter());
                 jobs.push(entry);
             } else {
-                passed_claim.extend(&entry.names);
+                passed_claim.extend(entry.names.iter());
                 passed.push(entry);
             }
         }
@@ -273,7 +367,9 @@ impl Queue {
 
     /// Ends the batch that has `claim`, and returns its `deferred` programs to the queue, before all others.
     pub(super) fn release(&mut self, claim: &Claim, mut deferred: Vec<Entry>) {
-        self.running.retain(|name| !claim.contains(name));
+        for name in claim {
+            self.running.remove(name);
+        }
         for entry in &mut deferred {
             entry.is_unrelated = false;
             self.queued.add(&entry.user);
@@ -334,6 +430,7 @@ impl Queue {
         if self.waiting.iter().any(is_due) {
             let (due, left): (VecDeque<_>, _) = self.waiting.drain(..).partition(is_due);
             self.waiting = left;
+            self.inline -= due.iter().filter(|entry| entry.inline.is_some()).count();
             expired.extend(
                 due.into_iter()
                     .map(|entry| (entry.job, Outcome::Refused(Refusal::Overloaded))),

@@ -31,8 +31,10 @@ use flotilla_kv::head::{self, Summary};
 use flotilla_kv::limits::{PARTICIPANT_KEYS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::{FetchedHead, Source, Workspace};
 use flotilla_kv::query::fetch::{Members, Reservation};
+use flotilla_kv::query::multi_get::is_absent_version;
 use flotilla_kv::record::Record;
-use flotilla_kv::{Answer, Command, Query, Slice, Stage};
+use flotilla_kv::{Answer, Command, MultiGet, Query, Slice, Stage};
+use flotilla_range::seams::{self, Check};
 use flotilla_range::time::wall_clock;
 use multiraft::{GroupId, Outcome, Refusal};
 use std::any::Any;
@@ -81,8 +83,8 @@ pub(super) enum Fault {
     MemoryShort,
     /// The attempt has used up its time while its ranges were answering.
     TimedOut,
-    /// A delegated program must run on the node of its client.
-    NeedsOwnNode,
+    /// A delegated or inline program must run on a thread of its client's node.
+    NeedsOwnThread,
     /// The range of this key does not answer.
     Stalled(Bytes),
     /// A request has failed with this outcome.
@@ -140,6 +142,8 @@ pub(super) struct RemoteRows<'s> {
     pub(super) may_wait: Cell<bool>,
     /// The only range that the programs may access, if another node has delegated them.
     pub(super) only_group: Cell<Option<GroupId>>,
+    /// Whether the attempt ends instead of waiting (`inline.rs`).
+    pub(super) is_inline: Cell<bool>,
     /// All keys that were requested.
     pub(super) keys: RefCell<BTreeSet<Bytes>>,
     /// Whether a key was fetched while its range had an unsettled write (`Service::has_unsettled_write`).
@@ -162,7 +166,7 @@ pub(super) struct RemoteRows<'s> {
     charge: Cell<Charge>,
     /// The charge for expanded requests, which is kept until the changes are installed.
     pub(super) expansion: RefCell<Charge>,
-    unconfirmed: UnconfirmedReads,
+    pub(super) unconfirmed: UnconfirmedReads,
     /// The memory of the script that is running, if there is one.
     pub(super) script: RefCell<Weak<ScriptBudget>>,
 }
@@ -194,6 +198,7 @@ impl<'s> RemoteRows<'s> {
             is_optimistic: Cell::new(false),
             may_wait: Cell::new(true),
             only_group: Cell::new(None),
+            is_inline: Cell::new(false),
             keys: RefCell::default(),
             has_unsettled_write: Cell::new(false),
             head_reads: Cell::new(0),
@@ -295,6 +300,9 @@ impl<'s> RemoteRows<'s> {
     /// Waits for the script's next turn. That time does not count as running, so a script that misses its
     /// deadline because of it gets an error that invites a retry.
     pub(super) fn pace(&self, deadline: Instant) {
+        if self.is_inline.get() {
+            return;
+        }
         let paused = Instant::now();
         self.pacer.next_turn(deadline);
         self.discount(paused);
@@ -309,12 +317,17 @@ impl<'s> RemoteRows<'s> {
         None
     }
 
-    /// Ends the attempt and returns `None` if another node has delegated the programs.
-    pub(super) fn require_own_client(&self) -> Option<()> {
-        match self.only_group.get() {
-            Some(_) => self.fail(Fault::NeedsOwnNode),
-            None => Some(()),
+    /// Returns `true` if another node has delegated the programs, or if they run inline.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.only_group.get().is_some() || self.is_inline.get()
+    }
+
+    /// Ends the attempt and returns `None` if the programs are restricted.
+    pub(super) fn require_own_thread(&self) -> Option<()> {
+        if self.is_restricted() {
+            return self.fail(Fault::NeedsOwnThread);
         }
+        Some(())
     }
 
     /// Notes that the declared keys have arrived, and that the programs begin to run.
@@ -346,16 +359,20 @@ impl<'s> RemoteRows<'s> {
     /// Sends a query that names its keys, and returns its answer unless the request or an earlier one has failed.
     pub(super) fn read(&self, query: &Query<'_>) -> Option<Answer> {
         let target = Target::Keys(Bytes::copy_from_slice(query.routing_key()?));
-        let sent = Instant::now();
-        let payload = query.encode();
         // An `Install` checks the versions of the fetched keys, but nothing else that a program has read.
         let is_checked = matches!(
             query,
             Query::Heads { .. } | Query::Members(_) | Query::Versions { .. }
         );
+        self.read_encoded((target, query.encode()), is_checked)
+    }
+
+    /// Sends an encoded read as `read` does. Its confirmation may be deferred if the `Install` would check it.
+    fn read_encoded(&self, read: (Target, Bytes), is_checked: bool) -> Option<Answer> {
+        let sent = Instant::now();
         let may_defer = is_checked && self.is_optimistic.get();
         let is_late = self.deadline() < sent + TELLING_TIMEOUT_MIN && self.was_slow_at(sent);
-        let outcome = self.send_read((target, payload), Duration::MAX, may_defer)?;
+        let outcome = self.send_read(read, Duration::MAX, may_defer)?;
         match &outcome {
             Outcome::Answered(bytes) => match Answer::decode(bytes.clone()) {
                 Some(Answer::Failed(_)) | None => self.fail(Fault::Failed(outcome)),
@@ -384,8 +401,24 @@ impl<'s> RemoteRows<'s> {
     }
 
     fn send_read(&self, read: (Target, Bytes), yields_after: Duration, may_defer: bool) -> Option<Outcome> {
+        if self.is_inline.get() {
+            return self
+                .read_at_once(read)
+                .or_else(|| self.fail(Fault::NeedsOwnThread));
+        }
         self.pacer.end_turn();
         self.blocked(|| self.wait_for_read(read, yields_after, may_defer))
+    }
+
+    /// Returns the outcome of a read if this thread can evaluate it.
+    fn read_at_once(&self, (target, payload): (Target, Bytes)) -> Option<Outcome> {
+        // A reservation that is on its way to another node could be overtaken by its release.
+        let group = target.resolve(|key| self.service.group_of(key));
+        if self.has_failed() || self.service.is_led_elsewhere(group) {
+            return None;
+        }
+        let request = Request::new(target, Kind::Read, payload, self.timing.patience);
+        self.unconfirmed.submit(self.service, request).take()
     }
 
     fn wait_for_read(
@@ -466,25 +499,77 @@ impl<'s> RemoteRows<'s> {
             return;
         }
         self.checked.set((reads, due));
-        let versions = workspace.versions();
-        let by_range = versions
-            .chunk_by(|(one, _), (next, _)| self.service.group_of(one) == self.service.group_of(next));
-        for versions in by_range.flat_map(|versions| versions.chunks(FETCHED_KEYS_MAX)) {
-            if !self.has_versions(versions) {
-                return;
-            }
-        }
+        self.has_versions(&workspace.versions());
     }
 
-    /// Returns `true` if the keys have these versions at one moment, and ends the attempt otherwise.
-    pub(super) fn has_versions(&self, versions: &[(Bytes, Option<u64>)]) -> bool {
-        let keys = versions.iter().map(|(key, _)| Slice(key)).collect();
-        let encode = |version: u64| Bytes::copy_from_slice(&version.to_le_bytes());
-        let expected = versions.iter().map(|(_, version)| version.map(encode));
-        match self.read(&Query::Versions { keys }) {
-            Some(Answer::Values(found)) if expected.eq(found.iter().cloned()) => true,
-            _ => self.fail::<()>(Fault::Changed).is_some(),
+    /// Returns `true` if each key had its version at some moment during this call, and ends the attempt otherwise. The keys
+    /// of one request are read at the same moment.
+    fn has_versions(&self, versions: &[(Bytes, Option<u64>)]) -> bool {
+        self.by_request(versions).all(|versions| {
+            let keys = versions.iter().map(|(key, _)| Slice(key)).collect();
+            match self.read(&Query::Versions { keys }) {
+                Some(Answer::Values(found)) if are_versions(versions, &found) => true,
+                _ => self.fail::<()>(Fault::Changed).is_some(),
+            }
+        })
+    }
+
+    /// Returns `true` if the fetched keys had these versions at one moment, and ends the attempt otherwise. It takes no
+    /// lock, and writes no entry.
+    ///
+    /// A key that still has its version has had it since its fetch, so all such keys had theirs when this call began. An absent key
+    /// may have come and gone, so its range is asked twice for a version that shows that. The other keys are checked after the
+    /// first of these reads, and the moment lies just before that check. `node/gateway/src/fanout/passes.rs` explains why a
+    /// transaction cannot slip through.
+    pub(super) fn had_versions_at_once(&self, versions: &[(Bytes, Option<u64>)]) -> bool {
+        if self.by_request(versions).nth(1).is_none() {
+            return self.has_versions(versions);
         }
+        let (present, absent): (Vec<_>, Vec<_>) = versions
+            .iter()
+            .cloned()
+            .partition(|(_, version)| version.is_some());
+        let Some(before) = self.absent_versions(&absent) else {
+            return false;
+        };
+        let is_unchanged = self.has_versions(&present)
+            && self
+                .absent_versions(&absent)
+                .is_some_and(|after| after == before || seams::skips(Check::AbsentKeys));
+        is_unchanged || self.fail::<()>(Fault::Changed).is_some()
+    }
+
+    /// Returns a version for each of the `absent` keys that changes if the key is created. Ends the attempt if one exists.
+    fn absent_versions(&self, absent: &[(Bytes, Option<u64>)]) -> Option<Vec<Bytes>> {
+        let mut versions = Vec::new();
+        for keys in self.by_request(absent) {
+            let names = keys.iter().map(|(key, _)| Slice(key)).collect();
+            let payload = MultiGet::encode_versions(names, |level| self.service.allows(level));
+            let Answer::Values(found) = self.read_encoded((Target::Key(keys[0].0.clone()), payload), true)?
+            else {
+                return self.fail(Fault::Changed);
+            };
+            versions.extend(
+                found
+                    .into_iter()
+                    .flatten()
+                    .filter(|version| is_absent_version(version)),
+            );
+        }
+        // The answer also has too few versions if a split has divided the keys.
+        (versions.len() == absent.len())
+            .then_some(versions)
+            .or_else(|| self.fail(Fault::Changed))
+    }
+
+    /// Divides keys in ascending order into the parts that one request can read.
+    fn by_request<'k>(
+        &self,
+        keys: &'k [(Bytes, Option<u64>)],
+    ) -> impl Iterator<Item = &'k [(Bytes, Option<u64>)]> {
+        let by_range =
+            keys.chunk_by(|(one, _), (next, _)| self.service.group_of(one) == self.service.group_of(next));
+        by_range.flat_map(|keys| keys.chunks(FETCHED_KEYS_MAX))
     }
 
     /// Returns `true` if an idle node would have memory for `more` bytes beside the attempt's rows, its
@@ -625,6 +710,13 @@ impl<'s> RemoteRows<'s> {
     }
 }
 
+/// Returns `true` if the answer to a `Query::Versions` shows the `expected` versions.
+fn are_versions(expected: &[(Bytes, Option<u64>)], found: &[Option<Bytes>]) -> bool {
+    let encode = |version: u64| Bytes::copy_from_slice(&version.to_le_bytes());
+    let expected = expected.iter().map(|(_, version)| version.map(encode));
+    expected.eq(found.iter().cloned())
+}
+
 impl Source for RemoteRows<'_> {
     fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
         // Waiting while it holds a reservation could make the batch part of a deadlock.
@@ -634,7 +726,7 @@ impl Source for RemoteRows<'_> {
         if let Some(group) = self.only_group.get()
             && (named > PARTICIPANT_KEYS_MAX || keys.iter().any(|key| self.service.group_of(key) != group))
         {
-            self.require_own_client()?;
+            self.require_own_thread()?;
         }
         let mut heads = self.leased_heads(keys);
         if heads.len() == keys.len() {
@@ -700,7 +792,7 @@ impl Source for RemoteRows<'_> {
 
     fn extend_deadline(&self) {
         // The node that has delegated the programs would not wait longer.
-        if self.require_own_client().is_none() {
+        if self.require_own_thread().is_none() {
             return;
         }
         let needed = (Instant::now() + self.timing.timeout).saturating_duration_since(self.timing.deadline);

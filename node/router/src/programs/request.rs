@@ -1,9 +1,11 @@
 //! The program that consists of one request.
 
 use super::job::{Environment, Job, Limit, Program};
+use super::limits::{INLINE_BYTES_MAX, INLINE_COST_MAX};
 use crate::memory::Charge;
 use crate::service::{Connection, Kind, Request, is_wanted};
 use bytes::Bytes;
+use flotilla_kv::description::ReadingSteps;
 use multiraft::{Outcome, Refusal, Ticket};
 use std::time::Instant;
 
@@ -40,7 +42,7 @@ impl Job {
         Job {
             client: connection.id,
             keys,
-            is_read: request.kind == Kind::Read,
+            is_read: request.kind == Kind::Read || request.description.reading_steps == ReadingSteps::All,
             deadline,
             program: Box::new(RequestProgram {
                 request,
@@ -67,6 +69,14 @@ impl Program for RequestProgram {
         self.charge = environment.charge(answer.len())?;
         self.answer = answer;
         Ok(())
+    }
+
+    fn inline_identity(&mut self) -> Option<u64> {
+        let is_short = self
+            .request
+            .estimate
+            .is_some_and(|estimate| estimate.cost <= INLINE_COST_MAX);
+        (is_short && self.request.payload.len() <= INLINE_BYTES_MAX).then_some(0)
     }
 
     fn is_wanted(&self) -> bool {

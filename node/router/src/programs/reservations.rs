@@ -7,6 +7,7 @@ use flotilla_kv::{Direction, Query, Slice};
 use multiraft::GroupId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::mem::ManuallyDrop;
 use std::time::{Duration, Instant};
 
 /// The interval between two renewals. A leader ends a reservation after a second without one.
@@ -27,6 +28,18 @@ struct Holding {
 }
 
 impl Holders {
+    /// Ends the reservations of `holder`.
+    pub(super) fn release(&self, service: &dyn Service, holder: u64) {
+        let holding = self.0.lock().remove(&holder);
+        for key in holding.iter().flat_map(|holding| holding.groups.values()) {
+            let release = Query::Release {
+                key: Slice(key),
+                holder,
+            };
+            send(service, key, &release);
+        }
+    }
+
     /// Renews the reservations that are due.
     ///
     /// It leaves out a batch that has been blocked for a while. Such a batch may wait for a lock whose
@@ -94,18 +107,13 @@ impl<'s> Reservations<'s> {
     }
 
     pub(super) fn release(&self) {
-        let holder = self.holder;
-        let holding = self.holders.0.lock().remove(&self.holder);
-        for key in holding.iter().flat_map(|holding| holding.groups.values()) {
-            send(
-                self.service,
-                key,
-                &Query::Release {
-                    key: Slice(key),
-                    holder,
-                },
-            );
-        }
+        self.holders.release(self.service, self.holder);
+    }
+
+    /// Keeps the reservations while the batch waits without a thread. Returns the holder for [`Holders::release`].
+    pub(super) fn keep(self) -> u64 {
+        self.set_blocked_since(Some(Instant::now()));
+        ManuallyDrop::new(self).holder
     }
 
     /// Notes the time `since` which the batch waits for a request, or that it no longer does.

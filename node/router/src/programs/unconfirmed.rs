@@ -8,7 +8,8 @@
 //! This applies to the ranges that this node leads. Other nodes confirm a fetch before they respond.
 
 use super::pending::{PROGRAM_SOURCE, Pending};
-use crate::service::{LeaderTerm, Request, Service};
+use crate::service::{Joiner, LeaderTerm, Request, Service, joined_tickets};
+use bytes::Bytes;
 use multiraft::{AnswerSink, GroupId, Outcome, Term, Ticket};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -35,12 +36,39 @@ impl UnconfirmedReads {
 
     /// Blocks the thread for at most a round trip, and returns `true` if all reads so far were current.
     pub(super) fn confirm(&self, service: &dyn Service) -> bool {
+        let pending = Pending::new(None, |ticket| self.request_confirmation(service, ticket));
+        matches!(pending.wait(), Outcome::Answered(_))
+    }
+
+    /// Gives `ticket` an answer if all reads so far were current, and another outcome otherwise.
+    pub(super) fn request_confirmation(&self, service: &dyn Service, ticket: Ticket) {
         let leaders = std::mem::take(&mut *self.0.lock());
-        let ask = |leader| Pending::new(None, |ticket| service.confirm(leader, ticket));
-        let asked = Vec::from_iter(leaders.into_iter().map(ask));
-        asked
-            .iter()
-            .all(|pending| matches!(pending.wait(), Outcome::Answered(_)))
+        let outcome = Outcome::Answered(Bytes::new());
+        if leaders.is_empty() {
+            return ticket.answer(outcome);
+        }
+        let tickets = joined_tickets(leaders.len(), AllConfirmed { outcome, ticket });
+        for (leader, ticket) in leaders.into_iter().zip(tickets) {
+            service.confirm(leader, ticket);
+        }
+    }
+}
+
+/// The joint outcome of several confirmations.
+struct AllConfirmed {
+    outcome: Outcome,
+    ticket: Ticket,
+}
+
+impl Joiner for AllConfirmed {
+    fn add(&mut self, _part: usize, outcome: Outcome) {
+        if !matches!(outcome, Outcome::Answered(_)) {
+            self.outcome = outcome;
+        }
+    }
+
+    fn finish(self) {
+        self.ticket.answer(self.outcome);
     }
 }
 

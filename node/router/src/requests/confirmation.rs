@@ -64,6 +64,7 @@ use flotilla_range::seams::{self, Check};
 use multiraft::internal::{Electorate, Event, Terms};
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, ReadPolicy, Refusal, ReplicaId, Term, Ticket};
 use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -118,7 +119,8 @@ struct State {
 
 /// A read that was evaluated, and whose answer is held.
 pub(super) struct WaitingRead {
-    pub(super) leader: LeaderTerm,
+    /// The leaderships under which it was evaluated. There is at least one, and all must be confirmed.
+    pub(super) leaders: SmallVec<LeaderTerm, 2>,
     /// The size of the answer, in bytes.
     pub(super) bytes: usize,
     pub(super) arrived: Instant,
@@ -129,19 +131,52 @@ pub(super) struct WaitingRead {
     pub(super) complete: Completion,
 }
 
-/// An exchange in flight, with the ranges that it has not decided yet.
+/// An exchange in flight.
 struct Exchange {
     started: Instant,
     open_calls: usize,
-    ranges: BTreeMap<GroupId, RangeTally>,
+    /// The leaderships that are not decided yet.
+    tallies: BTreeMap<GroupId, RangeTally>,
+    /// The leaderships that a quorum has confirmed, in ascending order.
+    confirmed: Vec<LeaderTerm>,
+    /// The reads that are not decided yet.
+    reads: Vec<WaitingRead>,
 }
 
-/// The reads of one range in an exchange, and the replicas that have shown their term.
+/// The replicas of one range that have shown their leader's term in an exchange.
 struct RangeTally {
     leader: LeaderTerm,
     electorate: Arc<Electorate>,
     in_term: Vec<ReplicaId>,
-    reads: Vec<WaitingRead>,
+}
+
+impl Exchange {
+    fn is_confirmed(&self, leader: &LeaderTerm) -> bool {
+        self.confirmed.binary_search(leader).is_ok()
+    }
+
+    fn is_open(&self, leader: &LeaderTerm) -> bool {
+        let tally = self.tallies.get(&leader.group);
+        tally.is_some_and(|tally| tally.leader == *leader)
+    }
+
+    fn confirm(&mut self, leader: LeaderTerm) {
+        let at = self.confirmed.partition_point(|other| *other < leader);
+        self.confirmed.insert(at, leader);
+    }
+
+    /// Returns whether `read` is confirmed, or `None` if a further response can still confirm it.
+    fn verdict(&self, read: &WaitingRead) -> Option<bool> {
+        let mut missing = read
+            .leaders
+            .iter()
+            .filter(|leader| !self.is_confirmed(leader))
+            .peekable();
+        if missing.peek().is_none() {
+            return Some(true);
+        }
+        (!missing.all(|leader| self.is_open(leader))).then_some(false)
+    }
 }
 
 /// The reads that can be completed once the lock is released, each with whether it is confirmed.
@@ -185,24 +220,16 @@ impl State {
         GATHERING_TIME_MAX.min(2 * GATHERING_PER_READ * self.wanted() as u32)
     }
 
-    /// Moves `reads`, which were in flight, into `verdicts`.
-    fn decide(
-        &mut self,
-        reads: impl IntoIterator<Item = WaitingRead>,
-        is_confirmed: bool,
-        verdicts: &mut Verdicts,
-    ) {
-        for read in reads {
-            self.in_flight -= 1;
-            self.bytes -= read.bytes;
-            verdicts.push((read, is_confirmed));
-        }
+    /// Moves `read`, which was in flight, into `verdicts`.
+    fn decide(&mut self, read: WaitingRead, is_confirmed: bool, verdicts: &mut Verdicts) {
+        self.in_flight -= 1;
+        self.bytes -= read.bytes;
+        verdicts.push((read, is_confirmed));
     }
 
-    /// Fails the reads of `tally`, and lets the next reads of its range use ReadIndex for a while.
-    fn give_up(&mut self, tally: RangeTally, now: Instant, verdicts: &mut Verdicts) {
-        self.failed.insert(tally.leader, now + READ_INDEX_PERIOD);
-        self.decide(tally.reads, false, verdicts);
+    /// Lets the next reads under `leader` use ReadIndex for a while.
+    fn give_up(&mut self, leader: LeaderTerm, now: Instant) {
+        self.failed.insert(leader, now + READ_INDEX_PERIOD);
     }
 
     /// Counts the `terms` with which a node has responded for its replicas of some ranges.
@@ -211,27 +238,25 @@ impl State {
         exchange: &mut Exchange,
         terms: impl Iterator<Item = (GroupId, (ReplicaId, Term))>,
         now: Instant,
-        verdicts: &mut Verdicts,
     ) {
-        let waiting = self.in_flight + self.gathered.len();
         for (group, (replica, term)) in terms {
-            let Some(tally) = exchange.ranges.get_mut(&group) else {
+            let Some(tally) = exchange.tallies.get_mut(&group) else {
                 continue;
             };
-            if term == tally.leader.term || seams::skips(Check::Term) {
+            let leader = tally.leader;
+            if term == leader.term || seams::skips(Check::Term) {
                 tally.in_term.push(replica);
             }
-            let is_confirmed = tally.electorate.is_quorum(&tally.in_term);
-            // A later term means that the leader is about to step down, so the other responses are not awaited.
-            if is_confirmed || term > tally.leader.term {
-                let tally = exchange.ranges.remove(&group).expect("it was just found");
-                if is_confirmed {
-                    self.expected = self.expected.max(waiting);
-                    self.decide(tally.reads, true, verdicts);
-                } else {
-                    self.give_up(tally, now, verdicts);
-                }
+            if tally.electorate.is_quorum(&tally.in_term) {
+                self.expected = self.expected.max(self.in_flight + self.gathered.len());
+                exchange.confirm(leader);
+            } else if term > leader.term {
+                // The leader is about to step down, so the other responses are not awaited.
+                self.give_up(leader, now);
+            } else {
+                continue;
             }
+            exchange.tallies.remove(&group);
         }
     }
 }
@@ -305,6 +330,31 @@ impl Shared {
         (self.push)(group, read);
     }
 
+    /// Passes the `outcome` of a `query` that was evaluated under `leader` to `ticket`, once it is confirmed. Repeats the
+    /// query with ReadIndex otherwise.
+    pub(super) fn answer_once_confirmed(
+        &self,
+        leader: LeaderTerm,
+        query: Bytes,
+        outcome: Outcome,
+        ticket: Ticket,
+    ) {
+        let LeaderTerm { group, term } = leader;
+        let Outcome::Answered(answer) = &outcome else {
+            return ticket.answer(outcome);
+        };
+        // These answers hold no data, and only cause a retry. The followers of a merged range may be gone already.
+        let is_retried = met_lock(group, &outcome) || (group != GroupId::META && is_wrong_range(answer));
+        if is_retried || ticket.sink.defer_confirmation(ticket.number, group, term) {
+            return ticket.answer(outcome);
+        }
+        let read = self.waiting_read(leader, answer.len(), move |shared, waited| match waited {
+            Ok(_) => ticket.answer(outcome),
+            Err(_) => (shared.push)(group, event(group, Kind::Read, query, ticket)),
+        });
+        self.await_confirmation(read);
+    }
+
     /// Confirms the earlier reads that were evaluated under `leader`. See `Service::confirm`.
     pub(super) fn confirm_deferred(&self, leader: LeaderTerm, ticket: Ticket) {
         self.await_confirmation(self.waiting_read(leader, 0, |_, waited| {
@@ -324,7 +374,7 @@ impl Shared {
     ) -> WaitingRead {
         let arrived = (self.now)();
         WaitingRead {
-            leader,
+            leaders: SmallVec::from([leader]),
             bytes,
             arrived,
             patience: CONFIRMATION_TIMEOUT,
@@ -400,9 +450,9 @@ impl Shared {
         state.gathered_since = None;
         state.in_flight += state.gathered.len();
         let mut verdicts = Verdicts::new();
-        let ranges = self.take_gathered(&mut state, &mut verdicts);
+        let mut exchange = self.take_gathered(&mut state);
         let mut calls: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
-        for (group, tally) in &ranges {
+        for (group, tally) in &exchange.tallies {
             for node in tally.electorate.peers() {
                 let groups = calls.entry(node).or_default();
                 if groups.last() != Some(group) {
@@ -420,11 +470,7 @@ impl Shared {
         for node in calls.keys() {
             *state.calls.entry(*node).or_default() += 1;
         }
-        let exchange = Exchange {
-            started: (self.now)(),
-            open_calls: calls.len(),
-            ranges,
-        };
+        exchange.open_calls = calls.len();
         self.keep_or_end(&mut state, number, exchange, &mut verdicts);
         self.complete_reads(state, verdicts);
         for (node, groups) in calls {
@@ -438,35 +484,36 @@ impl Shared {
         }
     }
 
-    /// Sorts the gathered reads by range. Decides those whose leader has stepped down, or is the only voter.
-    fn take_gathered(&self, state: &mut State, verdicts: &mut Verdicts) -> BTreeMap<GroupId, RangeTally> {
-        let mut ranges: BTreeMap<GroupId, RangeTally> = BTreeMap::new();
+    /// Returns the exchange of the gathered reads. It has no tally for a leader that has stepped down, or is the only voter.
+    fn take_gathered(&self, state: &mut State) -> Exchange {
         let room = Vec::with_capacity(state.gathered.len());
-        for read in std::mem::replace(&mut state.gathered, room) {
-            let leader = read.leader;
-            if let Some(tally) = ranges
-                .get_mut(&leader.group)
-                .filter(|tally| tally.leader == leader)
-            {
-                tally.reads.push(read);
+        let reads = std::mem::replace(&mut state.gathered, room);
+        let mut exchange = Exchange {
+            started: (self.now)(),
+            open_calls: 0,
+            tallies: BTreeMap::new(),
+            confirmed: Vec::new(),
+            reads: Vec::new(),
+        };
+        for leader in reads.iter().flat_map(|read| &read.leaders).copied() {
+            if exchange.tallies.contains_key(&leader.group) || exchange.is_confirmed(&leader) {
                 continue;
             }
             // All gathered reads were evaluated before this lookup, which is the leader's own part of the quorum.
             match self.confirmations.electorate(leader) {
-                Some(electorate) if electorate.is_quorum(&[]) => state.decide([read], true, verdicts),
-                Some(electorate) if !ranges.contains_key(&leader.group) => {
+                Some(electorate) if electorate.is_quorum(&[]) => exchange.confirm(leader),
+                Some(electorate) => {
                     let tally = RangeTally {
                         leader,
                         electorate,
                         in_term: Vec::new(),
-                        reads: vec![read],
                     };
-                    ranges.insert(leader.group, tally);
+                    exchange.tallies.insert(leader.group, tally);
                 }
-                _ => state.decide([read], false, verdicts),
+                None => {}
             }
         }
-        ranges
+        Exchange { reads, ..exchange }
     }
 
     /// Handles the end of the call to `node` in exchange `number`. `terms` is empty if the call has failed.
@@ -480,19 +527,25 @@ impl Shared {
         let mut verdicts = Verdicts::new();
         let shown = groups.iter().zip(terms);
         let shown = shown.filter_map(|(group, term)| Some((*group, (*term)?)));
-        state.count(&mut exchange, shown, (self.now)(), &mut verdicts);
+        state.count(&mut exchange, shown, (self.now)());
         self.keep_or_end(&mut state, number, exchange, &mut verdicts);
         self.complete_reads(state, verdicts);
     }
 
-    /// Stores `exchange` if a response can still confirm one of its ranges, and otherwise fails their reads.
-    fn keep_or_end(&self, state: &mut State, number: u64, exchange: Exchange, verdicts: &mut Verdicts) {
-        if exchange.open_calls > 0 && !exchange.ranges.is_empty() {
-            state.exchanges.insert(number, exchange);
-            return;
+    /// Moves the decided reads of `exchange` into `verdicts`, and stores it if a response can still confirm another.
+    fn keep_or_end(&self, state: &mut State, number: u64, mut exchange: Exchange, verdicts: &mut Verdicts) {
+        if exchange.open_calls == 0 {
+            for tally in std::mem::take(&mut exchange.tallies).into_values() {
+                state.give_up(tally.leader, (self.now)());
+            }
         }
-        for tally in exchange.ranges.into_values() {
-            state.give_up(tally, (self.now)(), verdicts);
+        let mut reads = std::mem::take(&mut exchange.reads);
+        for read in reads.extract_if(.., |read| exchange.verdict(read).is_some()) {
+            let is_confirmed = exchange.verdict(&read) == Some(true);
+            state.decide(read, is_confirmed, verdicts);
+        }
+        if !exchange.tallies.is_empty() {
+            state.exchanges.insert(number, Exchange { reads, ..exchange });
         }
     }
 
@@ -532,12 +585,14 @@ impl Shared {
             if exchange.started + CONFIRMATION_TIMEOUT <= now {
                 exchange.open_calls = 0;
             }
-            exchange.ranges.retain(|_, tally| {
-                let is_deposed = self.confirmations.electorate(tally.leader).is_none();
-                let is_over = |read: &mut WaitingRead| is_deposed || read.arrived + read.patience <= now;
-                state.decide(tally.reads.extract_if(.., is_over), false, &mut verdicts);
-                !is_deposed
-            });
+            let still_leads = |tally: &RangeTally| self.confirmations.electorate(tally.leader).is_some();
+            exchange.tallies.retain(|_, tally| still_leads(tally));
+            for read in exchange
+                .reads
+                .extract_if(.., |read| read.arrived + read.patience <= now)
+            {
+                state.decide(read, false, &mut verdicts);
+            }
             self.keep_or_end(&mut state, number, exchange, &mut verdicts);
         }
         self.complete_reads(state, verdicts);
@@ -575,24 +630,7 @@ struct WorkerRead {
 
 impl AnswerSink for WorkerRead {
     fn answer(&self, _number: u64, outcome: Outcome) {
-        let LeaderTerm { group, term } = self.leader;
-        let ticket = self.ticket.clone();
-        let Outcome::Answered(answer) = &outcome else {
-            return ticket.answer(outcome);
-        };
-        // These answers hold no data, and only cause a retry. The followers of a merged range may be gone already.
-        let is_retried = met_lock(group, &outcome) || (group != GroupId::META && is_wrong_range(answer));
-        if is_retried || ticket.sink.defer_confirmation(ticket.number, group, term) {
-            return ticket.answer(outcome);
-        }
-        let query = self.query.clone();
-        let bytes = answer.len();
-        let read = self
-            .shared
-            .waiting_read(self.leader, bytes, move |shared, waited| match waited {
-                Ok(_) => ticket.answer(outcome),
-                Err(_) => (shared.push)(group, event(group, Kind::Read, query, ticket)),
-            });
-        self.shared.await_confirmation(read);
+        self.shared
+            .answer_once_confirmed(self.leader, self.query.clone(), outcome, self.ticket.clone());
     }
 }

@@ -279,10 +279,11 @@ fn many_replies_are_sent_by_their_runtime_even_if_it_stops() {
             .requests
             .shared
             .await_confirmation(confirmation::WaitingRead {
-                leader: LeaderTerm {
+                leaders: [LeaderTerm {
                     group: GroupId(2),
                     term: TERM,
-                },
+                }]
+                .into(),
                 bytes: 0,
                 arrived,
                 patience: CONFIRMATION_TIMEOUT,

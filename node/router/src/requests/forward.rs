@@ -6,7 +6,7 @@ use super::limits::WHOLE_BYTES_MAX;
 use super::open::{LockWait, Place};
 use super::timing::RequestPath;
 use super::wire::{self, CallResult, Item};
-use super::{Shared, met_lock};
+use super::{Shared, locked, met_lock};
 use crate::service::{Kind, Source, is_wanted, step_of};
 use bytes::Bytes;
 use flotilla_kv::Failure;
@@ -83,6 +83,9 @@ impl Shared {
     pub(super) fn push_forwarded(&self, item: Item, reply: Reply, observer: Option<Ticket>) {
         let form = PayloadForm::of(step_of(item.kind, &item.payload));
         let ticket = ForwardedRequest::ticket(self.arc(), &item, form, reply, observer);
+        if !item.waits && self.is_reserved(item.group, &item.payload) {
+            return ticket.answer(locked());
+        }
         self.push_request(item.group, item.kind, form, item.payload, ticket);
     }
 
@@ -169,7 +172,8 @@ impl ForwardedRequest {
 
 impl AnswerSink for ForwardedRequest {
     fn answer(&self, _number: u64, outcome: Outcome) {
-        if met_lock(self.item.group, &outcome) && self.locked_at.is_none() && self.form != PayloadForm::Lock {
+        let may_wait = self.item.waits && self.locked_at.is_none() && self.form != PayloadForm::Lock;
+        if may_wait && met_lock(self.item.group, &outcome) {
             return self.wait_for_lock();
         }
         let source = peer_source(self.item.kind);

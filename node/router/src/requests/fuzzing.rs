@@ -55,6 +55,7 @@ pub fn forwarded(data: &[u8]) -> bool {
 pub fn forwarded_seeds() -> Vec<Vec<u8>> {
     let payload = Bytes::from_static(b"some command");
     let item = |kind| Item {
+        waits: true,
         kind,
         group: GroupId(300),
         fence: None,

@@ -145,6 +145,7 @@ impl Shared {
             _ => {}
         });
         let question = Item {
+            waits: true,
             kind: Kind::Read,
             group,
             fence: None,

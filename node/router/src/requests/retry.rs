@@ -94,14 +94,15 @@ impl Shared {
     }
 
     /// Returns the failure with which a batch is returned after an attempt with this `outcome`, so that its caller decides
-    /// how to continue. A batch waits once for a lock or a reservation, because most are held only briefly.
+    /// how to continue. The batch of one client waits once for a lock or a reservation, because most are held only briefly.
     fn reason_to_separate(&self, open: &OpenRequest, outcome: &Outcome) -> Option<Failure> {
         let Target::Batch { .. } = open.request.target else {
             return None;
         };
         match outcome {
             Outcome::Answered(answer) if is_locked(answer) => {
-                (open.place != Place::Here || open.attempt.is_queued).then_some(Failure::Locked)
+                let has_waited = open.place != Place::Here || open.attempt.is_queued;
+                (has_waited || !open.request.target.waits()).then_some(Failure::Locked)
             }
             Outcome::Answered(answer) => failure_in(answer),
             // A leader gives this refusal to a write that has waited for a reservation in vain. If the delay

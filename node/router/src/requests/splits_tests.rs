@@ -251,6 +251,7 @@ fn a_forwarded_request_for_a_moved_key_gets_the_known_descriptors() {
     let key = Slice(b"x");
     let value = Slice(b"v");
     let item = Item {
+        waits: true,
         kind: Kind::Write,
         group: GroupId(2),
         fence: None,

@@ -317,6 +317,7 @@ fn stopping_answers_everything_that_is_open() {
 fn a_forwarded_request_is_tried_here_only() {
     let node = node();
     let item = Item {
+        waits: true,
         kind: Kind::Write,
         group: GROUP,
         fence: None,

@@ -21,6 +21,8 @@
 //! relayed request: 1 | kind 4 | destination u64 | group u64 | relays left u8 | request
 //! ```
 //!
+//! A fenced write that must not wait for locks has kind 11 instead, which needs `ATOMIC_LEVEL`.
+//!
 //! An inquiry asks whether a coordinator still runs an attempt.
 //!
 //! ```text
@@ -73,6 +75,8 @@ const WRITE: u8 = 1;
 const MORE: u8 = 2;
 /// The kind byte of a write with a fence.
 const FENCED_WRITE: u8 = 3;
+/// The kind byte of a write with a fence that must not wait for locks.
+const SHARED_WRITE: u8 = 11;
 /// The kind byte of a request that the receiver must relay to another node.
 const RELAYED: u8 = 4;
 /// The kind byte of the question whether a coordinator still runs an attempt.
@@ -116,6 +120,8 @@ pub(super) struct Item {
     pub(super) group: GroupId,
     /// The fence of a write. `None` for a read, and for a write from a test that disables fences.
     pub(super) fence: Option<Fence>,
+    /// Whether the request may wait for a lock or a reservation. Only a write with a fence can say otherwise.
+    pub(super) waits: bool,
     pub(super) payload: Bytes,
 }
 
@@ -202,7 +208,8 @@ impl Item {
             (Kind::Write, Some(Fence { origin, era, tenure })) => {
                 let Tenure { term, merges } = tenure;
                 let fence = [origin.0, era.incarnation, era.abandoned, term.0, merges].map(u64::to_le_bytes);
-                encode_parts(FENCED_WRITE, self.group.0, &[fence.as_flattened(), &self.payload])
+                let kind = if self.waits { FENCED_WRITE } else { SHARED_WRITE };
+                encode_parts(kind, self.group.0, &[fence.as_flattened(), &self.payload])
             }
         }
     }
@@ -214,16 +221,18 @@ impl Item {
     }
 
     fn from_parts((kind, group, mut body): (u8, u64, Bytes)) -> Option<Item> {
+        let waits = kind != SHARED_WRITE;
         let (kind, fence) = match kind {
             READ => (Kind::Read, None),
             WRITE => (Kind::Write, None),
-            FENCED_WRITE => (Kind::Write, Some(take_fence(&mut body)?)),
+            FENCED_WRITE | SHARED_WRITE => (Kind::Write, Some(take_fence(&mut body)?)),
             _ => return None,
         };
         Some(Item {
             kind,
             group: GroupId(group),
             fence,
+            waits,
             payload: unpinned(body),
         })
     }
@@ -446,6 +455,7 @@ mod tests {
 
     fn items() -> Vec<Item> {
         let item = |kind, group, payload: Vec<u8>| Item {
+            waits: true,
             kind,
             group: GroupId(group),
             fence: None,

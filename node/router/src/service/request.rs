@@ -52,6 +52,17 @@ pub struct Estimate {
     pub cost: u64,
 }
 
+impl Estimate {
+    /// Returns the estimate for both requests together.
+    #[must_use]
+    pub fn plus(self, other: Estimate) -> Estimate {
+        Estimate {
+            growth: self.growth.saturating_add(other.growth),
+            cost: self.cost.saturating_add(other.cost),
+        }
+    }
+}
+
 impl Request {
     /// Creates a request, and describes its payload.
     #[inline]

@@ -121,7 +121,7 @@ impl Node {
         security_log: SecurityLog,
     ) -> Result<Node, Failure> {
         let id = plan.options.node_id;
-        let gateways = Runtime::start_pool(&format!("gateway-{}", id.0), plan.options.threads.gateway)?;
+        let gateways = Runtime::start_gateway(&format!("gateway-{}", id.0), plan.options.threads.gateway)?;
         let background = Runtime::start(&format!("background-{}", id.0))?;
         let (stop, stopping) = watch::channel(false);
         let tasks = core.tasks(&plan, &metrics, background.handle());

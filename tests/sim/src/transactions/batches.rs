@@ -92,7 +92,11 @@ impl World {
                     *key = clients.rng.pick(&lists);
                 }
             }
-            batch = (form == GatewayForm::Batch).then_some(Target::Batch { group, commands });
+            batch = (form == GatewayForm::Batch).then_some(Target::Batch {
+                group,
+                commands,
+                is_shared: false,
+            });
         }
         let mut request = operation.request(None, Duration::from_nanos(clients.workload.timeout));
         request.target = batch.unwrap_or(request.target);

@@ -139,8 +139,11 @@ impl ScriptHost<'_, '_, '_> {
             // invalidate nothing.
             self.environment.require_check();
         }
-        let is_delegated = self.environment.is_delegated();
+        let is_restricted = self.environment.is_restricted();
         let may_expand = spec.may_expand();
+        if may_expand && self.environment.is_inline() {
+            self.environment.require_own_thread()?;
+        }
         let is_short = !may_expand && command.bytes.len() + command.ranges.len() <= SHORT_COMMAND_BYTES_MAX;
         let executor = ScriptExecutor {
             environment: RefCell::new(&mut *self.environment),
@@ -156,11 +159,11 @@ impl ScriptHost<'_, '_, '_> {
             arguments: Arguments::new(&command.bytes, &command.ranges),
             out: &mut out,
             is_queued: true,
-            reads_left: None,
+            direct: None,
             executor: if is_short { Some(&executor) } else { None },
         };
-        if is_delegated && !id.is_some_and(|id| may_run_for_other_node(&call, id)) {
-            executor.environment.borrow().require_own_client()?;
+        if is_restricted && !id.is_some_and(|id| may_run_for_other_node(&call, id)) {
+            executor.environment.borrow().require_own_thread()?;
         }
         let expanding = may_expand.then(|| EXPANSION.lock());
         let checked = id.map_or(Ok(()), |id| check(&call, id, self.is_read_only));

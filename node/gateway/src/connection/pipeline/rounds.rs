@@ -33,6 +33,8 @@ pub(super) enum Unanswered {
     },
     /// A request of one command.
     Single(Request),
+    /// The only request of a write to one range, which can share its entry with those of other connections.
+    Combinable(Request),
     /// The request of several commands.
     Joined(Joined),
 }
@@ -42,7 +44,7 @@ impl Unanswered {
     fn answer_bytes(&self) -> usize {
         match self {
             Unanswered::Task { answer_bytes, .. } => *answer_bytes,
-            Unanswered::Single(part) => part.answer_bytes,
+            Unanswered::Single(part) | Unanswered::Combinable(part) => part.answer_bytes,
             Unanswered::Joined(joined) => joined.answer_bytes(),
         }
     }
@@ -50,7 +52,7 @@ impl Unanswered {
     /// Returns the number of commands that the answer is for.
     fn commands(&self) -> usize {
         match self {
-            Unanswered::Task { .. } | Unanswered::Single(_) => 1,
+            Unanswered::Task { .. } | Unanswered::Single(_) | Unanswered::Combinable(_) => 1,
             Unanswered::Joined(joined) => joined.members.len(),
         }
     }
@@ -58,7 +60,7 @@ impl Unanswered {
     fn is_read(&self) -> bool {
         match self {
             Unanswered::Task { .. } => false,
-            Unanswered::Single(part) => part.kind == Kind::Read,
+            Unanswered::Single(part) | Unanswered::Combinable(part) => part.kind == Kind::Read,
             Unanswered::Joined(joined) => joined.kind() == Kind::Read,
         }
     }
@@ -67,8 +69,10 @@ impl Unanswered {
     fn work(&self) -> usize {
         match self {
             Unanswered::Task { .. } => 0,
-            Unanswered::Single(part) if part.cost() >= COST_MAX => JOINED_BYTES_MAX,
-            Unanswered::Single(part) => part.payload.len(),
+            Unanswered::Single(part) | Unanswered::Combinable(part) if part.cost() >= COST_MAX => {
+                JOINED_BYTES_MAX
+            }
+            Unanswered::Single(part) | Unanswered::Combinable(part) => part.payload.len(),
             Unanswered::Joined(joined) => joined.parts().map(|part| part.payload.len()).sum(),
         }
     }
@@ -128,8 +132,13 @@ impl Pipeline {
         self.class = first_class.unwrap_or(Class::Alone);
         match round {
             Round::Alone => {
-                let HeldCommand { number, start, .. } = self.held.pop_front().expect("there is a front");
+                let command = self.held.pop_front().expect("there is a front");
+                let is_combinable = command.is_combinable();
+                let HeldCommand { number, start, .. } = command;
                 match start {
+                    Start::Requests(mut parts) if is_combinable => {
+                        self.send(number, Unanswered::Combinable(parts.remove(0)));
+                    }
                     Start::Requests(parts) => self.send_all(number, parts),
                     Start::Task(task) => self.start_task(number, task),
                 }
@@ -299,6 +308,16 @@ impl Pipeline {
                 let request = part.clone().with_timeout(timeout);
                 self.node.router.submit(origin, request, ticket);
             }
+            Unanswered::Combinable(part) => {
+                let request = part.clone().with_timeout(timeout);
+                self.node
+                    .router
+                    .combine(self.origin(number, true), request, ticket);
+            }
+            Unanswered::Joined(joined) if joined.way == JoinedWay::Entry => {
+                let origin = self.origin(number, false);
+                self.node.router.combine(origin, joined.request(timeout), ticket);
+            }
             Unanswered::Joined(joined) if joined.way == JoinedWay::Passes => {
                 let reads: Vec<_> = joined.parts().map(|part| (part.group, &part.payload)).collect();
                 let source = self.origin(number, false).source;
@@ -342,7 +361,9 @@ impl Pipeline {
         self.has_usual |= answer_bytes > 0;
         match answered {
             Unanswered::Task { bytes, .. } => self.deliver(number, bytes, outcome),
-            Unanswered::Single(part) => self.deliver(number, part.payload.len(), outcome),
+            Unanswered::Single(part) | Unanswered::Combinable(part) => {
+                self.deliver(number, part.payload.len(), outcome)
+            }
             Unanswered::Joined(mut joined) if joined.has_met_lock(&outcome) => {
                 joined.way = JoinedWay::WaitingEntry;
                 self.send(number, Unanswered::Joined(joined));

@@ -85,9 +85,9 @@ impl Session {
         }
     }
 
-    /// Returns `true` if a command is in flight. A lone `GET` counts, because it may still enter the pipeline and read again.
+    /// Returns `true` if a command is in flight. Held reads count, because they may still enter the pipeline and read again.
     pub(super) fn has_command_in_flight(&self) -> bool {
-        !self.pipeline.is_answered() || self.lone_get.is_some()
+        !self.pipeline.is_answered() || !self.held.is_empty()
     }
 
     /// Returns `outcome` if the pipeline may have it now. Otherwise keeps or replaces it.

@@ -22,17 +22,17 @@
 use super::claims::Claims;
 use super::reservations::Reservations;
 use crate::requests::limits::{DRAIN_WAIT_MAX, LOCK_WAIT_MAX, RESERVATION_WAITERS_MAX};
-use crate::requests::{Shared, event, group_bit};
+use crate::requests::{Shared, event, group_bit, locked};
 use crate::service::Kind;
 use bytes::Bytes;
-use flotilla_kv::answer::{failed, is_locked};
+use flotilla_kv::answer::is_locked;
 use flotilla_kv::cost;
 use flotilla_kv::program::{ReservationEffect, is_install, reserving};
 use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::txn::locks::ignoring_locks;
 use flotilla_kv::txn::protocol::{Attempt, Lock, Message};
-use flotilla_kv::{Answer, Failure, Query};
+use flotilla_kv::{Answer, Query};
 use flotilla_range::seams::{self, Check};
 use flotilla_range::view::Need;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Term, Ticket};
@@ -297,7 +297,20 @@ impl Shared {
                     self.deadline_timer.opened();
                     return ticket.answer(taken());
                 }
-                effect => effect.is_some_and(|effect| self.on_reserving(group, &effect)),
+                Some(ReservationEffect::Take(..)) => self.view.leads(group).is_some(),
+                Some(ReservationEffect::Renew(holder)) => {
+                    self.change_queue(group, |queue| {
+                        queue.holdings.reservations.renew(holder, (self.now)())
+                    });
+                    return self.read_or_push(group, payload, ticket);
+                }
+                Some(ReservationEffect::Release(holder)) => {
+                    self.change_queue(group, |queue| queue.holdings.reservations.release(holder));
+                    self.advance_queue(group);
+                    // The answer shows no data, so it needs neither the worker nor a confirmation.
+                    return ticket.answer(Outcome::Answered(Answer::Done.encode()));
+                }
+                None => false,
             },
         };
         if !is_checked {
@@ -306,7 +319,10 @@ impl Shared {
         let waiter = self.waiter((group, kind, payload), ticket, None, None);
         if self.may_go(&waiter) {
             self.deadline_timer.opened();
-            self.send_waiter(&waiter);
+            match kind {
+                Kind::Read => self.read_or_push(group, waiter.payload.clone(), waiter.ticket()),
+                Kind::Write => self.send_waiter(&waiter),
+            }
         } else if matches!(waiter.role, Role::Reserve(Reservation { waits: false, .. })) {
             self.answer_waiter(&waiter, taken());
         } else if self.change_queue(group, |queue| queue.entries.len()) >= RESERVATION_WAITERS_MAX {
@@ -317,7 +333,7 @@ impl Shared {
     }
 
     /// Returns `true` if a plain write names a reserved key. It takes no mutex while the range has no reservations.
-    fn is_reserved(&self, group: GroupId, payload: &[u8]) -> bool {
+    pub(in crate::requests) fn is_reserved(&self, group: GroupId, payload: &[u8]) -> bool {
         let may_be = self.transactions.reserving.load(Ordering::Relaxed) & group_bit(group) != 0;
         may_be
             && !is_install(payload)
@@ -335,23 +351,6 @@ impl Shared {
         let queues = self.transactions.queues.lock();
         let queue = queues.get(&group);
         queue.is_some_and(|queue| queue.holdings.reservations.is_reserved(key))
-    }
-
-    /// Renews or releases reservations. Returns `true` if the read asks for new ones instead.
-    fn on_reserving(&self, group: GroupId, effect: &ReservationEffect<'_>) -> bool {
-        match *effect {
-            ReservationEffect::Take(..) => return self.view.leads(group).is_some(),
-            ReservationEffect::Renew(holder) => {
-                self.change_queue(group, |queue| {
-                    queue.holdings.reservations.renew(holder, (self.now)())
-                });
-            }
-            ReservationEffect::Release(holder) => {
-                self.change_queue(group, |queue| queue.holdings.reservations.release(holder));
-                self.advance_queue(group);
-            }
-        }
-        false
     }
 
     /// Returns `true` if a new request need not wait, and then records what it takes.
@@ -649,8 +648,4 @@ fn needs_of_write(payload: &[u8]) -> (Footprint, Need, Role) {
 /// Returns the outcome of a read that gets no reservation, and therefore no rows.
 fn taken() -> Outcome {
     Outcome::Answered(Answer::Nil.encode())
-}
-
-fn locked() -> Outcome {
-    Outcome::Answered(failed(Failure::Locked))
 }

@@ -66,7 +66,11 @@ fn a_batch_is_returned_after_one_wait_for_a_reservation() {
     let commands = 2;
     let outcome = cluster.submit_to(
         GATEWAY,
-        Target::Batch { group, commands },
+        Target::Batch {
+            group,
+            commands,
+            is_shared: false,
+        },
         Write,
         &transfer("b", "a"),
     );

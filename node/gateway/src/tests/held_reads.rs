@@ -1,4 +1,4 @@
-//! Tests the `GET` that waits for its confirmation outside the pipeline.
+//! Tests the reads that wait for their confirmation outside the pipeline.
 
 use super::*;
 use crate::testing::{Gateway, read_reply};
@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 fn waiting() -> Rig {
     let mut rig = Rig::new(RespOptions::default());
     rig.send("SET k old\n");
-    rig.service.takes_lone_gets.store(true, Ordering::Relaxed);
+    rig.service.reads_directly.store(true, Ordering::Relaxed);
     rig.service.hold();
     assert_eq!(rig.send("GET k\n"), "");
     assert!(!rig.session.wants_input());
@@ -18,7 +18,7 @@ fn waiting() -> Rig {
 }
 
 #[test]
-fn later_commands_wait_for_a_lone_get_even_if_it_is_repeated() {
+fn later_commands_wait_for_a_held_read_even_if_it_is_repeated() {
     for is_confirmed in [true, false] {
         let mut rig = waiting();
         assert_eq!(rig.send("PING\nSET k new\n"), "");
@@ -29,6 +29,70 @@ fn later_commands_wait_for_a_lone_get_even_if_it_is_repeated() {
         let replies = rig.turn() + &rig.finish();
         assert_eq!(words(&replies), "$3 old +PONG +OK");
     }
+}
+
+/// Returns a session that evaluates reads itself, and whose service holds all requests.
+fn reading() -> Rig {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.send("SET a 1\nHSET z f 2\nSELECT 1\nSET a 3\nSELECT 0\n");
+    rig.service.reads_directly.store(true, Ordering::Relaxed);
+    rig.service.hold();
+    rig
+}
+
+#[test]
+fn the_reads_of_a_pipeline_wait_for_one_confirmation_in_any_ranges() {
+    let mut rig = reading();
+    assert_eq!(rig.send("GET a\nHGET z f\nMGET a z y\nEXISTS a z y\nTTL a\n"), "");
+    assert_eq!(rig.service.held().len(), 1);
+    assert_eq!(words(&rig.release(0)), "$1 1 $1 2 *3 $1 1 $-1 $-1 :2 :-1");
+}
+
+#[test]
+fn held_reads_keep_their_place_and_their_settings_before_any_other_command() {
+    for (commands, expected) in [
+        ("GET a\nINCR a\nGET a\n", "$1 1 :2 $1 2"),
+        ("GET a\nSELECT 1\nGET a\n", "$1 1 +OK $1 3"),
+        (
+            "GET a\nGET\nGET y\n",
+            "$1 1 -ERR wrong number of arguments for 'get' command $-1",
+        ),
+        (
+            "GET y\nGET z\nGET a\n",
+            "$-1 -WRONGTYPE Operation against a key holding the wrong kind of value $1 1",
+        ),
+        ("GET a\nPING\nGET a\n", "$1 1 +PONG $1 1"),
+        (
+            "GET a\n*x\r\n",
+            "$1 1 -ERR Protocol error: invalid multibulk length",
+        ),
+    ] {
+        let mut rig = reading();
+        assert_eq!(rig.send(commands), "");
+        assert_eq!(words(&rig.finish()), expected);
+    }
+}
+
+#[test]
+fn a_long_pipeline_of_reads_is_held_in_parts() {
+    let mut rig = reading();
+    rig.service.write("long", &"x".repeat(50_000));
+    assert_eq!(rig.send(&"GET long\n".repeat(20)), "");
+    assert_eq!(rig.release(0).matches("$50000").count(), 3);
+    assert_eq!(rig.finish().matches("$50000").count(), 17);
+}
+
+#[tokio::test]
+async fn reads_that_are_not_confirmed_are_all_repeated() {
+    let replies = with_and_without(Check::HeldReads, async || {
+        let mut rig = reading();
+        rig.send("GET a\nHGET z f\n");
+        rig.service.write("a", "5");
+        rig.service.refuse(0, Outcome::Refused(Refusal::NotLeader(None)));
+        words(&(rig.turn() + &rig.finish()))
+    })
+    .await;
+    assert_eq!(replies, ["$1 5 $1 2", "$1 1 $1 2"]);
 }
 
 #[test]
@@ -48,7 +112,7 @@ fn the_wait_for_a_confirmation_counts_against_the_timeout() {
 }
 
 #[test]
-fn a_closing_connection_gets_the_reply_to_its_lone_get() {
+fn a_closing_connection_gets_the_reply_to_its_held_read() {
     let mut rig = waiting();
     rig.session.close();
     assert!(!rig.session.is_finished());
@@ -60,7 +124,7 @@ fn a_closing_connection_gets_the_reply_to_its_lone_get() {
 fn lending(options: RespOptions) -> (Gateway, Arc<MemoryService>, BufReader<TcpStream>) {
     let service = Arc::new(MemoryService::new(&[]));
     service.write("k", "old");
-    service.takes_lone_gets.store(true, Ordering::Relaxed);
+    service.reads_directly.store(true, Ordering::Relaxed);
     let gateway = Gateway::start(service.clone(), options).unwrap();
     let mut client = BufReader::new(TcpStream::connect(gateway.address).unwrap());
     // The first calls of a command are timed, so their replies are not lent.
