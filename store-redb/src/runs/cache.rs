@@ -46,6 +46,11 @@ impl Hasher for KeyHasher {
         self.0 = xxhash_rust::xxh3::xxh3_64_with_seed(bytes, self.0);
     }
 
+    fn write_u64(&mut self, number: u64) {
+        let product = (self.0 ^ number).wrapping_mul(0xff51_afd7_ed55_8ccd);
+        self.0 = product ^ (product >> 32);
+    }
+
     fn finish(&self) -> u64 {
         self.0
     }
