@@ -30,6 +30,7 @@ mod probes;
 mod readers;
 mod reads;
 mod room;
+mod row_reader;
 mod runs;
 mod scale;
 mod scrub;
