@@ -25,7 +25,8 @@ const COPIED_WRITES_MIN: usize = 16;
 /// The number of writes that a scan copies under one lock at most, which takes a few microseconds.
 const COPIED_WRITES_MAX: usize = 128;
 
-/// The number of deleted keys that a scan may pass. The worker's scan then records them as gaps, which later scans skip.
+/// The number of deleted keys that a scan may pass. The worker's scan then records them as gaps, which later
+/// scans skip.
 const DELETED_KEYS_MAX: u64 = 256;
 
 /// A handle through which any thread can read those rows of one worker that are in memory.
@@ -88,10 +89,11 @@ impl RowReader {
         let slot = memory.places.get(&group).and_then(|places| places.slot_of(key));
         let slot = slot.ok_or(RowUnavailable)?;
         let version = match memory.find(slot, key) {
-            MemtableLookup::Written(Some(value)) if value.len() > bytes_max => return Err(RowUnavailable),
-            MemtableLookup::Written(value) => return Ok(value.map(Head::from)),
+            MemtableLookup::Known(Some(value)) if value.len() > bytes_max => return Err(RowUnavailable),
+            MemtableLookup::Known(value) => return Ok(value.map(Head::from)),
             MemtableLookup::Unknown => Arc::clone(memory.version()),
         };
+        let epoch = memory.hot.epoch();
         drop(memory);
         let stored = slot.lookup_key(key);
         let read = |depth| {
@@ -103,6 +105,12 @@ impl RowReader {
             Ok(Some(head)) if head.length > head.bytes.len() && depth == Depth::Whole => read(Depth::Whole),
             found => found,
         };
+        if let Ok(found) = &found
+            && version.has_runs()
+        {
+            self.engine
+                .offer_hot_row(self.worker, epoch, (slot, key), found.as_ref());
+        }
         found.map_err(|error| {
             // No limit on pending requests applies to this read, so it must not lengthen a long queue.
             if let LookupError::Miss(load) = error
@@ -114,16 +122,16 @@ impl RowReader {
         })
     }
 
-    /// Visits the group's keys in `[start, end)` in `direction`, until the visitor breaks. An `end` of `None` is
-    /// unbounded. Like the worker's scan, this skips the keys that a split has removed from the group.
+    /// Visits the group's keys in `[start, end)` in `direction`, until the visitor breaks. An `end` of `None`
+    /// is unbounded. Like the worker's scan, this skips the keys that a split has removed from the group.
     ///
     /// No lock is held while the visitor runs, so it may read other rows.
     ///
     /// # Errors
     ///
-    /// Fails if a row is not cached, is damaged or is longer than `bytes_max`, if the scan has passed several hundred
-    /// deleted keys, if the worker does not hold the group or keeps its memtables locked, or if the store has failed
-    /// or is closed. The visitor may have seen some keys already.
+    /// Fails if a row is not cached, is damaged or is longer than `bytes_max`, if the scan has passed several
+    /// hundred deleted keys, if the worker does not hold the group or keeps its memtables locked, or if the
+    /// store has failed or is closed. The visitor may have seen some keys already.
     #[expect(clippy::too_many_arguments)] // These are the arguments of the worker's scans, and two options.
     pub fn scan(
         &self,
@@ -171,7 +179,8 @@ impl RowReader {
         outcome
     }
 
-    /// Returns the excerpt with which a scan of `span` begins, or `None` if the group has no keys in the span.
+    /// Returns the excerpt with which a scan of `span` begins, or `None` if the group has no keys in the
+    /// span.
     fn copy_excerpt(
         &self,
         group: GroupId,

@@ -58,6 +58,12 @@ pub enum RunBug {
     SkipsLiveLeaves,
     /// A replay skips an install that is the first operation after the checkpoint of a new child's row.
     SkipsInstallAtBeginning,
+    /// A checkpoint does not remove the hot row of a key that was deleted.
+    DeleteKeepsHotRow,
+    /// A worker that adopts a group keeps the hot rows from the group's previous stay.
+    AdoptionKeepsHotRows,
+    /// The result of a lookup becomes a hot row although a checkpoint has overtaken the lookup.
+    HotRowOutlivesEpoch,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -109,9 +109,10 @@ impl Engine {
 
     /// Requests a checkpoint if a start after a crash could need `reads_max` reads of the disk.
     ///
-    /// Such a start applies the entries since the last checkpoint again, and finds nothing in any cache. So the
-    /// blocks that were cached count as well. Queries read blocks too, but are not repeated, so the estimate is
-    /// limited to one read for each write. An entry counts as a write even if it changes no row.
+    /// Such a start applies the entries since the last checkpoint again, and finds nothing in any cache. So
+    /// the blocks and hot rows that were cached count as well. Queries read blocks too, but are not repeated,
+    /// so the estimate is limited to one read for each write. An entry counts as a write even if it changes
+    /// no row.
     pub(crate) fn limit_replay(&self, reads_max: u64, now: Instant) {
         let cut = *self.checkpoints.last_cut.lock();
         let block_reads = self.block_reads().saturating_sub(cut.block_reads);
@@ -125,7 +126,7 @@ impl Engine {
     }
 
     fn block_reads(&self) -> u64 {
-        self.runs.hits.load(Ordering::Relaxed) + self.runs.misses.load(Ordering::Relaxed)
+        self.cache_hits() + self.runs.misses.load(Ordering::Relaxed)
     }
 
     /// Records the group rows (applied index, descriptor and other metadata) that `worker` submits for the
@@ -199,6 +200,8 @@ impl Engine {
             return false;
         };
         self.check_rows(&rows);
+        self.age_hot_rows();
+        self.refresh_hot_rows();
         let bytes = frozen.iter().map(|frozen| frozen.table.size.bytes).sum();
         let plan = self.plan_checkpoint(&frozen, &mut rows, self.may_be_lazy(bytes));
         self.store(&plan, &extents);
@@ -390,6 +393,7 @@ impl Engine {
                     self.start_early_checkpoint();
                     self.limit_replay(REPLAY_READS_MAX, Instant::now());
                     self.finish_lazy_checkpoints();
+                    self.age_hot_rows();
                 }
             }
         }
@@ -418,6 +422,8 @@ impl Engine {
                 return false;
             }
             memory.freeze(cut);
+            // A `RowReader` may still read after this checkpoint, which does not refresh the hot rows.
+            memory.hot.forget_all();
         }
         self.memtable_froze(self.active_size());
         let frozen = self.frozen();

@@ -12,6 +12,7 @@
 //!   (`staging.rs`), and the return of free pages to the file system (`sweep.rs`).
 //! * `transaction.rs` serializes the write transactions on the state file.
 //! * `read_pool.rs` reads from disk for the workers, and `lookups.rs` passes the lookups of keys to it.
+//! * `hot_rows.rs` chooses the stored rows that the workers keep beside their memtables.
 //! * `warm_up.rs` reads the filters when the store starts.
 //! * `readers.rs` aborts outgoing snapshots and pins.
 //! * `backpressure.rs` slows or rejects writes, and `disk_space.rs` keeps the disk from filling up.
@@ -27,6 +28,7 @@ mod disk_space;
 mod failure;
 mod fetcher;
 mod flush;
+mod hot_rows;
 mod lazy_checkpoint;
 mod lifecycle;
 pub(crate) mod lookups;
@@ -63,6 +65,7 @@ use crate::state::memtable::{Size, WorkerMemtables};
 use crate::state::merge_work::MergeWork;
 use crate::state::space_ledger::SpaceLedger;
 use counters::Counters;
+use hot_rows::HotPolicy;
 use multiraft::parts::{FatalError, FatalHandler};
 use multiraft::{Completion, CompletionSink};
 use parking_lot::{Condvar, FairMutex, Mutex, MutexGuard, RwLock};
@@ -109,6 +112,7 @@ pub(crate) struct Engine {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) snapshots: Snapshots,
     memtables: Memtables,
+    hot: HotPolicy,
     pub(crate) merge_work: Mutex<MergeWork>,
     /// Signalled when the merge thread may have work, or the store stops.
     pub(crate) merge_wake: Condvar,
@@ -160,6 +164,9 @@ impl Engine {
         let read_threads_max = parts.options.read_threads_max();
         let used = parts.ring.used();
         let header = parts.log.header();
+        let hot = HotPolicy::new(&parts.memories, parts.options.cache_bytes);
+        let mut runs = parts.runs;
+        runs.set_aside(hot.bytes());
         Engine {
             guard: parts.guard,
             log: Log::new(parts.log, parts.index, parts.ring, workers),
@@ -171,7 +178,7 @@ impl Engine {
             scrub_bookmark: Mutex::default(),
             scrub_wake: Condvar::new(),
             state_writer: FairMutex::default(),
-            runs: parts.runs,
+            runs,
             read_holds: parts.read_holds,
             merge_work: Mutex::new(parts.merge_work),
             merge_wake: Condvar::new(),
@@ -183,6 +190,7 @@ impl Engine {
             checkpoints: Checkpoints::new(used),
             snapshots: Snapshots::default(),
             memtables: Memtables::new(parts.memories),
+            hot,
             stopping: AtomicBool::new(false),
             has_threads: AtomicBool::new(false),
             sinks: OnceLock::new(),

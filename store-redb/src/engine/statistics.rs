@@ -27,7 +27,7 @@ pub struct RunStats {
     pub cache_shortage_bytes: u64,
     /// The number of times that a filter or an index was read from the state file.
     pub summary_reads: u64,
-    /// The memory that cached blocks and large values take.
+    /// The memory that hot rows, cached blocks and cached large values take.
     pub cache_bytes: u64,
     /// The bytes that checkpoints wrote.
     pub flushed_bytes: u64,
@@ -41,8 +41,8 @@ pub struct RunStats {
     pub sweeps: u64,
     /// The bytes that sweeps returned to the file system.
     pub swept_bytes: u64,
-    /// The reads of a block or a large value that the cache served. A read that is repeated after a load
-    /// counts, too.
+    /// The reads of a hot row, a block or a large value that the cache served. A read that is repeated after
+    /// a load counts, too.
     pub cache_hits: u64,
     /// The reads that went to the state file.
     pub cache_misses: u64,
@@ -56,6 +56,11 @@ pub struct RunStats {
 }
 
 impl Engine {
+    /// Returns the number of reads that a cached block, a cached large value or a hot row has served.
+    pub(super) fn cache_hits(&self) -> u64 {
+        self.runs.hits.load(Ordering::Relaxed) + self.hot.hits()
+    }
+
     pub(crate) fn run_stats(&self) -> RunStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &self.counters;
@@ -86,7 +91,7 @@ impl Engine {
             merges: read(&counters.merges),
             sweeps: read(&counters.sweeps),
             swept_bytes: read(&counters.swept_bytes),
-            cache_hits: read(&self.runs.hits),
+            cache_hits: self.cache_hits(),
             cache_misses: read(&self.runs.misses),
             loads: read(&counters.loads),
             throttled: Duration::from_micros(read(&counters.throttled_micros)),

@@ -83,7 +83,7 @@ use index::BlockIndex;
 use parking_lot::Mutex;
 use redb::{ReadOnlyTable, TableError};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use version::Shape;
 
 /// A read-only view of one publication of the state file.
@@ -117,6 +117,10 @@ pub(crate) struct Runs {
     pub(crate) ledger: Arc<Ledger>,
     next_id: AtomicU64,
     cache_bytes: usize,
+    /// The part of the cache that the engine uses to choose hot rows.
+    set_aside_bytes: usize,
+    /// The memory of the workers' hot rows, which counts against the cache.
+    hot_bytes: AtomicUsize,
     filters: Cache<Filter>,
     indexes: Cache<Arc<BlockIndex>>,
     blocks: Cache<Arc<Block>>,

@@ -20,9 +20,9 @@ use parking_lot::Mutex;
 use redb::ReadableTable;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-const CACHE_SHARDS: usize = 16;
+pub(super) const CACHE_SHARDS: usize = 16;
 
 /// Converts the error of a reader that may wait for the disk, and therefore never gets [`ReadError::Miss`].
 impl From<ReadError> for StorageFailure {
@@ -47,6 +47,8 @@ impl Runs {
             ledger: Arc::default(),
             next_id: AtomicU64::new(1),
             cache_bytes,
+            set_aside_bytes: 0,
+            hot_bytes: AtomicUsize::new(0),
             filters: Cache::new(CACHE_SHARDS),
             indexes: Cache::new(CACHE_SHARDS),
             blocks: Cache::new(CACHE_SHARDS),
@@ -84,7 +86,7 @@ impl Runs {
     }
 
     pub(crate) fn cached_bytes(&self) -> u64 {
-        (self.blocks.bytes() + self.large_values.bytes()) as u64
+        (self.blocks.bytes() + self.large_values.bytes() + self.hot_bytes()) as u64
     }
 
     /// Reads a range of an object's bytes.

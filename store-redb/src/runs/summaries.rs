@@ -2,14 +2,17 @@
 //!
 //! The *catalogue*, which describes all extents and large values, cannot be evicted and is deducted first.
 //! Filters come next, because even a write checks one in each run, whereas an index serves only the run that
-//! has the key. Blocks and large values get the rest, and at least an eighth of the budget.
+//! has the key. Large values, hot rows and blocks get the rest, and at least an eighth of the budget. The hot
+//! rows belong to the workers, and are only counted here.
 
 use super::Runs;
 use super::access::{Access, ReadError};
 use super::cache::ENTRY_OVERHEAD;
 use super::extent::Extent;
 use super::filter::Filter;
+use super::geometry::ZSTD_BLOCK_BYTES_MAX;
 use super::index::{BlockIndex, Summary};
+use super::objects::CACHE_SHARDS;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -18,6 +21,11 @@ use std::sync::{Arc, Weak};
 const SUMMARY_BYTES_MIN: usize = 2 << 20;
 /// Each user of the cache leaves one part in this many to the next one.
 const RESERVED_SHARE: usize = 8;
+/// Hot rows leave one part in this many to the blocks, which scans and the lookups of other keys need.
+const BLOCK_SHARE: usize = 4;
+/// The approximate memory of one large block in each shard. A full cache of blocks may leave this much
+/// unused, and the blocks keep this much however small their capacity is.
+const BLOCK_SLACK_BYTES: usize = CACHE_SHARDS * (ZSTD_BLOCK_BYTES_MAX / 2 * 3);
 
 impl Extent {
     /// Returns the memory that the extent's filter takes in the cache.
@@ -171,9 +179,10 @@ impl Runs {
             .max(capacity / RESERVED_SHARE)
     }
 
-    /// Returns the capacity that blocks and large values share.
+    /// Returns the capacity that large values, hot rows and blocks share.
     fn row_capacity(&self) -> usize {
-        let taken = self.catalogue_bytes() + self.filters.bytes() + self.indexes.bytes();
+        let taken =
+            self.catalogue_bytes() + self.filters.bytes() + self.indexes.bytes() + self.set_aside_bytes;
         self.cache_bytes
             .saturating_sub(taken)
             .max(self.cache_bytes / RESERVED_SHARE)
@@ -183,9 +192,50 @@ impl Runs {
         (self.cache_bytes / 4).min(self.row_capacity() / 2)
     }
 
-    pub(super) fn block_capacity(&self) -> usize {
+    /// Returns the capacity that hot rows and blocks share.
+    fn small_row_capacity(&self) -> usize {
         let capacity = self.row_capacity();
         capacity - self.large_values.bytes().min(capacity / 2)
+    }
+
+    pub(super) fn block_capacity(&self) -> usize {
+        let capacity = self.small_row_capacity();
+        capacity
+            .saturating_sub(self.hot_bytes())
+            .max(capacity / BLOCK_SHARE)
+    }
+
+    /// Deducts `bytes` from the memory for rows.
+    pub(crate) fn set_aside(&mut self, bytes: usize) {
+        self.set_aside_bytes += bytes;
+    }
+
+    /// Returns `true` if the cache is so far from full that a new row displaces nothing.
+    pub(crate) fn has_spare_cache(&self) -> bool {
+        let capacity = self.small_row_capacity();
+        let margin = (capacity / RESERVED_SHARE).max(BLOCK_SLACK_BYTES);
+        self.blocks.bytes() + self.hot_bytes() + margin < capacity
+    }
+
+    /// Returns `true` if the hot rows stay within their share after they grow by `bytes`.
+    pub(crate) fn has_hot_room(&self, bytes: usize) -> bool {
+        let capacity = self.small_row_capacity();
+        let reserved = (capacity / BLOCK_SHARE).max(BLOCK_SLACK_BYTES);
+        self.hot_bytes() + bytes <= capacity.saturating_sub(reserved)
+    }
+
+    pub(super) fn hot_bytes(&self) -> usize {
+        self.hot_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Counts the `bytes` of a new hot row, and evicts blocks to make room for it.
+    pub(crate) fn add_hot_bytes(&self, bytes: usize) {
+        self.hot_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.blocks.shrink_to(self.block_capacity());
+    }
+
+    pub(crate) fn subtract_hot_bytes(&self, bytes: usize) {
+        self.hot_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn shrink_rows(&self) {

@@ -122,6 +122,10 @@ impl Version {
         &self.partitions[self.position_of(key)]
     }
 
+    pub(crate) fn has_runs(&self) -> bool {
+        self.partitions.iter().any(|partition| !partition.runs.is_empty())
+    }
+
     /// Returns the positions of the partitions that overlap `range`.
     pub(super) fn partitions_in(&self, range: &KeyRange) -> Range<usize> {
         if range.is_empty() {

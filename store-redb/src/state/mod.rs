@@ -9,6 +9,7 @@
 //! * `checkpoints.rs` tracks the checkpoint in progress.
 //! * `merge_work.rs` holds pending work for the merge thread.
 //! * `loads.rs` queues the reads that a worker must not wait for, and `cold_keys.rs` holds the keys that they look up.
+//! * `recent_keys.rs` remembers the keys that were recently looked up in the runs.
 //! * `readers.rs` and `stagings.rs` track outgoing and incoming snapshots.
 //! * `pins.rs` holds the rows that pins have captured.
 //! * `space_ledger.rs` holds the figures about disk space.
@@ -21,6 +22,7 @@ pub(crate) mod memtable;
 pub(crate) mod merge_work;
 pub(crate) mod pins;
 pub(crate) mod readers;
+pub(crate) mod recent_keys;
 pub(crate) mod space_ledger;
 pub(crate) mod stagings;
 

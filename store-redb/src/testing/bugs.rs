@@ -207,6 +207,9 @@ impl AnyBug {
                 | RunBug::FreezeDropsDeferredRows
                 | RunBug::LoadEndsAtFirstRow
                 | RunBug::LoadedRowOutlivesVersion
+                | RunBug::DeleteKeepsHotRow
+                | RunBug::AdoptionKeepsHotRows
+                | RunBug::HotRowOutlivesEpoch
                 | RunBug::KeyOrderSkipsTombstones,
             ) => &["[state]"],
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],

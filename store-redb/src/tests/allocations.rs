@@ -83,8 +83,8 @@ fn a_small_value_does_not_keep_a_shared_buffer_allocated() {
     });
 }
 
-/// Returns the number of allocations for reading `keys` a second time. The first pass fills the cache, and
-/// makes `Bytes` allocate its reference counts.
+/// Returns the number of allocations for reading `keys` again. The earlier passes fill the cache, and
+/// make `Bytes` allocate its reference counts.
 fn allocations_of_reads(node: &Node, keys: &[Vec<u8>]) -> u64 {
     let read_all = || {
         for key in keys {
@@ -94,12 +94,13 @@ fn allocations_of_reads(node: &Node, keys: &[Vec<u8>]) -> u64 {
             assert_eq!(node.state.get(GROUP, &key[1..]), None);
         }
     };
-    read_all();
+    // A missing key becomes hot only after several lookups.
+    (0..10).for_each(|_| read_all());
     measure(read_all).count_total
 }
 
 #[test]
-fn a_cached_point_read_allocates_at_most_its_value() {
+fn a_cached_point_read_does_not_allocate() {
     let mut node = Node::open();
     let keys = keys(20, 244);
     put_all(&mut node, &keys, || vec![7; 20].into());
@@ -107,5 +108,5 @@ fn a_cached_point_read_allocates_at_most_its_value() {
     node.freeze();
     assert_eq!(allocations_of_reads(&node, &keys), 0, "in the frozen memtable");
     assert!(node.store.checkpoint_once() && node.state.may_miss());
-    assert_eq!(allocations_of_reads(&node, &keys), 3 * 20, "in the runs");
+    assert_eq!(allocations_of_reads(&node, &keys), 0, "among the hot rows");
 }

@@ -4,7 +4,7 @@ use super::node::{self, put, replica};
 use super::reads::{GROUPS, Node};
 use super::world::{IDENTITY, Sink, options};
 use crate::Options;
-use crate::internal::{SimDisk, Store};
+use crate::internal::{RunStats, SimDisk, Store};
 use crate::limits::REPLAY_CUT_INTERVAL;
 use crate::runs::hash_of;
 use crate::shutdown::wait_until;
@@ -75,7 +75,8 @@ fn the_readers_of_a_key_share_one_load_and_the_retry_searches_no_run() {
     assert_eq!(node.state.loaded(), load);
     let before = node.store.run_stats();
     assert_eq!(node.state.try_get(GROUP, &[1]), Ok(Some(Bytes::from("old"))));
-    assert_eq!(node.store.run_stats(), before, "no block was read");
+    let reads = |stats: RunStats| stats.cache_hits + stats.cache_misses + stats.summary_reads;
+    assert_eq!(reads(node.store.run_stats()), reads(before), "no block was read");
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod forks;
 mod format;
 mod halts;
 mod hangs;
+mod hot_rows;
 mod lifecycle;
 mod loads;
 mod lone;

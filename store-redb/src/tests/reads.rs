@@ -205,6 +205,12 @@ proptest! {
                     prop_assert_eq!(node.store.checkpoint_once(), std::mem::take(&mut node.is_frozen));
                 }
                 Action::Scan(group, start, end, limit) => {
+                    // Lookups make rows hot, which later actions must not leave stale.
+                    for (key, value) in &maps[group] {
+                        prop_assert_eq!(node.state.get(GROUPS[group], key), Some(Bytes::from(value.clone())));
+                    }
+                    let found = node.state.get(GROUPS[group], &start);
+                    prop_assert_eq!(found.is_some(), maps[group].contains_key(&start));
                     let end = end.as_deref();
                     let last = expected(&maps[group], &start, end, usize::MAX).into_iter().rev().take(limit);
                     let found = scan_back(&node.state, GROUPS[group], (&start, end), limit);

@@ -3,8 +3,9 @@
 //! A scan covers one *piece* at a time, which is a key range within one slot. It skips *gaps*, which are
 //! ranges in which earlier scans found only deleted keys.
 //!
-//! The worker scans under the lock of its memtables. Other threads must not hold that lock for long, so they copy a
-//! few writes at a time into an [`Excerpt`], and merge those with the runs after they have released it.
+//! The worker scans under the lock of its memtables. Other threads must not hold that lock for long, so they
+//! copy a few writes at a time into an [`Excerpt`], and merge those with the runs after they have released
+//! it.
 
 use crate::database::tables::Head;
 use crate::engine::Engine;

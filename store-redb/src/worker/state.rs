@@ -1,7 +1,7 @@
 //! Provides the key-value interface through which a worker's state machine reads and writes its groups.
 //!
-//! Writes go to the worker's active memtable. Reads check the active memtable, then the frozen one, and then
-//! the stored runs. A checkpoint later writes the memtables to disk.
+//! Writes go to the worker's active memtable. Reads check the active memtable, then the frozen one, then the
+//! hot rows, and then the stored runs. A checkpoint later writes the memtables to disk.
 //!
 //! Each read has a form that waits for the disk, and a `try_` form that queues a background read (a *load*)
 //! instead. See `engine/read_pool.rs`.
@@ -216,7 +216,7 @@ impl WorkerState {
         self.resolve(memory, (slot, key), found, (depth, access))
     }
 
-    /// Completes a lookup, by reading the stored runs if the memtables had no write for the key. Releases the
+    /// Completes a lookup, by reading the stored runs if the key was not in memory. Releases the
     /// memtable lock before it reads.
     fn resolve(
         &self,
@@ -225,13 +225,22 @@ impl WorkerState {
         found: MemtableLookup,
         (depth, access): (Depth, Access),
     ) -> Result<Option<Head>, LoadId> {
-        if let MemtableLookup::Written(value) = found {
+        if let MemtableLookup::Known(value) = found {
             return Ok(value.map(Head::from));
         }
         let version = Arc::clone(memory.version());
-        let key = slot.lookup_key(key);
+        let epoch = memory.hot.epoch();
         drop(memory);
-        let found = self.engine.look_up(self.worker, &version, &key, depth, access);
+        let stored = slot.lookup_key(key);
+        let found = self.engine.look_up(self.worker, &version, &stored, depth, access);
+        // A fork reads an older version than its worker. Without runs, a lookup is as cheap as a hot row.
+        if let Ok(found) = &found
+            && self.forked.is_none()
+            && version.has_runs()
+        {
+            self.engine
+                .offer_hot_row(self.worker, epoch, (slot, key), found.as_ref());
+        }
         found.map_err(|error| match error {
             LookupError::Miss(load) => {
                 self.limit_loads_of_fork();
@@ -327,10 +336,14 @@ impl WorkerState {
         let row = memory.reserve(group, key);
         let mut older = None;
         if !row.is_written {
-            // The lookup releases the lock, because leased reads fail while it is held.
             let found = memory.find_below_top(row.slot, key);
-            older = self.resolve(memory, (row.slot, key), found, (depth, access))?;
-            memory = self.unsettled_memory();
+            if let MemtableLookup::Known(value) = found {
+                older = value.map(Head::from);
+            } else {
+                // The lookup releases the lock, because leased reads fail while it is held.
+                older = self.resolve(memory, (row.slot, key), found, (depth, access))?;
+                memory = self.unsettled_memory();
+            }
         }
         let written = memory.fill(&row, key, Some(self.unshared(value)));
         drop(memory);

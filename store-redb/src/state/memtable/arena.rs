@@ -4,6 +4,7 @@
 //! once. Values keep their own allocations, so an overwrite frees the old value and leaves no garbage.
 
 use bytes::Bytes;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The maximum number of rows in a chunk. A memtable may have thousands of slots, and the last chunk of each
 /// is partly empty.
@@ -11,8 +12,12 @@ const CHUNK_ROWS: usize = 128;
 /// The total length of a chunk's keys at which the chunk accepts no more rows.
 const CHUNK_KEY_BYTES: usize = 1 << u16::BITS;
 
+/// The number of reads and overwrites from which a row counts as reused. One command that reads and then
+/// writes a new key stays below it, and so does a value that is read once.
+const REUSED_FROM: u8 = 2;
+
 /// The position of a row in its arena, which never changes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RowId(u32);
 
 impl RowId {
@@ -29,6 +34,30 @@ impl RowId {
     }
 }
 
+/// The number of reads and overwrites of a row, up to [`REUSED_FROM`]. It is atomic because forks share rows,
+/// and losing a count does no harm.
+#[derive(Debug, Default)]
+pub(super) struct UseCount(AtomicU8);
+
+impl UseCount {
+    pub(super) fn increment(&self) {
+        let uses = self.0.load(Ordering::Relaxed);
+        if uses < REUSED_FROM {
+            self.0.store(uses + 1, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn is_reused(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= REUSED_FROM
+    }
+}
+
+impl Clone for UseCount {
+    fn clone(&self) -> UseCount {
+        UseCount(AtomicU8::new(self.0.load(Ordering::Relaxed)))
+    }
+}
+
 /// The newest write to one key.
 #[derive(Clone, Debug)]
 pub(super) struct Row {
@@ -37,6 +66,7 @@ pub(super) struct Row {
     /// Whether the row holds a write. This is false while the row is only reserved, and after the key's group has
     /// left the worker.
     pub(super) is_written: bool,
+    pub(super) uses: UseCount,
     key_start: u16,
     key_length: u32,
 }
@@ -49,6 +79,10 @@ struct Chunk {
 }
 
 impl Chunk {
+    fn key(&self, row: &Row) -> &[u8] {
+        &self.keys[usize::from(row.key_start)..][..row.key_length as usize]
+    }
+
     fn is_full(&self) -> bool {
         self.rows.len() == CHUNK_ROWS || self.keys.len() >= CHUNK_KEY_BYTES
     }
@@ -85,6 +119,7 @@ impl Arena {
         rows.push(Row {
             value: None,
             is_written: false,
+            uses: UseCount::default(),
             key_start: u16::try_from(keys.len()).expect("the chunk is not full"),
             key_length: u32::try_from(key.len()).expect("a key is shorter than 4 GiB"),
         });
@@ -93,8 +128,13 @@ impl Arena {
     }
 
     pub(super) fn key(&self, id: RowId) -> &[u8] {
-        let row = self.row(id);
-        &self.chunks[id.chunk()].keys[usize::from(row.key_start)..][..row.key_length as usize]
+        self.chunks[id.chunk()].key(self.row(id))
+    }
+
+    /// Returns all rows with their keys, in the order in which they were added.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &Row)> {
+        let chunks = self.chunks.iter();
+        chunks.flat_map(|chunk| chunk.rows.iter().map(|row| (chunk.key(row), row)))
     }
 
     pub(super) fn row(&self, id: RowId) -> &Row {

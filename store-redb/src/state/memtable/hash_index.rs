@@ -1,4 +1,4 @@
-//! Finds the row of a key in an arena with one probe of a hash table.
+//! Finds the row of a key with one probe of a hash table. The caller stores the rows and compares the keys.
 //!
 //! A single table would stall the worker when it grows, if only for the page faults of its new memory. The index
 //! therefore consists of small tables, the *shards*, and grows by linear hashing: it splits one shard at a time,
@@ -7,7 +7,6 @@
 //! Clients choose the keys, so the hash is XXH3 with a random secret. The index offers no iteration, so no result
 //! depends on the secret.
 
-use super::arena::{Arena, RowId};
 use hashbrown::HashTable;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
@@ -18,13 +17,13 @@ use xxhash_rust::xxh3::xxh3_64_with_secret;
 const ROWS_PER_SHARD: usize = 1700;
 
 #[derive(Clone, Copy, Debug)]
-struct IndexEntry {
-    /// The hash of the row's key, so that growth need not read the arena.
+struct IndexEntry<Id> {
+    /// The hash of the row's key, so that growth need not read the rows.
     hash: u32,
-    id: RowId,
+    id: Id,
 }
 
-type Shard = HashTable<IndexEntry>;
+type Shard<Id> = HashTable<IndexEntry<Id>>;
 
 /// The secret of this process. With XXH3's public secret, some keys would collide under every seed.
 static SECRET: LazyLock<[u8; 192]> = LazyLock::new(|| {
@@ -32,7 +31,7 @@ static SECRET: LazyLock<[u8; 192]> = LazyLock::new(|| {
     std::array::from_fn(|at| random.hash_one(at) as u8)
 });
 
-fn hash_of(key: &[u8]) -> u32 {
+pub(super) fn hash_of(key: &[u8]) -> u32 {
     xxh3_64_with_secret(key, &*SECRET) as u32
 }
 
@@ -42,19 +41,19 @@ fn spread(hash: u32) -> u64 {
     product ^ (product >> 32)
 }
 
-fn insert(shard: &mut Shard, entry: IndexEntry) {
+fn insert<Id>(shard: &mut Shard<Id>, entry: IndexEntry<Id>) {
     shard.insert_unique(spread(entry.hash), entry, |entry| spread(entry.hash));
 }
 
-/// A map from each key in an arena to its row.
+/// A map from the hashes of keys to the IDs of their rows.
 #[derive(Clone, Debug)]
-pub(super) struct HashIndex {
-    shards: Vec<Shard>,
+pub(super) struct HashIndex<Id> {
+    shards: Vec<Shard<Id>>,
     rows: usize,
 }
 
-impl Default for HashIndex {
-    fn default() -> HashIndex {
+impl<Id> Default for HashIndex<Id> {
+    fn default() -> HashIndex<Id> {
         HashIndex {
             shards: vec![Shard::new()],
             rows: 0,
@@ -62,25 +61,42 @@ impl Default for HashIndex {
     }
 }
 
-impl HashIndex {
-    /// Returns the row of `key`, if the arena has one.
-    pub(super) fn find(&self, arena: &Arena, key: &[u8]) -> Option<RowId> {
-        self.probe(arena, key, hash_of(key))
+impl<Id: Copy + PartialEq> HashIndex<Id> {
+    /// Returns the row with this `hash` for which `has_key` is true, if there is one.
+    pub(super) fn find(&self, hash: u32, has_key: impl Fn(Id) -> bool) -> Option<Id> {
+        let is_match = |entry: &IndexEntry<Id>| entry.hash == hash && has_key(entry.id);
+        Some(self.shards[self.shard_of(hash)].find(spread(hash), is_match)?.id)
     }
 
-    /// Returns the row of `key`, after adding one to the arena if there is none.
-    pub(super) fn find_or_push(&mut self, arena: &mut Arena, key: &[u8]) -> RowId {
-        let hash = hash_of(key);
-        self.probe(arena, key, hash).unwrap_or_else(|| {
-            let id = arena.push(key);
-            let shard = self.shard_of(hash);
-            insert(&mut self.shards[shard], IndexEntry { hash, id });
-            self.rows += 1;
-            if self.rows > self.shards.len() * ROWS_PER_SHARD {
-                self.split_next_shard();
-            }
-            id
-        })
+    /// Adds a row whose key is not in the index.
+    pub(super) fn insert(&mut self, hash: u32, id: Id) {
+        let shard = self.shard_of(hash);
+        insert(&mut self.shards[shard], IndexEntry { hash, id });
+        self.rows += 1;
+        if self.rows > self.shards.len() * ROWS_PER_SHARD {
+            self.split_next_shard();
+        }
+    }
+
+    /// Changes the ID of a row from `old` to `new`.
+    pub(super) fn replace(&mut self, hash: u32, old: Id, new: Id) {
+        let shard = self.shard_of(hash);
+        let entry = self.shards[shard].find_mut(spread(hash), |entry| entry.id == old);
+        entry.expect("the row is in the index").id = new;
+    }
+
+    /// Removes a row, and frees the memory of its shard if that is mostly empty.
+    pub(super) fn remove(&mut self, hash: u32, id: Id) {
+        let shard = self.shard_of(hash);
+        let shard = &mut self.shards[shard];
+        let Ok(entry) = shard.find_entry(spread(hash), |entry| entry.id == id) else {
+            unreachable!("the row is in the index");
+        };
+        entry.remove();
+        self.rows -= 1;
+        if shard.len() < shard.capacity() / 4 {
+            shard.shrink_to_fit(|entry| spread(entry.hash));
+        }
     }
 
     /// Returns the number of the shard for `hash`. A shard that still awaits its split uses one bit less.
@@ -92,11 +108,6 @@ impl HashIndex {
         } else {
             shard & (mask >> 1)
         }
-    }
-
-    fn probe(&self, arena: &Arena, key: &[u8], hash: u32) -> Option<RowId> {
-        let has_key = |entry: &IndexEntry| entry.hash == hash && arena.key(entry.id) == key;
-        Some(self.shards[self.shard_of(hash)].find(spread(hash), has_key)?.id)
     }
 
     /// Adds a shard, which takes about half of the entries of the shard whose turn it is.

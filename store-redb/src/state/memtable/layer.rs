@@ -1,10 +1,10 @@
 //! Holds one layer of the writes to a slot, as an arena of rows with a hash index and a key order.
 //!
 //! A lookup or an overwrite uses only the hash index. The first write to a key also inserts its row into the key
-//! order, which all iteration follows.
+//! order, which scans and flushes follow.
 
 use super::arena::{Arena, RowId};
-use super::hash_index::HashIndex;
+use super::hash_index::{HashIndex, hash_of};
 use super::key_order::KeyOrder;
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
@@ -33,7 +33,7 @@ fn count_operation() {
 pub(crate) struct Layer {
     arena: Arena,
     /// All rows of the arena.
-    index: HashIndex,
+    index: HashIndex<RowId>,
     /// The rows that hold a write (invariant S14).
     order: KeyOrder,
 }
@@ -42,8 +42,16 @@ impl Layer {
     /// Returns the newest write to `key`, if there is one.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
         count_operation();
-        let row = self.arena.row(self.index.find(&self.arena, key)?);
-        row.is_written.then_some(&row.value)
+        let row = self.arena.row(self.find(hash_of(key), key)?);
+        if !row.is_written {
+            return None;
+        }
+        row.uses.increment();
+        Some(&row.value)
+    }
+
+    fn find(&self, hash: u32, key: &[u8]) -> Option<RowId> {
+        self.index.find(hash, |id| self.arena.key(id) == key)
     }
 
     /// Records a write to `key`, and returns the write that it replaces.
@@ -55,7 +63,12 @@ impl Layer {
     /// Returns the row of `key`, and adds one if there is none. A new row is invisible until it is filled.
     pub(super) fn reserve(&mut self, key: &[u8]) -> RowId {
         count_operation();
-        self.index.find_or_push(&mut self.arena, key)
+        let hash = hash_of(key);
+        self.find(hash, key).unwrap_or_else(|| {
+            let id = self.arena.push(key);
+            self.index.insert(hash, id);
+            id
+        })
     }
 
     pub(super) fn is_written(&self, id: RowId) -> bool {
@@ -67,6 +80,7 @@ impl Layer {
         let row = self.arena.row_mut(id);
         let old = std::mem::replace(&mut row.value, value);
         if std::mem::replace(&mut row.is_written, true) {
+            row.uses.increment();
             return Some(old);
         }
         if !(row.value.is_none() && seeded::is_on(RunBug::KeyOrderSkipsTombstones)) {
@@ -84,6 +98,13 @@ impl Layer {
     ) -> impl DoubleEndedIterator<Item = Write<'a>> {
         let ids = self.order.range(&self.arena, start, end);
         ids.map(|id| (self.arena.key(id), &self.arena.row(id).value))
+    }
+
+    /// Returns all writes in the order of the arena, which is the fastest to read. Each has a flag that is
+    /// set if its row was read or overwritten repeatedly.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = (Write<'_>, bool)> {
+        let written = self.arena.iter().filter(|(_, row)| row.is_written);
+        written.map(|(key, row)| ((key, &row.value), row.uses.is_reused()))
     }
 
     /// Discards the writes in `[start, end)`, and frees their values. Their rows and keys stay allocated, so the

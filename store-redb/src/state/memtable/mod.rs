@@ -2,14 +2,15 @@
 //!
 //! The worker writes to the *active* memtable. When a checkpoint starts, the worker freezes that memtable and
 //! starts a new one. The checkpoint thread then flushes the *frozen* memtable to the runs. A read looks at
-//! the active memtable, the frozen memtable and the runs, in that order. This module does not depend on the
-//! log.
+//! the active memtable, the frozen memtable, the hot rows and the runs, in that order. This module does not
+//! depend on the log.
 //!
 //! * `pairs.rs` holds the writes to one slot in layers. `layer.rs` uses `arena.rs`, `hash_index.rs` and `key_order.rs`.
 //! * `cpu_cache.rs` loads a group's entries into the processor's cache before a write.
 //! * `deferred.rs` keeps the newest value of a frequently overwritten row beside the memtable.
 //! * `forks.rs` shares a group's writes with another thread.
 //! * `gaps.rs` remembers ranges in which every key was deleted, so that scans can skip them.
+//! * `hot_rows.rs` caches the stored rows that the worker reads often.
 //! * `relocation.rs` moves a group's writes to another worker.
 //! * `totals.rs` holds the memtables of all workers and their total size.
 
@@ -19,6 +20,7 @@ mod deferred;
 pub(crate) mod forks;
 pub(crate) mod gaps;
 mod hash_index;
+pub(crate) mod hot_rows;
 mod key_order;
 pub(crate) mod layer;
 mod pairs;
@@ -36,6 +38,7 @@ use arena::RowId;
 use bytes::Bytes;
 use deferred::DeferredRows;
 use gaps::Gaps;
+use hot_rows::HotRows;
 use multiraft::{CutId, EntryId, GroupId};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -123,6 +126,8 @@ pub(crate) struct WorkerMemtables {
     pub(crate) gaps: Gaps,
     /// The values that are newer than those in `active`.
     pub(crate) deferred: DeferredRows,
+    /// Copies of rows in `version`. A fork has none.
+    pub(crate) hot: HotRows,
 }
 
 impl std::fmt::Debug for WorkerMemtables {
@@ -133,11 +138,11 @@ impl std::fmt::Debug for WorkerMemtables {
     }
 }
 
-/// The result of looking up a key in the memtables.
+/// The result of looking up a key in the memtables and the hot rows.
 pub(crate) enum MemtableLookup {
     /// The newest value of the key, or `None` if the key was deleted.
-    Written(Option<Bytes>),
-    /// The key is not in the memtables, so the caller must look it up in the runs.
+    Known(Option<Bytes>),
+    /// The key is not in memory, so the caller must look it up in the runs.
     Unknown,
 }
 
@@ -254,30 +259,36 @@ impl WorkerMemtables {
         progress.is_unmarked = false;
     }
 
-    /// Looks up `key` in the deferred rows, the active memtable and the frozen one, in that order.
+    /// Looks up `key` in the deferred rows, the active memtable, the frozen one and the hot rows, in that
+    /// order.
     pub(crate) fn find(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
         if let Some(value) = self.deferred.find(slot, key) {
-            return MemtableLookup::Written(Some(value));
+            return MemtableLookup::Known(Some(value));
         }
         match self.active.find(slot, key) {
-            MemtableLookup::Unknown => self.find_frozen(slot, key),
-            written => written,
+            MemtableLookup::Unknown => self.find_below_active(slot, key),
+            known => known,
         }
     }
 
-    /// Looks up `key` in the sealed layers of the active memtable, and then in the frozen memtable.
+    /// Looks up `key` in the sealed layers of the active memtable, and then in the frozen memtable and the
+    /// hot rows.
     pub(crate) fn find_below_top(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
         let pairs = self.active.slots.get(&slot);
         match pairs.and_then(|pairs| pairs.get_sealed(key)) {
-            Some(value) => MemtableLookup::Written(value.clone()),
-            None => self.find_frozen(slot, key),
+            Some(value) => MemtableLookup::Known(value.clone()),
+            None => self.find_below_active(slot, key),
         }
     }
 
-    /// Looks up `key` in the frozen memtable only.
-    fn find_frozen(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
+    /// Looks up `key` in the frozen memtable, and then in the hot rows.
+    fn find_below_active(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
         let frozen = self.frozen.as_ref();
-        frozen.map_or(MemtableLookup::Unknown, |frozen| frozen.table.find(slot, key))
+        if let Some(known @ MemtableLookup::Known(_)) = frozen.map(|frozen| frozen.table.find(slot, key)) {
+            return known;
+        }
+        let hot = self.hot.get(slot, key);
+        hot.map_or(MemtableLookup::Unknown, MemtableLookup::Known)
     }
 
     /// Freezes the active memtable for the checkpoint `cut`, and starts a new active memtable.
@@ -289,6 +300,7 @@ impl WorkerMemtables {
         );
         let table = std::mem::take(&mut self.active);
         self.frozen = Some(Arc::new(FrozenMemtable { cut, table }));
+        self.hot.begin_epoch();
     }
 
     /// Merges the frozen memtable back into the active one, whose newer writes take precedence. Called when a
@@ -339,7 +351,7 @@ impl Memtable {
     fn find(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
         let value = self.slots.get(&slot).and_then(|pairs| pairs.get(key));
         value.map_or(MemtableLookup::Unknown, |value| {
-            MemtableLookup::Written(value.clone())
+            MemtableLookup::Known(value.clone())
         })
     }
 

@@ -43,7 +43,7 @@ impl Pairs {
     }
 
     /// Returns the layers, newest first.
-    pub(crate) fn layers(&self) -> impl Iterator<Item = &Layer> {
+    pub(crate) fn layers(&self) -> impl DoubleEndedIterator<Item = &Layer> {
         std::iter::once(&self.top).chain(self.sealed.iter().rev().map(Arc::as_ref))
     }
 

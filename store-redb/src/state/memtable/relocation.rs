@@ -79,11 +79,14 @@ impl WorkerMemtables {
             writes,
             progress,
         } = rows;
-        // An ancestor of the group may have found gaps here, whose keys were written on another worker since.
-        places
-            .pieces()
-            .iter()
-            .for_each(|piece| self.gaps.forget(piece.slot));
+        // The group or an ancestor may have left gaps and hot rows here, whose keys were written on another
+        // worker since.
+        for piece in places.pieces() {
+            self.gaps.forget(piece.slot);
+            if !seeded::is_on(RunBug::AdoptionKeepsHotRows) {
+                self.hot.forget(piece.slot);
+            }
+        }
         let before = self.places.insert(group, places);
         assert!(before.is_none(), "{group} exists on two workers");
         let mut grown = Size::default();
@@ -138,7 +141,7 @@ mod tests {
 
     fn written(memory: &WorkerMemtables, key: &[u8]) -> Option<Option<Bytes>> {
         match memory.find(slot(0), key) {
-            MemtableLookup::Written(value) => Some(value),
+            MemtableLookup::Known(value) => Some(value),
             MemtableLookup::Unknown => None,
         }
     }
