@@ -5,6 +5,7 @@ use crate::engine::Engine;
 use crate::engine::lookups::LookupError;
 use crate::format::span::Span;
 use crate::runs::{Access, Depth, Direction};
+use crate::state::memtable::cpu_cache::PREFETCHED_ROWS_MAX;
 use crate::state::memtable::gaps::RemovedKeys;
 use crate::state::memtable::{MemtableLookup, WorkerMemtables};
 use crate::store::Store;
@@ -76,6 +77,14 @@ impl RowReader {
     /// Fails as [`get`](Self::get) does, except that a value may have any length.
     pub fn head(&self, group: GroupId, key: &[u8]) -> Result<Option<Head>, RowUnavailable> {
         self.read(group, key, Depth::Head, usize::MAX)
+    }
+
+    /// Loads the rows of the first few dozen `keys` into the processor's cache, as `WorkerState::prefetch_rows` does. It ignores the groups of
+    /// other workers.
+    pub fn prefetch_rows(&self, keys: impl Iterator<Item = (GroupId, impl AsRef<[u8]>)>) {
+        if let Ok(memory) = self.try_lock() {
+            memory.prefetch_rows(keys.take(PREFETCHED_ROWS_MAX));
+        }
     }
 
     fn read(

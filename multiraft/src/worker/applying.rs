@@ -36,7 +36,9 @@
 use super::clock::Clock;
 use super::{Reach, Worker, touch};
 use crate::group::{Group, GroupLoads};
-use crate::limits::{APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, LOAD_ROUNDS_MAX, PREFETCHED_WRITES};
+use crate::limits::{
+    APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, LOAD_ROUNDS_MAX, PREFETCHED_WRITE_BYTES, PREFETCHED_WRITES,
+};
 use crate::machine::{LoadId, SplitChild, StateMachine};
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
@@ -273,7 +275,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 // Keep prefetching while the group waits for a disk load. These entries need no load now, but
                 // may need one by the time they are applied.
                 Ok(()) if group.upkeep.loads.awaited.is_some() => {}
-                Ok(()) => group.upkeep.loads.prefetches = group.upkeep.loads.prefetches.saturating_sub(1),
+                Ok(()) => {
+                    let bytes: usize = entries.iter().map(Entry::cost).sum();
+                    let writes = u8::try_from(1 + bytes / PREFETCHED_WRITE_BYTES).unwrap_or(u8::MAX);
+                    group.upkeep.loads.prefetches = group.upkeep.loads.prefetches.saturating_sub(writes);
+                }
             }
         }
     }

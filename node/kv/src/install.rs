@@ -12,7 +12,7 @@ use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::change::{Change, Content};
-use crate::keyspace::state::State;
+use crate::keyspace::state::{State, announce};
 use crate::limits::{SLOT_ANSWER_BYTES, STAGED_KEPT_MS};
 use crate::operands::Watched;
 use crate::tree::Tree;
@@ -194,6 +194,7 @@ impl<'a> Install<'a> {
     }
 
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
+        announce(applier.state, self.checks.iter().map(|check| check.key.0));
         if !self.holds(|check| applier.is_unchanged(check), |_| applier.counters.clock)? {
             return Ok(answer::nil());
         }

@@ -23,7 +23,7 @@ pub fn key_of(query: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns the key of the row that answers a read of the user key `key`.
-pub fn row_key(key: &[u8]) -> impl Deref<Target = [u8]> {
+pub fn row_key(key: &[u8]) -> impl Deref<Target = [u8]> + AsRef<[u8]> + use<> {
     user_row_key(key)
 }
 

@@ -25,7 +25,9 @@ use crate::keyspace::rows::{continue_if, count_down, heads};
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::staged::Stage;
-use crate::keyspace::state::{Counters, State, deadline_row, deadline_rows, read_deadline_row, user_row_key};
+use crate::keyspace::state::{
+    Counters, State, announce, deadline_row, deadline_rows, read_deadline_row, user_row_key,
+};
 use crate::keyspace::window_rows::WindowRows;
 use crate::limits::{CLEANED_KEYS_MAX, COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEPT_MAX};
 use crate::operands::{Mark, Watched, WindowMark};
@@ -396,8 +398,17 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
                 // Installing a change reads the key's head even if the operation does not, and a new key's absence row.
                 typed.keys.iter().for_each(|key| self.key(*key, false));
             }
-            typed.evaluate(self.state, &self.budget, (&self.counters, self.counters.clock));
+            if !matches!(typed.keys[..], [key] if self.has_only_head(key)) {
+                typed.evaluate(self.state, &self.budget, (&self.counters, self.counters.clock));
+            }
         }
+    }
+
+    /// Reads the row of `key`, and returns `true` if the key has no member rows.
+    fn has_only_head(&self, key: Slice<'_>) -> bool {
+        let record = self.state.get(&user_row_key(key.0)).and_then(Record::decode);
+        let summary = record.as_ref().and_then(Summary::of);
+        summary.is_none_or(|summary| summary.is_packed())
     }
 
     /// Reads the member rows of `key`, as far as the entry's budget allows a command to copy them.
@@ -433,6 +444,10 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     fn transaction(&mut self, watched: &[Watched<'_>], steps: &[DecodedStep<'_>]) {
         watched.iter().for_each(|one| self.key(one.key, false));
         self.add_purges(steps.len() / PURGE_KEYS_MAX);
+        announce(
+            self.state,
+            steps.iter().filter_map(|step| step.keys().routing_key()),
+        );
         for step in steps {
             match step {
                 DecodedStep::Write(command) => self.write(command),

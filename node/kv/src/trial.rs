@@ -204,6 +204,10 @@ impl<S: CachedState> State for TrialRows<'_, S> {
     fn has_missed(&self) -> bool {
         self.phase.get() == Phase::Missed
     }
+
+    fn prefetch(&self, keys: &[&[u8]]) {
+        self.rows.prefetch(keys);
+    }
 }
 
 impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {

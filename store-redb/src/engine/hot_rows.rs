@@ -15,11 +15,11 @@ use super::Engine;
 use crate::database::tables::Head;
 use crate::format::slot::Slot;
 use crate::seeded::{self, RunBug};
+use crate::state::memtable::cpu_cache::prefetch_value;
 use crate::state::memtable::hot_rows::{HotEpoch, HotRow, HotUsage};
 use crate::state::memtable::layer::Layer;
 use crate::state::memtable::{WorkerMemtables, Write};
 use crate::state::recent_keys::RecentKeys;
-use multiraft::internal::layout::prefetch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,9 +32,6 @@ const SMALL_ROW_BYTES: usize = 256;
 /// The number of rows that are handled under one lock of a worker's memtables. That takes a few microseconds,
 /// for which a `RowReader` waits.
 const BATCH_ROWS: usize = 16;
-
-/// The length of the beginning of a value that is prefetched. The processor detects longer reads by itself.
-const PREFETCH_BYTES: usize = 256;
 
 /// The state from which the engine decides about the hot rows of all workers.
 pub(super) struct HotPolicy {
@@ -188,7 +185,7 @@ impl Engine {
         // The values are scattered over the heap, so let their cache misses overlap.
         for (((_, value), _), old) in writes.iter().zip(&old_rows) {
             if let (Some(value), Some(_)) = (value, old) {
-                prefetch(&value[..value.len().min(PREFETCH_BYTES)]);
+                prefetch_value(value);
             }
         }
         let mut new_rows = Vec::with_capacity(writes.len());

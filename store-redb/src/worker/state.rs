@@ -19,6 +19,7 @@ use crate::runs::{Access, Depth, Direction, KeyRange, Version};
 use crate::seeded::{self, RunBug};
 use crate::snapshot::pin::Pin;
 use crate::state::loads::Load;
+use crate::state::memtable::cpu_cache::PREFETCHED_ROWS_MAX;
 use crate::state::memtable::forks::ForkWrites;
 use crate::state::memtable::relocation::ReleasedRows;
 use crate::state::memtable::{MemtableLookup, Size, WorkerMemtables};
@@ -535,6 +536,16 @@ impl WorkerState {
     /// rows, changes no result, and ignores groups that do not exist.
     pub fn prefetch(&self, groups: &[GroupId]) {
         self.unsettled_memory().prefetch(groups);
+    }
+
+    /// Loads those rows of `keys` that are in memory into the processor's cache, because they are about to be read. That is
+    /// several times faster for many keys together than for each alone. It changes no result.
+    pub fn prefetch_rows(&self, group: GroupId, keys: impl Iterator<Item: AsRef<[u8]>>) {
+        let mut keys = keys.map(|key| (group, key)).peekable();
+        while keys.peek().is_some() {
+            self.unsettled_memory()
+                .prefetch_rows(keys.by_ref().take(PREFETCHED_ROWS_MAX));
+        }
     }
 
     /// Adds the writes of a [`Fork`](crate::internal::Fork) to its group, as if they had been made here and

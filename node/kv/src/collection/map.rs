@@ -310,6 +310,10 @@ impl<'c> Collection<'c> {
                 .get(&family)
                 .map(|(low, high)| copy(low, high));
         }
+        // Each write of a hash asks for the family of deadlines, which is the last one and usually empty.
+        self.changes
+            .last_key()
+            .filter(|last| last.first() >= Some(&family))?;
         let bounds = (Bound::Included(&[family][..]), Bound::Excluded(&[family + 1][..]));
         let mut parts = self.changes.range(bounds).map(|(part, _)| part);
         let low = parts.next()?;
@@ -544,19 +548,14 @@ impl<'c> Collection<'c> {
             length: self.length,
             due: self.due(),
         };
-        let (packed, members) = if is_packed {
-            (self.changes, PartChanges::new())
-        } else {
-            (PartChanges::new(), self.changes)
-        };
         Some(StoredCollection {
             summary,
             is_new,
             meta: self.meta,
             hidden: self.hidden,
             extents: self.extents.into_inner(),
-            packed,
-            members,
+            is_packed,
+            parts: self.changes,
         })
     }
 }

@@ -18,8 +18,8 @@ use smallvec::SmallVec;
 pub(super) type Part = SmallVec<u8, 64>;
 /// The new value of each changed part. `None` marks a removed part.
 pub(super) type PartChanges = SmallMap<Part, Option<Bytes>>;
-/// The bounds of each family's parts. See `Body::extents`.
-pub(super) type Extents = SmallMap<u8, (Part, Part)>;
+/// The bounds of each family's parts. See `Body::extents`. A packed collection has none, so they take no room inline.
+pub(super) type Extents = SmallMap<u8, (Part, Part), 0>;
 
 /// A collection in the form in which it is stored.
 pub(super) struct StoredCollection {
@@ -29,10 +29,9 @@ pub(super) struct StoredCollection {
     pub(super) meta: Bytes,
     pub(super) extents: Extents,
     pub(super) hidden: HiddenIntervals,
-    /// All parts of a packed collection, none of which is marked as removed.
-    pub(super) packed: PartChanges,
-    /// The changes of a large collection's member rows.
-    pub(super) members: PartChanges,
+    pub(super) is_packed: bool,
+    /// All parts of a packed collection, none of which is marked as removed, or the changes of a large one's member rows.
+    pub(super) parts: PartChanges,
 }
 
 impl StoredCollection {
@@ -48,10 +47,11 @@ impl StoredCollection {
             let head = head::encode(&self.summary, &self.body());
             return applier.write_collection(found, deadline, &self.change(&head));
         }
-        let members = self
-            .members
-            .drain()
-            .map(|(part, value)| (part, value.map(detach)));
+        let members = (!self.is_packed)
+            .then(|| self.parts.drain())
+            .into_iter()
+            .flatten();
+        let members = members.map(|(part, value)| (part, value.map(detach)));
         if let Some(summary) = applier.write_members(found, deadline, self.summary, self.is_new, members) {
             let record = head::encode_row(applier.counters.version, deadline, &summary, &self.body());
             applier.write_head(found, deadline, record);
@@ -61,8 +61,11 @@ impl StoredCollection {
     /// Returns the head, and the member rows that are written.
     pub(super) fn into_rows(mut self) -> (Bytes, Vec<(Bytes, Bytes)>) {
         let head = head::encode(&self.summary, &self.body());
+        if self.is_packed {
+            return (head, Vec::new());
+        }
         let rows = self
-            .members
+            .parts
             .drain()
             .filter_map(|(part, value)| Some((Bytes::copy_from_slice(&part), value?)));
         (head, rows.collect())
@@ -76,7 +79,10 @@ impl StoredCollection {
                 .map(|(_, (low, high))| (Slice(low), Slice(high)))
         };
         let packed = || {
-            let parts = self.packed.iter();
+            let parts = self
+                .parts
+                .iter()
+                .take(if self.is_packed { usize::MAX } else { 0 });
             parts.map(|(part, value)| (Slice(part), Slice(value.as_deref().unwrap_or_default())))
         };
         (
@@ -88,7 +94,7 @@ impl StoredCollection {
     }
 
     fn change<'a>(&'a self, head: &'a [u8]) -> CollectionChange<'a> {
-        let members = self.members.iter();
+        let members = self.parts.iter().filter(|_| !self.is_packed);
         let members = members.map(|(part, value)| (Slice(part), value.as_deref().map(Slice)));
         CollectionChange {
             head: Slice(head),

@@ -8,7 +8,7 @@ use crate::keyspace::applier::{Applier, whole};
 use crate::keyspace::overlay;
 use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::small_map::SmallMap;
-use crate::keyspace::state::{Direction, State, Visit, VisitHeads};
+use crate::keyspace::state::{Direction, State, Visit, VisitHeads, user_key};
 use bytes::Bytes;
 use std::cell::Cell;
 use std::ops::Bound;
@@ -20,6 +20,9 @@ pub(crate) struct Draft<'a> {
     changed: SmallMap<RowKey, Option<Bytes>>,
     /// The total size in bytes of the rows that were read or written through the draft.
     touched: Cell<usize>,
+    /// The user key's row that was read last, unless the draft has changed since. An operation on a collection reads that row, and
+    /// then needs its head again to replace it.
+    last_read: Cell<Option<(RowKey, Option<Bytes>)>>,
 }
 
 impl<'a> Draft<'a> {
@@ -29,6 +32,7 @@ impl<'a> Draft<'a> {
             below,
             changed: SmallMap::new(),
             touched: Cell::new(0),
+            last_read: Cell::new(None),
         }
     }
 
@@ -44,6 +48,12 @@ impl<'a> Draft<'a> {
 
     fn touch(&self, row: usize) {
         self.touched.set(self.touched.get() + row);
+    }
+
+    /// Records the new `value` of a row, and returns its previous change.
+    fn change(&mut self, row: RowKey, value: Option<Bytes>) -> Option<Option<Bytes>> {
+        *self.last_read.get_mut() = None;
+        self.changed.insert(row, value)
     }
 
     /// Commits all changes to the underlying state.
@@ -102,12 +112,19 @@ impl State for Draft<'_> {
         self.below.has_missed()
     }
 
+    fn prefetch(&self, keys: &[&[u8]]) {
+        self.below.prefetch(keys);
+    }
+
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let row = match self.changed.get(key) {
             Some(value) => value.clone(),
             None => self.below.get(key),
         };
         self.touch(row.as_ref().map_or(0, Bytes::len));
+        if user_key(key).is_some() {
+            self.last_read.set(Some((RowKey::from(key), row.clone())));
+        }
         row
     }
 
@@ -117,11 +134,11 @@ impl State for Draft<'_> {
 
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
         self.touch(value.len());
-        self.changed.insert(RowKey::from(key), Some(value));
+        self.change(RowKey::from(key), Some(value));
     }
 
     fn delete(&mut self, key: &[u8]) {
-        self.changed.insert(RowKey::from(key), None);
+        self.change(RowKey::from(key), None);
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
@@ -160,7 +177,7 @@ impl State for Draft<'_> {
             if !self.admit_row(row.len()) {
                 return;
             }
-            self.changed.insert(row, value);
+            self.change(row, value);
         }
     }
 
@@ -173,6 +190,9 @@ impl State for Draft<'_> {
     }
 
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        if let Some((_, row)) = self.last_read.take().filter(|(read, _)| read[..] == *key) {
+            return row.map(whole);
+        }
         match self.changed.get(key) {
             Some(value) => value.as_ref().map(|row| (row.clone(), row.len())),
             None => self.below.head(key),
@@ -185,7 +205,7 @@ impl State for Draft<'_> {
 
     fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
         self.touch(value.len());
-        let old = match self.changed.insert(RowKey::from(key), Some(value)) {
+        let old = match self.change(RowKey::from(key), Some(value)) {
             Some(drafted) => drafted.map(whole),
             None => self.below.head(key),
         };
@@ -197,6 +217,10 @@ impl State for Draft<'_> {
 impl<S: State + ?Sized> State for &mut S {
     fn has_missed(&self) -> bool {
         (**self).has_missed()
+    }
+
+    fn prefetch(&self, keys: &[&[u8]]) {
+        (**self).prefetch(keys);
     }
 
     fn get(&self, key: &[u8]) -> Option<Bytes> {
@@ -305,6 +329,18 @@ mod tests {
         assert_eq!(draft.touched(), 10_001);
         assert_eq!(draft.replace_head(&row(1), row(3)), Some((row(2), 1)));
         assert_eq!(draft.touched(), 10_003);
+    }
+
+    #[test]
+    fn a_head_shows_the_changes_since_its_row_was_read() {
+        let key = crate::keyspace::state::user_row_key(b"key");
+        let mut rows = Rows::from([(Bytes::copy_from_slice(&key), row(1))]);
+        let mut draft = Draft::over(&mut rows);
+        draft.get(&key);
+        assert_eq!(draft.head(&key), Some((row(1), 1)));
+        draft.get(&key);
+        draft.delete(&key);
+        assert_eq!(draft.head(&key), None);
     }
 
     proptest! {

@@ -14,12 +14,12 @@ const INLINE_ENTRIES: usize = 3;
 const ARRAY_ENTRIES_MAX: usize = 128;
 
 /// An ordered map whose methods behave as those of `BTreeMap`. At most one of its fields has entries.
-pub(crate) struct SmallMap<K, V> {
-    array: SmallVec<(K, V), INLINE_ENTRIES>,
+pub(crate) struct SmallMap<K, V, const INLINE: usize = INLINE_ENTRIES> {
+    array: SmallVec<(K, V), INLINE>,
     tree: BTreeMap<K, V>,
 }
 
-impl<K: Ord, V> SmallMap<K, V> {
+impl<K: Ord, V, const INLINE: usize> SmallMap<K, V, INLINE> {
     pub(crate) fn new() -> Self {
         SmallMap {
             array: SmallVec::new(),
@@ -90,6 +90,11 @@ impl<K: Ord, V> SmallMap<K, V> {
         }
     }
 
+    pub(crate) fn last_key(&self) -> Option<&K> {
+        let last = self.array.last().map(|(key, _)| key);
+        last.or_else(|| self.tree.keys().next_back())
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.array
             .iter()
@@ -139,7 +144,7 @@ mod tests {
             changes in prop::collection::vec((any::<[u8; 1]>(), prop::option::weighted(0.8, 0..9u8)), 0..600),
             (start, end) in any::<(Bound<[u8; 1]>, Bound<[u8; 1]>)>(),
         ) {
-            let mut map = SmallMap::new();
+            let mut map = SmallMap::<_, _>::new();
             let mut wanted = BTreeMap::new();
             for (key, value) in changes {
                 prop_assert_eq!(map.get(&key), wanted.get(&key));
@@ -149,6 +154,7 @@ mod tests {
                     None => prop_assert_eq!(map.remove(&key), wanted.remove(&key)),
                 }
                 prop_assert_eq!(map.len(), wanted.len());
+                prop_assert_eq!(map.last_key(), wanted.keys().next_back());
             }
             let bounds = (start.as_ref().map(|key| &key[..]), end.as_ref().map(|key| &key[..]));
             prop_assert!(is_empty(bounds.0, bounds.1) || map.range(bounds).eq(wanted.range::<[u8], _>(bounds)));

@@ -56,6 +56,10 @@ pub trait State {
         None
     }
 
+    /// Announces that the rows of these user keys are about to be read, so that a store can load them together. It changes no
+    /// result.
+    fn prefetch(&self, _keys: &[&[u8]]) {}
+
     /// Writes a row as `put` does. A state that copies its keys overrides this, which saves an allocation.
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
         self.put(Bytes::copy_from_slice(key), value);
@@ -148,6 +152,18 @@ pub trait State {
     /// to `visit`.
     fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
         self.scan(start, end, &mut |key, row| visit(key, row, row.len()));
+    }
+}
+
+/// Passes the user `keys` of an entry to [`State::prefetch`], unless they are too few to gain from it.
+pub(crate) fn announce<'k>(state: &(impl State + ?Sized), keys: impl Iterator<Item = &'k [u8]>) {
+    const KEYS_MIN: usize = 3;
+    /// The rows of further keys would displace the first ones from the processor's cache.
+    const KEYS_MAX: usize = 256;
+    let mut keys: SmallVec<&[u8], 32> = keys.take(KEYS_MAX).collect();
+    keys.dedup();
+    if keys.len() >= KEYS_MIN {
+        state.prefetch(&keys);
     }
 }
 

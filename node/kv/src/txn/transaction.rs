@@ -7,7 +7,7 @@ use crate::answer::{self, Failure};
 use crate::command::DecodedStep;
 use crate::keyspace::applier::Applier;
 use crate::keyspace::draft::Draft;
-use crate::keyspace::state::State;
+use crate::keyspace::state::{State, announce};
 use crate::limits::{EXEC_ROWS_BYTES_MAX, GET_MANY_BYTES_MAX, PURGE_KEYS_MAX, STEP_BYTES};
 use crate::operands::Watched;
 use crate::query::{self};
@@ -79,6 +79,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
         (0..steps.len() / PURGE_KEYS_MAX).for_each(|_| self.purge());
         let bytes_max =
             usize::try_from(bytes_max).map_or(GET_MANY_BYTES_MAX, |most| most.min(GET_MANY_BYTES_MAX));
+        announce(
+            self.state,
+            steps.iter().filter_map(|step| step.keys().routing_key()),
+        );
         let outcome = self.with_draft(|drafted| {
             // A write to a large collection changes its head and a member row.
             drafted.state.reserve(2 * steps.len());

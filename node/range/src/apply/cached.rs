@@ -3,7 +3,7 @@
 //! [`CachedRows`] shows a row that is not in memory as absent, and queues a load for it. The reader continues, so one pass queues
 //! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
 
-use super::rows::{Rows, borders};
+use super::rows::{Rows, borders, prefetch_keys};
 use super::{LocalGroup, Machine, Pass, is_command, is_of_the_range};
 use crate::audit::Step;
 use crate::seams;
@@ -97,6 +97,10 @@ impl<'s> CachedRows<'s> {
 impl State for CachedRows<'_> {
     fn write_count(&self, key: &[u8]) -> Option<u64> {
         Some(self.state.write_count(key))
+    }
+
+    fn prefetch(&self, keys: &[&[u8]]) {
+        prefetch_keys(self.state, self.group, keys);
     }
 
     fn get(&self, key: &[u8]) -> Option<Bytes> {

@@ -18,6 +18,10 @@ impl kv::State for Rows<'_> {
         Some(self.state.write_count(key))
     }
 
+    fn prefetch(&self, keys: &[&[u8]]) {
+        prefetch_keys(self.state, self.group, keys);
+    }
+
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.state.get(self.group, key)
     }
@@ -90,6 +94,11 @@ impl kv::State for Rows<'_> {
                 visit(key, &head.bytes, head.length)
             });
     }
+}
+
+/// Loads the rows of these user `keys` into the processor's cache.
+pub(super) fn prefetch_keys(state: &WorkerState, group: GroupId, keys: &[&[u8]]) {
+    state.prefetch_rows(group, keys.iter().map(|key| kv::point_read::row_key(key)));
 }
 
 /// Converts intervals of rows to the form that the store takes.

@@ -16,12 +16,14 @@
 //! Eviction uses the second-chance algorithm. Its order does not depend on the hash, which has a random
 //! secret. `engine/hot_rows.rs` decides which rows are added, and when rows are evicted.
 
+use super::cpu_cache::{PREFETCHED_ROWS_MAX, prefetch_value};
 use super::hash_index::{HashIndex, hash_of};
 use crate::format::slot::Slot;
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
 use multiraft::internal::layout::prefetch;
 use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -113,9 +115,9 @@ pub(crate) struct HotRows {
     pub(crate) usage: Arc<HotUsage>,
 }
 
-/// Returns the hash of a key in a generation. Thousands of slots may have the same key.
-fn hash_in(generation: u64, key: &[u8]) -> u32 {
-    hash_of(key) ^ (generation.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32
+/// Returns the hash in a generation for the `hash` of a key. Thousands of slots may have the same key.
+fn hash_in(generation: u64, hash: u32) -> u32 {
+    hash ^ (generation.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32
 }
 
 impl HotRows {
@@ -164,7 +166,7 @@ impl HotRows {
         });
         self.members.entry(generation).or_insert((slot, 0)).1 += 1;
         self.usage.bytes.fetch_add(row.bytes(), Ordering::Relaxed);
-        let hash = hash_in(generation, row.key());
+        let hash = hash_in(generation, hash_of(row.key()));
         self.index.insert(hash, position);
         if self.count.is_multiple_of(CHUNK_ENTRIES) {
             self.chunks.push(Vec::new());
@@ -179,17 +181,20 @@ impl HotRows {
         true
     }
 
-    /// Loads the rows of `keys` into the processor's cache. Each pass follows one pointer for all keys, so
-    /// that their cache misses overlap.
+    /// Loads the rows of `keys` into the processor's cache.
     pub(crate) fn prefetch<'k>(&self, slot: Slot, keys: impl Iterator<Item = &'k [u8]>) {
-        let Some(generation) = self.generations.get(&slot) else {
-            return;
-        };
-        let hashes = Vec::from_iter(keys.map(|key| hash_in(*generation, key)));
-        let positions = hashes.iter().filter_map(|hash| self.index.find(*hash, |_| true));
-        let entries = Vec::from_iter(positions.map(|position| self.entry(position as usize)));
-        entries.iter().for_each(|entry| prefetch(*entry));
-        entries.iter().for_each(|entry| prefetch(entry.row.key()));
+        self.prefetch_hashed(&Vec::from_iter(keys.map(|key| (slot, hash_of(key)))));
+    }
+
+    /// Prefetches the rows whose keys have these hashes. Each pass follows one pointer for all keys, so that their cache misses
+    /// overlap.
+    pub(super) fn prefetch_hashed(&self, keys: &[(Slot, u32)]) {
+        let entries = keys.iter().filter_map(|(slot, hash)| {
+            let hash = hash_in(*self.generations.get(slot)?, *hash);
+            Some(self.entry(self.index.find(hash, |_| true)? as usize))
+        });
+        let entries: SmallVec<_, PREFETCHED_ROWS_MAX> = entries.inspect(|entry| prefetch(*entry)).collect();
+        entries.iter().for_each(|entry| prefetch_value(&entry.row.buffer));
     }
 
     /// Removes the row of `key`, and returns it so that the caller can free it after it has released the
@@ -246,7 +251,7 @@ impl HotRows {
             let entry = self.entry(position as usize);
             entry.generation == generation && entry.row.key() == key
         };
-        Some(self.index.find(hash_in(generation, key), has_key)? as usize)
+        Some(self.index.find(hash_in(generation, hash_of(key)), has_key)? as usize)
     }
 
     /// Removes the entry at `position`, and fills the hole with the last entry.

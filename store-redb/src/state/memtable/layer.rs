@@ -4,10 +4,12 @@
 //! order, which scans and flushes follow.
 
 use super::arena::{Arena, RowId};
+use super::cpu_cache::prefetch_value;
 use super::hash_index::{HashIndex, hash_of};
 use super::key_order::KeyOrder;
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
+use multiraft::internal::layout::prefetch;
 
 /// A key in a memtable with its value. A value of `None` is a tombstone.
 pub(crate) type Write<'a> = (&'a [u8], &'a Option<Bytes>);
@@ -52,6 +54,23 @@ impl Layer {
 
     fn find(&self, hash: u32, key: &[u8]) -> Option<RowId> {
         self.index.find(hash, |id| self.arena.key(id) == key)
+    }
+
+    /// Prefetches a row whose key has this `hash`, and returns its ID if there is one.
+    pub(super) fn prefetch_row(&self, hash: u32) -> Option<RowId> {
+        let id = self.index.find(hash, |_| true)?;
+        prefetch(self.arena.row(id));
+        Some(id)
+    }
+
+    /// Prefetches the key and the value of a row.
+    pub(super) fn prefetch_contents(&self, id: RowId) {
+        prefetch(self.arena.key(id));
+        self.arena
+            .row(id)
+            .value
+            .iter()
+            .for_each(|value| prefetch_value(value));
     }
 
     /// Records a write to `key`, and returns the write that it replaces.

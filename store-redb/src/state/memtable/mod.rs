@@ -6,7 +6,7 @@
 //! depend on the log.
 //!
 //! * `pairs.rs` holds the writes to one slot in layers. `layer.rs` uses `arena.rs`, `hash_index.rs` and `key_order.rs`.
-//! * `cpu_cache.rs` loads a group's entries into the processor's cache before a write.
+//! * `cpu_cache.rs` loads entries and rows into the processor's cache before they are used.
 //! * `deferred.rs` keeps the newest value of a frequently overwritten row beside the memtable.
 //! * `forks.rs` shares a group's writes with another thread.
 //! * `gaps.rs` remembers ranges in which every key was deleted, so that scans can skip them.
@@ -15,7 +15,7 @@
 //! * `totals.rs` holds the memtables of all workers and their total size.
 
 mod arena;
-mod cpu_cache;
+pub(crate) mod cpu_cache;
 mod deferred;
 pub(crate) mod forks;
 pub(crate) mod gaps;
