@@ -107,9 +107,8 @@ impl Scripts {
 
     /// Returns the script with this `source` if this node has compiled it.
     pub(crate) fn known(&self, source: &[u8]) -> Option<Arc<Script>> {
-        let script = Script::new(source).ok()?;
-        let is_known = self.cache.lock().contains(script.sha());
-        is_known.then(|| Arc::new(script))
+        let sha = Script::sha_of(source);
+        self.cache.lock().peek(&sha)
     }
 
     /// Returns the script with this SHA-1 if any live node has it. It may block, but not beyond `deadline`. From then

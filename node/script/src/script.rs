@@ -35,10 +35,15 @@ impl Script {
         }
         Ok(Script {
             source: source.into(),
-            sha: sha1_smol::Sha1::from(source).digest().to_string(),
+            sha: Script::sha_of(source),
             shebang_bytes,
             has_no_writes,
         })
+    }
+
+    /// Returns the result of [`Self::sha`] for a script with this `source`.
+    pub fn sha_of(source: &[u8]) -> String {
+        hex::encode(sha1_smol::Sha1::from(source).digest().bytes())
     }
 
     /// Returns the SHA-1 of the source as 40 lower-case hexadecimal digits.

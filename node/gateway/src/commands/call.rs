@@ -719,9 +719,9 @@ pub(crate) struct QueuedCommand {
 impl QueuedCommand {
     pub(crate) fn new<'a>(
         handler: &'static Handler,
-        arguments: impl Iterator<Item = &'a [u8]>,
+        arguments: impl Iterator<Item = &'a [u8]> + Clone,
     ) -> QueuedCommand {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(arguments.clone().map(<[u8]>::len).sum());
         let mut ranges = Vec::with_capacity(arguments.size_hint().0);
         for argument in arguments {
             let start = bytes.len();

@@ -55,7 +55,7 @@ impl<'a> Arguments<'a> {
         &self.bytes[self.ranges[at].clone()]
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
         let bytes = self.bytes;
         self.ranges.iter().map(move |range| &bytes[range.clone()])
     }

@@ -30,6 +30,11 @@ impl Cache {
         self.clock.iter()
     }
 
+    /// Returns a script without marking it as wanted.
+    pub(super) fn peek(&self, sha: &str) -> Option<Arc<Script>> {
+        self.scripts.get(sha).map(|(script, _)| script.clone())
+    }
+
     /// Returns a script, and marks it as wanted.
     pub(super) fn get(&mut self, sha: &str) -> Option<Arc<Script>> {
         let (script, is_wanted) = self.scripts.get_mut(sha)?;
