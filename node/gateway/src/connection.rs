@@ -23,7 +23,7 @@ use crate::clients::client::Client;
 use crate::connection::departure::DISMISSED_WRITE_TIMEOUT;
 use crate::connection::session::Session;
 use crate::connection::stream::Stream;
-use crate::limits::STALL_TIMEOUT;
+use crate::limits::{GATHERED_REPLY_BYTES_MAX, GATHERED_REPLY_DELAY_MAX, STALL_TIMEOUT};
 use crate::node::Node;
 use answers::AnswerQueue;
 use multiraft::Outcome;
@@ -114,7 +114,8 @@ impl Connection {
         self.session.reads_left = READS_PER_YIELD;
         loop {
             self.advance();
-            if !self.holds_replies() {
+            let gathers_until = self.gathers_until();
+            if !self.holds_replies() && gathers_until.is_none() {
                 self.write()?;
             }
             if self.session.is_evicted() {
@@ -132,10 +133,20 @@ impl Connection {
                 self.yield_thread().await;
                 continue;
             }
-            self.wait().await?;
+            self.wait(gathers_until).await?;
             // Waiting for readiness never yields to other tasks while the client keeps sending.
             tokio::task::coop::consume_budget().await;
         }
+    }
+
+    /// Returns the time until which the replies wait for those of the same pipeline, if they do. A write to the socket costs
+    /// more than a command, and a pipeline across ranges would need one for each round.
+    fn gathers_until(&self) -> Option<Instant> {
+        let may_wait = self.session.has_partial_replies()
+            && (1..GATHERED_REPLY_BYTES_MAX).contains(&self.session.out.len())
+            && self.departing_since.is_none();
+        let until = self.progressed + GATHERED_REPLY_DELAY_MAX;
+        (may_wait && Instant::now() < until).then_some(until)
     }
 
     /// Lets other connections run, and then permits further reads.
@@ -207,8 +218,8 @@ impl Connection {
     }
 
     /// Waits until the socket is readable or writable, an answer arrives, the users change, the delay of a failed
-    /// login ends, the node shuts down, or the client times out.
-    async fn wait(&mut self) -> io::Result<()> {
+    /// login ends, the node shuts down, the client times out, or gathered replies are due.
+    async fn wait(&mut self, gathers_until: Option<Instant>) -> io::Result<()> {
         if self.depart() {
             return Ok(());
         }
@@ -221,11 +232,16 @@ impl Connection {
         }
         self.session.publish_activity(self.active);
         let deadline = self.deadline();
-        let delay = [self.session.delayed_until(), self.next_departure_step()];
+        let delay = [
+            self.session.delayed_until(),
+            self.next_departure_step(),
+            gathers_until,
+        ];
         let delay = delay.into_iter().flatten().min();
         let upload_due = self.session.awaits_upload();
         let upload_due = upload_due.then(|| self.uploaded + self.session.upload_timeout());
         let takes_input = self.session.takes_input();
+        let writes = self.has_output() && !self.holds_replies() && gathers_until.is_none();
         tokio::select! {
             () = self.arrived.client.wake.notified() => Ok(()),
             ready = self.stream.readable(), if takes_input => {
@@ -236,7 +252,7 @@ impl Connection {
                 }
                 self.read(now, now - began)
             }
-            ready = self.stream.socket().writable(), if self.has_output() && !self.holds_replies() => ready,
+            ready = self.stream.socket().writable(), if writes => ready,
             // Without a read or a write, a client that has reset its connection would keep its memory and its turn.
             ready = self.stream.socket().ready(Interest::ERROR), if !takes_input => {
                 ready.and(Err(ErrorKind::ConnectionReset.into()))
@@ -341,7 +357,7 @@ mod tests {
     use super::*;
     use crate::RespOptions;
     use crate::testing::{Gateway, MemoryService};
-    use std::io::Write;
+    use std::io::{Read, Write};
 
     fn wait_until(condition: impl Fn() -> bool) {
         let deadline = Instant::now() + Duration::from_secs(20);
@@ -365,6 +381,26 @@ mod tests {
         rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO)).unwrap();
         drop(client);
         wait_until(|| counters.connections_open.load(Ordering::Relaxed) == 0);
+    }
+
+    #[test]
+    fn a_reply_waits_for_the_later_rounds_of_its_pipeline_but_not_for_long() {
+        let service = Arc::new(MemoryService::new(&[b"m"]));
+        let gateway = Gateway::start(service.clone(), RespOptions::default()).unwrap();
+        service.hold();
+        let mut client = std::net::TcpStream::connect(gateway.address).unwrap();
+        client.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        let began = Instant::now();
+        client.write_all(b"INCR a\r\nINCR z\r\n").unwrap();
+        wait_until(|| !service.held().is_empty());
+        service.release(0);
+        let mut reply = [0; 4];
+        client.read_exact(&mut reply).unwrap();
+        assert_eq!(&reply, b":1\r\n");
+        let waited = began.elapsed();
+        wait_until(|| !service.held().is_empty());
+        service.release(0);
+        assert!(waited >= GATHERED_REPLY_DELAY_MAX);
     }
 
     #[tokio::test]

@@ -46,6 +46,10 @@ pub(crate) const JOINED_PROGRAM_BYTES_MAX: usize = 128 << 10;
 pub(crate) const PROGRAM_ROUNDS_MAX: usize = 2;
 /// The maximum total size of the answers that the passes over several ranges keep, in bytes.
 pub(crate) const PASSES_ANSWER_BYTES_MAX: usize = 8 << 20;
+/// The longest time for which replies wait for the later ones of their pipeline.
+pub(crate) const GATHERED_REPLY_DELAY_MAX: Duration = Duration::from_millis(50);
+/// The size from which replies no longer wait for the later ones of their pipeline, in bytes.
+pub(crate) const GATHERED_REPLY_BYTES_MAX: usize = 8 << 10;
 /// The number of bytes of a value that count as another read before a connection yields its thread.
 pub(crate) const BYTES_PER_READ: usize = 1024;
 /// The maximum total size of the requests that one connection has in flight, in bytes. Further commands wait

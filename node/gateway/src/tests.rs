@@ -212,7 +212,7 @@ fn words(replies: &str) -> String {
 
 /// Lets the current runtime end its turn.
 async fn end_turn() {
-    for _ in 0..3 {
+    for _ in 0..6 {
         tokio::task::yield_now().await;
     }
 }

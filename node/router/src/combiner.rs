@@ -4,14 +4,14 @@
 //! writes of one range share these, as the commands of a pipeline do. Each connection has at most one request in
 //! flight, so the combined writes are concurrent, and may take effect in any order.
 //!
-//! A *turn* begins with a write, and ends when the runtime has polled the connections that were ready. No timer is
-//! involved. The next write of a lone client begins no turn, because nothing could join it.
+//! `turn.rs` decides when a turn ends. The next write of a lone client begins no turn, because nothing could join it.
 //!
-//! # No write fails or waits because of another
+//! # How the writes stay independent
 //!
 //! * A range applies the entry as a whole or not at all. If it does not, for example because a key has moved or a
 //!   command needs a program, each write is sent on its own.
-//! * The entry waits for no lock and no reservation (`Target::waits`).
+//! * The entry waits for no lock and no reservation (`Target::waits`). It has the shortest timeout of its writes, and those
+//!   that have time left continue on their own.
 //! * The entry is withdrawn if any of its writes is, and the others then continue on their own.
 //! * For the same reason, the entry is not repeated after a lost response. A substitute under the same mark returns the
 //!   stored answers, or ensures that the entry never takes effect (`service/marker.rs`).
@@ -32,8 +32,9 @@ use std::time::{Duration, Instant};
 
 /// The number of commands at which an entry is full. A larger one would save little, and delay its first commands.
 const COMMANDS_SOFT: u64 = 128;
-/// The size of the commands, or of the data that they add, at which an entry is full, in bytes.
-const BYTES_SOFT: u64 = 128 << 10;
+/// The size of the commands, or of the data that they add, at which an entry is full, in bytes. An entry then stays below the
+/// size from which each replica estimates its cost (`flotilla_kv::cost::of_entry`).
+const BYTES_SOFT: u64 = 20 << 10;
 /// The cost of the commands at which an entry is full.
 const COST_SOFT: u64 = COST_MAX / 8;
 /// The weight of a full entry.

@@ -165,7 +165,7 @@ impl Runner {
         if let Some(short) = self.short_program(&mut job) {
             let mut pool = self.pool.lock();
             match pool.queue.push_inline(job, user.clone(), short) {
-                Ok(()) if std::mem::replace(&mut pool.is_turn_coming, true) => return,
+                Ok(()) if std::mem::replace(&mut pool.is_turn_coming, true) => return crate::turn::extend(),
                 Ok(()) => {
                     drop(pool);
                     let runner = self.clone();

@@ -100,7 +100,7 @@ impl Router {
                     }
                 });
             }
-            Offered::Waiting => {}
+            Offered::Waiting => turn::extend(),
         }
     }
 
@@ -113,10 +113,10 @@ impl Router {
             write.ticket.answer(Outcome::Refused(Refusal::Overloaded));
         }
         if combination.writes.len() <= 1 {
-            let write = combination.writes.pop();
-            return write
-                .into_iter()
-                .for_each(|write| self.submit(write.origin, write.request, write.ticket));
+            if let Some(write) = combination.writes.pop() {
+                self.submit(write.origin, write.request, write.ticket);
+            }
+            return;
         }
         // The slow log shows the entry as its first command.
         let source = combination.writes[0].origin.source.clone();

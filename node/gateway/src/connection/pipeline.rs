@@ -52,6 +52,7 @@ use flotilla_router::service::{Request, Service};
 use multiraft::{AnswerSink, Outcome, Refusal, Ticket};
 use rounds::Unanswered;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -77,6 +78,8 @@ pub(crate) struct Pipeline {
     first: u64,
     /// The commands that wait for their round, in order.
     held: VecDeque<HeldCommand>,
+    /// The sequence numbers of the latest short commands that were waiting together. See [`Self::has_partial_replies`].
+    gathered: Range<u64>,
     /// The version of the route table (`Service::layout`) by which the groups in `held` were last looked up.
     layout: u64,
     /// The class of the tasks in flight. It is `Class::Alone` for a round of requests.
@@ -143,6 +146,7 @@ impl Pipeline {
             slots: VecDeque::new(),
             first: 0,
             held: VecDeque::new(),
+            gathered: 0..0,
             layout: node.service.layout(),
             class: Class::Alone,
             bytes: 0,
@@ -173,7 +177,7 @@ impl Pipeline {
     }
 
     /// Returns the sequence numbers of the commands whose replies have not been written.
-    pub(crate) fn unwritten(&self) -> std::ops::Range<u64> {
+    pub(crate) fn unwritten(&self) -> Range<u64> {
         self.first..self.first + self.slots.len() as u64
     }
 

@@ -602,6 +602,11 @@ impl Session {
         self.value_turn.get_or_insert_with(join).try_use()
     }
 
+    /// See `Pipeline::has_partial_replies`.
+    pub(super) fn has_partial_replies(&self) -> bool {
+        self.pipeline.has_partial_replies()
+    }
+
     /// Moves the completed replies to `out`, unless a failed login delays them.
     fn drain(&mut self) {
         if self.state.delayed_until.is_none() {

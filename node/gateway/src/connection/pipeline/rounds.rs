@@ -119,6 +119,7 @@ impl Pipeline {
             return false;
         }
         self.follow_routes();
+        self.gather();
         let mut round = self.next_round(self.node.program_rounds.available_permits() > 0);
         let mut permit = None;
         if let Round::Programs(_) = round {
@@ -147,6 +148,21 @@ impl Pipeline {
             Round::Programs(count) => self.start_programs(count, permit.as_ref()),
         }
         true
+    }
+
+    /// Notes the short commands that wait now, unless the next command is among those that were noted last.
+    fn gather(&mut self) {
+        let steps = self.held.iter().take_while(|command| command.is_step());
+        let mut sequences = steps.map(|command| command.number >> PARTS_BITS);
+        if let Some(first) = sequences.next().filter(|first| *first >= self.gathered.end) {
+            self.gathered = first..sequences.last().unwrap_or(first) + 1;
+        }
+    }
+
+    /// Returns `true` if only some of the short commands that were waiting together have their replies, because they take
+    /// several rounds.
+    pub(crate) fn has_partial_replies(&self) -> bool {
+        self.gathered.start < self.first && self.first < self.gathered.end
     }
 
     /// Chooses the round that begins with the first waiting command.
