@@ -35,7 +35,7 @@ pub(crate) fn choose(request: &mut Request, wants_events: bool, group_of: impl F
         && (is_write || collections == Involvement::Reads);
     // A `MultiGet` reads only strings, and may have very many keys.
     let may_span_ranges = request.target.is_atomic() && !request.form().is_multi_get();
-    // A program checks its reads without locks and without a log entry.
+    // A program checks its reads without locks, and usually without a log entry.
     let is_reading_transaction =
         request.description.reading_steps == ReadingSteps::All && request.target.group().is_none();
     if !is_heavy && !may_span_ranges && !is_reading_transaction {
@@ -52,7 +52,9 @@ pub(crate) fn choose(request: &mut Request, wants_events: bool, group_of: impl F
         let is_costly = is_heavy && is_cheaper_as_program(cost, count);
         // The ranges of a transaction only install its results, so they cannot report the events of its commands.
         let has_events = wants_events && spans_ranges && is_write;
-        if (is_costly || has_events || is_reading_transaction) && count <= TRANSACTION_KEYS_MAX {
+        // Only a range can run DBSIZE or KEYS as a step of a transaction.
+        let reads_named_keys = is_reading_transaction && !keys.has_spans();
+        if (is_costly || has_events || reads_named_keys) && count <= TRANSACTION_KEYS_MAX {
             return Way::ProgramIfPossible(keys.keys().cloned().collect());
         }
         Way::Ranges

@@ -98,6 +98,12 @@ fn dbsize_and_keys_are_steps_of_a_transaction_in_one_range() {
     rig.service.hold();
     rig.send("EXEC\n");
     assert_eq!(words(&rig.release(0)), "*5 :1 *1 $1 a +OK :2 *1 $1 b");
+    rig.send("MULTI\nDBSIZE\nEXISTS a\nEXEC\n");
+    assert_eq!(
+        words(&rig.release(0)),
+        "*2 :2 :1",
+        "reads alone are one request too"
+    );
     rig.send("WATCH a\nMULTI\nDBSIZE\nEXEC\n");
     rig.release(0);
     rig.service.write("a", "2");
