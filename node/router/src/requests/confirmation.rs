@@ -51,9 +51,9 @@
 //! more of its time. So a gathering also continues while all threads that receive its reads are busy.
 
 use super::limits::{
-    BUSY_REVIEW_INTERVAL, CONFIRMATION_TIMEOUT, EXCHANGE_CALLS_MAX, EXCHANGE_READS_MAX, EXCHANGES_SOFT,
-    GATHERING_PER_READ, GATHERING_PER_READ_BUSY, GATHERING_TIME_MAX, GATHERING_TIME_SOFT, READ_INDEX_PERIOD,
-    REPLIES_PER_TASK, SHORT_ANSWER_BYTES_MAX, UNCONFIRMED_BYTES_MAX,
+    BUSY_REVIEW_INTERVAL, CONFIRMATION_TIMEOUT, EXCHANGE_CALLS_MAX, EXCHANGE_GROUPS_MAX, EXCHANGE_READS_MAX,
+    EXCHANGES_SOFT, GATHERING_PER_READ, GATHERING_PER_READ_BUSY, GATHERING_TIME_MAX, GATHERING_TIME_SOFT,
+    READ_INDEX_PERIOD, REPLIES_PER_TASK, SHORT_ANSWER_BYTES_MAX, UNCONFIRMED_BYTES_MAX,
 };
 use super::{Requests, Shared, event, met_lock, wire};
 use crate::service::{Kind, LeaderTerm};
@@ -467,7 +467,14 @@ impl Shared {
                 .get(node)
                 .is_none_or(|count| *count < EXCHANGE_CALLS_MAX)
         });
-        for node in calls.keys() {
+        // One read may name many ranges, and a node rejects a call with more of them than this.
+        let calls = calls.iter().flat_map(|(node, groups)| {
+            groups
+                .chunks(EXCHANGE_GROUPS_MAX)
+                .map(|groups| (*node, groups.to_vec()))
+        });
+        let calls = Vec::from_iter(calls);
+        for (node, _) in &calls {
             *state.calls.entry(*node).or_default() += 1;
         }
         exchange.open_calls = calls.len();

@@ -1,8 +1,10 @@
 //! Tests the confirmation of reads. The tests play the worker, the other nodes and the clock.
 
-use super::limits::{CONFIRMATION_TIMEOUT, GATHERING_PER_READ, GATHERING_TIME_SOFT, READ_INDEX_PERIOD};
+use super::limits::{
+    CONFIRMATION_TIMEOUT, EXCHANGE_GROUPS_MAX, GATHERING_PER_READ, GATHERING_TIME_SOFT, READ_INDEX_PERIOD,
+};
 use super::*;
-use crate::service::oneshot_ticket;
+use crate::service::{DirectReads, LeaderTerm, oneshot_ticket};
 use flotilla_kv::answer;
 use flotilla_telemetry::metrics::Identity;
 use multiraft::internal::Terms;
@@ -151,6 +153,27 @@ fn the_reads_of_many_clients_and_ranges_share_one_exchange() {
         let [call, _] = leader.exchange();
         respond(call, 2, TERM);
     }
+}
+
+#[test]
+fn a_read_of_more_ranges_than_one_call_may_name_is_confirmed() {
+    let leader = Leader::new(true);
+    let mut reads = DirectReads {
+        first: Some((*leader.now.lock(), GroupId(2), Default::default())),
+        ..DirectReads::default()
+    };
+    for group in (2..).map(GroupId).take(EXCHANGE_GROUPS_MAX + 1) {
+        leader.terms.publish(group, &status(RoleKind::Leader, TERM));
+        reads.unconfirmed.push(LeaderTerm { group, term: TERM });
+    }
+    let (ticket, mut outcome) = oneshot_ticket();
+    let origin = (Api::Peer, forward::peer_source(Kind::Read));
+    leader.requests.shared.finish_reads(origin, reads, 0, ticket);
+    for call in leader.calls.try_iter().filter(|(to, ..)| *to == NodeId(2)) {
+        assert!(outcome.try_recv().is_err());
+        respond(call, 2, TERM);
+    }
+    assert!(matches!(outcome.try_recv(), Ok(Outcome::Answered(_))));
 }
 
 /// Returns the longest gathering in milliseconds, if one read arrives in each interval of this many

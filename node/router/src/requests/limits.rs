@@ -17,6 +17,8 @@ pub const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 pub const READ_INDEX_PERIOD: Duration = Duration::from_secs(1);
 /// The most reads that one exchange confirms.
 pub const EXCHANGE_READS_MAX: usize = 512;
+/// The most groups in one call of an exchange. It is part of the protocol, because a node rejects a longer call.
+pub const EXCHANGE_GROUPS_MAX: usize = 512;
 /// The most replies to confirmed reads that one thread sends without a break.
 pub const REPLIES_PER_TASK: usize = 32;
 /// The most calls of exchanges that are in flight to one node. Further exchanges leave that node out.

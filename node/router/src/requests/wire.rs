@@ -57,7 +57,7 @@
 //! adds one to the number in the node field.
 
 use super::fence::{Era, Fence, Tenure};
-use super::limits::{EXCHANGE_READS_MAX, HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
+use super::limits::{EXCHANGE_GROUPS_MAX, HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
 use crate::call_kind::CallKind;
 use crate::service::Kind;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -189,7 +189,7 @@ impl RouterCall {
                 number: take_u64(&mut body)?,
             }),
             TERMS if id == 0 && !body.is_empty() => {
-                RouterCall::Terms(decode_list(body, EXCHANGE_READS_MAX, |body| {
+                RouterCall::Terms(decode_list(body, EXCHANGE_GROUPS_MAX, |body| {
                     take_u64(body).map(GroupId)
                 })?)
             }
@@ -333,7 +333,7 @@ pub(super) fn decode_terms(bytes: Bytes) -> Option<Vec<Option<(ReplicaId, Term)>
     let CallResult::Ended(Outcome::Answered(answer)) = decode_result(bytes)? else {
         return None;
     };
-    decode_list(answer, EXCHANGE_READS_MAX, |answer| {
+    decode_list(answer, EXCHANGE_GROUPS_MAX, |answer| {
         let replica = take_u64(answer)?;
         let term = take_u64(answer)?;
         Some((replica != 0).then_some((ReplicaId(replica), Term(term))))
