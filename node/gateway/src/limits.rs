@@ -52,6 +52,8 @@ pub(crate) const GATHERED_REPLY_DELAY_MAX: Duration = Duration::from_millis(50);
 pub(crate) const GATHERED_REPLY_BYTES_MAX: usize = 8 << 10;
 /// The number of bytes of a value that count as another read before a connection yields its thread.
 pub(crate) const BYTES_PER_READ: usize = 1024;
+/// The number of accessed rows that count as another read before a connection yields its thread.
+pub(crate) const ROWS_PER_READ: usize = 4;
 /// The maximum total size of the requests that one connection has in flight, in bytes. Further commands wait
 /// until some are answered.
 pub const PIPELINE_BYTES_MAX: usize = 32 << 20;

@@ -31,4 +31,4 @@ pub use crate::keyspace::budget::BulkSizes;
 pub use cache::{FetchedHead, Source};
 pub use history::EarlierChanges;
 pub use routing::{ReservationEffect, awaited, is_install, is_marked, pipelined_commands, reserving};
-pub use workspace::Workspace;
+pub use workspace::{Allowance, Workspace};

@@ -184,6 +184,8 @@ pub struct DirectReads {
     pub unconfirmed: SmallVec<LeaderTerm, 2>,
     /// The number of commands.
     pub count: u64,
+    /// The number of rows that the latest command has accessed, or 0 if it reads only whole strings.
+    pub rows: usize,
     /// The start, the group and a key of the first read, for the metrics and the slow log.
     pub(crate) first: Option<(Instant, GroupId, SmallVec<u8, 64>)>,
 }

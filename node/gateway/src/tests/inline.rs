@@ -130,6 +130,24 @@ async fn a_script_that_is_long_or_needs_its_node_runs_once_on_a_thread() {
 }
 
 #[tokio::test]
+async fn a_single_long_command_leaves_the_thread_of_its_connection() {
+    let (mut rig, service) = Watched::start(&[]).await;
+    run(&mut rig, "SADD s x").await;
+    let own = std::thread::current().id();
+    let has_left = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let flag = has_left.clone();
+    *service.hook.lock() = Box::new(move |_, _| {
+        flag.fetch_or(std::thread::current().id() != own, Ordering::Relaxed);
+    });
+    let script = "EVAL \"return redis.pcall('srandmember', KEYS[1], -5000)\" 1 s";
+    for command in ["MULTI\nSRANDMEMBER s -5000\nEXEC", script, script] {
+        let reply = run(&mut rig, command).await;
+        assert_eq!(reply.matches("$1 x").count(), 5000, "{reply:.200}");
+        assert!(has_left.swap(false, Ordering::Relaxed), "{command}");
+    }
+}
+
+#[tokio::test]
 async fn an_inline_script_runs_again_after_a_conflict() {
     let scenario = async || {
         let (mut rig, service) = Watched::start(&[INCREMENT]).await;

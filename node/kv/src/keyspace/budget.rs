@@ -43,6 +43,8 @@ pub(crate) struct Budget {
     parts: Cell<usize>,
     bytes: Cell<usize>,
     is_program: bool,
+    /// Whether the request has asked for more than its budget. That has no effect on what it may still spend.
+    pub(crate) was_exceeded: Cell<bool>,
     /// Whether the request is a read by itself. Unlike the answer to a log entry, its answer may differ
     /// between releases.
     pub(crate) is_outside_log: bool,
@@ -56,6 +58,7 @@ impl Budget {
             parts: Cell::new(parts),
             bytes: Cell::new(bytes),
             is_program,
+            was_exceeded: Cell::new(false),
             is_outside_log: false,
             bulk: None,
         }
@@ -81,6 +84,14 @@ impl Budget {
         Budget {
             bulk,
             ..Budget::new(PROGRAM_BUDGET_PARTS, PROGRAM_BUDGET_BYTES, true)
+        }
+    }
+
+    /// Returns the budget of one command of a program that must not hold its thread for longer than a request does.
+    pub(crate) fn of_short_program(bulk: Option<BulkSizes>) -> Budget {
+        Budget {
+            bulk,
+            ..Budget::new(BUDGET_PARTS, BUDGET_BYTES, true)
         }
     }
 
@@ -121,6 +132,7 @@ impl Budget {
 
     /// Spends the whole budget, and returns the failure of a request that exceeds it.
     pub(crate) fn exhaust(&self) -> Failure {
+        self.was_exceeded.set(true);
         self.parts.set(0);
         self.bytes.set(0);
         if self.is_program {

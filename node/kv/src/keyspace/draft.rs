@@ -92,6 +92,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let (is_kept, result) = run(&mut drafted);
         self.changed_collections = drafted.changed_collections;
         self.notices = drafted.notices;
+        self.budget.was_exceeded = drafted.budget.was_exceeded;
         if is_kept {
             self.counters = drafted.counters;
             self.spans = drafted.spans;

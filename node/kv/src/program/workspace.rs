@@ -48,6 +48,17 @@ const REQUEST_VERSIONS_MAX: u64 = 1 << 32;
 /// entry. Each takes at least two commits in sequence, and leaves a gap in feeds.
 const STAGED_COLLECTIONS_MAX: usize = 64;
 
+/// The work that each command of a workspace may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Allowance {
+    /// The command may take seconds.
+    Full,
+    /// The command may do as much as one that its range runs.
+    Short,
+    /// A command has needed more than `Short`. Its answer is wrong, so its program must run again.
+    Exceeded,
+}
+
 /// The keys that a batch of programs has fetched, and the changes that it has made to them.
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Workspace<'s> {
@@ -61,6 +72,8 @@ pub struct Workspace<'s> {
     noticed: NoticesMark,
     /// The sizes from which commands hide and stage rows. With `None`, they do neither.
     pub bulk: Option<BulkSizes>,
+    /// The work that each command may do.
+    pub allowance: Allowance,
     /// Whether to stage all new collections, however small the changes are.
     pub always_stages: bool,
     /// Whether a command has renamed or copied a key.
@@ -93,6 +106,7 @@ impl<'s> Workspace<'s> {
             notices: Notices::default(),
             noticed: NoticesMark::default(),
             bulk: None,
+            allowance: Allowance::Full,
             always_stages: false,
             has_copied: false,
             has_shown_time: false,
@@ -229,7 +243,11 @@ impl<'s> Workspace<'s> {
             self.bulk
         };
         let mut applier = Applier::begin(&mut self.rows);
-        applier.budget = replayed_at.map_or(Budget::of_program(bulk), |_| Budget::unlimited());
+        applier.budget = match (replayed_at, self.allowance) {
+            (Some(_), _) => Budget::unlimited(),
+            (None, Allowance::Full) => Budget::of_program(bulk),
+            (None, Allowance::Short | Allowance::Exceeded) => Budget::of_short_program(bulk),
+        };
         applier.replayed_at = replayed_at;
         applier.counters = Counters::of_copies(self.source.time(), self.version);
         applier.notices = std::mem::take(&mut self.notices);
@@ -237,6 +255,9 @@ impl<'s> Workspace<'s> {
             delete_if_expired(&mut applier, key);
         }
         let answer = run(&mut applier);
+        if self.allowance == Allowance::Short && applier.budget.was_exceeded.get() {
+            self.allowance = Allowance::Exceeded;
+        }
         self.version = applier.counters.version;
         self.notices = applier.notices;
         self.rows.end_request();

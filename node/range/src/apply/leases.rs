@@ -77,6 +77,7 @@ use leased_rows::LeasedRows;
 use multiraft::{GroupId, Instant, Lease};
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use store_redb::internal::RowReader;
@@ -137,6 +138,8 @@ pub struct LeasedRange {
     published: Arc<PublishedLease>,
     /// The sequence number when the range was opened.
     sequence: u64,
+    /// The number of rows that queries have accessed since then.
+    rows: Cell<usize>,
 }
 
 /// The task that remains after a successful leased read.
@@ -159,6 +162,7 @@ impl Leases {
             group,
             published,
             sequence,
+            rows: Cell::new(0),
         })
     }
 
@@ -180,6 +184,12 @@ impl LeasedRange {
             .ok()
     }
 
+    /// Announces that these keys, which may lie in other ranges too, are about to be read. It changes no result.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = (GroupId, &'k [u8])>) {
+        let rows = keys.map(|(group, key)| (group, point_read::row_key(key)));
+        self.published.rows.prefetch_rows(rows);
+    }
+
     /// Returns the answer to an encoded query, or `None` if the worker must evaluate it. `clock` must return the
     /// workers' time.
     pub fn answer(&self, query: &[u8], clock: &dyn Fn() -> Instant) -> Option<Bytes> {
@@ -189,6 +199,11 @@ impl LeasedRange {
         let rows = LeasedRows::new(self);
         let answer = evaluate_named(&rows, query, || self.time(clock()), self.span())?;
         (rows.is_complete() && answer.len() <= LEASED_BYTES_MAX).then_some(answer)
+    }
+
+    /// Returns the number of rows that [`Self::answer`] has accessed for queries other than `Query::Get`.
+    pub fn accessed_rows(&self) -> usize {
+        self.rows.get()
     }
 
     /// Returns the time that the worker would give a read at `now`, if it is known.

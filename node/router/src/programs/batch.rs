@@ -30,7 +30,7 @@ use flotilla_kv::answer::is_failed;
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_kv::limits::PARTICIPANT_KEYS_MAX;
 use flotilla_kv::notices::News;
-use flotilla_kv::program::{BulkSizes, Workspace};
+use flotilla_kv::program::{Allowance, BulkSizes, Workspace};
 use flotilla_kv::{Answer, Command, Slice};
 use flotilla_range::journal::Journal;
 use multiraft::{Outcome, Refusal};
@@ -376,6 +376,7 @@ impl<'b> Batch<'b> {
         let reservations = self.first_reservations();
         let remote = self.remote_rows(reservations.as_ref());
         let mut workspace = self.workspace(&remote);
+        workspace.allowance = Allowance::Short;
         self.run_programs(&mut workspace, &remote);
         remote.check_late_reads(&workspace);
         // The events of commands are added to the journal from a workspace, which ends with this call.

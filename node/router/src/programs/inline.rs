@@ -21,6 +21,7 @@ use flotilla_range::journal::Journal;
 use flotilla_range::seams::{self, Check};
 use multiraft::{GroupId, Outcome};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -58,18 +59,18 @@ impl Runner {
         if !turn::is_open() || service.journal().is_some_and(Journal::wants_events) {
             return None;
         }
-        let mut own_group = None;
-        for group in job.keys.iter().map(|key| service.group_of(key)) {
-            if own_group != Some(group) && service.is_led_elsewhere(group) {
-                return None;
-            }
-            own_group = Some(
-                own_group
-                    .filter(|own| *own != group)
-                    .map_or(group, |_| GroupId::META),
-            );
+        let mut groups: SmallVec<GroupId, 4> = job.keys.iter().map(|key| service.group_of(key)).collect();
+        groups.dedup();
+        if groups.iter().any(|group| service.is_led_elsewhere(*group)) {
+            return None;
         }
-        let program = (job.program.inline_identity()?, own_group.unwrap_or(GroupId::META));
+        // The meta group has no keys, so it stands for the programs that have no single range.
+        let group = if let [only] = groups[..] {
+            only
+        } else {
+            GroupId::META
+        };
+        let program = (job.program.inline_identity()?, group);
         (!self.handovers.is_barred(program)).then_some(program)
     }
 

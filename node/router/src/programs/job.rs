@@ -10,7 +10,7 @@ use crate::service::Target;
 use bytes::Bytes;
 use flotilla_kv::cost::{repetition_bytes, repetition_bytes_of};
 use flotilla_kv::limits::{PROGRAM_CHANGED_BYTES_MAX, PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
-use flotilla_kv::program::{DecodedStep, Workspace};
+use flotilla_kv::program::{Allowance, DecodedStep, Workspace};
 use flotilla_kv::{Answer, Query, Slice, Step, Tree};
 use multiraft::{Outcome, Refusal};
 use std::any::Any;
@@ -391,6 +391,7 @@ impl<'e, 's> Environment<'e, 's> {
     pub fn run(&mut self, request: Step<'_>) -> Result<Bytes, Limit> {
         self.charge_repetitions(repetition_bytes(request))?;
         let answer = self.workspace.run(request);
+        self.check_allowance()?;
         self.poll()?;
         self.check_sizes(answer.len())?;
         Ok(answer)
@@ -404,6 +405,7 @@ impl<'e, 's> Environment<'e, 's> {
             DecodedStep::Write(_) => 0,
         })?;
         let answer = self.workspace.call(request);
+        self.check_allowance()?;
         self.check_fault()?;
         self.check_sizes(match &answer {
             Answer::Tree(tree) => tree.encoded_bytes(),
@@ -411,6 +413,15 @@ impl<'e, 's> Environment<'e, 's> {
             _ => 0,
         })?;
         Ok(answer)
+    }
+
+    /// Fails if the last command was too long for an inline batch. Nothing checks the time within a command.
+    fn check_allowance(&mut self) -> Result<(), Limit> {
+        if self.workspace.allowance != Allowance::Exceeded {
+            return Ok(());
+        }
+        self.workspace.allowance = Allowance::Short;
+        self.require_own_thread().and(Err(Limit::Interrupted))
     }
 
     fn charge_repetitions(&mut self, bytes: usize) -> Result<(), Limit> {

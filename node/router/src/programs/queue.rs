@@ -169,7 +169,7 @@ fn names_of(job: &Job) -> SmallVec<u64, 2> {
 }
 
 /// The programs of one inline batch, and their claim.
-pub(super) type InlineBatch = (Vec<Entry>, Claim);
+pub(super) type ClaimedPrograms = (Vec<Entry>, Claim);
 
 fn overlaps(claim: &Claim, names: &[u64]) -> bool {
     names.iter().any(|name| claim.contains(name))
@@ -240,8 +240,8 @@ impl Queue {
 
     /// Removes the inline programs, in one batch for each range and user. Those that would overtake a program outside their batch
     /// stay, and wait for a thread.
-    pub(super) fn take_inline(&mut self) -> Vec<InlineBatch> {
-        let mut batches: Vec<InlineBatch> = Vec::new();
+    pub(super) fn take_inline(&mut self) -> Vec<ClaimedPrograms> {
+        let mut batches: Vec<ClaimedPrograms> = Vec::new();
         // The batch that each range and user is filling.
         let mut open = FxHashMap::default();
         let mut passed_claim = Claim::default();
@@ -266,7 +266,7 @@ impl Queue {
                 if place.0 != GroupId::META {
                     open.insert(place, batches.len());
                 }
-                batches.push(InlineBatch::default());
+                batches.push(ClaimedPrograms::default());
                 batches.len() - 1
             });
             let (jobs, claim) = &mut batches[at];

@@ -402,8 +402,10 @@ impl<'s> RemoteRows<'s> {
 
     fn send_read(&self, read: (Target, Bytes), yields_after: Duration, may_defer: bool) -> Option<Outcome> {
         if self.is_inline.get() {
-            return self
-                .read_at_once(read)
+            // A read that must be confirmed by itself would have to wait.
+            return may_defer
+                .then(|| self.read_at_once(read))
+                .flatten()
                 .or_else(|| self.fail(Fault::NeedsOwnThread));
         }
         self.pacer.end_turn();

@@ -90,18 +90,13 @@ fn get_of(key: Slice<'_>) -> Bytes {
 impl DirectReads {
     /// Records that a command for `key` has read `range`.
     fn add(&mut self, shared: &Shared, range: &OpenRange<'_>, key: &[u8]) {
-        let first = || {
-            (
-                (shared.now)(),
-                range.range.group(),
-                SmallVec::from_slice_copy(key),
-            )
-        };
+        let first = || ((shared.now)(), range.range.group(), SmallVec::from(key));
         self.first.get_or_insert_with(first);
         let leader = range
             .unconfirmed
             .filter(|leader| !self.unconfirmed.contains(leader));
         self.unconfirmed.extend(leader);
+        self.rows = range.range.accessed_rows();
     }
 }
 
@@ -143,6 +138,11 @@ impl Shared {
             }
         }
         drop(routes);
+        let groups = places.iter().map(|place| ranges[*place].range.group());
+        ranges
+            .first()?
+            .range
+            .prefetch(groups.zip(keys.iter().map(|key| key.0)));
         let mut answers = Vec::with_capacity(keys.len());
         let mut bytes = 0;
         for (key, place) in keys.iter().zip(&places) {

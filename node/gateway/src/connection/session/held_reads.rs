@@ -13,7 +13,7 @@ use crate::commands::call::{Call, Handler, Replies};
 use crate::commands::direct::DirectReplies;
 use crate::connection::slot::ReplyFormat;
 use crate::diagnostics::meters::TimedCall;
-use crate::limits::{BYTES_PER_READ, JOINED_MAX, OUTPUT_BYTES_SOFT};
+use crate::limits::{BYTES_PER_READ, JOINED_MAX, OUTPUT_BYTES_SOFT, ROWS_PER_READ};
 use crate::node::RespCounters;
 use crate::protocol::codec::Arguments;
 use crate::protocol::spec::Spec;
@@ -175,10 +175,11 @@ impl Session {
         }
     }
 
-    /// Charges the connection's turn for the answers that the latest held read has got.
+    /// Charges the connection's turn for the rows and the answers of the latest held read.
     pub(super) fn count_held_answers(&mut self) {
-        let bytes = self.held.replies.get_mut().answer_bytes;
-        self.reads_left = self.reads_left.saturating_sub(bytes / BYTES_PER_READ);
+        let replies = self.held.replies.get_mut();
+        let reads = replies.answer_bytes / BYTES_PER_READ + replies.reads.rows / ROWS_PER_READ;
+        self.reads_left = self.reads_left.saturating_sub(reads);
     }
 
     /// Ends the held reads without waiting, because a command follows that cannot join them.

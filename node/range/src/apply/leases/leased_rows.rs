@@ -14,15 +14,15 @@ use std::cell::Cell;
 use std::ops::{Bound, ControlFlow};
 use store_redb::internal::Direction;
 
-/// The most rows that a leased read accesses. They take about 0.2 ms, for which the thread serves no other client.
-const ROWS_MAX: usize = 512;
+/// The most rows that a leased read or a batch of them accesses. They take about 0.3 ms, for which the thread serves no other
+/// client.
+const ROWS_MAX: usize = 1024;
 
 const READ_ONLY: &str = "leased rows are only read";
 
 /// A read-only view of the rows of a [`LeasedRange`].
 pub(super) struct LeasedRows<'r> {
     range: &'r LeasedRange,
-    rows: Cell<usize>,
     bytes: Cell<usize>,
     has_missed: Cell<bool>,
 }
@@ -31,7 +31,6 @@ impl<'r> LeasedRows<'r> {
     pub(super) fn new(range: &'r LeasedRange) -> Self {
         LeasedRows {
             range,
-            rows: Cell::new(0),
             bytes: Cell::new(0),
             has_missed: Cell::new(false),
         }
@@ -44,9 +43,12 @@ impl<'r> LeasedRows<'r> {
 
     /// Counts a row of `bytes` bytes that was just read. Returns `true` if the query may see it.
     fn admit(&self, bytes: usize) -> bool {
-        self.rows.update(|rows| rows + 1);
+        self.range.rows.update(|rows| rows + 1);
         self.bytes.update(|sum| sum + bytes);
-        if self.rows.get() > ROWS_MAX || self.bytes.get() > LEASED_BYTES_MAX || !self.range.is_unchanged() {
+        if self.range.rows.get() > ROWS_MAX
+            || self.bytes.get() > LEASED_BYTES_MAX
+            || !self.range.is_unchanged()
+        {
             self.has_missed.set(true);
         }
         self.is_complete()
