@@ -44,7 +44,7 @@ const GAUGES: [Definition; 11] = [
     ),
     (
         "flotilla_storage_cache_bytes",
-        "Memory used by the block cache.",
+        "Memory used by the cache of blocks and hot rows.",
         |stats| stats.cache_bytes,
     ),
     (
@@ -97,12 +97,12 @@ const COUNTERS: [Definition; 10] = [
     ),
     (
         "flotilla_storage_cache_hits_total",
-        "Number of reads that the block cache served.",
+        "Number of reads that the cache of blocks and hot rows served.",
         |stats| stats.cache_hits,
     ),
     (
         "flotilla_storage_cache_misses_total",
-        "Number of reads that missed the block cache.",
+        "Number of reads that missed the cache of blocks and hot rows.",
         |stats| stats.cache_misses,
     ),
     (
