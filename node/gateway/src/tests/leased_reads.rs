@@ -195,6 +195,22 @@ fn a_submitted_get_has_the_workers_answer_and_counts_as_load() {
 }
 
 #[test]
+fn a_read_that_must_lock_its_keys_does_not_use_the_lease() {
+    let leader = Leader::new();
+    let read = kv::MultiGet {
+        keys: vec![Slice(b"fresh")],
+        values: true,
+    };
+    let is_answered = |target: fn(Bytes) -> Target| {
+        let request = Request::new(target("fresh".into()), Kind::Read, read.encode(), Duration::ZERO);
+        let (ticket, mut outcome) = oneshot_ticket();
+        leader.service.submit(request, ticket);
+        matches!(outcome.try_recv(), Ok(Outcome::Answered(_)))
+    };
+    assert!(is_answered(Target::Key) && !is_answered(Target::Keys));
+}
+
+#[test]
 fn a_lease_is_renewed_once_before_it_expires() {
     let leader = Leader::new();
     assert!(leader.serves("fresh", LEASE_MS / 2) && leader.inbox.try_recv().is_err());

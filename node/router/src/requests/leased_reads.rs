@@ -204,7 +204,8 @@ impl Shared {
 impl Shared {
     /// Evaluates a request of this node on this thread if possible, and routes it otherwise.
     pub(super) fn read_or_submit(&self, api: Api, source: Source, request: Request, ticket: Ticket) {
-        if request.kind == Kind::Write {
+        // A range may answer a `MultiGet` for only some of its keys, so an atomic one needs a transaction.
+        if request.kind == Kind::Write || (request.target.is_atomic() && request.form().is_multi_get()) {
             return self.submit(api, source, request, ticket);
         }
         let group = request.target.resolve(|key| self.view.routes().group_of(key));
