@@ -18,8 +18,8 @@ use smallvec::SmallVec;
 pub(super) type Part = SmallVec<u8, 64>;
 /// The new value of each changed part. `None` marks a removed part.
 pub(super) type PartChanges = SmallMap<Part, Option<Bytes>>;
-/// The bounds of each family's parts. See `Body::extents`. A packed collection has none, so they take no room inline.
-pub(super) type Extents = SmallMap<u8, (Part, Part), 0>;
+/// The bounds of each family's parts. See `Body::extents`.
+pub(super) type Extents = SmallMap<u8, (Part, Part)>;
 
 /// A collection in the form in which it is stored.
 pub(super) struct StoredCollection {

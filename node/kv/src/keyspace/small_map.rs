@@ -14,12 +14,12 @@ const INLINE_ENTRIES: usize = 3;
 const ARRAY_ENTRIES_MAX: usize = 128;
 
 /// An ordered map whose methods behave as those of `BTreeMap`. At most one of its fields has entries.
-pub(crate) struct SmallMap<K, V, const INLINE: usize = INLINE_ENTRIES> {
-    array: SmallVec<(K, V), INLINE>,
+pub(crate) struct SmallMap<K, V> {
+    array: SmallVec<(K, V), INLINE_ENTRIES>,
     tree: BTreeMap<K, V>,
 }
 
-impl<K: Ord, V, const INLINE: usize> SmallMap<K, V, INLINE> {
+impl<K: Ord, V> SmallMap<K, V> {
     pub(crate) fn new() -> Self {
         SmallMap {
             array: SmallVec::new(),
@@ -144,7 +144,7 @@ mod tests {
             changes in prop::collection::vec((any::<[u8; 1]>(), prop::option::weighted(0.8, 0..9u8)), 0..600),
             (start, end) in any::<(Bound<[u8; 1]>, Bound<[u8; 1]>)>(),
         ) {
-            let mut map = SmallMap::<_, _>::new();
+            let mut map = SmallMap::new();
             let mut wanted = BTreeMap::new();
             for (key, value) in changes {
                 prop_assert_eq!(map.get(&key), wanted.get(&key));
