@@ -3,7 +3,7 @@
 //! A `Call` gives the handler the command's arguments, the state of the connection, and methods to write a
 //! reply or to build requests to ranges. After MULTI, calls are stored as `QueuedCommand` until EXEC.
 
-use super::direct::DirectReplies;
+use super::direct_replies::DirectReplies;
 use super::help::HELP;
 use crate::clients::client::Client;
 use crate::clients::tracking::Mode;

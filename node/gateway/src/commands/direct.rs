@@ -1,32 +1,16 @@
 //! Lets a command read its keys on the connection's thread, without a request.
-//!
-//! The reply goes into a buffer of its own, because it may have to wait for its confirmation
-//! (`connection/session/held_reads.rs`).
 
 use super::call::Call;
+use super::direct_replies::DirectReplies;
 use crate::protocol::reply::Reply;
 use crate::protocol::shape::{Shape, write_outcome};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use flotilla_kv::answer::nil;
 use flotilla_kv::record::Record;
 use flotilla_kv::{Query, Slice};
-use flotilla_router::service::DirectReads;
 use multiraft::Outcome;
 use smallvec::SmallVec;
 use std::cell::RefMut;
-
-/// The replies to the commands that a connection has answered on its own thread, and has not released.
-#[derive(Default)]
-pub(crate) struct DirectReplies {
-    pub(crate) bytes: BytesMut,
-    pub(crate) reads: DirectReads,
-    /// The numbers of keys that GET and MGET have not found, and have found.
-    pub(crate) lookups: [u64; 2],
-    /// The size of the answers for the current command, in bytes. Its reply may be much shorter.
-    pub(crate) answer_bytes: usize,
-    /// Whether the current command may add its reply.
-    pub(crate) is_open: bool,
-}
 
 impl Call<'_> {
     fn direct_replies(&self) -> Option<RefMut<'_, DirectReplies>> {

@@ -10,7 +10,7 @@
 
 use super::{Session, take_reply};
 use crate::commands::call::{Call, Handler, Replies};
-use crate::commands::direct::DirectReplies;
+use crate::commands::direct_replies::DirectReplies;
 use crate::connection::slot::ReplyFormat;
 use crate::diagnostics::meters::TimedCall;
 use crate::limits::{BYTES_PER_READ, JOINED_MAX, OUTPUT_BYTES_SOFT, ROWS_PER_READ};
