@@ -199,20 +199,21 @@ async fn reads_of_idle_keys_in_several_ranges_write_nothing() {
 }
 
 #[tokio::test]
-async fn a_read_of_several_ranges_notices_a_key_that_has_come_and_gone() {
+async fn a_read_of_several_ranges_takes_locks_if_a_key_keeps_coming_and_going() {
     let retries = with_and_without(Check::AbsentKeys, async || {
         let (mut rig, service) = Watched::start(&[]).await;
         run(&mut rig, "SADD z x").await;
-        let checks = Arc::new(std::sync::atomic::AtomicUsize::new(0));
-        let count = checks.clone();
+        service.inline_writes();
+        let count = std::sync::atomic::AtomicUsize::new(0);
         *service.hook.lock() = Box::new(move |memory, request| {
-            if MultiGet::decode(&request.payload).is_ok() && count.fetch_add(1, Ordering::Relaxed) == 1 {
+            if MultiGet::decode(&request.payload).is_ok() && count.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
                 memory.write("a", "here");
                 memory.delete("a");
             }
         });
         assert_eq!(run(&mut rig, "SUNION a z").await, "*1 $1 x");
-        checks.load(Ordering::Relaxed) > 2
+        // After a failed check, the keys are checked with locks.
+        !service.inline_writes().is_empty()
     })
     .await;
     assert_eq!(retries, [true, false]);

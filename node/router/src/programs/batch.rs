@@ -38,6 +38,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// The most reads with which a batch that holds reservations checks its versions. An `Install` checks more ranges faster.
+const RESERVED_VERSION_READS_MAX: usize = 4;
 /// The least time that a batch gets to install its changes, even beyond its deadline. With less, its outcome would
 /// often be unknown.
 pub(super) const INSTALL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -643,9 +645,20 @@ impl<'b> Batch<'b> {
         // A write that ended as unknown must not take effect after a later one, even if that finds nothing to change.
         let must_settle =
             self.jobs.iter().any(|entry| !entry.job.is_read) && remote.has_unsettled_write.get();
+        if must_settle || workspace.has_absences() {
+            return true;
+        }
+        if is_one_read(remote) {
+            return false;
+        }
+        let reads = remote.version_reads(&workspace.versions());
         // Nodes of 0.1.4 give no versions to absent keys.
-        let lacks_versions = !is_one_read(remote) && !self.service.allows(ATOMIC_LEVEL);
-        must_settle || lacks_versions || workspace.has_absences()
+        let lacks_versions = !self.service.allows(ATOMIC_LEVEL);
+        // The version of an absent key can change with the writes of other keys, so only locks ensure progress.
+        let has_failed = self.retries > 0;
+        // The ranges are asked one after the other, and the writers of reserved keys wait meanwhile.
+        let is_slow = remote.reservations.is_some() && reads > RESERVED_VERSION_READS_MAX;
+        reads > 1 && (lacks_versions || has_failed || is_slow)
     }
 
     /// Sends an encoded `Install`, and waits for it. `lifetime_ms` is the shortest time to live that it sets.

@@ -524,7 +524,7 @@ impl<'s> RemoteRows<'s> {
     /// first of these reads, and the moment lies just before that check. `node/gateway/src/fanout/passes.rs` explains why a
     /// transaction cannot slip through.
     pub(super) fn had_versions_at_once(&self, versions: &[(Bytes, Option<u64>)]) -> bool {
-        if self.by_request(versions).nth(1).is_none() {
+        if self.version_reads(versions) <= 1 {
             return self.has_versions(versions);
         }
         let (present, absent): (Vec<_>, Vec<_>) = versions
@@ -539,6 +539,11 @@ impl<'s> RemoteRows<'s> {
                 .absent_versions(&absent)
                 .is_some_and(|after| after == before || seams::skips(Check::AbsentKeys));
         is_unchanged || self.fail::<()>(Fault::Changed).is_some()
+    }
+
+    /// Returns the number of requests that read each of these keys once.
+    pub(super) fn version_reads(&self, versions: &[(Bytes, Option<u64>)]) -> usize {
+        self.by_request(versions).count()
     }
 
     /// Returns a version for each of the `absent` keys that changes if the key is created. Ends the attempt if one exists.
