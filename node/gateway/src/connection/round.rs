@@ -30,6 +30,7 @@ use flotilla_kv::cost::COST_MAX;
 use flotilla_kv::limits::READ_BATCH_BYTES_SOFT;
 use flotilla_router::service::{Estimate, Kind, Request};
 use multiraft::GroupId;
+use std::collections::BTreeSet;
 
 /// The number of consecutive commands for one range from which they get a round of their own.
 const LONG_RUN: usize = 64;
@@ -37,6 +38,8 @@ const LONG_RUN: usize = 64;
 const PASSES_TRIPS: usize = 2;
 /// The round trips that `Round::Programs` takes.
 const PROGRAMS_TRIPS: usize = 3;
+/// The number of ranges at other nodes up to which their fetches are no reason to avoid `Round::Programs`.
+const FETCHED_RANGES_SOFT: usize = 16;
 /// The overhead of each answer within the answer to a joined request, in bytes.
 const ANSWER_FRAME_BYTES: usize = 8;
 /// The number of rounds for which a lowered `JoinLimit` stays before it grows again.
@@ -220,6 +223,19 @@ pub(super) fn choose(held: &[HeldCommand], usual: usize, limit: &JoinLimit, allo
     } else {
         Round::Joined(JoinedWay::Reads, run)
     }
+}
+
+/// Returns `true` if `commands` have hardly more than one command for each of many ranges that other nodes lead.
+///
+/// Programs fetch from those ranges one after the other, so they would save few round trips. They would also hold all keys, and
+/// have one timeout for all ranges, which a few slow links use up.
+pub(super) fn is_scattered(commands: &[HeldCommand], is_led_elsewhere: impl Fn(GroupId) -> bool) -> bool {
+    let groups = BTreeSet::from_iter(commands.iter().filter_map(HeldCommand::group));
+    let fetched = groups
+        .into_iter()
+        .filter(|group| is_led_elsewhere(*group))
+        .count();
+    fetched > FETCHED_RANGES_SOFT && trips(commands) < 2 * fetched
 }
 
 /// Returns how many of the first commands are little enough work for one round. That is at least one.

@@ -178,6 +178,9 @@ impl Pipeline {
         let Round::Programs(count) = round else {
             return round;
         };
+        if round::is_scattered(&held[..count], |group| self.service.is_led_elsewhere(group)) {
+            return round::choose(held, self.usual, &self.join_limit, false);
+        }
         // The results of programs can neither wait for memory nor be discarded, so they need room beforehand.
         let mut bytes = 0;
         let has_room = |command: &&HeldCommand| {
