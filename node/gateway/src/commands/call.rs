@@ -345,6 +345,13 @@ impl<'a> Call<'a> {
         self.spec.keys_of(&self.arguments)
     }
 
+    /// Returns the keys as the client has sent them, without the entries that are only data (`Spec::is_data`).
+    pub(crate) fn keys_without_data(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let spec = self.spec;
+        let key_bytes_max = self.node.options.key_bytes_max;
+        self.keys().filter(move |key| !spec.is_data(key, key_bytes_max))
+    }
+
     /// Returns a key of the command that neither equals `first` nor shares its tag, if there is one.
     pub(crate) fn key_apart_from(&self, first: &[u8]) -> Option<&'a [u8]> {
         self.keys().find(|key| !tag::together(first, key))
@@ -439,7 +446,12 @@ impl<'a> Call<'a> {
         if self.spec.flags.contains(&"write") {
             trackers.note_write(id, self.keys());
         } else if is_cached && self.spec.is_read_of_keys() {
-            trackers.note_read(&self.node.options.memory, id, self.database().0, self.keys());
+            trackers.note_read(
+                &self.node.options.memory,
+                id,
+                self.database().0,
+                self.keys_without_data(),
+            );
         }
     }
 
@@ -459,7 +471,7 @@ impl<'a> Call<'a> {
         let drawn = top
             .draw()
             .and_then(|drawn| drawn.checked_rem(self.keys().count()));
-        if let Some(key) = drawn.and_then(|at| self.keys().nth(at)) {
+        if let Some(key) = drawn.and_then(|at| self.keys_without_data().nth(at)) {
             top.note(
                 &self.database().inline_position(key),
                 self.spec.flags.contains(&"write"),

@@ -8,6 +8,7 @@ use super::call::{Call, subcommand_of};
 use crate::database::Database;
 use crate::diagnostics::denials::Cause;
 use crate::limits::{DENIED_OBJECT_BYTES_MAX, PATTERN_STEPS_MAX};
+use crate::node::Node;
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Refused;
 use crate::protocol::spec::Spec;
@@ -96,8 +97,17 @@ pub(crate) fn check(call: &Call<'_>, id: CommandId) -> Result<(), Refused> {
 /// Returns `true` if the rights of the connection's user permit the command of `call`. It reports no denial.
 pub(crate) fn is_allowed(call: &Call<'_>, id: CommandId) -> bool {
     let login = &call.session.login;
-    let allows =
-        |rights, command| denial(rights, call.spec, command, call.arguments, Some(call.database())).is_none();
+    let allows = |rights, command| {
+        denial(
+            call.node,
+            rights,
+            call.spec,
+            command,
+            call.arguments,
+            Some(call.database()),
+        )
+        .is_none()
+    };
     login.is_unrestricted()
         || (login.user().zip(resolve(call.spec, id, &call.arguments).ok()))
             .is_some_and(|(user, command)| allows(&user.rights, command))
@@ -130,7 +140,7 @@ fn check_restricted(call: &Call<'_>, id: CommandId) -> Result<(), Refused> {
         .as_ref()
         .is_some_and(|open| open.has_select);
     let selected = (!has_queued_select).then(|| call.database());
-    match denial(&user.rights, spec, command, call.arguments, selected) {
+    match denial(call.node, &user.rights, spec, command, call.arguments, selected) {
         None => Ok(()),
         Some(denial) => Err(deny(call, command, denial)),
     }
@@ -148,6 +158,7 @@ pub(crate) fn resolve(spec: &Spec, id: CommandId, arguments: &Arguments<'_>) -> 
 /// Returns the first right that `rights` lack for a command, or `None` if they permit it. `selected` is the
 /// connection's database, if it is known.
 pub(crate) fn denial<'a>(
+    node: &Node,
     rights: &Rights,
     spec: &Spec,
     command: CommandId,
@@ -185,7 +196,8 @@ pub(crate) fn denial<'a>(
     if spec.is_about_all_keys() && spec.flags.contains(&"write") {
         return (!rights.allows_all_keys(KeyAccess::Write)).then_some(Denial::AllKeys);
     }
-    let mut keys = spec.keys_of(&arguments).enumerate();
+    let keys = spec.keys_of(&arguments).enumerate();
+    let mut keys = keys.filter(|(_, key)| !spec.is_data(key, node.options.key_bytes_max));
     keys.find_map(|(nth, key)| key_denial(rights, key, key_access(spec, arguments, nth), &mut steps))
 }
 

@@ -142,9 +142,13 @@ impl Invocation {
     }
 
     fn into_routine(self) -> Routine {
-        let keys = self.command.arguments().from(FIRST_KEY);
+        let spec = &self.command.handler.spec;
+        let key_bytes_max = self.session.login.node().options.key_bytes_max;
+        let words = self.command.arguments().from(FIRST_KEY);
+        let declared = words.iter().take(self.keys);
+        let keys = declared.filter(|key| !spec.is_data(user_key(key), key_bytes_max));
         Routine {
-            keys: keys.iter().take(self.keys).map(Bytes::copy_from_slice).collect(),
+            keys: keys.map(Bytes::copy_from_slice).collect(),
             is_read: self.is_read_only(),
             bytes: self.command.bytes.len(),
             body: Box::new(self),

@@ -287,7 +287,14 @@ fn acl_dryrun(call: &mut Call<'_>) -> Outcome {
         return Err(wrong_arity(spec.name));
     }
     let command = permission::resolve(spec, spec.id(), &arguments)?;
-    match permission::denial(&user.rights, spec, command, arguments, Some(call.database())) {
+    match permission::denial(
+        call.node,
+        &user.rights,
+        spec,
+        command,
+        arguments,
+        Some(call.database()),
+    ) {
         None => call.reply().ok(),
         Some(denial) => {
             let missing = denial.missing_right(command);

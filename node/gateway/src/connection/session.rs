@@ -998,7 +998,7 @@ fn check(call: &mut Call<'_>, id: Option<CommandId>) -> Result<(), Refused> {
         return Err(wrong_arity(spec.name));
     }
     // Check the lengths of keys first, because they bound the time that matching the user's patterns takes.
-    let longest = spec.keys_of(&call.arguments).map(<[u8]>::len).max().unwrap_or(0);
+    let longest = call.keys_without_data().map(<[u8]>::len).max().unwrap_or(0);
     if call.session.login.is_authenticated() {
         check_length("key", longest, call.node.options.key_bytes_max)?;
     }

@@ -109,6 +109,12 @@ impl Spec {
         (keys < count - counted_at).then(|| counted_at + 1..counted_at + 1 + keys)
     }
 
+    /// Returns `true` if `key`, which stands among the command's keys, is only data. A script may get anything in KEYS,
+    /// and the commands that it calls check their own keys.
+    pub(crate) fn is_data(&self, key: &[u8], key_bytes_max: usize) -> bool {
+        key.len() > key_bytes_max && self.group == "scripting"
+    }
+
     /// Returns `true` if the command can name keys.
     pub(crate) fn has_keys(&self) -> bool {
         self.keys.0 != 0 || self.has_movable_keys()

@@ -58,6 +58,38 @@ fn a_script_uses_the_database_and_the_protocol_without_changing_them() {
 }
 
 #[test]
+fn an_entry_of_keys_that_is_too_long_for_a_key_is_only_data() {
+    let mut rig = rig();
+    let data = "x".repeat(100_000);
+    let store = format!("EVAL \"return redis.call('incrby', KEYS[2], #KEYS[1])\" 2 {data} a");
+    let as_key = format!("EVAL \"return redis.pcall('get', KEYS[1])\" 1 {data}");
+    // Inline commands are too short for the data.
+    let mut send = |line: &str| {
+        let parts = line.split('"').enumerate();
+        let arguments: Vec<&str> = parts
+            .flat_map(|(at, part)| {
+                if at % 2 == 1 {
+                    vec![part]
+                } else {
+                    part.split_whitespace().collect()
+                }
+            })
+            .collect();
+        let bulks = arguments
+            .iter()
+            .map(|word| format!("${}\r\n{word}\r\n", word.len()));
+        words(&rig.send(&format!("*{}\r\n{}", arguments.len(), bulks.collect::<String>())))
+    };
+    assert_eq!(send(&store), ":100000");
+    assert!(send(&as_key).starts_with("-ERR key too long"));
+    assert_eq!(send("SELECT 1"), "+OK");
+    assert_eq!(send("ACL SETUSER filter on nopass ~a +@all"), "+OK");
+    assert_eq!(send("AUTH filter any"), "+OK");
+    assert_eq!(send(&store), ":100000");
+    assert!(send("EVAL \"return 1\" 1 b").starts_with("-NOPERM"));
+}
+
+#[test]
 fn an_error_keeps_earlier_writes_but_an_exceeded_limit_does_not() {
     let mut rig = rig();
     // Only the loop gets a short timeout, because the other scripts must finish on a busy machine too.

@@ -306,7 +306,15 @@ impl Host for ScriptHost<'_, '_, '_> {
             .map(|user| &user.rights)
             .filter(|_| fits);
         Ok(rights.is_some_and(|rights| {
-            permission::denial(rights, spec, id, arguments, Some(self.session.database)).is_none()
+            permission::denial(
+                self.node,
+                rights,
+                spec,
+                id,
+                arguments,
+                Some(self.session.database),
+            )
+            .is_none()
         }))
     }
 
