@@ -25,5 +25,5 @@ mod stored;
 pub(crate) use context::{Context, Outcome, SavedChanges, Stop};
 pub(crate) use map::{Collection, Interval, TIMED_FAMILY, time_in};
 pub use operate::Effect;
-pub(crate) use operate::{HasEffect, Operate, operations};
+pub(crate) use operate::{HasEffect, Operate, declared_event, operations};
 pub(crate) use sample::Random;

@@ -89,14 +89,15 @@ pub fn key_in(payload: &Bytes, key: &[u8]) -> Bytes {
     }
 }
 
-/// Declares the commands of one data type, with their encoding.
+/// Declares the commands of one data type, with their encoding and their description.
 ///
 /// The number after each variant identifies the command in the log, and is followed there by the fields in the
 /// order of their declaration. Neither may ever change. `command.rs` checks at compile time that no number is
 /// used twice.
 ///
-/// The command's `Growth` follows the arrow. If it depends on fields, `with { field, .. }` binds them. Otherwise a
-/// replica finds it without decoding the command.
+/// The description after the arrow holds the fields of a `CommandInfo`, and the keyspace `Event`. It can use references
+/// to the command's fields. Only the growth needs `with { field, .. }` to bind them, because a replica otherwise finds
+/// it without decoding the command.
 macro_rules! commands {
     (
         $(#[$meta:meta])*
@@ -104,7 +105,13 @@ macro_rules! commands {
             $(
                 $(#[$variant_meta:meta])*
                 $variant:ident $({ $($(#[$field_meta:meta])* $field:ident: $type:ty,)* })?
-                    = $number:literal $(with $bound:tt)? => $growth:expr,
+                    = $number:literal $(with $bound:tt)? => {
+                        growth: $growth:expr,
+                        keys: $keys:expr,
+                        answer: $answer:expr,
+                        level: $level:expr,
+                        event: $event:expr,
+                    },
             )*
         }
     ) => {
@@ -123,6 +130,23 @@ macro_rules! commands {
             fn growth(&self) -> Growth {
                 match self {
                     $($crate::encoding::variant_pattern!($variant $($bound)?) => $growth,)*
+                }
+            }
+
+            /// Returns the command's keys, growth, answer size and feature level.
+            #[allow(unused_variables, reason = "a description uses only some of the fields")]
+            pub fn info(&self) -> CommandInfo<'_, $life> {
+                let (keys, answer, level) = match self {
+                    $(Self::$variant $({ $($field),* })? => ($keys, $answer, $level),)*
+                };
+                CommandInfo { keys, growth: self.growth(), answer, level }
+            }
+
+            /// Returns the keyspace event of the command.
+            #[allow(unused_variables, reason = "a description uses only some of the fields")]
+            pub(crate) fn event(&self) -> Event {
+                match self {
+                    $(Self::$variant $({ $($field),* })? => $event,)*
                 }
             }
 

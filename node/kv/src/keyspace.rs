@@ -9,6 +9,7 @@ pub mod database;
 pub(crate) mod draft;
 pub mod due;
 pub(crate) mod escaped;
+pub(crate) mod event;
 pub(crate) mod flush;
 pub mod glob;
 pub mod head;

@@ -29,8 +29,8 @@
 //! # Behaviour that derives from `CommandInfo`
 //!
 //! A command states once which keys it accesses, how much it can grow the state, how large its answer can be,
-//! and which feature level it needs. These mechanisms read that description, so a new command gets them
-//! without further code:
+//! which feature level it needs, and which keyspace event it causes. These mechanisms read that description, so a
+//! new command gets them without further code:
 //!
 //! * Routing and the check of the range's bounds (`command.rs`).
 //! * Applying a command without waiting for the disk ([`trial`]), and loading the rows that it lacks ([`prefetch`]).
@@ -38,6 +38,7 @@
 //! * Rejecting writes while disk space or memory is short ([`mod@growth`]).
 //! * Estimating how long a request holds its worker ([`cost`]).
 //! * Sampling keys to find a split point for a busy range ([`touched`]).
+//! * Announcing changed keys to subscribers (`events.rs`).
 //! * Reserving memory for the reply, and checking the feature level, in the gateways.
 //!
 //! # Rows

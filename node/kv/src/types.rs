@@ -2,9 +2,9 @@
 //!
 //! The file of a collection type declares its operations and runs them (`collection.rs`), and `typed.rs` joins them.
 //!
-//! Each of `keys.rs` and `string.rs` declares the commands of its type, describes each of them with a `CommandInfo`, and applies them to
-//! the key space. Both matches are exhaustive, so a new command does not compile until it has a description
-//! and an implementation. CONTRIBUTING.md shows how to add one.
+//! Each of `keys.rs` and `string.rs` declares the commands of its type with their descriptions, and applies them to the
+//! key space. A new command does not compile until it has a description, a keyspace event and an implementation.
+//! CONTRIBUTING.md shows how to add one.
 
 pub mod bitfield;
 pub mod draw;

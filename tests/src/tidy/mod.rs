@@ -3,6 +3,7 @@
 //! that each rule can fail.
 
 mod cycles;
+mod excerpts;
 mod links;
 mod manifests;
 mod matrix;

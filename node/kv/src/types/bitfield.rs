@@ -6,6 +6,7 @@
 use crate::answer::Failure;
 use crate::collection::{Context, Effect, HasEffect, Operate, Outcome};
 use crate::keyspace::applier::check_length;
+use crate::keyspace::event::Event;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -68,6 +69,10 @@ impl HasEffect for BitfieldOperation {
         self.written_length().map_or(Effect::Reads, |length| {
             Effect::Extends(length.min(self.bytes_max))
         })
+    }
+
+    fn event(&self, _now: u64) -> Event {
+        Event::string("setbit")
     }
 }
 

@@ -7,6 +7,7 @@ use super::sorted_set::order::score_in;
 use super::{hash, set};
 use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, Random};
 use crate::feature_level::ATOMIC_LEVEL;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,10 @@ impl HasEffect for DrawOperation {
         } else {
             Effect::Reads
         }
+    }
+
+    fn event(&self, _now: u64) -> Event {
+        Event::set("spop")
     }
 }
 

@@ -8,6 +8,7 @@ use crate::answer::Failure;
 use crate::collection::{Context, Effect, HasEffect, Interval, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::change::{CollectionChange, Content};
+use crate::keyspace::event::Event;
 use crate::keyspace::head::decode_head;
 use crate::keyspace::state::Direction;
 use crate::operands::Lifetime;
@@ -40,6 +41,10 @@ impl HasEffect for DumpOperation<'_> {
             Self::Dump => Effect::Reads,
             Self::Restore { .. } => Effect::Grows,
         }
+    }
+
+    fn event(&self, _now: u64) -> Event {
+        Event::generic("restore")
     }
 }
 

@@ -9,6 +9,7 @@ use super::sorted_set::order;
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, HasEffect, Interval, Operate, Outcome, Stop};
 use crate::encoding::Slice;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
 use crate::tree::Tree;
@@ -224,6 +225,21 @@ impl HasEffect for GeoOperation<'_> {
                 ..
             }) => Effect::Grows,
             _ => Effect::Reads,
+        }
+    }
+
+    fn event(&self, _now: u64) -> Event {
+        match self {
+            Self::Search(Search {
+                output: Output::Stored { is_first, .. },
+                ..
+            }) => Event::sorted_set(if *is_first {
+                "geosearchstore"
+            } else {
+                "georadiusstore"
+            })
+            .storing(),
+            Self::Search(_) | Self::Positions(_) | Self::Hashes(_) | Self::Distance(..) => Event::NONE,
         }
     }
 }

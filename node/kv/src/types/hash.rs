@@ -15,6 +15,7 @@ use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 
 use crate::tree::Tree;
@@ -25,22 +26,23 @@ operations! {
     /// An operation on one hash. New variants must be appended, because their order defines the log's format.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum HashOperation<'a> {
+        [BASE_LEVEL]
         /// Sets fields, and answers with the number of new ones.
-        Set(#[serde(borrow)] Vec<(Slice<'a>, Slice<'a>)>) => Effect::Grows,
+        Set(#[serde(borrow)] Vec<(Slice<'a>, Slice<'a>)>) => Effect::Grows; event => Event::hash("hset"),
         /// Answers with the value of a field.
         Get(Slice<'a>) => Effect::Reads,
         /// Answers with all fields and their values.
         GetAll => Effect::Reads,
         /// Sets fields, and answers `Done`.
-        SetMany(Vec<(Slice<'a>, Slice<'a>)>) => Effect::Grows,
+        SetMany(Vec<(Slice<'a>, Slice<'a>)>) => Effect::Grows; event => Event::hash("hset"),
         /// Sets a field to a value unless the field exists, and answers whether it did.
-        SetIfAbsent(Slice<'a>, Slice<'a>) => Effect::Grows,
+        SetIfAbsent(Slice<'a>, Slice<'a>) => Effect::Grows; event => Event::hash("hset"),
         /// Deletes fields, and answers with the number of those that existed.
-        Delete(Vec<Slice<'a>>) => Effect::Shrinks,
+        Delete(Vec<Slice<'a>>) => Effect::Shrinks; event => Event::hash("hdel"),
         /// Adds to the integer in a field, and answers with the sum.
-        Increment(Slice<'a>, i64) => Effect::Grows,
+        Increment(Slice<'a>, i64) => Effect::Grows; event => Event::hash("hincrby"),
         /// Adds a floating-point number, which is given as text, to a field. Answers with the sum as text.
-        IncrementFloat(Slice<'a>, Slice<'a>) => Effect::Grows,
+        IncrementFloat(Slice<'a>, Slice<'a>) => Effect::Grows; event => Event::hash("hincrbyfloat"),
         /// Answers with the value of each of these fields.
         GetMany(Vec<Slice<'a>>) => Effect::Reads,
         /// Answers whether a field exists.
@@ -66,6 +68,7 @@ operations! {
         Scan(MemberScan<'a>) => Effect::Reads,
         /// Answers with a cursor and a page of fields.
         ScanFields(MemberScan<'a>) => Effect::Reads,
+        [ATOMIC_LEVEL]
     }
 }
 

@@ -14,6 +14,7 @@
 
 use crate::collection::{Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::keyspace::event::Event;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,7 @@ operations! {
     /// An operation on HyperLogLogs. New variants must be appended, because their order defines the log's format.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum HyperLogLogOperation<'a> {
+        [BASE_LEVEL]
         /// Adds elements, and answers whether that has changed or created the key.
         Add {
             /// The elements.
@@ -45,14 +47,15 @@ operations! {
             elements: Vec<Slice<'a>>,
             /// The maximum length of a value.
             bytes_max: u64,
-        } => Effect::Extends(STRING_BYTES_MAX),
+        } => Effect::Extends(STRING_BYTES_MAX); event => Event::string("pfadd"),
         /// Answers with the estimated size of the union of all keys.
         Count => Effect::Reads,
         /// Stores the union of all keys in the first one.
         Merge {
             /// The maximum length of a value.
             bytes_max: u64,
-        } => Effect::Extends(STRING_BYTES_MAX),
+        } => Effect::Extends(STRING_BYTES_MAX); event => Event::string("pfadd").even_if_unchanged(),
+        [ATOMIC_LEVEL]
     }
 }
 

@@ -3,9 +3,13 @@
 use crate::answer::{self, Failure};
 use crate::encoding::{Slice, commands};
 use crate::feature_level::BASE_LEVEL;
-use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
+use crate::info::Access::{Read, Update, Write};
+use crate::info::AnswerSize::Short;
+use crate::info::{CommandInfo, Growth, Keys};
 use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::change::CollectionChange;
+use crate::keyspace::database;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::{Summary, body_of, omissible_intervals};
 use crate::keyspace::hidden::HiddenIntervals;
 use crate::keyspace::members;
@@ -32,7 +36,13 @@ commands! {
         Delete {
             /// The keys to delete.
             keys: Vec<Slice<'a>>,
-        } = 2 => Growth::None,
+        } = 2 => {
+            growth: Growth::None,
+            keys: Keys::list(keys, Write),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::DELETE,
+        },
         /// Sets or removes a key's deadline. Answers `Integer`: 1 if the deadline was changed, and 0
         /// otherwise.
         Expire {
@@ -42,10 +52,22 @@ commands! {
             lifetime: Lifetime,
             /// The condition under which the deadline changes.
             condition: ExpireCondition,
-        } = 10 => Growth::Rewrite,
+        } = 10 => {
+            growth: Growth::Rewrite,
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::of_lifetime(*lifetime),
+        },
         /// Deletes up to `limits::FLUSH_KEYS_MAX` keys of the range. Answers `Integer` with the number of
         /// remaining keys. The caller repeats the command until that number is 0.
-        Flush = 13 => Growth::None,
+        Flush = 13 => {
+            growth: Growth::None,
+            keys: Keys::All,
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::FLUSH,
+        },
         /// Renames a key, keeping its value and deadline. Answers `Integer`: 1 on success, or 0 if `absent`
         /// is set and the destination exists. Answers `Nil` if the source does not exist.
         Rename {
@@ -55,7 +77,13 @@ commands! {
             to: Slice<'a>,
             /// Whether to rename only if the destination does not exist.
             absent: bool,
-        } = 15 => Growth::Rewrite,
+        } = 15 => {
+            growth: Growth::Rewrite,
+            keys: Keys::one_and((*key, Update), (slice::from_ref(to), Write)),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: rename_event(key.0, to.0),
+        },
         /// Deletes up to `limits::FLUSH_KEYS_MAX` keys of a span. Answers `Integer`: 1 if more keys may
         /// remain, and 0 otherwise. The caller repeats the command until it answers 0.
         FlushSpan {
@@ -63,7 +91,13 @@ commands! {
             start: Slice<'a>,
             /// The exclusive upper bound of the span, or `None` for the end of the key space.
             end: Option<Slice<'a>>,
-        } = 16 => Growth::None,
+        } = 16 => {
+            growth: Growth::None,
+            keys: Keys::Within(Span::new(*start, *end)),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::FLUSH,
+        },
         /// Copies a key's value and deadline to another key. Answers `Integer`: 1 on success, or 0 if the
         /// source does not exist, or the destination exists and may not be replaced.
         Copy {
@@ -73,7 +107,13 @@ commands! {
             to: Slice<'a>,
             /// Whether to overwrite the destination if it exists.
             replace: bool,
-        } = 19 => Growth::Extend(0),
+        } = 19 => {
+            growth: Growth::Extend(0),
+            keys: Keys::one_and((*key, Read), (slice::from_ref(to), Write)),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::generic("copy_to").transferring(),
+        },
     }
 }
 
@@ -95,27 +135,7 @@ pub struct ExpireCondition {
     pub earlier: bool,
 }
 
-impl<'a> KeyCommand<'a> {
-    /// Returns the command's keys, growth, answer size and feature level.
-    #[rustfmt::skip]
-    pub fn info(&self) -> CommandInfo<'_, 'a> {
-        use Access::{Read, Update, Write};
-        use AnswerSize::Short;
-        let (keys, answer, level) = match *self {
-            Self::Delete { ref keys } => (Keys::list(keys, Write), Short, BASE_LEVEL),
-            Self::Expire { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
-            Self::Flush => (Keys::All, Short, BASE_LEVEL),
-            Self::Rename { key, ref to, .. } => {
-                (Keys::one_and((key, Update), (slice::from_ref(to), Write)), Short, BASE_LEVEL)
-            }
-            Self::FlushSpan { start, end } => (Keys::Within(Span::new(start, end)), Short, BASE_LEVEL),
-            Self::Copy { key, ref to, .. } => {
-                (Keys::one_and((key, Read), (slice::from_ref(to), Write)), Short, BASE_LEVEL)
-            }
-        };
-        CommandInfo { keys, growth: self.growth(), answer, level }
-    }
-
+impl KeyCommand<'_> {
     /// Applies the command, and returns its encoded answer.
     #[rustfmt::skip]
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
@@ -357,6 +377,18 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         is_full
     }
+}
+
+/// Returns the event of renaming the stored key `from`, which is that of MOVE if `to` lies in another database.
+fn rename_event(from: &[u8], to: &[u8]) -> Event {
+    let (source, destination) = if database::split(from).0 == database::split(to).0 {
+        ("rename_from", "rename_to")
+    } else {
+        ("move_from", "move_to")
+    };
+    Event::generic(destination)
+        .with_source(Event::generic(source))
+        .transferring()
 }
 
 /// Returns `true` if `condition` allows replacing the deadline `old` with `new`. No deadline counts as later

@@ -8,6 +8,7 @@ use super::ranks::{Row, ranks_between};
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
 use crate::tree::Tree;
@@ -71,26 +72,29 @@ operations! {
     /// an error only if the list exists.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum ListOperation<'a> {
+        [BASE_LEVEL]
         /// Adds elements one after the other, and answers with the new length.
-        Push(End, #[serde(borrow)] Vec<Slice<'a>>) => Effect::Grows,
+        Push(End, #[serde(borrow)] Vec<Slice<'a>>) => Effect::Grows;
+            event with (end, _) => end.push_event(),
         /// Adds elements as `Push` does, but only if the list exists.
-        PushExisting(End, Vec<Slice<'a>>) => Effect::Grows,
+        PushExisting(End, Vec<Slice<'a>>) => Effect::Grows; event with (end, _) => end.push_event(),
         /// Removes one element and answers with it, or removes up to a number of elements and answers with an array.
-        Pop(End, Option<u64>) => Effect::Shrinks,
+        Pop(End, Option<u64>) => Effect::Shrinks; event with (end, _) => end.pop_event(),
         /// Pops from the first key that exists, and answers with that key and the answer of `Pop`.
-        PopFirst(End, Option<u64>) => Effect::Shrinks,
+        PopFirst(End, Option<u64>) => Effect::Shrinks; event with (end, _) => end.pop_event(),
         /// Pops an element from the first key, pushes it to the second key, and answers with it.
-        Move(End, End) => Effect::Grows,
+        Move(End, End) => Effect::Grows;
+            event with (from, to) => to.push_event().with_source(from.pop_event()),
         /// Answers with the number of elements.
         Length => Effect::Reads,
         /// Answers with the element at an index.
         Get(Option<i64>) => Effect::Reads,
         /// Replaces the element at an index.
-        Set(Option<i64>, Slice<'a>) => Effect::Grows,
+        Set(Option<i64>, Slice<'a>) => Effect::Grows; event => Event::list("lset"),
         /// Answers with the elements between two inclusive indexes.
         Range(i64, i64) => Effect::Reads,
         /// Removes the elements outside two inclusive indexes.
-        Trim(i64, i64) => Effect::Shrinks,
+        Trim(i64, i64) => Effect::Shrinks; event => Event::list("ltrim").even_if_unchanged(),
         /// Inserts an element next to another one. Answers with the new length, or with -1 if the pivot is missing.
         Insert {
             /// The side of the pivot on which the element is placed.
@@ -99,11 +103,22 @@ operations! {
             pivot: Slice<'a>,
             /// The new element.
             element: Slice<'a>,
-        } => Effect::Grows,
+        } => Effect::Grows; event => Event::list("linsert"),
         /// Removes up to a number of occurrences of an element, starting at one end. Answers with their number.
-        Remove(End, u64, Slice<'a>) => Effect::Shrinks,
+        Remove(End, u64, Slice<'a>) => Effect::Shrinks; event => Event::list("lrem"),
         /// Answers with the indexes of an element.
         Find(Search<'a>) => Effect::Reads,
+        [ATOMIC_LEVEL]
+    }
+}
+
+impl End {
+    fn push_event(self) -> Event {
+        Event::list(if self == End::Left { "lpush" } else { "rpush" })
+    }
+
+    fn pop_event(self) -> Event {
+        Event::list(if self == End::Left { "lpop" } else { "rpop" })
     }
 }
 

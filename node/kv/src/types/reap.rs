@@ -6,6 +6,7 @@
 use super::hash::deadlines;
 use super::sorted_set::removal::reap_names;
 use crate::collection::{Context, Effect, HasEffect, Operate, Outcome};
+use crate::keyspace::event::Event;
 use crate::keyspace::head::{Kind, has_due_time};
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,13 @@ pub enum ReapOperation {
 impl HasEffect for ReapOperation {
     fn effect(&self) -> Effect {
         Effect::Shrinks
+    }
+
+    fn event(&self, _now: u64) -> Event {
+        match self {
+            Self::HiddenRows => Event::NONE,
+            Self::ExpiredFields => Event::hash("hexpired"),
+        }
     }
 }
 

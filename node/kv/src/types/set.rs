@@ -9,6 +9,7 @@ use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::limits::{ORDERED_INTEGERS_MAX, SCANNED_PER_LOOKUP_MAX};
 use crate::tree::Tree;
@@ -20,16 +21,17 @@ operations! {
     /// An operation on sets. New variants must be appended, because their order defines the log's format.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum SetOperation<'a> {
+        [BASE_LEVEL]
         /// Adds members, and answers with the number of new ones.
-        Add(#[serde(borrow)] Vec<Slice<'a>>) => Effect::Grows,
+        Add(#[serde(borrow)] Vec<Slice<'a>>) => Effect::Grows; event => Event::set("sadd"),
         /// Removes members, and answers with the number of those that existed.
-        Remove(Vec<Slice<'a>>) => Effect::Shrinks,
+        Remove(Vec<Slice<'a>>) => Effect::Shrinks; event => Event::set("srem"),
         /// Moves a member from the first key to the second, and answers whether the first key had it.
-        Move(Slice<'a>) => Effect::Grows,
+        Move(Slice<'a>) => Effect::Grows; event => Event::set("sadd").with_source(Event::set("srem")),
         /// Removes one random member, and answers with it.
-        PopOne => Effect::Shrinks,
+        PopOne => Effect::Shrinks; event => Event::set("spop"),
         /// Removes up to this many random members, and answers with them.
-        Pop(i64) => Effect::Shrinks,
+        Pop(i64) => Effect::Shrinks; event => Event::set("spop"),
         /// Answers with the number of members.
         Length => Effect::Reads,
         /// Answers whether the set has this member.
@@ -47,9 +49,14 @@ operations! {
         /// Answers with the combination of all keys.
         Combine(Combination) => Effect::Reads,
         /// Replaces the first key with the combination of the others, and answers with its size.
-        Store(Combination) => Effect::Grows,
+        Store(Combination) => Effect::Grows; event with (combination) => Event::set(match combination {
+            Combination::Union => "sunionstore",
+            Combination::Intersection => "sinterstore",
+            Combination::Difference => "sdiffstore",
+        }).storing(),
         /// Answers with the size of the intersection of all keys, but at most with this limit unless it is 0.
         CountIntersection(u64) => Effect::Reads,
+        [ATOMIC_LEVEL]
     }
 }
 

@@ -10,6 +10,7 @@ use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, HasEffect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::database;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
 use crate::tree::Tree;
@@ -54,6 +55,10 @@ pub enum Weights<'a> {
 impl HasEffect for SortOperation<'_> {
     fn effect(&self) -> Effect {
         if self.stores { Effect::Grows } else { Effect::Reads }
+    }
+
+    fn event(&self, _now: u64) -> Event {
+        Event::list("sortstore").storing()
     }
 }
 

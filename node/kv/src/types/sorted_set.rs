@@ -20,6 +20,7 @@ use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
 use crate::limits::PACKED_PARTS_MAX;
@@ -52,16 +53,23 @@ operations! {
     /// A `Direction` of `Forward` starts at the lowest score.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum SortedSetOperation<'a> {
+        [BASE_LEVEL]
         /// Sets the scores of members, and answers with the number of new ones.
-        Add(AddOptions, #[serde(borrow)] Vec<(Score, Slice<'a>)>) => Effect::Grows,
+        Add(AddOptions, #[serde(borrow)] Vec<(Score, Slice<'a>)>) => Effect::Grows;
+            event with (options, _) => Event::sorted_set(if options.increments { "zincr" } else { "zadd" }),
         /// Removes members, and answers with their number.
-        Remove(Vec<Slice<'a>>) => Effect::Shrinks,
+        Remove(Vec<Slice<'a>>) => Effect::Shrinks; event => Event::sorted_set("zrem"),
         /// Removes the members in a window, and answers with their number.
-        RemoveRange(Window<'a>) => Effect::Shrinks,
+        RemoveRange(Window<'a>) => Effect::Shrinks; event with (window) => Event::sorted_set(match window {
+            Window::Ranks(..) => "zremrangebyrank",
+            Window::Scores(..) => "zremrangebyscore",
+            Window::Names(..) => "zremrangebylex",
+        }),
         /// Removes one member and answers with a flat array, or removes up to a number of members and answers with pairs.
-        Pop(Direction, Option<u64>) => Effect::Shrinks,
+        Pop(Direction, Option<u64>) => Effect::Shrinks; event with (direction, _) => pop_event(*direction),
         /// Pops from the first key that exists, and answers as BZPOPMIN does or, with a count, as ZMPOP does.
-        PopFirst(Direction, Option<u64>) => Effect::Shrinks,
+        PopFirst(Direction, Option<u64>) => Effect::Shrinks;
+            event with (direction, _) => pop_event(*direction),
         /// Answers with the number of members.
         Length => Effect::Reads,
         /// Answers with the score of a member.
@@ -75,7 +83,7 @@ operations! {
         /// Answers with some members, and with their scores if the flag is set.
         Range(Selection<'a>, bool) => Effect::Reads,
         /// Replaces the first key with some members of the second key, and answers with their number.
-        StoreRange(Selection<'a>) => Effect::Grows,
+        StoreRange(Selection<'a>) => Effect::Grows; event => Event::sorted_set("zrangestore").storing(),
         /// Answers with a random member.
         Random => Effect::Reads,
         /// Answers with random members, and with their scores if the flag is set. A negative count allows repetitions.
@@ -92,7 +100,11 @@ operations! {
         /// Computes a union, an intersection or a difference.
         Combine(Combination) with (combination) => {
             if combination.output == CombinedOutput::Stored { Effect::Grows } else { Effect::Reads }
-        },
+        }; event with (combination) => Event::sorted_set(match combination.operator {
+            SetOperator::Union => "zunionstore",
+            SetOperator::Intersection => "zinterstore",
+            SetOperator::Difference => "zdiffstore",
+        }).storing(),
         /// Checks the types of the inputs of a `Combine`, and then answers with an error. Redis reports a wrong type before
         /// an invalid option.
         RejectCombine {
@@ -102,9 +114,10 @@ operations! {
             error: Slice<'a>,
         } => Effect::Reads,
         /// Takes one step of building the index of ranks, and answers whether that was the last one.
-        Index => Effect::Grows,
+        Index => Effect::Grows; event => Event::NONE,
         /// Answers with the number of members that precede a member, and with its score.
         RankAndScore(Direction, Slice<'a>) => Effect::Reads,
+        [ATOMIC_LEVEL]
     }
 }
 
@@ -118,6 +131,14 @@ impl SortedSetOperation<'_> {
             _ => false,
         }
     }
+}
+
+fn pop_event(direction: Direction) -> Event {
+    Event::sorted_set(if direction == Direction::Forward {
+        "zpopmin"
+    } else {
+        "zpopmax"
+    })
 }
 
 impl Operate for SortedSetOperation<'_> {

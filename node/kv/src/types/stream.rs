@@ -31,6 +31,7 @@ pub use storage::ParsedArguments;
 use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, operations};
 use crate::encoding::Slice;
 use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
+use crate::keyspace::event::Event;
 use crate::keyspace::notices::News;
 use crate::keyspace::state::Direction;
 use crate::legacy::Dialect;
@@ -44,6 +45,7 @@ operations! {
     /// An operation on streams. New variants must be appended, because their order defines the log's format.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum StreamOperation<'a> {
+        [BASE_LEVEL]
         /// Appends an entry, and answers with its ID.
         Add {
             /// The ID of the entry.
@@ -55,7 +57,7 @@ operations! {
             trim: Option<Trim>,
             /// Whether a missing stream is created. Otherwise the answer is `Nil`.
             creates: bool,
-        } => Effect::Grows,
+        } => Effect::Grows; event => Event::stream("xadd"),
         /// Answers with the number of entries.
         Length => Effect::Reads,
         /// Answers with the entries in a range.
@@ -68,9 +70,9 @@ operations! {
             is_reversed: bool,
         } => Effect::Reads,
         /// Deletes entries, and answers with their number.
-        Delete(ParsedArguments<'a, Vec<Id>>) => Effect::Shrinks,
+        Delete(ParsedArguments<'a, Vec<Id>>) => Effect::Shrinks; event => Event::stream("xdel"),
         /// Deletes the oldest entries, and answers with their number.
-        Trim(Trim) => Effect::Shrinks,
+        Trim(Trim) => Effect::Shrinks; event => Event::stream("xtrim"),
         /// Sets the stream's last ID and its counters.
         SetId {
             /// The ID after which new entries are added.
@@ -79,28 +81,37 @@ operations! {
             added: Option<u64>,
             /// The greatest deleted ID. `Id::MIN` keeps the present one.
             max_deleted: Id,
-        } => Effect::Grows,
+        } => Effect::Grows; event => Event::stream("xsetid").even_if_unchanged(),
         /// Reads from each stream that the request names.
-        Read(Read<'a>) with (read) => if read.reader.is_some() { Effect::Grows } else { Effect::Reads },
+        Read(Read<'a>) with (read) => if read.reader.is_some() { Effect::Grows } else { Effect::Reads };
+            event => Event::NONE,
         /// Changes the named group or one of its consumers.
         ChangeGroup(Slice<'a>, GroupChange<'a>) with (_, change) => match change {
             GroupChange::Destroy | GroupChange::DeleteConsumer(_) => Effect::Shrinks,
             _ => Effect::Grows,
+        }; event with (_, change) => match change {
+            GroupChange::Create { .. } => Event::stream("xgroup-create"),
+            GroupChange::Move { .. } => Event::stream("xgroup-setid").even_if_unchanged(),
+            GroupChange::Destroy => Event::stream("xgroup-destroy"),
+            // The event is noted only if the consumer is new.
+            GroupChange::CreateConsumer(_) => Event::NONE,
+            GroupChange::DeleteConsumer(_) => Event::stream("xgroup-delconsumer"),
         },
         /// Removes pending entries of the named group, and answers with their number.
-        Acknowledge(Slice<'a>, ParsedArguments<'a, Vec<Id>>) => Effect::Shrinks,
+        Acknowledge(Slice<'a>, ParsedArguments<'a, Vec<Id>>) => Effect::Shrinks; event => Event::NONE,
         /// Answers with a summary of the named group's pending entries, or with those that a query selects.
         Pending(Slice<'a>, Option<PendingQuery<'a>>) => Effect::Reads,
         /// Gives the listed pending entries of the named group to a consumer.
-        Claim(Slice<'a>, ParsedArguments<'a, Claim<'a>>) => Effect::Grows,
+        Claim(Slice<'a>, ParsedArguments<'a, Claim<'a>>) => Effect::Grows; event => Event::NONE,
         /// Gives the next idle pending entries of the named group to a consumer.
-        AutoClaim(Slice<'a>, AutoClaim<'a>) => Effect::Grows,
+        AutoClaim(Slice<'a>, AutoClaim<'a>) => Effect::Grows; event => Event::NONE,
         /// Describes the stream. With a count, it also lists the groups and up to that many items of each list.
         Describe(ParsedArguments<'a, Option<u64>>) => Effect::Reads,
         /// Describes the groups.
         DescribeGroups => Effect::Reads,
         /// Describes the consumers of the named group.
         DescribeConsumers(Slice<'a>) => Effect::Reads,
+        [ATOMIC_LEVEL]
     }
 }
 
@@ -111,6 +122,10 @@ pub struct Redis7StreamOperation<'a>(#[serde(borrow)] pub StreamOperation<'a>);
 impl HasEffect for Redis7StreamOperation<'_> {
     fn effect(&self) -> Effect {
         self.0.effect()
+    }
+
+    fn event(&self, now: u64) -> Event {
+        self.0.event(now)
     }
 
     fn fixed_effect(position: usize) -> Option<Effect> {

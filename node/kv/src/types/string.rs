@@ -9,8 +9,11 @@ pub use bits::BitOperation;
 use crate::answer::{self, Failure};
 use crate::encoding::{Slice, commands};
 use crate::feature_level::BASE_LEVEL;
-use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
+use crate::info::Access::{Read, Update, Write};
+use crate::info::AnswerSize::{Short, Value};
+use crate::info::{CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::{Applier, check_length};
+use crate::keyspace::event::Event;
 use crate::keyspace::state::State;
 use crate::limits::VALUE_BYTES_MAX;
 use crate::operands::{Expect, Lifetime, Operation};
@@ -26,7 +29,13 @@ commands! {
             key: Slice<'a>,
             /// The key's new value.
             value: Slice<'a>,
-        } = 0 => Growth::Payload,
+        } = 0 => {
+            growth: Growth::Payload,
+            keys: Keys::one(*key, Write),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("set"),
+        },
         /// Writes a value with an expiry if a condition holds. Answers `Done`, or `Nil` if the condition does
         /// not hold. With `get`, answers with the old value or `Nil`, whether the condition holds or not.
         Set {
@@ -40,19 +49,37 @@ commands! {
             lifetime: Lifetime,
             /// Whether to answer with the old value.
             get: bool,
-        } = 1 => Growth::Payload,
+        } = 1 => {
+            growth: Growth::Payload,
+            keys: Keys::one(*key, if *get { Update } else { Write }),
+            answer: if *get { Value } else { Short },
+            level: BASE_LEVEL,
+            event: Event::string("set").expiring(*lifetime),
+        },
         /// Deletes a key, and answers with its value (`Value` or `Nil`).
         Take {
             /// The key to read and delete.
             key: Slice<'a>,
-        } = 3 => Growth::None,
+        } = 3 => {
+            growth: Growth::None,
+            keys: Keys::one(*key, Update),
+            answer: Value,
+            level: BASE_LEVEL,
+            event: Event::DELETE,
+        },
         /// Changes a key's expiry, and answers with its value (`Value` or `Nil`).
         Touch {
             /// The key to read and update.
             key: Slice<'a>,
             /// The key's new expiry. `Forever` removes the deadline.
             lifetime: Lifetime,
-        } = 4 => Growth::Rewrite,
+        } = 4 => {
+            growth: Growth::Rewrite,
+            keys: Keys::one(*key, Update),
+            answer: Value,
+            level: BASE_LEVEL,
+            event: Event::of_lifetime(*lifetime),
+        },
         /// Writes several keys atomically and removes their deadlines. Answers `Integer`: 1 on success, or 0
         /// if `absent` is set and one of the keys exists.
         PutMany {
@@ -60,14 +87,26 @@ commands! {
             pairs: Vec<(Slice<'a>, Slice<'a>)>,
             /// Whether to write only if none of the keys exists.
             absent: bool,
-        } = 5 => Growth::Payload,
+        } = 5 => {
+            growth: Growth::Payload,
+            keys: Keys::Named(NamedKeys::Pairs(pairs)),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("set"),
+        },
         /// Increments an integer value. A missing key counts as 0. Answers `Integer` with the sum.
         Add {
             /// The key to increment.
             key: Slice<'a>,
             /// The increment, which may be negative.
             delta: i64,
-        } = 6 => Growth::Payload,
+        } = 6 => {
+            growth: Growth::Payload,
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("incrby"),
+        },
         /// Increments a floating-point value. A missing key counts as 0. Answers `Value` with the sum as
         /// text.
         AddFloat {
@@ -75,7 +114,13 @@ commands! {
             key: Slice<'a>,
             /// The increment as decimal text.
             delta: Slice<'a>,
-        } = 7 => Growth::Payload,
+        } = 7 => {
+            growth: Growth::Payload,
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("incrbyfloat"),
+        },
         /// Appends bytes to a value. Answers `Integer` with the new length.
         Append {
             /// The key to append to.
@@ -84,7 +129,13 @@ commands! {
             value: Slice<'a>,
             /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
-        } = 8 => Growth::Extend(0),
+        } = 8 => {
+            growth: Growth::Extend(0),
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("append"),
+        },
         /// Overwrites part of a value, padding with zero bytes. Answers `Integer` with the new length.
         SetRange {
             /// The key to modify.
@@ -95,7 +146,13 @@ commands! {
             value: Slice<'a>,
             /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
-        } = 9 with { offset, bytes_max, .. } => Growth::Extend(u64::min(*offset, *bytes_max)),
+        } = 9 with { offset, bytes_max, .. } => {
+            growth: Growth::Extend(u64::min(*offset, *bytes_max)),
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("setrange"),
+        },
         /// Writes or deletes a key if it is in the expected state. Answers `Integer` with the new version, or
         /// `Mismatch`.
         CompareAndSet {
@@ -107,15 +164,27 @@ commands! {
             value: Option<Slice<'a>>,
             /// The expiry of the new value.
             lifetime: Lifetime,
-        } = 11 with { value, .. } => if value.is_some() { Growth::Payload } else { Growth::None },
+        } = 11 with { value, .. } => {
+            growth: if value.is_some() { Growth::Payload } else { Growth::None },
+            keys: Keys::one(*key, if matches!(expect, Expect::Value(_)) { Update } else { Write }),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("set").expiring(*lifetime),
+        },
         /// Writes and deletes several keys atomically. Answers `Done`. An empty batch advances background
         /// work: the recount after a split or a merge, a clock repair, or the sweep of deleted collections.
         Batch {
             /// The writes and deletes, which are applied in order.
             operations: Vec<Operation<'a>>,
         } = 12 with { operations } => {
-            let puts = operations.iter().any(|operation| matches!(operation, Operation::Put(..)));
-            if puts { Growth::Payload } else { Growth::None }
+            growth: {
+                let puts = operations.iter().any(|operation| matches!(operation, Operation::Put(..)));
+                if puts { Growth::Payload } else { Growth::None }
+            },
+            keys: Keys::Named(NamedKeys::Operations(operations)),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("set"),
         },
         /// Sets or clears one bit of a value, padding with zero bytes. Answers `Integer` with the bit's old
         /// value.
@@ -128,7 +197,13 @@ commands! {
             bit: bool,
             /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
-        } = 20 with { offset, bytes_max, .. } => Growth::Extend(u64::min(*offset / 8, *bytes_max)),
+        } = 20 with { offset, bytes_max, .. } => {
+            growth: Growth::Extend(u64::min(*offset / 8, *bytes_max)),
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("setbit"),
+        },
         /// Combines values bit by bit and stores the result (BITOP). Shorter values are padded with zero
         /// bytes, and an empty result deletes the destination. Answers `Integer` with the length of the
         /// result.
@@ -139,7 +214,13 @@ commands! {
             to: Slice<'a>,
             /// The source keys.
             keys: Vec<Slice<'a>>,
-        } = 21 => Growth::Extend(0),
+        } = 21 => {
+            growth: Growth::Extend(0),
+            keys: Keys::one_and((*to, Write), (keys, Read)),
+            answer: Short,
+            level: BASE_LEVEL,
+            event: Event::string("set"),
+        },
     }
 }
 
@@ -155,38 +236,7 @@ pub enum Condition {
     Present,
 }
 
-impl<'a> StringCommand<'a> {
-    /// Returns the command's keys, growth, answer size and feature level.
-    #[rustfmt::skip]
-    pub fn info(&self) -> CommandInfo<'_, 'a> {
-        use Access::{Read, Update, Write};
-        use AnswerSize::{Short, Value};
-        let (keys, answer, level) = match *self {
-            Self::Put { key, .. } => (Keys::one(key, Write), Short, BASE_LEVEL),
-            Self::Set { key, get: false, .. } => (Keys::one(key, Write), Short, BASE_LEVEL),
-            Self::Set { key, get: true, .. } => (Keys::one(key, Update), Value, BASE_LEVEL),
-            Self::Take { key } => (Keys::one(key, Update), Value, BASE_LEVEL),
-            Self::Touch { key, .. } => (Keys::one(key, Update), Value, BASE_LEVEL),
-            Self::PutMany { ref pairs, .. } => (Keys::Named(NamedKeys::Pairs(pairs)), Short, BASE_LEVEL),
-            Self::Add { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
-            Self::AddFloat { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
-            Self::Append { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
-            Self::SetRange { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
-            Self::CompareAndSet { key, expect, .. } => {
-                let access = if matches!(expect, Expect::Value(_)) { Update } else { Write };
-                (Keys::one(key, access), Short, BASE_LEVEL)
-            }
-            Self::Batch { ref operations } => {
-                (Keys::Named(NamedKeys::Operations(operations)), Short, BASE_LEVEL)
-            }
-            Self::SetBit { key, .. } => (Keys::one(key, Update), Short, BASE_LEVEL),
-            Self::Combine { to, ref keys, .. } => {
-                (Keys::one_and((to, Write), (keys, Read)), Short, BASE_LEVEL)
-            }
-        };
-        CommandInfo { keys, growth: self.growth(), answer, level }
-    }
-
+impl StringCommand<'_> {
     /// Applies the command, and returns its encoded answer.
     #[rustfmt::skip]
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {

@@ -188,7 +188,8 @@ impl<'a> Typed<'a> {
 
     /// Returns the feature level that the request needs.
     pub(crate) fn level(&self) -> u16 {
-        let level = self.operation.inner().level();
+        let operation = self.operation.inner();
+        let level = operation.variant_level().max(operation.level());
         if self.orders_whole_names {
             level.max(ATOMIC_LEVEL)
         } else {

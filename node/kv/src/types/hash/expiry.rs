@@ -4,6 +4,7 @@ use super::{deadlines, order};
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, HasEffect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
+use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::limits::FIELD_DEADLINE_MAX;
 use crate::operands::Lifetime;
@@ -54,6 +55,19 @@ impl HasEffect for FieldOperation<'_> {
             (FieldAction::Inspect { .. }, _) | (FieldAction::Get, Lifetime::Keep) => Effect::Reads,
             (FieldAction::Set(..), _) | (_, Lifetime::After(1..) | Lifetime::Until(1..)) => Effect::Grows,
             _ => Effect::Shrinks,
+        }
+    }
+
+    fn event(&self, now: u64) -> Event {
+        let of_deadline = match self.lifetime.deadline(now, None).flatten() {
+            Some(deadline) if deadline <= now => Some(Event::hash("hdel")),
+            Some(_) => Some(Event::hash("hexpire")),
+            None => None,
+        };
+        match self.action {
+            FieldAction::Set(..) => Event::hash("hset").then(of_deadline.unwrap_or(Event::NONE)),
+            FieldAction::Expire(_) | FieldAction::Get => of_deadline.unwrap_or(Event::hash("hpersist")),
+            FieldAction::Inspect { .. } => Event::NONE,
         }
     }
 }

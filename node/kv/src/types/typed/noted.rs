@@ -5,9 +5,6 @@ use crate::collection::SavedChanges;
 use crate::keyspace::applier::Applier;
 use crate::keyspace::notices::News;
 use crate::keyspace::state::State;
-use crate::types::hyperloglog::HyperLogLogOperation;
-use crate::types::list::ListOperation;
-use crate::types::stream::{GroupChange, StreamOperation};
 use bytes::Bytes;
 
 /// Adds the events that the operation `typed` has `noted` for the keys whose changes it has `saved`. It is called
@@ -28,27 +25,14 @@ pub(super) fn add<S: State + ?Sized>(
     // Only the notices may depend on whether a client wants them. The key's row was read before, so this
     // lookup loads nothing, and counts nothing against the limits of a transaction.
     if let Some(key) = typed.keys.first()
-        && has_event_without_change(&typed.operation)
+        && typed
+            .operation
+            .inner()
+            .event(applier.counters.clock)
+            .needs_no_change
         && !saved.changes(key.0)
         && applier.version(key.0).is_some()
     {
         applier.notices.add(key.0, News::Rewritten);
-    }
-}
-
-/// Returns `true` if Redis reports the event of `operation` on an existing key even if nothing has changed.
-fn has_event_without_change(operation: &TypedOperation<'_>) -> bool {
-    let sets_id = |operation: &StreamOperation<'_>| {
-        matches!(
-            operation,
-            StreamOperation::SetId { .. } | StreamOperation::ChangeGroup(_, GroupChange::Move { .. })
-        )
-    };
-    match operation {
-        TypedOperation::List(ListOperation::Trim(..))
-        | TypedOperation::HyperLogLog(HyperLogLogOperation::Merge { .. }) => true,
-        TypedOperation::Stream(operation) => sets_id(operation),
-        TypedOperation::Redis7Stream(operation) => sets_id(&operation.0),
-        _ => false,
     }
 }
