@@ -88,7 +88,7 @@ def has_root() -> bool:
 
 
 def server(package: str, version: str) -> Conda:
-    """Returns a server that is on the PATH with its minor version, as in `redis-server-8.6`."""
+    """Returns a server that is on the PATH with its minor version, as in `redis-server-8.8`."""
     name = f"{package}-{version.rpartition('.')[0]}"
     return Conda(name, f"{package}=={version}", f"{name}={package}")
 
@@ -98,11 +98,12 @@ LLVM = RUSTC.get("LLVM version", "").partition(".")[0]
 # A standard library works only with the rustc that built it, so tests/macos gets a compiler of its own.
 MACOS_RUST = ["rust", f"rust-std-{RUSTC.get('host')}", "rust-std-aarch64-apple-darwin"]
 
-REDIS_8 = server("redis-server", "8.6.2")
+REDIS_8 = server("redis-server", "8.8.0")
+VALKEY_9 = server("valkey-server", "9.1.0")
 OLD_SERVERS = [
     REDIS_8,
-    *(server("redis-server", version) for version in ["6.2.6", "7.2.11", "7.4.7", "8.8.0"]),
-    server("valkey-server", "9.1.0"),
+    *(server("redis-server", version) for version in ["6.2.6", "7.2.11", "7.4.7", "8.6.2"]),
+    VALKEY_9,
 ]
 AGE = Conda("age", "age==1.3.1 zstd==1.5.7", "age age-keygen zstd")
 OPENSSL = FirstOf(recent("openssl", "3.0", "version"), Conda("openssl", "openssl==3.6.3", "openssl"))
@@ -154,7 +155,6 @@ GROUPS = [
         "Redis 7.0 with redis-cli and redis-benchmark",
         [Conda("redis", "redis-server==7.0.12", "redis-server redis-cli redis-benchmark")],
         tests(
-            "applications::notices::events_are_those_of_redis",
             "migration::",
             "readme::the_commands",
             "redis_clients::introspection_commands",
@@ -171,11 +171,12 @@ GROUPS = [
     ),
     Group(
         "redis-8",
-        "Redis 8.6, whose replies are the expected ones",
-        [REDIS_8],
+        "Redis 8.8 and Valkey 9.1, whose replies are the expected ones",
+        [REDIS_8, VALKEY_9],
         tests(
             "applications::fields::",
             "applications::geo::",
+            "applications::notices::events_are_those_of_redis",
             "applications::sizes::",
             "collections::",
             "redis_differential::",

@@ -24,6 +24,7 @@ pub(crate) mod hyperloglog;
 mod info;
 mod isolation;
 pub(crate) mod keys;
+mod lifetime;
 pub(crate) mod list;
 pub(crate) mod listed;
 pub(crate) mod members;

@@ -45,7 +45,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{SetOnce, watch};
 
 /// The version of Redis that this gateway emulates. Clients use it to decide which features are available.
-/// A later one would make some of them send commands that are missing here, such as DELEX.
+/// A later one would make some of them send commands that are missing here, such as those of its modules.
 pub(crate) const COMPATIBLE_VERSION: &str = "7.4.0";
 
 /// The configuration of the Redis gateway.

@@ -718,8 +718,8 @@ including the command's name. A negative arity is a minimum, so -2 means at leas
 const DIFFERENCES_INTRODUCTION: &str = "
 ## Differences from Redis
 
-A command that the tables above do not list is missing. That includes `FUNCTION`, `MIGRATE`, `SWAPDB`, `LCS`,
-the commands of replication, and most of what Redis 8 has added. No key is ever evicted.
+A command that the tables above do not list is missing. That includes `FUNCTION`, `MIGRATE`, `SWAPDB`,
+the commands of replication, and the arrays and modules of Redis 8. No key is ever evicted.
 
 | command | difference |
 |---|---|

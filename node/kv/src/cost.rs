@@ -25,7 +25,7 @@ use crate::types::hash::HashOperation;
 use crate::types::set::SetOperation;
 use crate::types::sorted_set::SortedSetOperation;
 use crate::types::stream::{Redis7StreamOperation, StreamOperation};
-use crate::types::string::StringCommand;
+use crate::types::string::{Increment, StringCommand};
 use crate::types::typed::{Typed, TypedOperation};
 use postcard::ser_flavors::Flavor;
 use std::convert::Infallible;
@@ -185,6 +185,12 @@ fn of_command_up_to(command: &Command<'_>, limit: u64) -> u64 {
         Command::Typed(typed) => of_typed(typed),
         Command::Install(install) => of_members(&install.changes),
         Command::String(StringCommand::AddFloat { .. }) => FLOAT,
+        // The bounds and the applied increment are two more numbers to parse, and one more to print.
+        Command::String(StringCommand::AddBounded { increment, .. })
+            if matches!(increment.increment, Increment::Float(..)) =>
+        {
+            2 * FLOAT
+        }
         _ => 0,
     };
     STEP + own + of_keys(command.info().keys, limit)

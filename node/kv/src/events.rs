@@ -29,8 +29,8 @@ pub(crate) fn add(notices: &mut Notices, first: usize, command: &Command<'_>, no
         let events = event.of_change(news, is_key(0), is_key(1));
         notices.list.extend(events.map(|event| (key.clone(), event)));
     }
-    if matches!(command, Command::Typed(_)) {
-        // Unlike the other noted events, the trimming follows the event of its command.
-        notices.list[first..].sort_by_key(|(_, news)| *news == News::STREAM_TRIMMED);
-    }
+    // Unlike the other noted events, these follow the declared event of their command.
+    notices.list[first..].sort_by_key(|(_, news)| {
+        [News::STREAM_TRIMMED, News::DEADLINE_SET, News::DEADLINE_REMOVED].contains(news)
+    });
 }

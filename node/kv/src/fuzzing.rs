@@ -9,6 +9,7 @@ mod transactions;
 use crate::answer::Page;
 use crate::clock_repair::{Repair, Repairs};
 use crate::record::Record;
+use crate::types::string::{BoundedIncrement, Bounds, Comparand, Comparison, Increment};
 use crate::{
     Answer, Applier, BitOperation, Command, Condition, Expect, ExpireCondition, Expiring, Failure,
     KeyCommand, Lifetime, Mark, MultiGet, Operation, Query, Receipt, Scan, Slice, Span, Step, StringCommand,
@@ -216,10 +217,59 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
         }),
         install_with(Receipt::Versions),
     ];
-    commands
-        .into_iter()
-        .map(|command| command.encode().to_vec())
-        .collect()
+    let newer = conditional_writes().map(Command::String);
+    let all = commands.iter().chain(&newer);
+    all.map(|command| command.encode().to_vec()).collect()
+}
+
+fn conditional_writes() -> [StringCommand<'static>; 5] {
+    let key = Slice(b"key");
+    let lifetime = Lifetime::After(100);
+    let differs_from = |comparand| Comparison {
+        comparand,
+        wants_equal: false,
+    };
+    let add = |increment| StringCommand::AddBounded {
+        key: Slice(b"n"),
+        increment: BoundedIncrement {
+            increment,
+            saturates: true,
+            lifetime,
+            keeps_deadline: true,
+        },
+    };
+    [
+        StringCommand::SetIf {
+            key,
+            value: key,
+            comparison: differs_from(Comparand::Value(key)),
+            lifetime,
+            get: true,
+        },
+        StringCommand::DeleteIf {
+            key,
+            comparison: differs_from(Comparand::Digest(Slice(&[b'0'; 16]))),
+        },
+        StringCommand::SetMany {
+            pairs: vec![(key, key), (Slice(b"n"), key)],
+            condition: Condition::Present,
+            lifetime,
+        },
+        add(Increment::Integer(
+            9,
+            Bounds {
+                lower: None,
+                upper: Some(5),
+            },
+        )),
+        add(Increment::Float(
+            Slice(b"-1e3"),
+            Bounds {
+                lower: Some(Slice(b"0.5")),
+                upper: Some(Slice(b"inf")),
+            },
+        )),
+    ]
 }
 
 fn compare(expect: Expect<'static>, value: Option<Slice<'static>>) -> Command<'static> {

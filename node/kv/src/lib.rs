@@ -122,7 +122,10 @@ pub use query::{Query, Scan, evaluate, evaluate_within};
 pub use touched::{Touch, TouchedKeys};
 pub use tree::Tree;
 pub use types::keys::{ExpireCondition, KeyCommand};
-pub use types::string::{BitOperation, Condition, StringCommand, float, number};
+pub use types::string::{
+    BitOperation, BoundedIncrement, Bounds, Comparand, Comparison, Condition, Increment, StringCommand,
+    float, number,
+};
 pub use types::typed::{Typed, TypedOperation};
 
 #[cfg(test)]

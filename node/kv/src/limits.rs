@@ -95,6 +95,9 @@ pub const COMBINE_BYTES_MAX: usize = 16 << 20;
 /// The fixed number of bytes that each step of a transaction is charged against [`EXEC_ROWS_BYTES_MAX`], in
 /// addition to its rows.
 pub const STEP_BYTES: usize = 256;
+/// The maximum size of the table of LCS, which has about one bit for each pair of bytes of its two values.
+pub const LCS_TABLE_BYTES_MAX: usize = 32 << 20;
+
 /// The maximum length in bytes of the text of a floating-point number.
 pub const FLOAT_TEXT_MAX: usize = 512;
 /// The latest possible deadline in milliseconds since 1970, chosen to fit in a signed 64-bit reply.

@@ -23,4 +23,5 @@ pub mod sort;
 pub mod sorted_set;
 pub mod stream;
 pub(crate) mod string;
+pub mod text;
 pub(crate) mod typed;

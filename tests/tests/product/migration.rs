@@ -232,7 +232,7 @@ fn bad_files_and_unsupported_keys_change_nothing() {
         std::fs::write(site.path("bad.rdb"), bytes).unwrap();
         assert_fails(&site.run("import good.rdb bad.rdb"), code, text);
     }
-    source.run("SETRANGE long 9000000 a; LCS k1 k2; SELECT 20; SET far 1");
+    source.run("SETRANGE long 9000000 a; SWAPDB 5 6; SELECT 20; SET far 1");
     ask::<()>(
         &mut connect(source.port),
         "RPUSH l9000 KEY",
@@ -243,7 +243,7 @@ fn bad_files_and_unsupported_keys_change_nothing() {
         "1, such as `long`",
         "`l9000` in database 0",
         "`far` in database 20",
-        "lacks the command LCS",
+        "lacks the command SWAPDB",
     ] {
         assert_fails(&checked, 4, text);
     }

@@ -1,4 +1,4 @@
-//! Compares the gateway with Redis 8.6. Both receive the same commands, and their replies must be
+//! Compares the gateway with Redis 8.8. Both receive the same commands, and their replies must be
 //! identical, except as listed in `redis_exceptions.toml`.
 //!
 //! The commands are drawn from `FLOTILLA_RUN_SEED`, which `tests/run` takes from the commit. `FLOTILLA_SEED=n`
@@ -7,6 +7,7 @@
 
 mod acl;
 pub(crate) mod layouts;
+mod newer;
 mod races;
 mod transactions;
 
@@ -26,7 +27,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 pub(crate) type Words = Vec<Vec<u8>>;
 
 /// The program of the Redis whose replies are the expected ones.
-pub(crate) const REFERENCE: &str = "redis-server-8.6";
+pub(crate) const REFERENCE: &str = "redis-server-8.8";
+/// The program whose replies are the expected ones for the commands that only Valkey has.
+pub(crate) const VALKEY: &str = "valkey-server-9.1";
 /// The number of random commands per protocol version.
 const COMMANDS: usize = 30_000;
 /// The seed if the environment sets none.
@@ -340,9 +343,10 @@ fn commands_are_described_as_in_redis() {
     pair.ours.send(&[words(&["COMMAND", "LIST"])]);
     let names = elements(&pair.ours.reply());
     assert!(names.len() > 70, "{} commands", names.len());
-    // Skip two commands that a Redis server lacks, two that block only in Redis, and those whose subcommands all
+    // Skip the commands that a Redis server lacks, two that block only in Redis, and those whose subcommands all
     // have their key at the same position.
-    let others: [&[u8]; 8] = [
+    let others: [&[u8]; 9] = [
+        b"delifeq",
         b"flotilla.scan",
         b"sentinel",
         b"wait",
@@ -421,8 +425,12 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(crate) fn start() -> Redis {
+        Redis::of(REFERENCE)
+    }
+
+    fn of(program: &str) -> Redis {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let process = Command::new(REFERENCE)
+        let process = Command::new(program)
             .args(["--port", "0", "--unixsocket", SOCKET])
             .args(["--save", "", "--appendonly", "no"])
             .arg("--dir")
@@ -431,7 +439,7 @@ impl Redis {
             .env("LC_ALL", "C") // The locale determines the order of `SORT ... ALPHA`.
             .stdout(Stdio::null())
             .spawn()
-            .expect("Redis 8.6 is installed (tests/install redis-8)");
+            .expect("the server is installed (tests/install redis-8)");
         let redis = Redis { process, directory };
         redis.wait_until_up();
         redis

@@ -1,7 +1,8 @@
 //! The commands that work on keys of any type, such as DEL, EXISTS, EXPIRE and SCAN.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, as_c_string, check_length, commands};
-use super::string::{milliseconds, read_many};
+use super::lifetime::milliseconds;
+use super::string::read_many;
 use crate::database::{Database, user_key};
 use crate::fanout::counts::Method;
 use crate::fanout::cursors::ScanStep;

@@ -1,13 +1,18 @@
 //! The string commands. Each handler translates its arguments into a command or a query of the state machine.
 
+mod increx;
+
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands, wrong_arity};
+use super::lifetime::{EXPIRY_OPTIONS, positive_lifetime};
 use crate::fanout::gather::Join;
 use crate::fanout::reading::MultiKeyRead;
 use crate::limits::RESERVED_VALUE_BYTES_MAX;
 use crate::protocol::reply::Refused;
-use crate::protocol::shape::{Shape, Unit, invalid_expire};
-use flotilla_kv::{Condition, Lifetime, Query, Slice, StringCommand};
+use crate::protocol::shape::{Shape, Unit};
+use flotilla_kv::types::text::{SubsequenceOutput, TextOperation};
+use flotilla_kv::{Comparand, Comparison, Condition, KeyCommand, Lifetime, Query, Slice, StringCommand};
 use flotilla_router::service::Kind;
+use std::ops::Range;
 
 /// The string commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
@@ -15,6 +20,10 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "decr" 2 [write denyoom fast] (1 1 1 ReadWrite) string "Decrement an integer by one."
         => |call| add(call, -1);
     "decrby" 3 [write denyoom fast] (1 1 1 ReadWrite) string "Decrement an integer by a given amount." => decrby;
+    "delex" -2 [write fast] (1 1 1 Write) string "Delete a key if its value or its digest passes a comparison." => delex;
+    "delifeq" 3 [write fast] (1 1 1 Write) string "Delete a key if it has a given value." => delifeq;
+    "digest" 2 [readonly fast] (1 1 1 Read) string "Return the XXH3 hash of a value."
+        => |call| call.operate(TextOperation::Digest);
     "get" 2 [readonly fast] (1 1 1 Read) string "Read a value."
         => |call| call.get(call.slice(1), Shape::Plain);
     "getdel" 2 [write fast] (1 1 1 ReadWrite) string "Read a value and delete the key."
@@ -29,9 +38,14 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
         => |call| add(call, call.integer(2)?);
     "incrbyfloat" 3 [write denyoom fast] (1 1 1 ReadWrite) string "Increment a floating-point number."
         => incrbyfloat;
+    "increx" -2 [write denyoom fast] (1 1 1 ReadWrite) string
+        "Increment a number within bounds, and set its time to live." => increx::increx;
+    "lcs" -3 [readonly] (1 2 1 Read) string "Find the longest common subsequence of two values." => lcs;
     "mget" -2 [readonly fast] (1 -1 1 Read) string "Read several values." => |call| read_many(call, true);
     "mset" -3 [write denyoom] (1 -1 2 Write) string "Atomically write several keys."
         => |call| put_many(call, false, Shape::Ok);
+    "msetex" -4 [write denyoom movablekeys] (0 0 0 Write) string "Atomically write several keys with a time to live."
+        => msetex;
     "msetnx" -3 [write denyoom] (1 -1 2 Write) string "Write several keys if none of them exists."
         => |call| put_many(call, true, Shape::Plain);
     "psetex" 4 [write denyoom] (1 1 1 Write) string "Write a value with a time to live in milliseconds."
@@ -52,9 +66,119 @@ fn set(call: &mut Call<'_>) -> Outcome {
     if call.arguments.len() == 3 {
         return call.write(StringCommand::Put { key, value }, Shape::Plain);
     }
-    let options = Options::parse(call, 3, true)?;
+    let options = Options::parse(call, 3, Syntax::Set)?;
     let lifetime = options.lifetime(call)?;
-    set_with(call, value, options.condition, lifetime, options.get)
+    let get = options.get;
+    match options.comparison {
+        Some(comparison) => call.write(
+            StringCommand::SetIf {
+                key,
+                value,
+                comparison,
+                lifetime,
+                get,
+            },
+            Shape::Plain,
+        ),
+        None => set_with(call, value, options.condition, lifetime, get),
+    }
+}
+
+/// Parses IFEQ, IFNE, IFDEQ or IFDNE at index `at` with its operand. Returns `None` for any other argument.
+fn comparison<'a>(call: &Call<'a>, at: usize) -> Option<Comparison<'a>> {
+    let operand = (at + 1 < call.arguments.len()).then(|| call.slice(at + 1))?;
+    let choices = [
+        ("ifeq", (Comparand::Value(operand), true)),
+        ("ifne", (Comparand::Value(operand), false)),
+        ("ifdeq", (Comparand::Digest(operand), true)),
+        ("ifdne", (Comparand::Digest(operand), false)),
+    ];
+    let (comparand, wants_equal) = call.one_of(at, choices).ok()?;
+    Some(Comparison {
+        comparand,
+        wants_equal,
+    })
+}
+
+fn delex(call: &mut Call<'_>) -> Outcome {
+    let key = call.slice(1);
+    match call.arguments.len() {
+        2 => call.write(KeyCommand::Delete { keys: vec![key] }, Shape::Plain),
+        4 => {
+            let comparison =
+                comparison(call, 2).ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
+            call.write(StringCommand::DeleteIf { key, comparison }, Shape::Plain)
+        }
+        _ => Err(wrong_arity(call.spec.name)),
+    }
+}
+
+fn delifeq(call: &mut Call<'_>) -> Outcome {
+    let key = call.slice(1);
+    let comparison = Comparison {
+        comparand: Comparand::Value(call.slice(2)),
+        wants_equal: true,
+    };
+    call.write(StringCommand::DeleteIf { key, comparison }, Shape::Plain)
+}
+
+fn msetex(call: &mut Call<'_>) -> Outcome {
+    let count = match call.integer(1).map(i32::try_from) {
+        Ok(Ok(count @ 1..)) => count as usize,
+        _ => return Err("ERR invalid numkeys value".into()),
+    };
+    let end = 2 + 2 * count;
+    if end > call.arguments.len() {
+        return Err("ERR wrong number of key-value pairs".into());
+    }
+    let options = Options::parse(call, end, Syntax::Msetex)?;
+    let command = StringCommand::SetMany {
+        pairs: pairs(call, 2..end),
+        condition: options.condition,
+        lifetime: options.lifetime(call)?,
+    };
+    call.write_atomically(command, Shape::Plain)
+}
+
+/// Returns the keys and the values that alternate at these `places` of the arguments.
+fn pairs<'a>(call: &Call<'a>, places: Range<usize>) -> Vec<(Slice<'a>, Slice<'a>)> {
+    places
+        .step_by(2)
+        .map(|at| (call.slice(at), call.slice(at + 1)))
+        .collect()
+}
+
+fn lcs(call: &mut Call<'_>) -> Outcome {
+    let mut wants_length = false;
+    let mut wants_runs = false;
+    let mut has_lengths = false;
+    let mut length_min = 0;
+    let mut flags = [
+        ("len", &mut wants_length),
+        ("idx", &mut wants_runs),
+        ("withmatchlen", &mut has_lengths),
+    ];
+    let mut at = call.set_flags(3, &mut flags);
+    while at < call.arguments.len() {
+        if !call.is(at, "minmatchlen") || at + 1 == call.arguments.len() {
+            return Err(SYNTAX.into());
+        }
+        length_min = call.integer(at + 1)?.try_into().unwrap_or(0);
+        at = call.set_flags(at + 2, &mut flags);
+    }
+    call.operate(TextOperation::CommonSubsequence(
+        match (wants_length, wants_runs) {
+            (true, true) => {
+                return Err("ERR If you want both the length and indexes, please just use IDX.".into());
+            }
+            (true, false) => SubsequenceOutput::Length,
+            (false, true) => SubsequenceOutput::Runs {
+                length_min,
+                has_lengths,
+            },
+            (false, false) => SubsequenceOutput::Bytes,
+        },
+    ))
 }
 
 fn setnx(call: &mut Call<'_>) -> Outcome {
@@ -91,7 +215,7 @@ fn set_with(
 }
 
 fn getex(call: &mut Call<'_>) -> Outcome {
-    let options = Options::parse(call, 2, false)?;
+    let options = Options::parse(call, 2, Syntax::Getex)?;
     let key = call.slice(1);
     match options.lifetime(call) {
         // As in Redis, a missing key gets a null reply even if the expiry option is invalid.
@@ -131,10 +255,7 @@ fn put_many(call: &Call<'_>, absent: bool, shape: Shape) -> Outcome {
     if call.arguments.len().is_multiple_of(2) {
         return Err(wrong_arity(call.spec.name));
     }
-    let pairs = (1..call.arguments.len())
-        .step_by(2)
-        .map(|at| (call.slice(at), call.slice(at + 1)))
-        .collect();
+    let pairs = pairs(call, 1..call.arguments.len());
     call.write_atomically(StringCommand::PutMany { pairs, absent }, shape)
 }
 
@@ -180,18 +301,19 @@ fn setrange(call: &mut Call<'_>) -> Outcome {
     call.write(command, Shape::Plain)
 }
 
-/// The options that are followed by a time, each with its unit and whether it is a Unix time.
-pub(super) const EXPIRY_OPTIONS: [(&str, (Unit, bool)); 4] = [
-    ("ex", (Unit::Seconds, false)),
-    ("px", (Unit::Milliseconds, false)),
-    ("exat", (Unit::Seconds, true)),
-    ("pxat", (Unit::Milliseconds, true)),
-];
+/// The command whose `Options` are parsed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Syntax {
+    Set,
+    Msetex,
+    Getex,
+}
 
-/// The options of SET and GETEX.
+/// The options of SET, MSETEX and GETEX.
 #[derive(Default)]
-struct Options {
+struct Options<'a> {
     condition: Condition,
+    comparison: Option<Comparison<'a>>,
     get: bool,
     keep: bool,
     persist: bool,
@@ -207,31 +329,40 @@ struct Expiry {
     at: usize,
 }
 
-impl Options {
-    /// Parses the options that start at argument `first`. `is_set` selects the options of SET instead of
-    /// those of GETEX.
-    fn parse(call: &Call<'_>, first: usize, is_set: bool) -> Result<Options, Refused> {
+impl<'a> Options<'a> {
+    /// Parses the options that start at argument `first`.
+    fn parse(call: &Call<'a>, first: usize, syntax: Syntax) -> Result<Options<'a>, Refused> {
         let mut options = Options::default();
         let mut at = first;
         while at < call.arguments.len() {
-            if options.take_word(call, at, is_set) {
+            if options.take_word(call, at, syntax) {
                 at += 1;
-            } else {
-                options.take_expiry(call, at)?;
-                at += 2;
+                continue;
             }
+            if let Ok(form) = call.one_of(at, EXPIRY_OPTIONS) {
+                options.take_expiry(call, at, form)?;
+            } else if syntax == Syntax::Set && options.comparison.is_none() {
+                options.comparison = Some(comparison(call, at).ok_or(SYNTAX)?);
+            } else {
+                return Err(SYNTAX.into());
+            }
+            at += 2;
+        }
+        if options.comparison.is_some() && options.condition != Condition::Always {
+            return Err(SYNTAX.into());
         }
         Ok(options)
     }
 
     /// Parses an option that has no value. Returns `false` if the argument is not such an option, or if it
     /// conflicts with an earlier one.
-    fn take_word(&mut self, call: &Call<'_>, at: usize, is_set: bool) -> bool {
+    fn take_word(&mut self, call: &Call<'_>, at: usize, syntax: Syntax) -> bool {
+        let is_set = syntax != Syntax::Getex;
         if is_set && call.is(at, "nx") && self.condition != Condition::Present {
             self.condition = Condition::Absent;
         } else if is_set && call.is(at, "xx") && self.condition != Condition::Absent {
             self.condition = Condition::Present;
-        } else if is_set && call.is(at, "get") {
+        } else if syntax == Syntax::Set && call.is(at, "get") {
             self.get = true;
         } else if is_set && call.is(at, "keepttl") && self.expiry.is_none() {
             self.keep = true;
@@ -243,8 +374,12 @@ impl Options {
         true
     }
 
-    fn take_expiry(&mut self, call: &Call<'_>, at: usize) -> Result<(), Refused> {
-        let (unit, absolute) = call.one_of(at, EXPIRY_OPTIONS)?;
+    fn take_expiry(
+        &mut self,
+        call: &Call<'_>,
+        at: usize,
+        (unit, absolute): (Unit, bool),
+    ) -> Result<(), Refused> {
         let repeats = self
             .expiry
             .is_none_or(|old| (old.unit, old.absolute) == (unit, absolute));
@@ -266,21 +401,4 @@ impl Options {
             None => Ok(Lifetime::Forever),
         }
     }
-}
-
-/// Parses the argument at index `at` as a time to live, or as a Unix time if `absolute` is set. Returns an
-/// error unless the time is positive.
-fn positive_lifetime(call: &Call<'_>, at: usize, unit: Unit, absolute: bool) -> Result<Lifetime, Refused> {
-    match milliseconds(call, at, unit)? {
-        ..=0 => Err(invalid_expire(call.spec)),
-        ms if absolute => Ok(Lifetime::Until(ms)),
-        ms => Ok(Lifetime::After(ms)),
-    }
-}
-
-/// Parses the argument at index `at` as a time in `unit`, and returns it in milliseconds.
-pub(super) fn milliseconds(call: &Call<'_>, at: usize, unit: Unit) -> Result<i64, Refused> {
-    let factor = if unit == Unit::Seconds { 1000 } else { 1 };
-    let ms = call.integer(at)?.checked_mul(factor);
-    ms.ok_or_else(|| invalid_expire(call.spec))
 }

@@ -53,6 +53,8 @@ pub(crate) enum Shape {
     Size,
     /// Replies with a page of ZSCAN, whose scores are strings even in RESP3.
     ScoresAsStrings,
+    /// Replies with an array whose strings are floating-point numbers in RESP3, for INCREX.
+    Decimals,
 }
 
 /// The unit of a time in an argument or a reply.
@@ -151,6 +153,12 @@ fn write_typed(reply: &mut impl ReplySink, shape: &Shape, tree: &Tree) {
                 name => write_tree(reply, name),
             });
         }
+        (Shape::Decimals, [Tree::Bulk(sum), Tree::Bulk(applied)]) if reply.protocol() == Protocol::Three => {
+            reply.array(2);
+            for text in [sum, applied] {
+                reply.float(String::from_utf8_lossy(text).parse().unwrap_or(f64::NAN));
+            }
+        }
         (Shape::Size, [_, _, size]) => write_tree(reply, size),
         (Shape::Encoding, [Tree::Bulk(name), is_large, _]) => {
             reply.bulk(match (&name[..], *is_large == true.into()) {
@@ -217,6 +225,10 @@ pub(crate) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
         Failure::TooMuch | Failure::TooManyKeys | Failure::TooManyRanges if spec.name == "exec" => {
             format!("EXECABORT {failure}").into()
         }
+        Failure::WrongType if spec.name == "delex" => {
+            "ERR Key should be of string type if conditions are specified".into()
+        }
+        Failure::WrongType if spec.name == "lcs" => "ERR The specified keys must contain string values".into(),
         Failure::WrongType => format!("WRONGTYPE {failure}").into(),
         Failure::Loading => format!("FENCED {failure}").into(),
         Failure::Locked => format!("REFUSED TRYAGAIN {failure}").into(),

@@ -48,9 +48,11 @@ impl Spec {
             ..0 => (count + 1).saturating_sub(last.unsigned_abs() as usize),
         };
         let movable = if self.has_movable_keys() {
-            self.movable_keys(arguments).unwrap_or_default()
+            // Each key of MSETEX precedes its value.
+            let step = if self.name == "msetex" { 2 } else { 1 };
+            self.movable_keys(arguments).unwrap_or_default().step_by(step)
         } else {
-            0..0
+            (0..0).step_by(1)
         };
         // A HELP subcommand has no key, so it has fewer arguments than `last` implies.
         (first..end.min(count)).step_by(step.max(1)).chain(movable)
@@ -101,6 +103,10 @@ impl Spec {
                     .filter(|at| (is(*at, "store") || is(*at, "storedist")) && at + 1 < count)
                     .last()?;
                 return Some(store + 1..store + 2);
+            }
+            "msetex" => {
+                let pairs = usize::try_from(number::parse(arguments.iter().nth(1)?)?).ok()?;
+                return (pairs <= (count - 2) / 2).then(|| 2..2 + 2 * pairs);
             }
             "lmpop" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => 1,
             _ => 2,

@@ -62,6 +62,8 @@ const FORMS: &str = "
     xinfo consumers a g; xinfo groups a; xinfo help; xinfo stream a; xinfo stream a full; xlen a; xpending a g;
     xpending a g - + 9; xrange a - +; xread streams a z 0 0; xreadgroup group g c streams a 0; xrevrange a + -;
     xsetid a 9; xtrim a maxlen 0;
+    delex a ifeq 10; delifeq a 10; digest a; increx a ex 9; increx a byfloat 0.5; lcs a z idx; msetex 2 a 1 z 1 ex 9;
+    set a x ifne 1 get;
     append a x; decr a; decrby a 1; get a; getdel a; getex a; getrange a 0 -1; getset a x; incr a; incrby a 1;
     incrbyfloat a 1; mget a z; mset a 1 z 1; msetnx a 1 z 1; psetex a 9999 x; set a x; set a x get; setex a 99 x;
     setnx a x; setrange a 0 x; strlen a; substr a 0 -1; !discard; !exec; multi; unwatch; watch a z";

@@ -174,6 +174,15 @@ impl<'c> Context<'c> {
         self.budget.spend(parts, bytes)
     }
 
+    /// Charges for filling `bytes` of scratch memory. A program's share counts against the memory of clients.
+    pub(crate) fn allocate(&self, bytes: usize) -> Result<(), Failure> {
+        self.budget.spend(0, bytes)?;
+        if self.budget.is_program() && !self.state.reserve_rows(0, bytes) {
+            return Err(self.budget.exhaust());
+        }
+        Ok(())
+    }
+
     /// Fails unless the operation runs in a program. Only then may it open keys that the request does not name.
     pub(crate) fn require_program(&self) -> Result<(), Failure> {
         self.budget

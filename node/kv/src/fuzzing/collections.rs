@@ -15,6 +15,7 @@ use crate::types::reap::ReapOperation;
 use crate::types::set::SetOperation;
 use crate::types::sorted_set::{AddOptions, SortedSetOperation};
 use crate::types::stream::{Attempt, GroupChange, Id, NewId, Position, Read, Reader, StreamOperation};
+use crate::types::text::{SubsequenceOutput, TextOperation};
 use crate::{
     Answer, Applier, Change, CollectionChange, Command, Content, Direction, Effect, Install, KeyCommand,
     Lifetime, Query, Slice, Stage, Typed, TypedOperation, Watched, evaluate, members,
@@ -310,6 +311,11 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
         seeds.push([&sample(kind, true, false)[..], &operation(kind, numbers)].concat());
     }
     seeds.extend(draw_seeds());
+    let texts = [
+        TextOperation::Digest,
+        TextOperation::CommonSubsequence(SubsequenceOutput::Bytes),
+    ];
+    seeds.extend(texts.map(|text| [&list[..], &encode(&[Slice(b"missing"); 2], text)].concat()));
     seeds
 }
 

@@ -217,7 +217,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     }
 
     /// Returns `true` if a write of `key` with this `deadline` deletes the key.
-    pub(super) fn is_too_late(&self, key: &[u8], deadline: Option<u64>) -> bool {
+    pub(crate) fn is_too_late(&self, key: &[u8], deadline: Option<u64>) -> bool {
         deadline.is_some_and(|deadline| deadline <= self.counters.clock && !self.is_mirrored(key))
     }
 

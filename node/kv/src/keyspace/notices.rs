@@ -33,6 +33,8 @@ impl News {
     pub(crate) const FIELD_EXPIRED: News = News::Event('h', "hexpired");
     pub(crate) const STREAM_TRIMMED: News = News::Event('t', "xtrim");
     pub(crate) const CONSUMER_CREATED: News = News::Event('t', "xgroup-createconsumer");
+    pub(crate) const DEADLINE_SET: News = News::Event('g', "expire");
+    pub(crate) const DEADLINE_REMOVED: News = News::Event('g', "persist");
 }
 
 /// The notices of a batch of entries, or of programs.

@@ -1,14 +1,19 @@
 //! The commands on string values, including counters and bitmaps.
 
 mod bits;
+mod bounded;
+mod conditional;
 pub mod float;
 pub mod number;
 
 pub use bits::BitOperation;
+pub use bounded::{BoundedIncrement, Bounds, Increment};
+pub(super) use conditional::digest;
+pub use conditional::{Comparand, Comparison};
 
 use crate::answer::{self, Failure};
 use crate::encoding::{Slice, commands};
-use crate::feature_level::BASE_LEVEL;
+use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::info::Access::{Read, Update, Write};
 use crate::info::AnswerSize::{Short, Value};
 use crate::info::{CommandInfo, Growth, Keys, NamedKeys};
@@ -221,6 +226,67 @@ commands! {
             level: BASE_LEVEL,
             event: Event::string("set"),
         },
+        /// Writes a value as `Set` does, if the old one passes a comparison. A missing key differs from every value.
+        SetIf {
+            /// The key to write.
+            key: Slice<'a>,
+            /// The key's new value.
+            value: Slice<'a>,
+            /// The test of the old value.
+            comparison: Comparison<'a>,
+            /// The expiry of the new value.
+            lifetime: Lifetime,
+            /// Whether to answer with the old value.
+            get: bool,
+        } = 30 => {
+            growth: Growth::Payload,
+            keys: Keys::one(*key, Update),
+            answer: if *get { Value } else { Short },
+            level: ATOMIC_LEVEL,
+            event: Event::string("set").expiring(*lifetime),
+        },
+        /// Deletes a key if its value passes a comparison. Answers `Integer` with the number of deleted keys.
+        DeleteIf {
+            /// The key to delete.
+            key: Slice<'a>,
+            /// The test of the value.
+            comparison: Comparison<'a>,
+        } = 31 => {
+            growth: Growth::None,
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: ATOMIC_LEVEL,
+            event: Event::DELETE,
+        },
+        /// Writes several keys atomically if all of them meet a condition. Answers `Integer`: 1 if it did, or else 0.
+        SetMany {
+            /// The keys with their new values. If a key appears twice, the later value wins.
+            pairs: Vec<(Slice<'a>, Slice<'a>)>,
+            /// The condition for each key.
+            condition: Condition,
+            /// The expiry of the new values.
+            lifetime: Lifetime,
+        } = 32 => {
+            growth: Growth::Payload,
+            keys: Keys::Named(NamedKeys::Pairs(pairs)),
+            answer: Short,
+            level: ATOMIC_LEVEL,
+            event: Event::string("set").expiring(*lifetime),
+        },
+        /// Increments a number within bounds, and sets its expiry. Answers `Tree` with the resulting number and the
+        /// increment that was applied.
+        AddBounded {
+            /// The key to increment.
+            key: Slice<'a>,
+            /// The increment and its options.
+            increment: BoundedIncrement<'a>,
+        } = 33 => {
+            growth: Growth::Payload,
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: ATOMIC_LEVEL,
+            event: increment.event(),
+        },
     }
 }
 
@@ -234,6 +300,17 @@ pub enum Condition {
     Absent,
     /// The value is written only if the key exists (XX).
     Present,
+}
+
+impl Condition {
+    /// Returns `true` if the condition allows writing a key that `exists` or not.
+    fn holds(self, exists: bool) -> bool {
+        match self {
+            Condition::Always => true,
+            Condition::Absent => !exists,
+            Condition::Present => exists,
+        }
+    }
 }
 
 impl StringCommand<'_> {
@@ -260,6 +337,12 @@ impl StringCommand<'_> {
             Self::Batch { ref operations } => applier.batch(operations),
             Self::SetBit { key, offset, bit, bytes_max } => applier.set_bit(key.0, offset, bit, bytes_max),
             Self::Combine { operation, to, ref keys } => applier.combine(operation, to.0, keys),
+            Self::SetIf { key, value, comparison, lifetime, get } => {
+                applier.set_if(key.0, value.0, (comparison, lifetime), get)
+            }
+            Self::DeleteIf { key, comparison } => applier.delete_if(key.0, comparison),
+            Self::SetMany { ref pairs, condition, lifetime } => applier.set_many(pairs, condition, lifetime),
+            Self::AddBounded { key, ref increment } => applier.add_bounded(key.0, increment),
         }
     }
 }
@@ -282,11 +365,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let found = if get { found.into_string()? } else { found };
         check_length(value.len() as u64, VALUE_BYTES_MAX)?;
         let deadline = self.deadline(lifetime, found.deadline())?;
-        let holds = match condition {
-            Condition::Always => true,
-            Condition::Absent => found.live.is_none(),
-            Condition::Present => found.live.is_some(),
-        };
+        let holds = condition.holds(found.live.is_some());
         if holds {
             self.write_until(&found, deadline, value);
         }
@@ -350,10 +429,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     fn add_float(&mut self, key: &[u8], delta: &[u8]) -> Result<Bytes, Failure> {
         let found = self.find_string(key)?;
         let old = found.live.as_ref().map_or(&b"0"[..], |old| &old.value);
-        let sum = float::add(old, delta).map_err(|error| match error {
-            float::Error::NotFloat => Failure::NotFloat,
-            float::Error::NotFinite => Failure::NotFinite,
-        })?;
+        let sum = float::add(old, delta)?;
         self.write(&found, found.deadline(), &[sum.as_bytes()]);
         Ok(answer::value(sum.as_bytes()))
     }

@@ -17,6 +17,7 @@ use super::set::SetOperation;
 use super::sort::SortOperation;
 use super::sorted_set::SortedSetOperation;
 use super::stream::{Read, Redis7StreamOperation, StreamOperation};
+use super::text::TextOperation;
 use crate::answer::{self, Failure};
 use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
@@ -108,6 +109,8 @@ data_types! {
     Stream(StreamOperation<'a>),
     /// A fair draw of random members.
     Draw(DrawOperation),
+    /// A read that computes its result from whole strings.
+    Text(TextOperation),
 }
 
 impl<'a> TypedOperation<'a> {

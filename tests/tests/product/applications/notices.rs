@@ -2,6 +2,7 @@
 
 use super::reply;
 use crate::migration::server::{RedisServer, ask, connect};
+use crate::redis_differential::REFERENCE;
 use crate::redis_differential::layouts::{hex, start};
 use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use redis::{Connection, FromRedisValue, PushInfo, PushKind};
@@ -73,11 +74,14 @@ const WRITES: &str = "SET a 1; SET a 2 NX; SET a 2 EX 99; PERSIST a; INCR a; INC
     LINSERT w BEFORE 1 0; LMPOP 1 w LEFT; GEOADD g 1 1 m; GEOSEARCHSTORE f g FROMMEMBER m BYRADIUS 1 km; ZRANGESTORE f g 1 0; \
     GEORADIUS g 1 1 1 km STORE f; ZPOPMIN g; HSETNX h f 1; HMSET h f 2; HINCRBYFLOAT h f 1; XGROUP SETID a g 0; XTRIM a MAXLEN 0; \
     XGROUP DELCONSUMER a g d; XGROUP DESTROY a g; \
+    SET i 1 IFNE 1 EX 99; SET i 2 IFEQ 0; INCREX i EX 5 ENX; INCREX i PERSIST; INCREX i PERSIST; INCREX i BYFLOAT 1 EX 99; \
+    INCREX i UBOUND 0; INCREX i EXAT 1; MSETEX 2 i 1 zi 2 EX 99; DELEX i IFEQ 2; DELEX i IFNE 2; HSETEX h EX 99 FIELDS 1 f 1; \
+    HPERSIST h FIELDS 1 f; HGETEX h EX 99 FIELDS 1 f; HSETEX h PXAT 1 FIELDS 1 f 1; \
     EVAL redis.call('set','b',1);redis.call('del','y') 0";
 
 #[test]
 fn events_are_those_of_redis_on_every_node_and_survive_a_restart() {
-    let redis = RedisServer::start("redis-server", "", None);
+    let redis = RedisServer::start(REFERENCE, "", None);
     let mut cluster = start(&[hex(b"m")]);
     let ports = |node: usize| [redis.port, cluster.nodes[node].resp_port];
     let [mut theirs, mut ours] = ports(0).map(|port| Listener::new(port, "PSUBSCRIBE __key*"));

@@ -15,6 +15,15 @@ const TEMPLATES: &[&str] = &[
     "SET|SETNX|APPEND $string $m",
     "SET KEY 1 XX [GET] [KEEPTTL]",
     "MGET KEY $string",
+    "SET $string 1|2|$m IFEQ|IFNE 1|2 [GET] [KEEPTTL]",
+    "SET KEY 2 IFDEQ|IFDNE 65cd25028f98f158 [EX 100000]",
+    "DELEX KEY [IFEQ|IFNE 1|2]",
+    "DIGEST $string",
+    "MSETEX 2 $string 1 $string 2 [NX|XX] [EX 200000]",
+    "MSETEX 2 $string 1 KEY 2 XX KEEPTTL",
+    "INCREX $string [BYINT $i] [LBOUND -3|0|2] [UBOUND 1|5] [SATURATE] [EX 300000] [ENX]",
+    "INCREX $string BYFLOAT 1|-2|0.25 [LBOUND -1.5] [UBOUND 3] [SATURATE] [PERSIST]",
+    "LCS $string $string [LEN|IDX] [WITHMATCHLEN]",
 ];
 
 /// Returns a random command whose reply and effect are deterministic.

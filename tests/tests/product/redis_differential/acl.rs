@@ -72,7 +72,7 @@ fn split(command: &str) -> Words {
 
 /// Returns the commands and subcommands that Redis knows too, except two that block only there.
 fn catalog() -> impl Iterator<Item = CommandId> {
-    let others = ["flotilla.", "sentinel", "wait"];
+    let others = ["delifeq", "flotilla.", "sentinel", "wait"];
     CommandId::all().filter(move |id| !others.iter().any(|start| id.name().starts_with(start)))
 }
 
@@ -85,7 +85,7 @@ fn the_catalog_has_the_categories_of_redis() {
     for category in Category::all() {
         let [theirs, _] = pair.ask(&words(&["ACL", "CAT", category.name()]));
         let mut theirs = elements(&theirs);
-        // The catalog lacks most commands that Redis 8 has added.
+        // The catalog lacks some commands that Redis 8 has added.
         theirs.retain(|name| known.contains(name));
         theirs.sort();
         let members: Vec<&str> = catalog()

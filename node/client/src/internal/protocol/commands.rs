@@ -52,8 +52,8 @@ fn place_of_keys(command: &[Slice<'_>]) -> Option<(usize, usize)> {
             command.iter().position(is_marker)? + 1
         }
         // A subcommand, an operation or the number of keys comes first.
-        b"bitop" | b"lmpop" | b"memory" | b"object" | b"sintercard" | b"xgroup" | b"xinfo" | b"zdiff"
-        | b"zinter" | b"zintercard" | b"zmpop" | b"zunion" => 2,
+        b"bitop" | b"lmpop" | b"memory" | b"msetex" | b"object" | b"sintercard" | b"xgroup" | b"xinfo"
+        | b"zdiff" | b"zinter" | b"zintercard" | b"zmpop" | b"zunion" => 2,
         _ => 1,
     };
     Some((first, 1))

@@ -2,7 +2,7 @@
 
 use crate::commands::call::{Call, Outcome};
 use crate::commands::keys::condition_flag;
-use crate::commands::string::EXPIRY_OPTIONS;
+use crate::commands::lifetime::EXPIRY_OPTIONS;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::Unit;
 use flotilla_kv::types::hash::{FieldAction, FieldOperation};

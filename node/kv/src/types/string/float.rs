@@ -23,23 +23,69 @@ pub enum Error {
 
 /// Adds two numbers that are given as text, and returns the sum as text.
 pub fn add(first: &[u8], second: &[u8]) -> Result<String, Error> {
-    let first = parse(first)?;
-    let second = parse(second)?;
-    let ParsedFloat::Finite(first) = first else {
-        return Err(Error::NotFinite);
-    };
-    let ParsedFloat::Finite(second) = second else {
-        return Err(Error::NotFinite);
-    };
-    let sum = first.plus(&second);
-    if sum.exponent > PRINTED_EXPONENT_MAX {
-        return Err(Error::NotFinite);
+    Number::parse(first)?.plus(Number::parse(second)?)?.text()
+}
+
+/// A floating-point number or an infinity.
+#[derive(Clone, Copy, Debug)]
+pub struct Number(ParsedFloat);
+
+impl Number {
+    /// Parses a decimal or hexadecimal number, or an infinity.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `NotFloat` for any other text.
+    pub fn parse(text: &[u8]) -> Result<Number, Error> {
+        parse(text).map(Number)
     }
-    let text = sum.text();
-    if text.len() > FLOAT_TEXT_MAX {
-        Err(Error::NotFinite)
-    } else {
-        Ok(text)
+
+    /// Returns `false` for an infinity.
+    pub fn is_finite(self) -> bool {
+        matches!(self.0, ParsedFloat::Finite(_))
+    }
+
+    /// Returns `true` if the number is greater than `other`.
+    pub fn exceeds(self, other: Number) -> bool {
+        use ParsedFloat::{Finite, Infinite};
+        match (self.0, other.negated().0) {
+            // A difference is rounded to 64 significant bits, so it is 0 only for equal numbers.
+            (Finite(own), Finite(other)) => {
+                let difference = own.plus(&other);
+                difference.mantissa != 0 && !difference.negative
+            }
+            (Infinite { negative: own }, Infinite { negative: other }) => !own && !other,
+            (Infinite { negative }, Finite(_)) | (Finite(_), Infinite { negative }) => !negative,
+        }
+    }
+
+    pub(super) fn negated(mut self) -> Number {
+        let (ParsedFloat::Finite(Float { negative, .. }) | ParsedFloat::Infinite { negative }) = &mut self.0;
+        *negative = !*negative;
+        self
+    }
+
+    /// Returns the rounded sum, or `NotFinite` if an operand is infinite.
+    pub(super) fn plus(self, other: Number) -> Result<Number, Error> {
+        match (self.0, other.0) {
+            (ParsedFloat::Finite(own), ParsedFloat::Finite(other)) => {
+                Ok(Number(ParsedFloat::Finite(own.plus(&other))))
+            }
+            _ => Err(Error::NotFinite),
+        }
+    }
+
+    /// Returns the number as text, or `NotFinite` if it is infinite or too large to print.
+    pub(super) fn text(self) -> Result<String, Error> {
+        let text = match self.0 {
+            ParsedFloat::Finite(float) if float.exponent <= PRINTED_EXPONENT_MAX => float.text(),
+            _ => return Err(Error::NotFinite),
+        };
+        if text.len() > FLOAT_TEXT_MAX {
+            Err(Error::NotFinite)
+        } else {
+            Ok(text)
+        }
     }
 }
 
@@ -65,9 +111,10 @@ const PRINTED_EXPONENT_MAX: i64 = FLOAT_TEXT_MAX as i64 * 10 / 3;
 /// The width of the mantissa in bits.
 const MANTISSA_BITS: usize = 64;
 
+#[derive(Clone, Copy, Debug)]
 enum ParsedFloat {
     Finite(Float),
-    Infinite,
+    Infinite { negative: bool },
 }
 
 /// The number `mantissa * 2^exponent`, negated if `negative` is set. Zero has the mantissa 0.
@@ -88,7 +135,7 @@ fn parse(text: &[u8]) -> Result<ParsedFloat, Error> {
         rest => (false, rest),
     };
     if rest.eq_ignore_ascii_case(b"inf") || rest.eq_ignore_ascii_case(b"infinity") {
-        return Ok(ParsedFloat::Infinite);
+        return Ok(ParsedFloat::Infinite { negative });
     }
     let float = match rest {
         [b'0', b'x' | b'X', hex @ ..] => parse_hex(hex),
