@@ -179,6 +179,7 @@ GROUPS = [
             "applications::notices::events_are_those_of_redis",
             "applications::sizes::",
             "collections::",
+            "migration::a_follower_applies_the_newer_writes",
             "redis_differential::",
         ),
     ),

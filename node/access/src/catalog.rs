@@ -71,7 +71,7 @@ const ROWS: &[(&str, &str)] = &[
     ("write hyperloglog fast", "pfadd"),
     ("write hyperloglog slow", "pfmerge"),
     ("write geo slow", "geoadd georadius georadiusbymember geosearchstore"),
-    ("write stream fast", "xack xadd xautoclaim xclaim xdel xsetid"),
+    ("write stream fast", "xack xackdel xadd xautoclaim xcfgset xclaim xdel xdelex xnack xsetid"),
     ("write stream slow",
         "xgroup|create xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|setid xtrim"),
     ("write stream slow blocking", "xreadgroup"),

@@ -7,6 +7,7 @@ use super::output::{self, Format};
 use clap::Subcommand;
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
+use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_placement::words::named;
 use flotilla_server::admin::inquiry::{Question, Responses};
 use flotilla_server::cluster::levels::UpgradeState;
@@ -63,6 +64,17 @@ pub(super) fn run(command: &UpgradeCommand, output: Format) -> Result<(), Failur
 
 async fn ask(client: &Client, finalize: bool) -> Result<Responses<UpgradeState>, Failure> {
     inquire::through(client, &Question::Upgrade { finalize }).await
+}
+
+/// Returns a feature level that all nodes can apply. A node uses a level only once all have reported it, so the highest
+/// one among the nodes that respond is safe.
+pub(super) async fn usable_level(client: &Client) -> Result<u16, Failure> {
+    let states = ask(client, false).await?;
+    Ok(states
+        .values()
+        .flatten()
+        .map(|state| state.level)
+        .fold(BASE_LEVEL, u16::max))
 }
 
 /// Returns the feature level in use, if any node has responded and the upgrade is final on all that have.

@@ -121,7 +121,7 @@ fn long_name_bytes(typed: &Typed<'_>) -> u64 {
         }
         TypedOperation::Hash(HashOperation::SetIfAbsent(field, _)) => of_name(field),
         TypedOperation::Fields(operation) => operation.fields.iter().map(of_name).sum(),
-        TypedOperation::Stream(StreamOperation::Add { .. })
+        TypedOperation::Stream(StreamOperation::Add { .. } | StreamOperation::AddWith { .. })
         | TypedOperation::Redis7Stream(Redis7StreamOperation(StreamOperation::Add { .. })) => 0,
         // Every long string of these operations is a name. In a stream, it names a group or a consumer.
         TypedOperation::Hash(_)

@@ -29,8 +29,10 @@ pub(crate) fn add(notices: &mut Notices, first: usize, command: &Command<'_>, no
         let events = event.of_change(news, is_key(0), is_key(1));
         notices.list.extend(events.map(|event| (key.clone(), event)));
     }
-    // Unlike the other noted events, these follow the declared event of their command.
-    notices.list[first..].sort_by_key(|(_, news)| {
-        [News::STREAM_TRIMMED, News::DEADLINE_SET, News::DEADLINE_REMOVED].contains(news)
+    // Most noted events precede the others, but Redis reports these last.
+    notices.list[first..].sort_by_key(|(_, news)| match *news {
+        News::STREAM_TRIMMED => 2,
+        News::STREAM_ADDED | News::DEADLINE_SET | News::DEADLINE_REMOVED => 1,
+        _ => 0,
     });
 }

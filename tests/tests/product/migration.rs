@@ -10,6 +10,7 @@ mod sources;
 
 use crate::backups::site::{Process, Site, assert_fails};
 use crate::collections::random_commands;
+use crate::redis_differential::{REFERENCE, VALKEY};
 use flotilla_tests::cluster::{free_ports, wait_until};
 use rustix::process::Signal;
 use server::{RedisServer, ask, assert_same, connect};
@@ -79,6 +80,34 @@ fn long_run_other_versions_of_redis_and_valkey_can_be_left_and_rejoined() {
         println!("{program}");
         move_files(program);
         move_under_load(program);
+    }
+}
+
+/// The writes that both Redis 8.8 and Valkey 9.1 have, and whose form for a replica differs from that of Redis 7.0.
+const SHARED_WRITES: &str = "SET a 1; SET a 2 IFEQ 1 GET; SET a 3 IFEQ 2 EXAT 4102444800; MSETEX 2 b 1 z 2 NX EXAT 4102444800; \
+    MSETEX 2 b 3 z 4 XX KEEPTTL; MSETEX 1 c 1; HSETEX h FNX EXAT 4102444800 FIELDS 3 f 1 g 2 k 3; HINCRBYFLOAT h f 0.5; \
+    HSETEX h FXX KEEPTTL FIELDS 1 g 5; HGETEX h PERSIST FIELDS 1 g; HEXPIREAT h 4102444900 NX FIELDS 2 f g; HGETDEL h FIELDS 1 k; \
+    PFADD p 1; PFDEBUG TODENSE p";
+const REDIS_WRITES: &str = "SET d 1 IFNE 2; SET d 2 IFDEQ 65cd25028f98f158; DELEX c IFNE 2; DELEX b; INCREX n BYINT 7 UBOUND 5 SATURATE; \
+    INCREX n BYFLOAT 0.5 EXAT 4102444800; ZADD x 1 m; ZUNIONSTORE y 2 x x AGGREGATE COUNT; ZINTERSTORE x 2 x y AGGREGATE COUNT; \
+    XGROUP CREATE s g 0 MKSTREAM; XCFGSET s IDMP-MAXSIZE 5; XADD s 1 f v; XADD s 2 f v; XADD s 3 f v; XADD s 4 f v; XADD s 5 f v; \
+    XADD s 6 f v; XADD s IDMP p 1 * f v; XADD s IDMP p 1 * f v; XADD s IDMPAUTO p * f v; XIDMPRECORD s p 2 1-0; \
+    XREADGROUP GROUP g c COUNT 7 STREAMS s >; XNACK s g SILENT IDS 2 6 5; XREADGROUP GROUP g d COUNT 1 CLAIM 0 STREAMS s >; \
+    XACKDEL s g ACKED IDS 1 2; XDELEX s DELREF IDS 1 3; XACK s g 4; XTRIM s MAXLEN ~ 1 ACKED; XADD s DELREF MINID 2 * f v";
+const VALKEY_WRITES: &str = "DELIFEQ c 1; HSETEX h XX FIELDS 1 n 1; HSETEX i NX PXAT 4102444800000 FIELDS 1 n 1; \
+    GEOADD g 1 1 in 5 5 out; GEOSEARCHSTORE near g BYPOLYGON 3 0 0 3 0 0 3";
+
+#[test]
+fn a_follower_applies_the_newer_writes_of_redis_and_valkey() {
+    for (program, writes) in [(REFERENCE, REDIS_WRITES), (VALKEY, VALKEY_WRITES)] {
+        let source = RedisServer::start(program, "", None);
+        let site = start(1);
+        let _follower = follow(&site, &source.url());
+        source.run(SHARED_WRITES);
+        source.run(writes);
+        let report = ok(&site, "import finish");
+        assert!(report.starts_with("finished"), "{report}");
+        assert_same(source.port, port(&site));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Takes batches of commands from the spool, and computes the effect of each.
 
-use super::dialect::{Meaning, has_dropped_condition, meaning};
+use super::dialect::{Meaning, may_differ, meaning};
 use super::parser::{CommandParser, SourceCommand};
 use super::replay::{self, TimedWrite};
 use super::restore;
@@ -113,8 +113,8 @@ pub(super) struct BatchRunner {
     is_sharded: bool,
     /// The number of commands to take next. It shrinks while batches need too much memory.
     batch_commands: usize,
-    /// The first keys since the start of this process whose writes have lost a condition, each with its
-    /// database in the source.
+    /// The first keys since the start of this process whose writes may have had another effect in the source, each with its
+    /// database there.
     pub(super) conditional_keys: BTreeSet<(u16, Bytes)>,
 }
 
@@ -204,7 +204,7 @@ impl BatchRunner {
                         batch.writes.push((write, command.time_ms));
                         batch.origins.push(at);
                         if self.conditional_keys.len() < CONDITIONAL_KEYS_MAX
-                            && has_dropped_condition(&command.words, &words)
+                            && may_differ(&command.words, &words)
                         {
                             // A slice would keep the whole buffer of its command alive.
                             let name = Bytes::copy_from_slice(&words[1]);

@@ -1,7 +1,7 @@
 //! Decides what a command of the source means for the cluster.
 //!
-//! A server sends its replicas the effects of commands, and some of those have a form that no client of Redis
-//! 7.0 may use. A write is sent only if it has changed something, so its conditions can be dropped. The known
+//! A server sends its replicas the effects of commands, and some of those have a form that no client may
+//! use. A write is sent only if it has changed something, so its conditions can be dropped. The known
 //! exception is a repeated XADD with IDMP. In case there are others, `import finish` compares the keys whose
 //! conditions were dropped.
 
@@ -9,7 +9,7 @@ use crate::import::Settings;
 use bytes::Bytes;
 use std::borrow::Cow;
 
-/// The options that decide whether a write takes effect, and that Redis 7.0 lacks.
+/// The options that decide whether a write takes effect.
 const CONDITIONS: [&str; 10] = [
     "ifeq", "ifne", "ifdeq", "ifdne", "nx", "xx", "fnx", "fxx", "idmp", "idmpauto",
 ];
@@ -95,10 +95,11 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
             .get(1)
             .and_then(|word| number(word))
             .map_or(Meaning::Select(u16::MAX), Meaning::Select),
-        (
-            b"ping" | b"replconf" | b"multi" | b"exec" | b"publish" | b"spublish" | b"script" | b"pfcount",
-            _,
-        ) => Meaning::Nothing,
+        (b"ping" | b"replconf" | b"multi" | b"exec" | b"publish" | b"spublish" | b"script", _) => {
+            Meaning::Nothing
+        }
+        // These change only the encoding of a HyperLogLog, or the IDs of XADD IDMP, which an import drops.
+        (b"pfcount" | b"pfdebug" | b"xidmprecord", _) => Meaning::Nothing,
         // MIGRATE sends the first of these, and atomic migrations send the others.
         (b"restore-asking" | b"cluster" | b"trimslots", _) => Meaning::SlotMove,
         (b"flushall", _) => Meaning::Clear(None),
@@ -113,8 +114,6 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
         (b"eval" | b"evalsha", _) => {
             Meaning::Unsupported("the source must have `lua-replicate-commands yes`")
         }
-        // This command only sets the time for which the source remembers the IDs of IDMP.
-        (b"xcfgset", _) => Meaning::Nothing,
         (b"xadd" | b"xtrim", Some(target)) if words.len() > 2 => stream_meaning(words, target),
         (b"flushdb", Some(target)) => Meaning::Clear(Some(target)),
         (_, Some(target)) => Meaning::Write(
@@ -124,9 +123,14 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
     }
 }
 
-/// Returns `true` if `plain`, which is the meaning of the command `words`, may lack one of its conditions.
-pub(super) fn has_dropped_condition(words: &[Bytes], plain: &[Bytes]) -> bool {
-    plain.len() < words.len() && words.iter().any(|word| is_any(word, &CONDITIONS))
+/// Returns `true` if `plain`, which is the meaning of the command `words`, may have another effect than in the source.
+pub(super) fn may_differ(words: &[Bytes], plain: &[Bytes]) -> bool {
+    let has_dropped_condition =
+        plain.len() < words.len() && words.iter().any(|word| is_any(word, &CONDITIONS));
+    // If Redis must skip entries, the end of its trimming depends on how it has divided the stream into nodes.
+    let may_skip_entries =
+        is_any(&words[0], &["xadd", "xtrim"]) && words.iter().any(|word| is(word, "acked"));
+    has_dropped_condition || may_skip_entries
 }
 
 /// Returns the meaning of an XADD or an XTRIM for the cluster's database `target`.
@@ -138,13 +142,10 @@ fn stream_meaning(words: &[Bytes], target: u16) -> Meaning<'static> {
     if has(&["idmp", "idmpauto"]) && rest.first().is_some_and(|id| id == "*") {
         return Meaning::Nothing;
     }
-    if has(&["maxlen", "minid"]) && has(&["acked", "delref"]) {
-        return Meaning::Unsupported("a stream cannot be trimmed with ACKED or DELREF");
-    }
     // Approximate trimming arrives as exact trimming, but keeps its LIMIT.
     let kept = options
         .iter()
-        .filter(|option| is_any(&option[0], &["nomkstream", "maxlen", "minid"]));
+        .filter(|option| !is_any(&option[0], &["limit", "idmp", "idmpauto"]));
     let parts: Vec<&[Bytes]> = [&words[..2]]
         .into_iter()
         .chain(kept.copied())
@@ -157,7 +158,6 @@ fn stream_meaning(words: &[Bytes], target: u16) -> Meaning<'static> {
 fn plain_form(name: &[u8], words: &[Bytes]) -> Option<Vec<Bytes>> {
     let renamed =
         |name: &'static str, rest: &[Bytes]| Some([&[name.into(), words[1].clone()], rest].concat());
-    let position_of = |option| Some(2 + words[2..].iter().position(|word| is(word, option))?);
     match (name, words.get(2..)?) {
         (b"hsetex", _) => Some(without_conditions(words, 2, HSETEX_OPTIONS)),
         (b"set", [_, _, _, ..]) => Some(without_conditions(words, 3, SET_OPTIONS)),
@@ -169,14 +169,6 @@ fn plain_form(name: &[u8], words: &[Bytes]) -> Option<Vec<Bytes>> {
                 element.clone(),
             ],
         ),
-        (b"delex", _) => renamed("DEL", &[]),
-        (b"xdelex", rest) if !rest.iter().any(|word| is_any(word, &["acked", "delref"])) => {
-            let ids = words.get(position_of("ids")? + 2..)?.iter();
-            renamed(
-                "XDEL",
-                &Vec::from_iter(ids.filter(|word| !is(word, "keepref")).cloned()),
-            )
-        }
         // A bit is set in exactly one of two values if it differs in them.
         (b"bitop", keys @ ([_, _] | [_, _, _])) if is(&words[1], "one") => {
             Some([&[words[0].clone(), "XOR".into()], keys].concat())
@@ -264,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_forms_become_those_of_redis_7() {
+    fn the_forms_for_replicas_become_those_of_clients() {
         for (sent, plain) in [
             (
                 "HSETEX k nx PXAT 9 FNX FIELDS 1 xx 1",
@@ -276,9 +268,7 @@ mod tests {
             ),
             ("XTRIM k MINID = 5-0 LIMIT 9", "XTRIM k MINID = 5-0"),
             ("SET ifeq ifeq IFEQ = PXAT 7", "SET ifeq ifeq PXAT 7"),
-            ("XADD k IDMP * * ACKED 1-1 * *", "XADD k 1-1 * *"),
-            ("XDELEX ids KEEPREF IDS 2 1-1 2-1", "XDEL ids 1-1 2-1"),
-            ("XDELEX k ACKED IDS 1 1-1", "XDELEX k ACKED IDS 1 1-1"),
+            ("XADD k IDMP * * ACKED 1-1 * *", "XADD k ACKED 1-1 * *"),
             ("BITOP one d a b", "BITOP XOR d a b"),
             ("BITOP ONE d a b c", "BITOP ONE d a b c"),
             (
@@ -303,23 +293,19 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_idempotent_entry_changes_nothing_and_trimming_by_groups_is_refused() {
+    fn a_repeated_idempotent_entry_changes_nothing() {
         let settings = Settings::default();
         for text in [
             "XADD k IDMP shop 7 * a b",
             "xadd k MAXLEN ~ 1 LIMIT 5 ACKED idmpauto shop NOMKSTREAM * a b",
-            "XCFGSET k IDMP-DURATION 5",
+            "XIDMPRECORD k shop 7 1-1",
         ] {
             assert_eq!(meaning(&words(text), 0, &settings), Meaning::Nothing, "{text}");
         }
-        for text in ["XADD k DELREF MAXLEN 3 1-1 a b", "XTRIM k MINID 2 ACKED"] {
-            assert!(
-                matches!(meaning(&words(text), 0, &settings), Meaning::Unsupported(_)),
-                "{text}"
-            );
-        }
-        assert!(has_dropped_condition(&words("SET k v IFEQ w"), &words("SET k v")));
-        assert!(!has_dropped_condition(
+        let acked = words("XTRIM k MINID 2 ACKED");
+        assert!(may_differ(&acked, &acked));
+        assert!(may_differ(&words("SET k v IFEQ w"), &words("SET k v")));
+        assert!(!may_differ(
             &words("XTRIM k MAXLEN 1 LIMIT 5"),
             &words("XTRIM k MAXLEN 1")
         ));

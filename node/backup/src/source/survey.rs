@@ -27,38 +27,11 @@ struct MissingForm {
     since: (&'static str, [u32; 2]),
 }
 
-const MISSING_FORMS: [MissingForm; 6] = [
-    MissingForm {
-        command: "xadd",
-        form: "that trims with ACKED or DELREF",
-        since: ("redis_version", [8, 2]),
-    },
-    MissingForm {
-        command: "xtrim",
-        form: "with ACKED or DELREF",
-        since: ("redis_version", [8, 2]),
-    },
-    MissingForm {
-        command: "bitop",
-        form: "with DIFF, DIFF1, ANDOR or ONE",
-        since: ("redis_version", [8, 2]),
-    },
-    MissingForm {
-        command: "zunionstore",
-        form: "with AGGREGATE COUNT",
-        since: ("redis_version", [8, 8]),
-    },
-    MissingForm {
-        command: "zinterstore",
-        form: "with AGGREGATE COUNT",
-        since: ("redis_version", [8, 8]),
-    },
-    MissingForm {
-        command: "geosearchstore",
-        form: "with BYPOLYGON",
-        since: ("valkey_version", [9, 0]),
-    },
-];
+const MISSING_FORMS: [MissingForm; 1] = [MissingForm {
+    command: "bitop",
+    form: "with DIFF, DIFF1, ANDOR or ONE",
+    since: ("redis_version", [8, 2]),
+}];
 
 /// The facts about a source that its snapshot does not show.
 #[derive(Default)]
@@ -197,7 +170,7 @@ mod tests {
             let mut survey = SourceSurvey::default();
             survey
                 .commands
-                .extend(["xtrim", "geosearchstore", "flushdb"].map(|name| (name.to_owned(), 1)));
+                .extend(["bitop", "flushdb"].map(|name| (name.to_owned(), 1)));
             let server = InfoFields([("redis_version".to_owned(), version.to_owned())].into());
             survey.add_stops(&server, &Settings::default(), false);
             assert_eq!(survey.warnings.len(), expected, "{version}");

@@ -70,12 +70,13 @@ async fn import(
         left_behind_lines(&survey(source, &settings, format)?.left_behind).for_each(|line| warn(&line));
     }
     let has_source = source.is_some();
+    let level = crate::upgrade::usable_level(&cluster.client()).await?;
     let options = FollowerOptions {
         cluster,
         source,
         spool,
         settings,
-        translate: translation(settings.limits),
+        translate: translation(settings.limits, level),
         warn,
         progress: progress.clone(),
     };
@@ -113,13 +114,14 @@ fn warn(text: &str) {
     output::remark(&format!("warning: {text}"));
 }
 
-fn translation(limits: Limits) -> Translation {
-    let mut translator = Translator::new(RespOptions {
+fn translation(limits: Limits, level: u16) -> Translation {
+    let options = RespOptions {
         databases: limits.databases.try_into().unwrap_or(u16::MAX),
         key_bytes_max: limits.key_bytes as usize,
         value_bytes_max: limits.value_bytes as usize,
         ..RespOptions::default()
-    });
+    };
+    let mut translator = Translator::new(options, level);
     Box::new(move |database, words| translator.translate(database, words))
 }
 

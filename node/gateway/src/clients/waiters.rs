@@ -18,8 +18,9 @@ pub(crate) enum Demand {
     List,
     /// The members of a sorted set.
     SortedSet,
-    /// The new entries for this consumer group.
-    Group(Bytes),
+    /// The new entries for this consumer group, and with a time in milliseconds also those that have been idle for
+    /// that long.
+    Group(Bytes, Option<u64>),
     /// The new entries of a stream, for the connection with this ID. They remain for other clients.
     Entries(u64),
 }

@@ -5,7 +5,7 @@ use super::collection::parse_score;
 use crate::protocol::reply::Refused;
 use flotilla_kv::Direction;
 use flotilla_kv::types::geo::{Area, Centre, GeoOperation, Output, Point, Search};
-use flotilla_kv::types::sorted_set::{AddOptions, SortedSetOperation};
+use flotilla_kv::types::sorted_set::{AddOptions, Score, SortedSetOperation};
 
 /// The commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
@@ -21,9 +21,9 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "georadiusbymember" -5 [write denyoom movablekeys] (1 1 1 Read Write) geo
         "Return or store the members around a member." => search;
     "georadiusbymember_ro" -5 [readonly] (1 1 1 Read) geo "Return the members around a member." => search;
-    "geosearch" -7 [readonly] (1 1 1 Read) geo "Return the members in a circle or a box." => search;
+    "geosearch" -7 [readonly] (1 1 1 Read) geo "Return the members in a circle, a box or a polygon." => search;
     "geosearchstore" -8 [write denyoom] (1 2 1 Write Read) geo
-        "Store the members in a circle or a box." => search;
+        "Store the members in a circle, a box or a polygon." => search;
 };
 
 fn geoadd(call: &mut Call<'_>) -> Outcome {
@@ -56,12 +56,12 @@ fn geodist(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Parses a longitude and a latitude from the index `at` on, and returns them with their score.
-fn point(call: &Call<'_>, at: usize) -> Result<(Centre<'static>, f64), Refused> {
+fn point(call: &Call<'_>, at: usize) -> Result<([Score; 2], f64), Refused> {
     let [longitude, latitude] = [call.double(at)?, call.double(at + 1)?];
     let score = Point([longitude, latitude])
         .score()
         .ok_or_else(|| format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))?;
-    Ok((Centre::Point([longitude.into(), latitude.into()]), score))
+    Ok(([longitude.into(), latitude.into()], score))
 }
 
 /// Returns the length of the unit at index `at` in metres.
@@ -91,6 +91,18 @@ fn area(call: &Call<'_>, at: usize, is_box: bool) -> Result<(Area, f64), Refused
     Ok((area, unit))
 }
 
+/// Parses the number of a polygon's vertices at index `at`, and their positions.
+fn polygon(call: &Call<'_>, at: usize) -> Result<Vec<[Score; 2]>, Refused> {
+    let count = call.integer(at).map_err(|_| "ERR invalid number of vertices")?;
+    let given = (call.arguments.len() - at - 1) / 2;
+    match usize::try_from(count) {
+        Ok(count @ 3..) if count <= given => (0..count)
+            .map(|nth| Ok(point(call, at + 1 + 2 * nth)?.0))
+            .collect(),
+        _ => Err("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices".into()),
+    }
+}
+
 #[derive(Default)]
 struct SearchOptions<'a> {
     centre: Option<Centre<'a>>,
@@ -111,7 +123,7 @@ impl<'a> SearchOptions<'a> {
         let is_radius = call.spec.name.starts_with("georadius");
         let values = match &name[..] {
             b"bybox" => 3,
-            b"fromlonlat" | b"byradius" => 2,
+            b"fromlonlat" | b"byradius" | b"bypolygon" => 2,
             b"count" | b"frommember" => 1,
             b"store" | b"storedist" => usize::from(is_radius),
             _ => 0,
@@ -133,9 +145,18 @@ impl<'a> SearchOptions<'a> {
             b"store" if is_write && is_radius => self.stores_distances = Some(false),
             b"storedist" if is_write => self.stores_distances = Some(true),
             b"frommember" if self.centre.is_none() => self.centre = Some(Centre::Member(call.slice(at + 1))),
-            b"fromlonlat" if self.centre.is_none() => self.centre = Some(point(call, at + 1)?.0),
+            b"fromlonlat" if self.centre.is_none() => {
+                self.centre = Some(Centre::Point(point(call, at + 1)?.0))
+            }
             b"byradius" | b"bybox" if self.area.is_none() => {
                 self.area = Some(area(call, at + 1, name == b"bybox")?)
+            }
+            b"bypolygon" if self.area.is_none() && self.centre.is_none() => {
+                let vertices = polygon(call, at + 1)?;
+                let values = 1 + 2 * vertices.len();
+                self.centre = Some(Centre::of_polygon(&vertices));
+                self.area = Some((Area::Polygon(vertices), 1.0));
+                return Ok(values);
             }
             _ => return Err(SYNTAX.into()),
         }
@@ -145,7 +166,7 @@ impl<'a> SearchOptions<'a> {
 
 fn search(call: &mut Call<'_>) -> Outcome {
     let (mut at, centre) = match call.spec.name.trim_end_matches("_ro") {
-        "georadius" => (6, Some(point(call, 2)?.0)),
+        "georadius" => (6, Some(Centre::Point(point(call, 2)?.0))),
         "georadiusbymember" => (5, Some(Centre::Member(call.slice(2)))),
         _ => (1 + call.keys().count(), None),
     };

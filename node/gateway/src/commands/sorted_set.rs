@@ -83,10 +83,11 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
 };
 
 const ENDS: [(&str, Direction); 2] = [("min", Forward), ("max", Backward)];
-const AGGREGATES: [(&str, Aggregate); 3] = [
+const AGGREGATES: [(&str, Aggregate); 4] = [
     ("sum", Aggregate::Sum),
     ("min", Aggregate::Min),
     ("max", Aggregate::Max),
+    ("count", Aggregate::Count),
 ];
 
 /// The meaning of the two bounds of a window.

@@ -1,26 +1,34 @@
 //! The commands on streams. This file parses those about entries, and `stream/` has the others.
 
 mod arguments;
+mod deletion;
 mod group;
+mod idempotence;
 mod read;
 
 use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
 use super::pop::limit;
 use crate::limits::STREAM_TRIM_LIMIT_DEFAULT;
 use crate::protocol::reply::Refused;
-use arguments::{deferred, id_range, ids_from, parse_number, strict_id};
+use arguments::{REFERENCES, deferred, id_range, ids_from, parse_number, strict_id};
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
-use flotilla_kv::types::stream::{Id, NewId, StreamOperation, Threshold, Trim};
+use flotilla_kv::types::stream::{Id, NewId, References, StreamOperation, Threshold, Trim};
 
 /// The commands on streams, and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "xack" -4 [write fast] (1 1 1 Write) stream "Acknowledge pending entries of a consumer group." => group::xack;
+    "xackdel" -6 [write fast] (1 1 1 Write) stream "Acknowledge pending entries, and delete them."
+        => |call| deletion::delete_each(call, Some(call.slice(2)));
     "xadd" -5 [write denyoom fast] (1 1 1 Write) stream "Append an entry to a stream." => xadd;
     "xautoclaim" -6 [write fast] (1 1 1 Write) stream "Give the next idle pending entries to a consumer."
         => group::xautoclaim;
+    "xcfgset" -2 [write fast] (1 1 1 Write) stream "Set how long a stream remembers the IDs of idempotent appends."
+        => idempotence::xcfgset;
     "xclaim" -6 [write fast] (1 1 1 Write) stream "Give pending entries to a consumer." => group::xclaim;
     "xdel" -3 [write fast] (1 1 1 Write) stream "Delete entries of a stream."
         => |call| call.operate(StreamOperation::Delete(deferred(&ids_from(call, 2))));
+    "xdelex" -5 [write fast] (1 1 1 Write) stream "Delete entries with regard to the consumer groups."
+        => |call| deletion::delete_each(call, None);
     "xgroup" -2 [write] (2 2 1 Write) stream "Manage consumer groups and their consumers." => group::xgroup, {
         "create" -5 "createconsumer" 5 "delconsumer" 5 "destroy" 4 "help" 2 "setid" -5
     };
@@ -29,6 +37,8 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     };
     "xlen" 2 [readonly fast] (1 1 1 Metadata) stream "Return the number of entries in a stream."
         => |call| call.operate(StreamOperation::Length);
+    "xnack" -7 [write fast] (1 1 1 Write) stream "Release pending entries, so that any consumer can claim them."
+        => group::xnack;
     "xpending" -3 [readonly] (1 1 1 Read) stream "Return the pending entries of a consumer group."
         => group::xpending;
     "xrange" -4 [readonly] (1 1 1 Read) stream "Return the entries in a range of IDs." => xrange;
@@ -47,13 +57,19 @@ struct TrimOptions {
     threshold: Option<Threshold>,
     is_approximate: bool,
     limit: Option<u64>,
+    references: Option<References>,
 }
 
 impl TrimOptions {
     /// Parses the option at index `at`. Returns the index after it, or `None` if it is not about trimming.
     fn parse(&mut self, call: &Call<'_>, at: usize) -> Result<Option<usize>, Refused> {
         let values = call.arguments.len() - at - 1;
-        if values > 0 && call.is(at, "limit") {
+        if let Ok(references) = call.one_of(at, REFERENCES)
+            && self.references.is_none()
+        {
+            self.references = Some(references);
+            return Ok(Some(at + 1));
+        } else if values > 0 && call.is(at, "limit") {
             let limit = u64::try_from(call.integer(at + 1)?);
             self.limit = Some(limit.map_err(|_| "ERR The LIMIT argument must be >= 0.")?);
             return Ok(Some(at + 2));
@@ -84,7 +100,7 @@ impl TrimOptions {
     }
 
     /// Returns the rule that the options describe, or an error if they contradict each other.
-    fn finish(self, is_required: bool) -> Result<Option<Trim>, Refused> {
+    fn finish(&self, is_required: bool) -> Result<Option<Trim>, Refused> {
         let problem = match (self.threshold, self.limit) {
             (None, Some(1..)) => "LIMIT cannot be used without specifying a trimming strategy",
             (None, _) if is_required => "XTRIM must be called with a trimming strategy",
@@ -104,9 +120,14 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
     let mut options = TrimOptions::default();
     let mut creates = true;
     let mut id = None;
+    let mut sender = None;
     let mut at = 2;
     while id.is_none() && at < call.arguments.len() {
         if let Some(next) = options.parse(call, at)? {
+            at = next;
+            continue;
+        }
+        if let Some(next) = idempotence::parse(call, at, &mut sender)? {
             at = next;
             continue;
         }
@@ -117,15 +138,29 @@ fn xadd(call: &mut Call<'_>) -> Outcome {
         }
         at += 1;
     }
+    if sender.is_some() && id.is_some_and(|id| id != NewId::Automatic) {
+        return Err("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs".into());
+    }
     let trim = options.finish(false)?;
+    let references = options.references.filter(|_| trim.is_some()).unwrap_or_default();
     let fields = call.rest(at);
     match id.filter(|_| !fields.is_empty() && fields.len().is_multiple_of(2)) {
         None => Err(wrong_arity(call.spec.name)),
         Some(NewId::Exactly(Id::MIN)) => Err("ERR The ID specified in XADD must be greater than 0-0".into()),
-        Some(id) => call.operate(StreamOperation::Add {
+        Some(id) if sender.is_none() && references == References::Keep => {
+            call.operate(StreamOperation::Add {
+                id,
+                fields,
+                trim,
+                creates,
+            })
+        }
+        Some(id) => call.operate(StreamOperation::AddWith {
+            identity: sender.map(|sender| sender.identity(&fields)),
             id,
             fields,
             trim,
+            references,
             creates,
         }),
     }
@@ -194,5 +229,9 @@ fn xtrim(call: &mut Call<'_>) -> Outcome {
     while at < call.arguments.len() {
         at = options.parse(call, at)?.ok_or(SYNTAX)?;
     }
-    call.operate(StreamOperation::Trim(options.finish(true)?.ok_or(SYNTAX)?))
+    let trim = options.finish(true)?.ok_or(SYNTAX)?;
+    call.operate(match options.references.unwrap_or_default() {
+        References::Keep => StreamOperation::Trim(trim),
+        references => StreamOperation::TrimWith(trim, references),
+    })
 }

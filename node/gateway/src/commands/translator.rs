@@ -27,10 +27,11 @@ pub struct Translator {
 }
 
 impl Translator {
-    /// Returns a translator that enforces the limits in `options`.
-    pub fn new(options: RespOptions) -> Translator {
+    /// Returns a translator that enforces the limits in `options`, and rejects the commands of a higher feature level than
+    /// `level`. The nodes must be able to read the rows that a command writes.
+    pub fn new(options: RespOptions, level: u16) -> Translator {
         // A client on the loopback interface gets the user `default`, which may read all keys.
-        let node = Arc::new(Node::new(Arc::new(NoCluster), options));
+        let node = Arc::new(Node::new(Arc::new(NoCluster { level }), options));
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
         let client = Arc::new(Client::new(0, loopback, loopback));
         let mut session = SessionState::new(Login::new(node.clone(), client.clone(), None), client);
@@ -93,7 +94,9 @@ impl Translator {
 }
 
 /// A service that rejects every request.
-struct NoCluster;
+struct NoCluster {
+    level: u16,
+}
 
 impl Service for NoCluster {
     fn submit(&self, _request: Request, ticket: Ticket) {
@@ -108,6 +111,10 @@ impl Service for NoCluster {
         Vec::new()
     }
 
+    fn allows(&self, level: u16) -> bool {
+        level <= self.level
+    }
+
     fn layout(&self) -> u64 {
         0
     }
@@ -116,15 +123,18 @@ impl Service for NoCluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use flotilla_kv::feature_level::BASE_LEVEL;
 
     #[test]
-    fn a_command_that_would_change_nothing_is_an_error() {
-        let mut translator = Translator::new(RespOptions::default());
+    fn a_command_that_would_change_nothing_or_needs_an_upgrade_is_an_error() {
+        let mut translator = Translator::new(RespOptions::default(), BASE_LEVEL);
         let mut translate = |line: &'static str| {
             let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
             translator.translate(0, &words)
         };
         assert!(translate("ZUNIONSTORE sum 2 a b AGGREGATE MAX").is_ok());
+        let early = translate("XNACK s g FAIL IDS 1 1-1").unwrap_err();
+        assert!(early.contains("until all nodes are upgraded"), "{early}");
         for line in ["ZUNIONSTORE sum 2 a b AGGREGATE MEDIAN", "GET a"] {
             assert_eq!(translate(line), Err(NO_WRITE.to_owned()), "{line}");
         }

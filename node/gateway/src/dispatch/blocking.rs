@@ -7,7 +7,7 @@
 //! 2. If there is something to take, it makes an *attempt*, which is the command's non-blocking form. An attempt is an
 //!    ordinary marked write, so it takes effect at most once. It may hold an element, so it is withdrawn only if
 //!    the client has disconnected.
-//! 3. It waits until its queue wakes it (`waiters.rs`).
+//! 3. It waits until its queue wakes it (`waiters.rs`), or until a pending entry has become idle for XREADGROUP with CLAIM.
 //!
 //! Notifications can be lost, so `poll` also reads each awaited key at a slow pace.
 
@@ -138,10 +138,14 @@ impl Run {
                 self.command.client.wake.notify_one();
             }
             deadline = self.deadline;
+            // A look that has failed is repeated by the poll, so an old delay must not repeat it too.
+            let next_look = self.operation.next_look.take();
             tokio::select! {
                 biased;
                 interruption = stopped(&waiter, deadline) => break interruption,
                 () = waiter.changed.notified() => {}
+                // pace: No write announces that an entry has become idle.
+                () = async { sleep(next_look.unwrap_or_default()).await }, if next_look.is_some() => {}
             }
         };
         // A command that has never reached its keys must not report that they were empty.
@@ -179,8 +183,8 @@ impl Run {
             Demand::SortedSet => self.operation.pop("zset", states),
             Demand::Entries(_) => return self.ask(self.operation.stream_read(false)).await,
             // The first attempt creates the consumer and resets its idle time, even if there is nothing to take.
-            Demand::Group(_) if self.operation.is_first() => Some(self.operation.stream_read(false)),
-            Demand::Group(_) => match self.ask(self.operation.stream_read(true)).await {
+            Demand::Group(..) if self.operation.is_first() => Some(self.operation.stream_read(false)),
+            Demand::Group(..) => match self.ask(self.operation.stream_read(true)).await {
                 Finding::Ended(Outcome::Answered(answer)) if is_table(&answer) => {
                     Some(self.operation.stream_read(false))
                 }

@@ -79,7 +79,7 @@ impl Spec {
             "xread" | "xreadgroup" => {
                 let values = |option: &[u8]| match option {
                     b"group" => 2,
-                    b"block" | b"count" => 1,
+                    b"block" | b"claim" | b"count" => 1,
                     _ => 0,
                 };
                 let first = options(1, values).find(|at| is(*at, "streams"))? + 1;

@@ -285,3 +285,29 @@ fn a_blocked_client_does_not_delay_a_shutdown() {
         "{rest}"
     );
 }
+
+#[tokio::test]
+async fn a_claiming_read_wakes_when_an_entry_is_released_or_becomes_idle() {
+    let (_node, [mut reader, mut patient, mut eager, mut other]) = clients();
+    other.ask("XGROUP CREATE s g 0 MKSTREAM\n").await;
+    other.ask("XADD s 1 f v\n").await;
+    other.ask("XREADGROUP GROUP g a STREAMS s >\n").await;
+    // The first waiter of the group cannot claim, and must not hide the release from the second.
+    reader.block("XREADGROUP GROUP g b BLOCK 0 STREAMS s >").await;
+    patient
+        .block("XREADGROUP GROUP g c BLOCK 0 CLAIM 900000 STREAMS s >")
+        .await;
+    assert_eq!(other.ask("XNACK s g FAIL IDS 1 1\n").await, ":1");
+    assert!(patient.ask("").await.contains("1-0"));
+
+    let claimed = eager
+        .ask("XREADGROUP GROUP g d BLOCK 0 CLAIM 200 STREAMS s >\n")
+        .await;
+    let numbers: Vec<u64> = claimed
+        .split(" :")
+        .skip(1)
+        .map(|number| number.parse().unwrap())
+        .collect();
+    assert!(matches!(numbers[..], [idle, 2] if idle >= 200), "{claimed}");
+    assert_eq!(reader.turn(), "");
+}

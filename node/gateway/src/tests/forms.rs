@@ -61,7 +61,8 @@ const FORMS: &str = "
     xgroup createconsumer a g d; xgroup delconsumer a g c; xgroup destroy a g; xgroup help; xgroup setid a g 0;
     xinfo consumers a g; xinfo groups a; xinfo help; xinfo stream a; xinfo stream a full; xlen a; xpending a g;
     xpending a g - + 9; xrange a - +; xread streams a z 0 0; xreadgroup group g c streams a 0; xrevrange a + -;
-    xsetid a 9; xtrim a maxlen 0;
+    xsetid a 9; xtrim a maxlen 0; xackdel a g acked ids 1 1; xadd a idmpauto p * f 1; xcfgset a idmp-maxsize 1;
+    xdelex a delref ids 1 1; xnack a g fail ids 1 1; xreadgroup group g d claim 0 streams a >;
     delex a ifeq 10; delifeq a 10; digest a; increx a ex 9; increx a byfloat 0.5; lcs a z idx; msetex 2 a 1 z 1 ex 9;
     set a x ifne 1 get;
     append a x; decr a; decrby a 1; get a; getdel a; getex a; getrange a 0 -1; getset a x; incr a; incrby a 1;

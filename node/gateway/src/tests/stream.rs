@@ -243,3 +243,50 @@ fn replies_name_keys_without_their_database_and_check_keys_before_ids() {
     rig.send("HELLO 3\n");
     check(&mut rig, &[("XREAD STREAMS t s 0 0", "%1 s *1 *2 1-0 *2 f v")]);
 }
+
+#[test]
+fn trimming_by_acknowledgements_skips_pending_entries_across_steps() {
+    let mut rig = with_entries(0);
+    let fill = "EVAL \"for i=1,500 do redis.call('xadd',KEYS[1],i,'f','v') end\" 1 s";
+    check(
+        &mut rig,
+        &[
+            (fill, "$-1"),
+            ("XGROUP SETID s g 450", "+OK"),
+            ("XNACK s g FAIL IDS 2 333 400 FORCE", ":2"),
+            ("XTRIM s MAXLEN 350 ACKED", ":150"),
+            ("XTRIM s MAXLEN 0 ACKED", ":298"),
+            (
+                "XRANGE s - 451",
+                "*3 *2 333-0 *2 f v *2 400-0 *2 f v *2 451-0 *2 f v",
+            ),
+            ("XTRIM s MINID 400 DELREF", ":1"),
+            ("XPENDING s g - + 5", "*1 *4 400-0  :-1 :0"),
+        ],
+    );
+}
+
+#[test]
+fn the_ids_of_idempotent_appends_expire_and_are_deleted() {
+    let mut rig = with_entries(0);
+    check(&mut rig, &[("XCFGSET s IDMP-DURATION 1", "+OK")]);
+    let append =
+        |rig: &mut Rig, producer: usize| ask(rig, &format!("XADD s MAXLEN 0 IDMP {producer} 1 * f v"));
+    let size = |rig: &mut Rig| ask(rig, "MEMORY USAGE s")[1..].parse::<u64>().unwrap();
+    let ids: Vec<String> = (0..100).map(|producer| append(&mut rig, producer)).collect();
+    let full = size(&mut rig);
+    // pace: The IDs expire by the clock of the range, which is real time here.
+    std::thread::sleep(std::time::Duration::from_millis(1100));
+    let later = append(&mut rig, 0);
+    assert_ne!(later, ids[0]);
+    assert_eq!(append(&mut rig, 0), later);
+    for message in 0..60 {
+        ask(&mut rig, &format!("XADD s MAXLEN 0 IDMP 0 m{message} * f v"));
+    }
+    let info = ask(&mut rig, "XINFO STREAM s");
+    assert!(
+        info.contains("pids-tracked :1 ") && info.contains("iids-added :161 iids-duplicates :1 "),
+        "{info}"
+    );
+    assert!(size(&mut rig) < full * 2 / 3);
+}

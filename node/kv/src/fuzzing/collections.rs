@@ -14,7 +14,10 @@ use crate::types::list::{End, ListOperation};
 use crate::types::reap::ReapOperation;
 use crate::types::set::SetOperation;
 use crate::types::sorted_set::{AddOptions, SortedSetOperation};
-use crate::types::stream::{Attempt, GroupChange, Id, NewId, Position, Read, Reader, StreamOperation};
+use crate::types::stream::{
+    Attempt, Deletion, GroupChange, Id, Identity, NewId, Position, Read, Reader, References, Release,
+    ReleaseMode, Retention, StreamOperation, Threshold, Trim,
+};
 use crate::types::text::{SubsequenceOutput, TextOperation};
 use crate::{
     Answer, Applier, Change, CollectionChange, Command, Content, Direction, Effect, Install, KeyCommand,
@@ -175,6 +178,11 @@ fn consume() -> [TypedOperation<'static>; 2] {
 
 /// Returns an encoded collection with three members. It stays large once it has had a long member.
 fn sample(kind: Kind, is_large: bool, has_deadlines: bool) -> Vec<u8> {
+    encoded_sample(&sample_rows(kind, is_large, has_deadlines))
+}
+
+/// Returns the rows of the collection that [`sample`] encodes.
+fn sample_rows(kind: Kind, is_large: bool, has_deadlines: bool) -> Rows {
     let mut rows = Rows::new();
     let long = vec![7; PACKED_BYTES_MAX];
     let mut operations = Vec::new();
@@ -205,6 +213,11 @@ fn sample(kind: Kind, is_large: bool, has_deadlines: bool) -> Vec<u8> {
             );
         }
     }
+    rows
+}
+
+/// Returns the encoded collection at the first key.
+fn encoded_sample(rows: &Rows) -> Vec<u8> {
     let record = Record::decode(rows[&user_row(KEYS[0].0)].clone()).expect("a key's row is a record");
     let members = rows
         .iter()
@@ -316,7 +329,74 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
         TextOperation::CommonSubsequence(SubsequenceOutput::Bytes),
     ];
     seeds.extend(texts.map(|text| [&list[..], &encode(&[Slice(b"missing"); 2], text)].concat()));
+    seeds.extend(newer_stream_seeds());
     seeds
+}
+
+/// Returns a seed input for each stream operation of `ATOMIC_LEVEL`, on a stream that has the rows of all of them.
+fn newer_stream_seeds() -> Vec<Vec<u8>> {
+    let samples = [true, false].map(|is_large| {
+        let mut rows = sample_rows(Kind::Stream, is_large, false);
+        for operation in &newer_stream_operations()[..3] {
+            apply(&mut rows, &encode(&KEYS[..1], operation.clone()));
+        }
+        encoded_sample(&rows)
+    });
+    let requests = newer_stream_operations().map(|operation| encode(&KEYS[..1], operation));
+    let pairs = requests.iter().zip(samples.iter().cycle());
+    pairs
+        .map(|(request, sample)| [&sample[..], request].concat())
+        .collect()
+}
+
+/// Returns the stream operations of `ATOMIC_LEVEL`. The first three add the families of rows that only they have.
+fn newer_stream_operations() -> [StreamOperation<'static>; 6] {
+    let group = NAMES[0];
+    let id = Id { ms: 1, sequence: 1 };
+    let trim = |kept| Trim {
+        threshold: Threshold::MaxLength(kept),
+        limit: None,
+    };
+    let read = Read {
+        positions: vec![Ok(Position::New)],
+        count: 2,
+        reader: Some(Reader {
+            group,
+            consumer: group,
+            acknowledges: true,
+        }),
+        attempt: Attempt::Only,
+    };
+    [
+        StreamOperation::AddWith {
+            id: NewId::Automatic,
+            fields: vec![group; 2],
+            trim: Some(trim(9)),
+            references: References::Delete,
+            creates: true,
+            identity: Some(Identity::named(b"producer", b"message")),
+        },
+        StreamOperation::ReadClaiming(read, 0),
+        StreamOperation::Release(
+            group,
+            Ok(Release {
+                mode: ReleaseMode::Silent,
+                is_forced: true,
+                ids: vec![id],
+            }),
+        ),
+        StreamOperation::TrimWith(trim(1), References::Respect),
+        StreamOperation::DeleteEach(Deletion {
+            group: Some(group),
+            references: References::Delete,
+            count: 1,
+            ids: Ok(vec![id]),
+        }),
+        StreamOperation::Configure(Ok(Retention {
+            seconds: Some(1),
+            messages_max: Some(1),
+        })),
+    ]
 }
 
 /// Returns a seed input with a fair draw from each type that has one.

@@ -31,6 +31,8 @@ pub enum News {
 
 impl News {
     pub(crate) const FIELD_EXPIRED: News = News::Event('h', "hexpired");
+    pub(crate) const STREAM_ADDED: News = News::Event('t', "xadd");
+    pub(crate) const STREAM_DELETED: News = News::Event('t', "xdel");
     pub(crate) const STREAM_TRIMMED: News = News::Event('t', "xtrim");
     pub(crate) const CONSUMER_CREATED: News = News::Event('t', "xgroup-createconsumer");
     pub(crate) const DEADLINE_SET: News = News::Event('g', "expire");

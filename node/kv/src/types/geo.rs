@@ -9,12 +9,13 @@ use super::sorted_set::order;
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, HasEffect, Interval, Operate, Outcome, Stop};
 use crate::encoding::Slice;
+use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
 use crate::tree::Tree;
 use bytes::Bytes;
-use libm::{asin, cos, sin};
+use libm::{asin, atan2, cos, sin, sqrt};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::f64::consts::FRAC_PI_2;
@@ -108,49 +109,88 @@ pub enum Centre<'a> {
 }
 
 /// The shape of a search, with its sizes in metres.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Area {
     /// A circle with this radius.
     Circle(Score),
     /// A box with this width and this height.
     Box([Score; 2]),
+    /// A polygon with these longitudes and latitudes, whose edges are straight on a map. It needs `ATOMIC_LEVEL`.
+    Polygon(Vec<[Score; 2]>),
+}
+
+impl Centre<'_> {
+    /// Returns the point from which Valkey measures distances in a polygon, which is the mean of its vertices on a sphere.
+    pub fn of_polygon(vertices: &[[Score; 2]]) -> Centre<'static> {
+        let [x, y, z] = vertices.iter().fold([0.0; 3], |[x, y, z], vertex| {
+            let [east, north] = vertex.map(|degrees| degrees.get().to_radians());
+            [
+                x + cos(north) * cos(east),
+                y + cos(north) * sin(east),
+                z + sin(north),
+            ]
+        });
+        Centre::Point([atan2(y, x), atan2(z, sqrt(x * x + y * y))].map(|angle| angle.to_degrees().into()))
+    }
+}
+
+/// Returns `true` if a ray from `point` to the east crosses an odd number of the polygon's edges.
+fn is_inside(vertices: &[[Score; 2]], Point([east, north]): Point) -> bool {
+    let previous = vertices.last().into_iter().chain(vertices);
+    let crossings = vertices.iter().zip(previous).filter(|(from, to)| {
+        let [from, to] = [from, to].map(|vertex| vertex.map(Score::get));
+        (from[1] > north) != (to[1] > north)
+            && east < (to[0] - from[0]) * (north - from[1]) / (to[1] - from[1]) + from[0]
+    });
+    crossings.count() % 2 == 1
+}
+
+/// Returns the least and the greatest longitude and latitude within these distances from `centre` to the east and to
+/// the north.
+fn bounds_around(centre: Point, reach: [f64; 2]) -> [[f64; 2]; 2] {
+    let [east, north] = reach.map(|metres| metres.abs() / EARTH_RADIUS);
+    // A degree of longitude is shortest at the edge that is nearest to a pole.
+    let edge = (centre.0[1].abs().to_radians() + north).min(LIMITS[1].to_radians());
+    let angles = [
+        2.0 * asin((sin((east / 2.0).min(FRAC_PI_2)) / cos(edge)).min(1.0)),
+        north,
+    ];
+    [0, 1].map(|axis| [-1.0, 1.0].map(|side| centre.0[axis] + side * angles[axis].to_degrees()))
 }
 
 impl Area {
-    /// Returns the greatest distances from the centre to the east and to the north.
-    fn reach(self) -> [f64; 2] {
+    fn contains(&self, centre: Point, point: Point) -> bool {
         match self {
-            Area::Circle(radius) => [radius.get(); 2],
-            Area::Box(sizes) => sizes.map(|size| size.get() / 2.0),
+            Area::Circle(radius) => centre.distance(point) <= radius.get(),
+            Area::Box(sizes) => {
+                let [east, north] = sizes.map(|size| size.get() / 2.0);
+                let corner = Point([centre.0[0], point.0[1]]);
+                centre.distance(corner) <= north && point.distance(corner) <= east
+            }
+            Area::Polygon(vertices) => is_inside(vertices, point),
         }
     }
 
-    fn contains(self, centre: Point, point: Point) -> bool {
-        let [east, north] = self.reach();
-        let corner = Point([centre.0[0], point.0[1]]);
+    /// Returns the least and the greatest longitude and latitude of the area.
+    fn bounds(&self, centre: Point) -> [[f64; 2]; 2] {
         match self {
-            Area::Circle(_) => centre.distance(point) <= east,
-            Area::Box(_) => centre.distance(corner) <= north && point.distance(corner) <= east,
+            Area::Circle(radius) => bounds_around(centre, [radius.get(); 2]),
+            Area::Box(sizes) => bounds_around(centre, sizes.map(|size| size.get() / 2.0)),
+            Area::Polygon(vertices) => [0, 1].map(|axis| {
+                let degrees = || vertices.iter().map(|vertex| vertex[axis].get());
+                [
+                    degrees().fold(LIMITS[axis], f64::min),
+                    degrees().fold(-LIMITS[axis], f64::max),
+                ]
+            }),
         }
     }
 
     /// Returns intervals of scores that cover the area, in ascending order.
-    fn cells(self, centre: Point) -> BTreeSet<[u64; 2]> {
-        let [east, north] = self.reach().map(|metres| metres.abs() / EARTH_RADIUS);
-        // A degree of longitude is shortest at the edge that is nearest to a pole.
-        let edge = (centre.0[1].abs().to_radians() + north).min(LIMITS[1].to_radians());
-        let angles = [
-            2.0 * asin((sin((east / 2.0).min(FRAC_PI_2)) / cos(edge)).min(1.0)),
-            north,
-        ];
-        let [columns, rows] = [0, 1].map(|axis| {
-            [-1.0, 1.0].map(|side| {
-                cell_of(
-                    (centre.0[axis] + side * angles[axis].to_degrees()).clamp(-360.0, 360.0),
-                    LIMITS[axis],
-                )
-            })
-        });
+    fn cells(&self, centre: Point) -> BTreeSet<[u64; 2]> {
+        let bounds = self.bounds(centre);
+        let [columns, rows] = [0, 1]
+            .map(|axis| bounds[axis].map(|degrees| cell_of(degrees.clamp(-360.0, 360.0), LIMITS[axis])));
         let rows = rows.map(|row| row.clamp(0, (1 << BITS) - 1));
         let count = |[low, high]: [i64; 2], shift: u32| (high >> shift) - (low >> shift) + 1;
         let shift = (0..BITS)
@@ -245,6 +285,16 @@ impl HasEffect for GeoOperation<'_> {
 }
 
 impl Operate for GeoOperation<'_> {
+    fn level(&self) -> u16 {
+        match self {
+            Self::Search(Search {
+                area: Area::Polygon(_),
+                ..
+            }) => ATOMIC_LEVEL,
+            _ => BASE_LEVEL,
+        }
+    }
+
     fn run(&self, context: &Context<'_>) -> Outcome {
         let points = |names: &[Slice<'_>]| -> Result<Vec<Option<Point>>, Stop> {
             let set = context.open(context.key(0)?, Kind::SortedSet)?;
@@ -311,10 +361,11 @@ impl Search<'_> {
         let mut found = match self.centre {
             _ if !set.exists() => Vec::new(),
             Centre::Member(name) => self.find(
+                context,
                 &set,
                 Point::of(order::score(&set, name.0)?.ok_or("ERR could not decode requested zset member")?),
             )?,
-            Centre::Point(point) => self.find(&set, Point(point.map(Score::get)))?,
+            Centre::Point(point) => self.find(context, &set, Point(point.map(Score::get)))?,
         };
         match self.order {
             Some(Direction::Forward) => found.sort_by(|one, other| one.distance.total_cmp(&other.distance)),
@@ -345,7 +396,12 @@ impl Search<'_> {
         }
     }
 
-    fn find(&self, set: &Collection<'_>, centre: Point) -> Result<Vec<Match>, Failure> {
+    fn find(
+        &self,
+        context: &Context<'_>,
+        set: &Collection<'_>,
+        centre: Point,
+    ) -> Result<Vec<Match>, Failure> {
         let mut found = Vec::new();
         for cell in self.area.cells(centre) {
             let [start, end] = cell.map(|score| order::prefix(order::sortable(score as f64)));
@@ -353,6 +409,9 @@ impl Search<'_> {
             for row in set.iter(Interval { start, end }, Direction::Forward) {
                 let (name, score) = order::scored(row?);
                 let point = Point::of(score);
+                if let Area::Polygon(vertices) = &self.area {
+                    context.spend(0, vertices.len())?;
+                }
                 if self.area.contains(centre, point) {
                     found.push(Match {
                         name,

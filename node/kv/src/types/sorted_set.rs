@@ -20,6 +20,7 @@ use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
 use crate::keyspace::state::Direction;
@@ -142,6 +143,13 @@ fn pop_event(direction: Direction) -> Event {
 }
 
 impl Operate for SortedSetOperation<'_> {
+    fn level(&self) -> u16 {
+        match self {
+            Self::Combine(combination) if combination.aggregate == Aggregate::Count => ATOMIC_LEVEL,
+            _ => BASE_LEVEL,
+        }
+    }
+
     fn run(&self, context: &Context<'_>) -> Outcome {
         let open = || context.open(context.key(0)?, Kind::SortedSet);
         let update = |change: &dyn Fn(&mut Collection<'_>) -> Outcome| {

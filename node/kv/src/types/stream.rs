@@ -7,6 +7,8 @@
 //! | consumers | group number, consumer name | The consumer's number and counters, and when it was last seen and active. |
 //! | pending | group number, entry ID | The consumer that has the entry, and the time and count of its deliveries. |
 //! | owned | consumer number, entry ID | Empty, because this family is only an index of the pending entries. |
+//! | waiting | group number, delivery time, entry ID | Empty, because this family is only an index (`waiting.rs`). |
+//! | producers, identities, history | See `idempotence.rs`. | The messages that XADD recognizes when they are repeated. |
 //!
 //! The head holds the stream's own counters and its first and last IDs. An empty stream keeps its key.
 
@@ -15,20 +17,27 @@ pub(super) mod elements;
 mod entries;
 mod group;
 mod id;
+mod idempotence;
 mod info;
 mod manage;
 mod read;
+mod references;
+mod release;
 mod storage;
+mod waiting;
 
 pub use claim::{AutoClaim, Claim, DeliveryTime};
 pub use entries::{NewId, Threshold, Trim};
 pub use id::{Id, IdRange};
+pub use idempotence::{Identity, Retention};
 pub use info::PendingQuery;
 pub use manage::GroupChange;
 pub use read::{Attempt, Position, Read, Reader};
+pub use references::{Deletion, References};
+pub use release::{Release, ReleaseMode};
 pub use storage::ParsedArguments;
 
-use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, operations};
+use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
 use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::keyspace::event::Event;
@@ -40,6 +49,10 @@ use serde::{Deserialize, Serialize};
 use storage::{Stream, accept};
 
 const NO_SUCH_KEY: &str = "ERR no such key";
+
+/// The declared event of an operation that can change a stream without adding or deleting an entry. It notes its real
+/// event only if it does.
+const NOTED: Event = Event::NONE;
 
 operations! {
     /// An operation on streams. New variants must be appended, because their order defines the log's format.
@@ -112,6 +125,34 @@ operations! {
         /// Describes the consumers of the named group.
         DescribeConsumers(Slice<'a>) => Effect::Reads,
         [ATOMIC_LEVEL]
+        /// Appends an entry as `Add` does, unless the stream remembers its identity. It then answers with the ID of the
+        /// earlier entry.
+        AddWith {
+            /// The ID of the entry.
+            id: NewId,
+            /// The entry's fields, each followed by its value.
+            fields: Vec<Slice<'a>>,
+            /// The rule by which the stream is trimmed afterwards.
+            trim: Option<Trim>,
+            /// The way in which the trimming treats the groups.
+            references: References,
+            /// Whether a missing stream is created. Otherwise the answer is `Nil`.
+            creates: bool,
+            /// The identity by which a repetition is recognized.
+            identity: Option<Identity>,
+        } => Effect::Grows; event => NOTED,
+        /// Deletes the oldest entries as `Trim` does, but with regard to the groups.
+        TrimWith(Trim, References) => Effect::Shrinks; event => Event::stream("xtrim"),
+        /// Deletes entries with regard to the groups, and answers with a code for each.
+        DeleteEach(Deletion<'a>) => Effect::Shrinks; event => NOTED,
+        /// Takes pending entries of the named group from their consumers, and answers with their number.
+        Release(Slice<'a>, ParsedArguments<'a, Release>) => Effect::Grows; event => Event::NONE,
+        /// Reads as `Read` does. A member of a group first claims the pending entries that have been idle for this many
+        /// milliseconds. If the first attempt of a command that waits finds nothing, its `Array` instead has the time in
+        /// milliseconds until each stream's next entry can be claimed.
+        ReadClaiming(Read<'a>, u64) => Effect::Grows; event => Event::NONE,
+        /// Changes how long the stream remembers the identities of entries.
+        Configure(ParsedArguments<'a, Retention>) => Effect::Grows; event => Event::NONE,
     }
 }
 
@@ -156,8 +197,10 @@ impl Operate for StreamOperation<'_> {
 
 impl StreamOperation<'_> {
     fn run_in(&self, context: &Context<'_>, dialect: Dialect) -> Outcome {
-        if let Self::Read(read) = self {
-            return read.run(context, dialect);
+        match self {
+            Self::Read(read) => return read.run(context, dialect, None),
+            Self::ReadClaiming(read, idle_min) => return read.run(context, dialect, Some(*idle_min)),
+            _ => {}
         }
         let mut stream = Stream::open(context, context.key(0)?, dialect)?;
         let answer = match self.answer_without_key().filter(|_| !stream.parts.exists()) {
@@ -171,12 +214,14 @@ impl StreamOperation<'_> {
     /// Returns the outcome for a missing key, or `None` if the operation treats such a key as an empty stream.
     fn answer_without_key(&self) -> Option<Outcome> {
         match self {
-            Self::Add { creates: false, .. } => Some(Ok(Tree::Nil)),
+            Self::Add { creates: false, .. } | Self::AddWith { creates: false, .. } => Some(Ok(Tree::Nil)),
             Self::Range { .. } => Some(Ok(Tree::Array(Vec::new()))),
             Self::Delete(_) => Some(Ok(Tree::Integer(0))),
-            Self::SetId { .. } | Self::Describe(_) | Self::DescribeGroups | Self::DescribeConsumers(_) => {
-                Some(Err(NO_SUCH_KEY.into()))
-            }
+            Self::SetId { .. }
+            | Self::Configure(_)
+            | Self::Describe(_)
+            | Self::DescribeGroups
+            | Self::DescribeConsumers(_) => Some(Err(NO_SUCH_KEY.into())),
             _ => None,
         }
     }
@@ -185,11 +230,28 @@ impl StreamOperation<'_> {
         match self {
             Self::Add { id, fields, trim, .. } => {
                 let id = stream.add(*id, fields)?;
-                if let Some(trim) = trim
-                    && stream.trim(trim)? > 0
+                trim_after_adding(stream, trim.as_ref(), References::Keep)?;
+                Ok(id.into())
+            }
+            Self::AddWith {
+                id,
+                fields,
+                trim,
+                references,
+                identity,
+                ..
+            } => {
+                if let Some(identity) = identity
+                    && let Some(earlier) = stream.recognize(*identity)?
                 {
-                    stream.context.note_event(&stream.parts, News::STREAM_TRIMMED);
+                    return Ok(earlier.into());
                 }
+                let id = stream.add(*id, fields)?;
+                stream.context.note_event(&stream.parts, News::STREAM_ADDED);
+                if let Some(identity) = identity {
+                    stream.remember(*identity, id)?;
+                }
+                trim_after_adding(stream, trim.as_ref(), *references)?;
                 Ok(id.into())
             }
             Self::Length => Ok(Tree::count(stream.parts.length)),
@@ -213,7 +275,11 @@ impl StreamOperation<'_> {
                 added,
                 max_deleted,
             } => stream.set_id(*last, *added, *max_deleted),
-            Self::Read(read) => read.run(stream.context, stream.dialect),
+            Self::TrimWith(trim, references) => Ok(Tree::count(references.trim(stream, trim)?)),
+            Self::DeleteEach(deletion) => deletion.run(stream),
+            Self::Release(group, release) => release::run(stream, group.0, release),
+            Self::Configure(retention) => Ok(stream.configure(*accept(retention)?)),
+            Self::Read(_) | Self::ReadClaiming(..) => unreachable!("a read opens its streams itself"),
             Self::ChangeGroup(group, change) => change.run(stream, group.0),
             Self::Acknowledge(group, ids) => claim::acknowledge(stream, group.0, ids),
             Self::Pending(group, None) => info::pending_summary(stream, group.0),
@@ -225,4 +291,17 @@ impl StreamOperation<'_> {
             Self::DescribeConsumers(group) => info::describe_consumers(stream, group.0),
         }
     }
+}
+
+fn trim_after_adding(
+    stream: &mut Stream<'_>,
+    trim: Option<&Trim>,
+    references: References,
+) -> Result<(), Stop> {
+    if let Some(trim) = trim
+        && references.trim(stream, trim)? > 0
+    {
+        stream.context.note_event(&stream.parts, News::STREAM_TRIMMED);
+    }
+    Ok(())
 }

@@ -141,7 +141,7 @@ impl<'a> TypedOperation<'a> {
     /// Returns the operation if it reads entries of streams.
     pub fn stream_read(&mut self) -> Option<&mut Read<'a>> {
         match self {
-            Self::Stream(StreamOperation::Read(read)) => Some(read),
+            Self::Stream(StreamOperation::Read(read) | StreamOperation::ReadClaiming(read, _)) => Some(read),
             _ => None,
         }
     }

@@ -77,7 +77,10 @@ const WRITES: &str = "SET a 1; SET a 2 NX; SET a 2 EX 99; PERSIST a; INCR a; INC
     SET i 1 IFNE 1 EX 99; SET i 2 IFEQ 0; INCREX i EX 5 ENX; INCREX i PERSIST; INCREX i PERSIST; INCREX i BYFLOAT 1 EX 99; \
     INCREX i UBOUND 0; INCREX i EXAT 1; MSETEX 2 i 1 zi 2 EX 99; DELEX i IFEQ 2; DELEX i IFNE 2; HSETEX h EX 99 FIELDS 1 f 1; \
     HPERSIST h FIELDS 1 f; HGETEX h EX 99 FIELDS 1 f; HSETEX h PXAT 1 FIELDS 1 f 1; \
-    EVAL redis.call('set','b',1);redis.call('del','y') 0";
+    XADD x ACKED MAXLEN 5 1 f v; XADD x 2 f v; XADD x 3 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c CLAIM 0 STREAMS x >; \
+    XNACK x g FAIL IDS 1 1; XDELEX x ACKED IDS 1 1; XACKDEL x g IDS 1 1; XDELEX x IDS 1 2; XACKDEL x g IDS 1 2; \
+    XADD x DELREF MAXLEN 1 9999999999999 f v; XADD x IDMP p 1 * f v; XADD x IDMP p 1 * f v; XTRIM x DELREF MAXLEN 0; \
+    XCFGSET x IDMP-MAXSIZE 5; EVAL redis.call('set','b',1);redis.call('del','y') 0";
 
 #[test]
 fn events_are_those_of_redis_on_every_node_and_survive_a_restart() {

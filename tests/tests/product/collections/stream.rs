@@ -32,6 +32,11 @@ const TEMPLATES: &[&str] = &[
     "XCLAIM $stream @group @name 0|0|9000000 @ids [FORCE] [JUSTID] [RETRYCOUNT $i] [LASTID @id]",
     "XAUTOCLAIM $stream @group @name 0|0|9000000 @bound [COUNT 0|1|2|50] [JUSTID]",
     "XINFO GROUPS $stream",
+    "XDELEX $stream [KEEPREF|DELREF|ACKED] IDS 3 @id @id @id",
+    "XACKDEL $stream @group [KEEPREF|DELREF|ACKED] IDS 3 @id @id @id",
+    "XNACK $stream @group SILENT|FAIL|FATAL IDS 3 @id @id @id [FORCE] [RETRYCOUNT 5]",
+    "XADD $stream DELREF MAXLEN 3|20|150 @new f v",
+    "XTRIM $stream MINID @id DELREF|ACKED",
 ];
 
 /// Returns a command whose reply and effect do not depend on the time.

@@ -40,13 +40,14 @@ const STRINGS: &str = "
     SET n 9223372036854775807 / INCREX n / INCREX n SATURATE / INCREX n UBOUND -5 SATURATE / SET n inf / INCREX n BYFLOAT 1
     SET n 1 / INCREX n BYFLOAT 0.1 LBOUND -inf UBOUND inf / INCREX n BYFLOAT 0.12345678901234567 / GET n
     SET n 1 / INCREX n BYFLOAT 1 EXAT 1 / EXISTS n
+    ZADD x 5 m 7 n / SADD y m / ZUNION 3 x y x WEIGHTS 1 2 4 AGGREGATE COUNT WITHSCORES / ZINTERSTORE x 2 x y AGGREGATE COUNT / ZSCORE x m
     MSET a ohmytext z mynewtext / LCS a z LEN IDX / LCS a z MINMATCHLEN / LCS a z MINMATCHLEN x / LCS a z NOSUCH / LCS a none IDX
     ACL SETUSER writer reset on nopass +@all %W~a* %R~z* / ACL DRYRUN writer SET a 1 IFEQ 2 / ACL DRYRUN writer DELEX a IFEQ 2
     ACL DRYRUN writer MSETEX 2 a z a z EX 5 / ACL DRYRUN writer DIGEST z / ACL DRYRUN writer LCS z z
 ";
 
 #[test]
-fn string_commands_answer_as_in_redis() {
+fn string_commands_and_aggregates_answer_as_in_redis() {
     compare(REFERENCE, STRINGS);
 }
 
@@ -55,7 +56,12 @@ fn the_commands_of_valkey_answer_as_there() {
     compare(
         VALKEY,
         "SET a 1 / DELIFEQ a 2 / DELIFEQ a 1 / DELIFEQ a 1 / RPUSH l 1 / DELIFEQ l 1 / DELIFEQ a / SET a '' / DELIFEQ a ''
-        SET a 1 IFEQ 1 / SET a 1 / SET a 2 IFEQ 1 GET / SET a 3 IFEQ 2 NX / SET a 3 IFEQ 2 IFEQ 2 / MSETEX 2 a 1 z 2 NX",
+        SET a 1 IFEQ 1 / SET a 1 / SET a 2 IFEQ 1 GET / SET a 3 IFEQ 2 NX / SET a 3 IFEQ 2 IFEQ 2 / MSETEX 2 a 1 z 2 NX
+        GEOADD g 13.36 38.11 palermo 15.08 37.5 catania 14.2 37.2 gela 12.5 41.9 rome -70 -33 santiago
+        GEOSEARCH g BYPOLYGON 4 12 36 16 36 16 39 12 39 ASC WITHDIST / GEOSEARCH g BYPOLYGON 5 12 36 14.2 37.8 16 36 16 39 12 39 DESC
+        GEOSEARCHSTORE z g BYPOLYGON 3 12 37 12 43 15 37 COUNT 2 / ZRANGE z 0 -1 WITHSCORES / GEOSEARCH g BYPOLYGON 3 0 0 1 1 1 0
+        GEOSEARCH g BYPOLYGON 2 1 1 2 2 3 3 / GEOSEARCH g BYPOLYGON 4 1 1 2 2 3 3 / GEOSEARCH g BYPOLYGON x 1 1 2 2 3 3
+        GEOSEARCH g BYPOLYGON 3 1 1 2 2 3 99 / GEOSEARCH g FROMMEMBER rome BYPOLYGON 3 1 1 2 2 3 3",
     );
 }
 
@@ -66,7 +72,8 @@ fn every_key_of_a_newer_command_needs_its_right() {
     let mut pair = Pair::connect(&redis, &ours);
     let login = "ACL SETUSER writer on nopass +@all %W~a* %R~z* / AUTH writer any";
     commands(login).for_each(|command| pair.both(&[command]));
-    let denied = "MSETEX 2 a 1 z 1 / SET a 1 IFEQ 1 GET / DELEX z / INCREX a / DIGEST a / LCS z a";
+    let denied = "MSETEX 2 a 1 z 1 / SET a 1 IFEQ 1 GET / DELEX z / INCREX a / DIGEST a / LCS z a / XNACK z g FAIL IDS 1 1 / XDELEX z IDS 1 1
+        XACKDEL z g IDS 1 1 / XCFGSET z IDMP-MAXSIZE 1 / XREADGROUP GROUP g c CLAIM 0 STREAMS a >";
     for command in commands(denied) {
         assert!(
             pair.ask(&command)
@@ -104,4 +111,66 @@ fn common_subsequences_are_those_of_redis() {
             .iter()
             .all(|reply| reply.starts_with(b"-ERR Insufficient memory"))
     );
+}
+
+/// The last ID lies in the future, so both servers give the same IDs to new entries.
+const IDEMPOTENT_APPENDS: &str = "
+    XCFGSET s IDMP-MAXSIZE 2 / XADD s NOMKSTREAM IDMP p 1 * f v / XADD s 9999999999999 f v
+    XADD s IDMP p 1 * f v / XADD s IDMP p 1 * g w / XADD s IDMP q 1 * f v / XADD s IDMPAUTO p * f v g w / XADD s IDMPAUTO p * g w f v
+    XADD s IDMPAUTO p * f w g v / XADD s IDMPAUTO p * fv '' g w / XADD s IDMP p 1 MAXLEN 0 * f v / XLEN s / XTRIM s MAXLEN 0 / XADD s IDMP p 1 * f v
+    XCFGSET s IDMP-DURATION 100 / XADD s IDMP p 1 * f v / XCFGSET s IDMP-MAXSIZE 2 / XADD s IDMP p 1 * f v / XADD s IDMP p 2 * f v
+    XADD s IDMP p 1 * f v / XADD s IDMP p 3 * f v / XADD s IDMP p 2 * f v / XADD s IDMP p 1 * f v / XADD s IDMP q 1 * f v
+    RENAME s z / XADD z IDMP q 1 * f v / COPY z s / XADD s IDMP q 1 * f v / MULTI / XADD s IDMP r 1 * f v / XADD s IDMP r 1 * f v / EXEC
+    XADD s IDMP p 1 1-1 f v / XADD s IDMP p 1 1-* f v / XADD s IDMP '' 1 * f v / XADD s IDMP p '' * f v / XADD s IDMPAUTO '' * f v
+    XADD s IDMPAUTO p IDMP p 1 * f v / XADD s IDMP p 1 * f / XADD s ACKED DELREF * f v / XCFGSET s / XCFGSET s IDMP-DURATION
+    XCFGSET s IDMP-DURATION 0 / XCFGSET s IDMP-MAXSIZE 10001 / XCFGSET s IDMP-MAXSIZE x / XCFGSET s IDMP-MAXSIZE 1 IDMP-MAXSIZE 1 / XCFGSET s A 1
+";
+
+const DELETIONS: &str = "
+    XDELEX t IDS 2 1 bad / XACKDEL t g IDS 1 1 / XNACK t g FAIL IDS 1 1 / XGROUP CREATE t g 0 MKSTREAM / XGROUP CREATE t h 0
+    EVAL for\ti=1,60\tdo\tredis.call('xadd','t',i,'f','v')end 0
+    XDELEX t IDS 2 1 / XDELEX t IDS 0 1 / XDELEX t ACKED ACKED IDS 1 1 / XDELEX t ACKED KEEPREF IDS / XDELEX t IDS 1 1 2 / XDELEX t IDS 2 1 bad
+    XACKDEL t none IDS 1 bad / XACKDEL t g IDS 1 bad / XNACK t g NOW IDS 1 1 / XNACK t g FAIL IDS 2 1 / XNACK t g FAIL IDS 0 1
+    XNACK t g FAIL IDS 1 1 2 / XNACK t g FAIL FORCE FORCE FORCE / XNACK t g FAIL IDS 1 1 RETRYCOUNT -1 / XTRIM t ACKED DELREF MAXLEN 1
+    XREAD CLAIM 1 STREAMS t 0 / XREADGROUP GROUP g c CLAIM x STREAMS t > / XREADGROUP GROUP g c CLAIM -1 STREAMS t >
+    XTRIM t MAXLEN 0 ACKED / XREADGROUP GROUP g c COUNT 20 STREAMS t > / XREADGROUP GROUP h d COUNT 10 NOACK STREAMS t >
+    XACK t g 1 2 4 6 7 15 / XTRIM t MAXLEN 57 ACKED / XRANGE t - 7 / XADD t ACKED MAXLEN 0 61 f v / XRANGE t - 16 / XINFO GROUPS t
+    XACKDEL t g ACKED IDS 3 3 11 40 / XNACK t g SILENT IDS 3 9 5 50 / XNACK t g FATAL IDS 2 8 50 FORCE / XPENDING t g IDLE 900000 - + 9
+    XPENDING t g / XGROUP DELCONSUMER t g c / XPENDING t g / XPENDING t g - + 9 '' / XTRIM t MINID 9 DELREF / XPENDING t g - + 9
+    XAUTOCLAIM t g e 900000 0 JUSTID / XNACK t g FAIL IDS 1 9 / XACK t g 9 / XPENDING t g / XGROUP DESTROY t g / XTRIM t MINID 99 ACKED
+";
+
+#[test]
+fn stream_commands_answer_as_in_redis() {
+    compare(REFERENCE, IDEMPOTENT_APPENDS);
+    compare(REFERENCE, DELETIONS);
+}
+
+const CLAIMS: &str = "
+    XGROUP CREATE s g 0 MKSTREAM / XADD s 1 f v / XADD s 2 f v / XADD s 3 f v / XADD s 4 f v / XADD s 5 f v / XADD s 6 f v / XADD s 7 f v
+    XREADGROUP GROUP g a COUNT 5 STREAMS s > / XCLAIM s g a 0 3 IDLE 3000000 / XCLAIM s g a 0 1 IDLE 2000000
+    XREADGROUP GROUP g b COUNT 1 CLAIM 1000000 STREAMS s > / XCLAIM s g a 0 2 IDLE 4000000 / XNACK s g FAIL IDS 2 5 4 / XDEL s 2
+    XREADGROUP GROUP g b COUNT 4 CLAIM 1000000 STREAMS s > / XREADGROUP GROUP g b CLAIM 0 STREAMS s 0 / XNACK s g SILENT IDS 1 6
+    XREADGROUP GROUP g c NOACK CLAIM 1000000 STREAMS s > / XREADGROUP GROUP g c CLAIM 1000000 STREAMS s > / XPENDING s g
+    XCLAIM s g a 0 6 IDLE 2000000 / XACK s g 6 / XREADGROUP GROUP g c CLAIM 1000000 BLOCK 10 STREAMS s >
+    XGROUP DELCONSUMER s g b / XREADGROUP GROUP g c CLAIM 0 STREAMS s >
+";
+
+#[test]
+fn a_read_claims_the_entries_that_it_claims_in_redis() {
+    /// Replaces each idle time with its number of digits. The times of the script are far from a power of ten.
+    fn without_times(reply: &[u8]) -> Vec<String> {
+        let mask = |line: &str| match line.strip_prefix(':') {
+            Some(digits) if digits.len() > 6 => format!("{} digits", digits.len()),
+            _ => line.to_owned(),
+        };
+        String::from_utf8_lossy(reply).lines().map(mask).collect()
+    }
+    let redis = Redis::start();
+    let ours = TestedGateway::start();
+    let mut pair = Pair::connect(&redis, &ours);
+    for command in commands(CLAIMS) {
+        let [theirs, ours] = pair.ask(&command).map(|reply| without_times(&reply));
+        assert_eq!(ours, theirs, "{}", super::line(&command));
+    }
 }

@@ -3,11 +3,18 @@
 use crate::commands::call::Call;
 use crate::protocol::reply::Refused;
 use flotilla_kv::Slice;
-use flotilla_kv::types::stream::{Id, IdRange, ParsedArguments};
+use flotilla_kv::types::stream::{Id, IdRange, ParsedArguments, References};
 
 const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argument";
 /// The length of the longest text that Redis accepts as an ID.
 const ID_BYTES_MAX: usize = 127;
+
+/// The options that say how a deletion treats the groups.
+pub(super) const REFERENCES: [(&str, References); 3] = [
+    ("keepref", References::Keep),
+    ("delref", References::Delete),
+    ("acked", References::Respect),
+];
 
 /// Parses one half of an ID.
 pub(super) fn parse_number(text: &[u8]) -> Option<u64> {

@@ -6,7 +6,7 @@ use crate::commands::pop::limit;
 use crate::protocol::reply::Refused;
 use flotilla_kv::Slice;
 use flotilla_kv::types::stream::{
-    AutoClaim, Claim, DeliveryTime, GroupChange, Id, PendingQuery, StreamOperation,
+    AutoClaim, Claim, DeliveryTime, GroupChange, Id, PendingQuery, Release, ReleaseMode, StreamOperation,
 };
 
 /// The default COUNT of XAUTOCLAIM.
@@ -171,6 +171,55 @@ fn full_count(call: &Call<'_>) -> Result<Option<u64>, Refused> {
         )),
         _ => Err(call.subcommand_syntax()),
     }
+}
+
+pub(super) fn xnack(call: &mut Call<'_>) -> Outcome {
+    let release = parse_release(call);
+    call.operate(StreamOperation::Release(call.slice(2), deferred(&release)))
+}
+
+fn parse_release(call: &Call<'_>) -> Result<Release, Refused> {
+    let modes = [
+        ("silent", ReleaseMode::Silent),
+        ("fail", ReleaseMode::Fail),
+        ("fatal", ReleaseMode::Fatal),
+    ];
+    let mut mode = call
+        .one_of(3, modes)
+        .map_err(|_| "ERR mode must be SILENT, FAIL, or FATAL")?;
+    let mut is_forced = false;
+    let mut places = None;
+    let mut at = 4;
+    while at < call.arguments.len() {
+        let has_value = at + 1 < call.arguments.len();
+        if has_value && call.is(at, "ids") {
+            let count = call.at_least(at + 1, 1, "ERR numids must be a positive integer")?;
+            let first = at + 2;
+            at = first.saturating_add(count as usize);
+            if at > call.arguments.len() {
+                return Err("ERR number of IDs doesn't match numids".into());
+            }
+            places = Some(first..at);
+        } else if has_value && call.is(at, "retrycount") {
+            let count = u64::try_from(call.integer(at + 1)?);
+            mode = ReleaseMode::Count(count.map_err(|_| "ERR Invalid RETRYCOUNT value, must be >= 0")?);
+            at += 2;
+        } else if call.is(at, "force") {
+            is_forced = true;
+            at += 1;
+        } else {
+            return Err(Refused::quoting(
+                "ERR Unrecognized XNACK option '",
+                call.argument(at),
+                "'",
+            ));
+        }
+    }
+    let places = places.ok_or("ERR syntax error, expected IDS keyword")?;
+    let ids = places
+        .map(|at| strict_id(call.argument(at)))
+        .collect::<Result<_, _>>()?;
+    Ok(Release { mode, is_forced, ids })
 }
 
 pub(super) fn xpending(call: &mut Call<'_>) -> Outcome {

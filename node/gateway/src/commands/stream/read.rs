@@ -27,6 +27,8 @@ struct Options<'a> {
     /// The time to wait for entries, if the command waits. Zero means no limit.
     block: Option<Duration>,
     reader: Option<Reader<'a>>,
+    /// The idle time in milliseconds after which pending entries are claimed.
+    claim_after: Option<u64>,
     /// The number of streams.
     streams: usize,
 }
@@ -54,6 +56,14 @@ impl<'a> Options<'a> {
                 at += 2;
             } else if values > 0 && call.is(at, "count") {
                 options.count = call.integer(at + 1)?.try_into().unwrap_or(0);
+                at += 2;
+            } else if values > 0 && call.is(at, "claim") {
+                needs_group("CLAIM")?;
+                options.claim_after = Some(match call.integer(at + 1) {
+                    Ok(..0) => return Err("ERR min-idle-time must be a positive integer".into()),
+                    Ok(ms) => ms.unsigned_abs(),
+                    Err(_) => return Err("ERR min-idle-time is not an integer or out of range".into()),
+                });
                 at += 2;
             } else if values > 0 && call.is(at, "streams") {
                 let error = if has_group {
@@ -108,12 +118,16 @@ pub(super) fn xread(call: &mut Call<'_>) -> Outcome {
     let positions: Vec<_> = texts
         .map(|text| position(text, options.reader.is_some()))
         .collect();
-    let read = StreamOperation::Read(Read {
+    let read = Read {
         positions: positions.iter().map(deferred).collect(),
         count: limit(options.count),
         reader: options.reader,
         attempt: Attempt::Only,
-    });
+    };
+    let read = match options.claim_after {
+        Some(idle_min) => StreamOperation::ReadClaiming(read, idle_min),
+        None => StreamOperation::Read(read),
+    };
     let Some(block) = options.block else {
         return call.operate(read);
     };

@@ -7,10 +7,11 @@
 use crate::clients::waiters::Demand;
 use bytes::Bytes;
 use flotilla_kv::types::list::ListOperation;
-use flotilla_kv::types::stream::{Attempt, Id, Position};
+use flotilla_kv::types::stream::{Attempt, Id, Position, StreamOperation};
 use flotilla_kv::{Answer, Command, Query, Slice, Tree, Typed, TypedOperation};
 use flotilla_router::service::{Kind, Request, Target};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The non-blocking form of a command, and the results of its first attempt.
 pub(super) struct Operation {
@@ -18,6 +19,9 @@ pub(super) struct Operation {
     is_first: bool,
     /// The last ID of each stream at the first attempt.
     last_ids: Vec<Id>,
+    /// The time after which the command must look again although its keys have not changed, because a pending entry may
+    /// have become idle.
+    pub(super) next_look: Option<Duration>,
 }
 
 impl Operation {
@@ -28,6 +32,7 @@ impl Operation {
             request,
             is_first: true,
             last_ids: Vec::new(),
+            next_look: None,
         }
     }
 
@@ -60,8 +65,9 @@ impl Operation {
         let mut keys: Vec<Bytes> = keys.map(|key| Bytes::copy_from_slice(key.0)).collect();
         keys.sort_unstable();
         keys.dedup();
+        let claim_after = claim_after(&typed);
         let demand = match typed.operation.stream_read().map(|read| read.reader) {
-            Some(Some(reader)) => Demand::Group(Bytes::copy_from_slice(reader.group.0)),
+            Some(Some(reader)) => Demand::Group(Bytes::copy_from_slice(reader.group.0), claim_after),
             Some(None) => Demand::Entries(client),
             None if matches!(typed.operation, TypedOperation::SortedSet(_)) => Demand::SortedSet,
             None => Demand::List,
@@ -121,7 +127,13 @@ impl Operation {
     /// Returns `true` if `answer` says that there was nothing to take. Keeps the last IDs of streams, if it has them.
     pub(super) fn is_empty_answer(&mut self, answer: &Bytes) -> bool {
         let is_stream = || self.typed().operation.stream_read().is_some();
+        let is_claiming = claim_after(&self.typed()).is_some();
         match Answer::decode(answer.clone()) {
+            Some(Answer::Tree(Tree::Array(delays))) if is_claiming => {
+                self.next_look = delays.iter().filter_map(delay_of).min();
+            }
+            // The first attempt does not report the delays, so a trial must follow at once.
+            Some(Answer::Tree(Tree::NilArray)) if is_claiming => self.next_look = Some(Duration::ZERO),
             Some(Answer::Tree(Tree::Array(ids))) if is_stream() => {
                 self.last_ids = ids.iter().map_while(id_of).collect()
             }
@@ -143,6 +155,19 @@ impl Operation {
         };
         Request::new(target, kind, payload, self.request.timeout)
     }
+}
+
+/// Returns the idle time in milliseconds after which the operation claims pending entries, if it does.
+fn claim_after(typed: &Typed<'_>) -> Option<u64> {
+    match typed.operation {
+        TypedOperation::Stream(StreamOperation::ReadClaiming(_, idle_min)) => Some(idle_min),
+        _ => None,
+    }
+}
+
+fn delay_of(tree: &Tree) -> Option<Duration> {
+    let Tree::Integer(ms) = tree else { return None };
+    Some(Duration::from_millis(ms.unsigned_abs()))
 }
 
 fn id_of(tree: &Tree) -> Option<Id> {

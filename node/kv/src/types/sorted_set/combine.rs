@@ -27,6 +27,8 @@ pub enum Aggregate {
     Min,
     /// The highest score.
     Max,
+    /// The sum of the weights of the inputs that have the member. It needs `ATOMIC_LEVEL`.
+    Count,
 }
 
 /// The use of a combination's members.
@@ -58,19 +60,15 @@ pub struct Combination {
 /// An existing or missing input with its weight.
 pub(super) struct Input<'c> {
     members: Collection<'c>,
-    kind: Kind,
+    /// Whether the stored scores count. Otherwise they are all 1.
+    has_scores: bool,
     weight: f64,
 }
 
 impl Input<'_> {
     /// Returns the weighted score for a stored value. It is NaN if an infinity is multiplied by 0.
     fn weigh(&self, value: &[u8]) -> f64 {
-        self.weight
-            * if self.kind == Kind::Set {
-                1.0
-            } else {
-                score_in(value)
-            }
+        self.weight * if self.has_scores { score_in(value) } else { 1.0 }
     }
 
     fn score(&self, name: &[u8]) -> Result<Option<f64>, Failure> {
@@ -100,7 +98,7 @@ pub(super) fn open_inputs<'c>(
         let weight = weights.get(at).map_or(1.0, |weight| weight.get());
         inputs.push(Input {
             members,
-            kind,
+            has_scores: kind == Kind::SortedSet,
             weight,
         });
     }
@@ -110,7 +108,7 @@ pub(super) fn open_inputs<'c>(
 impl Aggregate {
     fn apply(self, total: f64, score: f64) -> f64 {
         match self {
-            Aggregate::Sum => nan_as_zero(total + score),
+            Aggregate::Sum | Aggregate::Count => nan_as_zero(total + score),
             Aggregate::Min if score < total => score,
             Aggregate::Max if score > total => score,
             Aggregate::Min | Aggregate::Max => total,
@@ -126,6 +124,9 @@ impl Combination {
             usize::from(self.output == CombinedOutput::Stored),
             &self.weights,
         )?;
+        for input in &mut inputs {
+            input.has_scores &= self.aggregate != Aggregate::Count;
+        }
         if self.operator != SetOperator::Difference {
             // Redis also starts with the smallest input, and the rounding of a sum depends on the order.
             inputs.sort_by_key(|input| input.members.length);

@@ -99,17 +99,14 @@ pub(super) fn claim(
             continue;
         };
         let count = match group.delivery(stream, id)? {
-            Some(old) if now.saturating_sub(old.time) >= claim.idle_min => old.count,
+            Some(old) if old.is_idle(now, claim.idle_min) => old.count,
             None if claim.is_forced => 1,
             _ => continue,
         };
-        let delivery = Delivery {
-            consumer: claim.consumer.0.to_vec(),
-            time: time.unwrap_or(now).min(now),
-            count: claim
-                .deliveries
-                .unwrap_or(count.saturating_add(u64::from(!claim.has_only_ids))),
-        };
+        let count = claim
+            .deliveries
+            .unwrap_or(count.saturating_add(u64::from(!claim.has_only_ids)));
+        let delivery = Delivery::to(claim.consumer.0, time.unwrap_or(now).min(now), count);
         claimed.push(transfer(
             stream,
             &mut group,
@@ -163,13 +160,9 @@ impl AutoClaim<'_> {
                     deleted.push(id.into());
                     continue;
                 };
-                if now.saturating_sub(old.time) >= self.idle_min {
+                if old.is_idle(now, self.idle_min) {
                     let count = old.count.saturating_add(u64::from(!self.has_only_ids));
-                    let delivery = Delivery {
-                        consumer: self.consumer.0.to_vec(),
-                        time: now,
-                        count,
-                    };
+                    let delivery = Delivery::to(self.consumer.0, now, count);
                     claimed.push(transfer(
                         stream,
                         &mut group,

@@ -62,16 +62,7 @@ fn add_group(stream: &mut Stream<'_>, given: &rdb::Group) -> Result<(), Stop> {
     for consumer in &given.consumers {
         group.consumer(stream, &consumer.name)?.seen = consumer.seen;
         for &rdb::Delivery { id, time, count } in &consumer.pending {
-            let consumer = consumer.name.to_vec();
-            group.deliver(
-                stream,
-                id.into(),
-                &Delivery {
-                    consumer,
-                    time,
-                    count,
-                },
-            )?;
+            group.deliver(stream, id.into(), &Delivery::to(&consumer.name, time, count))?;
         }
     }
     Ok(group.save(stream)?)
@@ -118,8 +109,19 @@ impl Groups {
                     consumer,
                     time,
                     count,
-                } = decode(&value);
-                let consumer = self.0.get_mut(&number?)?.1.get_mut(&consumer[..])?;
+                    release,
+                } = Delivery::from_stored(&value);
+                let consumers = &mut self.0.get_mut(&number?)?.1;
+                if release.is_some() {
+                    // Older formats need a consumer for each entry. Redis lists released ones under the empty name.
+                    let unnamed = rdb::Consumer {
+                        name: Bytes::new(),
+                        seen: 0,
+                        pending: Vec::new(),
+                    };
+                    consumers.entry(Bytes::new()).or_insert(unnamed);
+                }
+                let consumer = consumers.get_mut(&consumer[..])?;
                 consumer.pending.push(rdb::Delivery { id, time, count });
             }
             _ => {}

@@ -190,10 +190,15 @@ impl Stream<'_> {
             at_most(allowed(due)),
         )?;
         found.truncate(at_most(allowed(found.len() as u64)));
+        self.remove_entries(found)
+    }
+
+    /// Removes entries that a scan has just returned, and returns their number.
+    pub(super) fn remove_entries(&mut self, found: Vec<(Bytes, Bytes)>) -> AccessResult<u64> {
         let deleted = found.len() as u64;
         if deleted > 0 {
             self.remove_all(found);
-            self.parts.length = length.saturating_sub(deleted);
+            self.parts.length = self.parts.length.saturating_sub(deleted);
             self.meta.first = self.edge(Direction::Forward)?;
         }
         Ok(deleted)

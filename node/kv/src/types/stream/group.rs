@@ -4,8 +4,12 @@
 //! changed when it is saved.
 
 use super::id::{Id, IdRange};
-use super::storage::{AccessResult, CONSUMERS, GROUPS, OWNED, PENDING, Stream, at_most, decode, encode};
+use super::storage::{
+    AccessResult, CONSUMERS, GROUPS, OWNED, PENDING, Stream, at_most, decode, decode_extended, encode,
+};
+use super::waiting;
 use crate::collection::{Interval, Stop, named};
+use crate::encoding::Trailer;
 use crate::keyspace::database;
 use crate::keyspace::notices::News;
 use crate::keyspace::state::Direction;
@@ -83,6 +87,19 @@ pub(super) struct GroupState {
     /// The number of consumers.
     pub(super) consumers: u64,
     pub(super) backlog: Backlog,
+    /// The fields that follow the others in the stored form, unless they have their defaults.
+    #[serde(skip)]
+    pub(super) claims: Claims,
+}
+
+/// The fields of a group that XNACK and the option CLAIM of XREADGROUP need.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claims {
+    /// The number of pending entries that have no consumer.
+    pub(super) released: u64,
+    /// A lower bound for the times in the group's index (`waiting.rs`), or `None` if it has no index. Scans begin
+    /// here, so that they do not pass the deleted rows of acknowledged entries.
+    oldest: Option<u64>,
 }
 
 /// The stored fields of a consumer.
@@ -141,6 +158,46 @@ pub(super) struct Delivery {
     pub(super) time: u64,
     /// The number of deliveries.
     pub(super) count: u64,
+    /// The order in which XNACK has released the entry, which then has neither a consumer nor a time. It follows the
+    /// other fields in the stored form.
+    #[serde(skip)]
+    pub(super) release: Option<u64>,
+}
+
+impl Delivery {
+    /// Returns a delivery to `consumer` at `time`, after which the entry has had `count` deliveries.
+    pub(super) fn to(consumer: &[u8], time: u64, count: u64) -> Delivery {
+        Delivery {
+            consumer: consumer.to_vec(),
+            time,
+            count,
+            release: None,
+        }
+    }
+
+    pub(super) fn from_stored(bytes: &[u8]) -> Delivery {
+        let (delivery, release) = decode_extended(bytes);
+        Delivery { release, ..delivery }
+    }
+
+    /// Returns `true` if the entry may be claimed at the time `now` after `idle_min` milliseconds.
+    pub(super) fn is_idle(&self, now: u64, idle_min: u64) -> bool {
+        self.release.is_some() || now.saturating_sub(self.time) >= idle_min
+    }
+
+    /// Returns the name of the consumer that has the entry, or `None` if it is released.
+    fn owner(&self) -> Option<&[u8]> {
+        self.release.is_none().then_some(&self.consumer)
+    }
+}
+
+/// The pending entries that a consumer may claim.
+#[derive(Default)]
+pub(super) struct IdleEntries {
+    /// The entries, beginning with the one that has waited longest. Each has its last delivery and its stored value.
+    pub(super) found: Vec<(Id, Delivery, Bytes)>,
+    /// The time at which the next entry will be idle, if the search has stopped at that entry.
+    pub(super) next: Option<u64>,
 }
 
 /// The handle of one group.
@@ -216,7 +273,12 @@ pub(super) fn no_group(stream: &Stream<'_>, name: &[u8]) -> Stop {
 }
 
 impl Group {
-    fn stored(name: Bytes, state: GroupState) -> Group {
+    fn stored(name: Bytes, bytes: &[u8]) -> Group {
+        let (state, claims) = decode_extended(bytes);
+        let state = GroupState {
+            claims: claims.unwrap_or_default(),
+            ..state
+        };
         Group {
             name,
             state,
@@ -228,7 +290,7 @@ impl Group {
     /// Opens the group `name`, or returns `None` if it does not exist.
     pub(super) fn find(stream: &Stream<'_>, name: &[u8]) -> AccessResult<Option<Group>> {
         let state = get_named(stream, &[GROUPS], name)?;
-        Ok(state.map(|state| Group::stored(Bytes::copy_from_slice(name), decode(&state))))
+        Ok(state.map(|state| Group::stored(Bytes::copy_from_slice(name), &state)))
     }
 
     /// Opens the group `name`, and fails if it does not exist.
@@ -241,7 +303,7 @@ impl Group {
         let groups = all_named(stream, &[GROUPS], stream.meta.groups)?;
         Ok(groups
             .into_iter()
-            .map(|(name, state)| Group::stored(name, decode(&state)))
+            .map(|(name, state)| Group::stored(name, &state))
             .collect())
     }
 
@@ -253,8 +315,10 @@ impl Group {
             ..GroupState::default()
         };
         Group {
+            name: Bytes::copy_from_slice(name),
+            state,
             stored: None,
-            ..Group::stored(Bytes::copy_from_slice(name), state)
+            used: BTreeMap::new(),
         }
     }
 
@@ -272,7 +336,13 @@ impl Group {
         let pending = self.prefix(PENDING);
         self.state.backlog.refresh(stream, &pending)?;
         if Some(self.state) != self.stored {
-            put_named(stream, &[GROUPS], &self.name, &encode(&self.state))?;
+            let claims = Some(self.state.claims).filter(|claims| *claims != Claims::default());
+            put_named(
+                stream,
+                &[GROUPS],
+                &self.name,
+                &encode(&(self.state, Trailer(claims))),
+            )?;
         }
         Ok(())
     }
@@ -293,6 +363,9 @@ impl Group {
             .state
             .backlog
             .take(stream, &self.prefix(PENDING), IdRange::ALL, u64::MAX)?;
+        for (part, value) in &pending {
+            self.unindex(stream, Id::in_part(part), &Delivery::from_stored(value))?;
+        }
         stream.remove_all(pending);
         stream.meta.groups = stream.meta.groups.saturating_sub(1);
         stream
@@ -384,7 +457,9 @@ impl Group {
             .backlog
             .take(stream, &prefix(OWNED, consumer.number), IdRange::ALL, u64::MAX)?;
         for id in owned.iter().map(|(part, _)| Id::in_part(part)) {
-            stream.parts.remove(&id.part(&self.prefix(PENDING)))?;
+            if let Some(value) = stream.parts.remove(&id.part(&self.prefix(PENDING)))? {
+                self.unindex(stream, id, &Delivery::from_stored(&value))?;
+            }
             self.state.backlog.remove(id);
         }
         stream.remove_all(owned);
@@ -400,7 +475,7 @@ impl Group {
         Ok(stream
             .parts
             .get(&id.part(&self.prefix(PENDING)))?
-            .map(|value| decode(&value)))
+            .map(|value| Delivery::from_stored(&value)))
     }
 
     /// Returns the first `count` pending entries among `ids`, either of `consumer` or of the whole group.
@@ -418,7 +493,7 @@ impl Group {
                 .take(stream, &self.prefix(PENDING), ids, count)?;
             return Ok(found
                 .iter()
-                .map(|(part, value)| (Id::in_part(part), decode(value)))
+                .map(|(part, value)| (Id::in_part(part), Delivery::from_stored(value)))
                 .collect());
         };
         let owned = consumer
@@ -438,22 +513,31 @@ impl Group {
             .map(|(part, _)| Id::in_part(&part)))
     }
 
-    /// Makes the entry `id` pending for the consumer of `delivery`, even if another consumer has it.
+    /// Makes the entry `id` pending for the consumer of `delivery`, even if another consumer has it. A
+    /// released entry becomes pending for no consumer.
     pub(super) fn deliver(
         &mut self,
         stream: &mut Stream<'_>,
         id: Id,
         delivery: &Delivery,
     ) -> AccessResult<()> {
-        let old = stream
-            .parts
-            .put(&id.part(&self.prefix(PENDING)), encode(delivery))?;
-        match old.map(|value| decode::<Delivery>(&value).consumer) {
-            Some(owner) if owner == delivery.consumer => return Ok(()),
-            Some(owner) => self.remove_from_consumer(stream, id, &owner)?,
+        let stored = encode(&(delivery, Trailer(delivery.release)));
+        let old = stream.parts.put(&id.part(&self.prefix(PENDING)), stored)?;
+        let old = old.map(|value| Delivery::from_stored(&value));
+        if let Some(old) = &old {
+            self.unindex(stream, id, old)?;
+        }
+        self.index(stream, id, delivery)?;
+        match old {
+            Some(old) if old.owner() == delivery.owner() => return Ok(()),
+            Some(old) => self.remove_from_owner(stream, id, &old)?,
             None => self.state.backlog.add(id),
         }
-        let consumer = self.consumer(stream, &delivery.consumer)?;
+        let Some(owner) = delivery.owner() else {
+            self.state.claims.released = self.state.claims.released.saturating_add(1);
+            return Ok(());
+        };
+        let consumer = self.consumer(stream, owner)?;
         consumer.backlog.add(id);
         stream
             .parts
@@ -467,11 +551,80 @@ impl Group {
             return Ok(false);
         };
         self.state.backlog.remove(id);
-        self.remove_from_consumer(stream, id, &decode::<Delivery>(&value).consumer)?;
+        let old = Delivery::from_stored(&value);
+        self.unindex(stream, id, &old)?;
+        self.remove_from_owner(stream, id, &old)?;
         Ok(true)
     }
 
-    fn remove_from_consumer(&mut self, stream: &mut Stream<'_>, id: Id, owner: &[u8]) -> AccessResult<()> {
+    /// Returns up to `count` pending entries that have been idle for `idle_min` milliseconds, and that the stream still
+    /// has. It builds the group's index if there is none.
+    pub(super) fn idle_entries(
+        &mut self,
+        stream: &mut Stream<'_>,
+        idle_min: u64,
+        count: u64,
+    ) -> AccessResult<IdleEntries> {
+        if self.state.claims.oldest.is_none() {
+            self.state.claims.oldest = Some(u64::MAX);
+            for (id, delivery) in self.pending(stream, None, IdRange::ALL, u64::MAX)? {
+                self.index(stream, id, &delivery)?;
+            }
+        }
+        let interval = waiting::interval(self.state.number, self.state.claims.oldest.unwrap_or(0));
+        let mut idle = IdleEntries::default();
+        let mut oldest = u64::MAX;
+        let mut obsolete = Vec::new();
+        for row in stream.parts.iter(interval, Direction::Forward) {
+            let row = row?;
+            let id = Id::in_part(&row.0);
+            let Some((delivery, value)) = self.delivery(stream, id)?.zip(stream.entry(id)?) else {
+                // A deleted entry stays pending, but can never be claimed, so later reads need not pass it.
+                obsolete.push(row);
+                continue;
+            };
+            oldest = oldest.min(waiting::time_in(&row.0));
+            if !delivery.is_idle(stream.context.now(), idle_min) {
+                idle.next = Some(delivery.time.saturating_add(idle_min));
+                break;
+            }
+            idle.found.push((id, delivery, value));
+            if idle.found.len() as u64 >= count {
+                break;
+            }
+        }
+        stream.remove_all(obsolete);
+        self.state.claims.oldest = Some(oldest);
+        Ok(idle)
+    }
+
+    /// Adds a delivery of the entry `id` to the group's index, if there is one.
+    fn index(&mut self, stream: &mut Stream<'_>, id: Id, delivery: &Delivery) -> AccessResult<()> {
+        if let Some(oldest) = &mut self.state.claims.oldest {
+            *oldest = delivery.time.min(*oldest);
+            stream.parts.put(&self.index_part(id, delivery), Bytes::new())?;
+        }
+        Ok(())
+    }
+
+    /// Removes a delivery of the entry `id` from the group's index, if there is one.
+    fn unindex(&self, stream: &mut Stream<'_>, id: Id, delivery: &Delivery) -> AccessResult<()> {
+        if self.state.claims.oldest.is_some() {
+            stream.parts.remove(&self.index_part(id, delivery))?;
+        }
+        Ok(())
+    }
+
+    fn index_part(&self, id: Id, delivery: &Delivery) -> Vec<u8> {
+        waiting::part(self.state.number, delivery.time, delivery.release, id)
+    }
+
+    /// Removes the entry `id` from the consumer of its `old` delivery, or from the released entries.
+    fn remove_from_owner(&mut self, stream: &mut Stream<'_>, id: Id, old: &Delivery) -> AccessResult<()> {
+        let Some(owner) = old.owner() else {
+            self.state.claims.released = self.state.claims.released.saturating_sub(1);
+            return Ok(());
+        };
         let consumer = self.consumer(stream, owner)?;
         consumer.backlog.remove(id);
         stream

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// The least number of pending entries that XPENDING reads at once if it may have to skip some.
 const FILTERED_PAGE_ENTRIES: u64 = 64;
 
-/// The value that stands for a time if a consumer has never been active.
+/// The value that stands for a time if a consumer has never been active, or if an entry is released.
 const NEVER: Tree = Tree::Integer(-1);
 
 /// A selection among the pending entries of a group.
@@ -57,12 +57,17 @@ impl PendingQuery<'_> {
             rest = next.map(|first| IdRange { first, ..ids });
             for (id, delivery) in page {
                 let idle = stream.context.now().saturating_sub(delivery.time);
-                if idle >= self.idle_min && wanted > 0 {
+                if delivery.is_idle(stream.context.now(), self.idle_min) && wanted > 0 {
+                    let idle = if delivery.release.is_some() {
+                        NEVER
+                    } else {
+                        Tree::count(idle)
+                    };
                     let consumer = Tree::Bulk(delivery.consumer.into());
                     found.push(Tree::Array(vec![
                         id.into(),
                         consumer,
-                        Tree::count(idle),
+                        idle,
                         Tree::count(delivery.count),
                     ]));
                     wanted -= 1;
@@ -125,6 +130,18 @@ pub(super) fn describe(stream: &Stream<'_>, full_count: Option<u64>) -> Outcome 
         ("entries-added", Tree::count(stream.meta.added)),
         ("recorded-first-entry-id", stream.meta.first.into()),
     ];
+    // Some clients reject fields that they do not know, so only a stream that uses a feature shows its fields.
+    if let Some(idempotence) = stream.meta.idempotence {
+        let counters = [
+            ("idmp-duration", idempotence.seconds),
+            ("idmp-maxsize", idempotence.messages_max),
+            ("pids-tracked", idempotence.producers),
+            ("iids-tracked", idempotence.messages),
+            ("iids-added", idempotence.added),
+            ("iids-duplicates", idempotence.duplicates),
+        ];
+        fields.extend(counters.map(|(name, count)| (name, Tree::count(count))));
+    }
     if let Some(count) = full_count {
         fields.push((
             "entries",
@@ -175,8 +192,11 @@ fn full_group(stream: &Stream<'_>, group: &Group, count: u64) -> AccessResult<Tr
     });
     let mut fields = vec![("name", group.name.clone().into())];
     fields.extend(progress(stream, group));
+    fields.push(("pel-count", Tree::count(group.state.backlog.count)));
+    if let released @ 1.. = group.state.claims.released {
+        fields.push(("nacked-count", Tree::count(released)));
+    }
     fields.extend([
-        ("pel-count", Tree::count(group.state.backlog.count)),
         ("pending", pending(None)?),
         ("consumers", Tree::Array(consumers.collect::<AccessResult<_>>()?)),
     ]);

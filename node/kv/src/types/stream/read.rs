@@ -3,7 +3,7 @@
 //! Only the first read of a command that waits may change the stream if it finds no new entry. Otherwise, the clients
 //! that wait for one stream would wake each other without end.
 
-use super::entries::{Entry, list};
+use super::entries::{Entry, list, pair};
 use super::group::{Delivery, Group, no_key_or_group};
 use super::id::{Id, IdRange};
 use super::storage::{AccessResult, ParsedArguments, Stream, accept};
@@ -71,11 +71,14 @@ pub struct Read<'a> {
 }
 
 impl Read<'_> {
-    pub(super) fn run(&self, context: &Context<'_>, dialect: Dialect) -> Outcome {
+    /// Runs the read. With `claim_after`, a member of a group first claims the entries that have been idle for that
+    /// many milliseconds.
+    pub(super) fn run(&self, context: &Context<'_>, dialect: Dialect, claim_after: Option<u64>) -> Outcome {
         // A key may be named twice, and must then have one handle.
         let mut streams = BTreeMap::new();
         let mut found = Vec::new();
         let mut last_ids = Vec::new();
+        let mut delays = Vec::new();
         for (key, position) in context.keys().iter().zip(&self.positions) {
             let stream = match streams.entry(key.0) {
                 btree_map::Entry::Occupied(entry) => entry.into_mut(),
@@ -90,40 +93,42 @@ impl Read<'_> {
                 }
             };
             let entries = match &self.reader {
-                Some(reader) => self.read_as(reader, stream, position)?,
+                Some(reader) => {
+                    let reading = self.read_as(reader, stream, position, claim_after)?;
+                    delays.extend(reading.next_claim.map(|time| time.saturating_sub(context.now())));
+                    reading.entries
+                }
                 None => match accept(position)? {
-                    Position::After(id) => self.entries_after(stream, *id)?,
+                    Position::After(id) => entries_after(stream, *id, self.count)?.map(list),
                     Position::New => None,
                     Position::Last => {
                         let last = stream.entries(IdRange::ALL, Direction::Backward, 1)?;
-                        (!last.is_empty()).then_some(last)
+                        (!last.is_empty()).then(|| list(last))
                     }
                 },
             };
-            found.extend(entries.map(|entries| (Tree::Key(Bytes::copy_from_slice(key.0)), list(entries))));
+            found.extend(entries.map(|entries| (Tree::Key(Bytes::copy_from_slice(key.0)), entries)));
             last_ids.push(stream.meta.last);
         }
         streams.into_values().for_each(Stream::save);
         Ok(match (found.is_empty(), self.attempt) {
             (false, _) => Tree::Table(found),
+            (true, Attempt::First) if claim_after.is_some() => {
+                Tree::Array(delays.into_iter().map(Tree::count).collect())
+            }
             (true, Attempt::First) => Tree::Array(last_ids.into_iter().map(Tree::from).collect()),
             (true, Attempt::Only | Attempt::Repeated) => Tree::NilArray,
         })
     }
 
-    /// Returns the next entries after `id`, or `None` if there are none.
-    fn entries_after(&self, stream: &Stream<'_>, id: Id) -> AccessResult<Option<Vec<Entry>>> {
-        let entries = stream.entries(IdRange::after(id), Direction::Forward, self.count)?;
-        Ok((!entries.is_empty()).then_some(entries))
-    }
-
-    /// Reads one stream as a member of a group. Returns `None` if the answer omits the stream.
+    /// Reads one stream as a member of a group.
     fn read_as(
         &self,
         reader: &Reader<'_>,
         stream: &mut Stream<'_>,
         position: &ParsedArguments<'_, Position>,
-    ) -> Result<Option<Vec<Entry>>, Stop> {
+        claim_after: Option<u64>,
+    ) -> Result<GroupReading, Stop> {
         let mut group = Group::find(stream, reader.group.0)?.ok_or_else(|| match self.attempt {
             Attempt::Repeated if stream.parts.exists() => GROUP_IS_GONE.into(),
             Attempt::Repeated => KEY_IS_GONE.into(),
@@ -133,26 +138,88 @@ impl Read<'_> {
         if self.attempt == Attempt::Only {
             group.note_attempt(stream, reader.consumer.0)?;
         }
-        let entries = match position {
-            Position::After(id) => Some(reader.deliver_again(stream, &mut group, *id, self.count)?),
-            Position::New | Position::Last => {
-                let entries = self.entries_after(stream, group.state.last_delivered)?;
-                for (id, _) in entries.iter().flatten() {
-                    reader.deliver(stream, &mut group, *id)?;
-                }
-                entries
+        let mut entries = Vec::new();
+        let mut next_claim = None;
+        let is_history = matches!(position, Position::After(_));
+        if let Some(idle_min) = claim_after.filter(|_| !is_history) {
+            let idle = group.idle_entries(stream, idle_min, self.count)?;
+            next_claim = idle.next;
+            for entry in idle.found {
+                entries.push(reader.claim(stream, &mut group, entry)?);
             }
-        };
-        if entries.as_ref().is_some_and(|entries| !entries.is_empty()) {
-            let are_pending = reader.acknowledges && !matches!(position, Position::After(_));
+        }
+        let has_claimed = !entries.is_empty();
+        if let Position::After(id) = position {
+            let pending = reader.deliver_again(stream, &mut group, *id, self.count)?;
+            entries.extend(pending.into_iter().map(pair));
+        } else {
+            let count = self.count.saturating_sub(entries.len() as u64);
+            for (id, fields) in entries_after(stream, group.state.last_delivered, count)?.unwrap_or_default()
+            {
+                reader.deliver(stream, &mut group, id)?;
+                entries.push(match claim_after {
+                    Some(_) => with_deliveries((id, fields), 0, 0),
+                    None => pair((id, fields)),
+                });
+            }
+        }
+        if !entries.is_empty() {
+            let are_pending = has_claimed || (reader.acknowledges && !is_history);
             group.note_delivery(stream, reader.consumer.0, are_pending)?;
         }
         group.save(stream)?;
-        Ok(entries)
+        Ok(GroupReading {
+            entries: (is_history || !entries.is_empty()).then_some(Tree::Array(entries)),
+            next_claim,
+        })
     }
 }
 
+/// The result of reading one stream as a member of a group.
+struct GroupReading {
+    /// The entries, or `None` if the answer omits the stream.
+    entries: Option<Tree>,
+    /// The time at which the next pending entry can be claimed, if that is known.
+    next_claim: Option<u64>,
+}
+
+/// Returns the next `count` entries after `id`, or `None` if there are none.
+fn entries_after(stream: &Stream<'_>, id: Id, count: u64) -> AccessResult<Option<Vec<Entry>>> {
+    let entries = stream.entries(IdRange::after(id), Direction::Forward, count)?;
+    Ok((!entries.is_empty()).then_some(entries))
+}
+
+/// Returns the form that an entry has in a read with CLAIM, which adds its idle time and its earlier deliveries.
+fn with_deliveries((id, fields): Entry, idle: u64, deliveries: u64) -> Tree {
+    Tree::Array(vec![
+        id.into(),
+        fields,
+        Tree::count(idle),
+        Tree::count(deliveries),
+    ])
+}
+
 impl Reader<'_> {
+    /// Gives an idle entry to the consumer, and returns its part of the answer.
+    fn claim(
+        &self,
+        stream: &mut Stream<'_>,
+        group: &mut Group,
+        (id, old, value): (Id, Delivery, Bytes),
+    ) -> AccessResult<Tree> {
+        let now = stream.context.now();
+        group.deliver(
+            stream,
+            id,
+            &Delivery::to(self.consumer.0, now, old.count.saturating_add(1)),
+        )?;
+        Ok(with_deliveries(
+            (id, stream.fields(&value)?),
+            now.saturating_sub(old.time),
+            old.count,
+        ))
+    }
+
     /// Records that the consumer receives the new entry `id`.
     fn deliver(&self, stream: &mut Stream<'_>, group: &mut Group, id: Id) -> AccessResult<()> {
         let previous = std::mem::replace(&mut group.state.last_delivered, id);
@@ -168,11 +235,7 @@ impl Reader<'_> {
         if !self.acknowledges {
             return Ok(());
         }
-        let delivery = Delivery {
-            consumer: self.consumer.0.to_vec(),
-            time: stream.context.now(),
-            count: 1,
-        };
+        let delivery = Delivery::to(self.consumer.0, stream.context.now(), 1);
         group.deliver(stream, id, &delivery)
     }
 

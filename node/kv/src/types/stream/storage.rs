@@ -3,7 +3,7 @@
 use super::id::Id;
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Stop};
-use crate::encoding::Slice;
+use crate::encoding::{Slice, Trailer};
 use crate::keyspace::head::Kind;
 use crate::legacy::Dialect;
 use bytes::Bytes;
@@ -14,6 +14,10 @@ pub(super) const GROUPS: u8 = 1;
 pub(super) const CONSUMERS: u8 = 2;
 pub(super) const PENDING: u8 = 3;
 pub(super) const OWNED: u8 = 4;
+pub(super) const WAITING: u8 = 5;
+pub(super) const PRODUCERS: u8 = 6;
+pub(super) const IDENTITIES: u8 = 7;
+pub(super) const HISTORY: u8 = 8;
 
 /// Arguments, or the error that parsing them has caused. Redis reports some of these errors only after it has
 /// checked the key, so the operation must carry them.
@@ -41,6 +45,30 @@ pub(super) struct Meta {
     pub(super) groups: u64,
     /// The number that the newest group or consumer has received.
     last_number: u64,
+    /// The state of idempotent appends, which follows the other fields in the stored form once they are used.
+    #[serde(skip)]
+    pub(super) idempotence: Option<Idempotence>,
+}
+
+/// The settings and the counters of a stream's idempotent appends (`idempotence.rs`).
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Idempotence {
+    /// The time for which a message is remembered, in seconds.
+    pub(super) seconds: u64,
+    /// The number of messages that are remembered for each producer.
+    pub(super) messages_max: u64,
+    /// The number of messages that were ever remembered, which is also the ordinal of the last one.
+    pub(super) added: u64,
+    /// The ordinal up to which messages are forgotten, because the settings have changed since.
+    pub(super) cleared: u64,
+    /// The number of stored producers that have a later message than `cleared`.
+    pub(super) producers: u64,
+    /// The number of stored messages after `cleared`.
+    pub(super) messages: u64,
+    /// The number of repetitions that were recognized.
+    pub(super) duplicates: u64,
+    /// The producer that the sweep has visited last.
+    pub(super) swept: u128,
 }
 
 /// The handle of one stream. It is empty if the key does not exist.
@@ -67,7 +95,8 @@ impl<'c> Stream<'c> {
     /// Returns the handle for the open collection `parts`, with the rules of Redis 7.0. Restored streams keep those
     /// rules, because the effect of their entries must not change.
     pub(super) fn of(context: &'c Context<'c>, key: &'c [u8], parts: Collection<'c>) -> Stream<'c> {
-        let meta = decode(parts.meta());
+        let (meta, idempotence) = decode_extended(parts.meta());
+        let meta = Meta { idempotence, ..meta };
         Stream {
             context,
             dialect: Dialect::Redis7,
@@ -81,7 +110,8 @@ impl<'c> Stream<'c> {
     /// Returns the collection with all changes of the stream.
     pub(super) fn into_parts(mut self) -> Collection<'c> {
         if self.meta != self.stored_meta {
-            self.parts.set_meta(encode(&self.meta));
+            self.parts
+                .set_meta(encode(&(self.meta, Trailer(self.meta.idempotence))));
         }
         self.parts
     }
@@ -115,6 +145,17 @@ pub(super) fn encode(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
 /// Decodes a stored value. Returns the default if it is empty or malformed, because an operation must not panic.
 pub(super) fn decode<'b, T: Deserialize<'b> + Default>(bytes: &'b [u8]) -> T {
     postcard::from_bytes(bytes).unwrap_or_default()
+}
+
+/// Decodes a stored value as [`decode`] does, and the extension that follows it if there is one. Only operations of
+/// `ATOMIC_LEVEL` add an extension, so the values of other streams keep their form.
+pub(super) fn decode_extended<'b, T, E>(bytes: &'b [u8]) -> (T, Option<E>)
+where
+    T: Deserialize<'b> + Default,
+    E: Deserialize<'b>,
+{
+    let (value, rest) = postcard::take_from_bytes(bytes).unwrap_or_default();
+    (value, postcard::from_bytes(rest).ok())
 }
 
 /// Converts a count from a request into the count of a scan.
