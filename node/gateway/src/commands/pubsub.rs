@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 /// The pub/sub commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "psubscribe" -2 [denyoom pubsub noscript loading stale] (0 0 0) pubsub "Subscribe to channels that match patterns."
+    "psubscribe" -2 [pubsub noscript loading stale] (0 0 0) pubsub "Subscribe to channels that match patterns."
         => subscribe;
     "publish" 3 [pubsub loading stale fast] (0 0 0) pubsub "Send a message to a channel." => publish;
     "pubsub" -2 [] (0 0 0) pubsub "Inspect the subscriptions of all nodes." => inspect, {
@@ -25,8 +25,8 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     };
     "punsubscribe" -1 [pubsub noscript loading stale] (0 0 0) pubsub "Unsubscribe from patterns." => unsubscribe;
     "spublish" 3 [pubsub loading stale fast] (0 0 0) pubsub "Send a message to a shard channel." => publish;
-    "ssubscribe" -2 [denyoom pubsub noscript loading stale] (0 0 0) pubsub "Subscribe to shard channels." => subscribe;
-    "subscribe" -2 [denyoom pubsub noscript loading stale] (0 0 0) pubsub "Subscribe to channels." => subscribe;
+    "ssubscribe" -2 [pubsub noscript loading stale] (0 0 0) pubsub "Subscribe to shard channels." => subscribe;
+    "subscribe" -2 [pubsub noscript loading stale] (0 0 0) pubsub "Subscribe to channels." => subscribe;
     "sunsubscribe" -1 [pubsub noscript loading stale] (0 0 0) pubsub "Unsubscribe from shard channels."
         => unsubscribe;
     "unsubscribe" -1 [pubsub noscript loading stale] (0 0 0) pubsub "Unsubscribe from channels." => unsubscribe;
