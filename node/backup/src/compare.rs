@@ -14,14 +14,14 @@ pub mod existing;
 mod stored;
 
 use crate::cut::Cluster;
-use crate::import::Settings;
+use crate::import::{LIBRARIES_LEFT_OUT, Settings};
 use crate::rows::RowClient;
 use crate::source::{DumpedValue, HEARTBEAT_KEY, KeyCount, KeyReader, ScanCursor, Source};
 use crate::{Error, ErrorKind, Progress, Result};
 use bytes::Bytes;
 use digest::KeyDigest;
 use flotilla_client::internal::protocol::spans::{KeySpan, split_stored_key};
-use flotilla_rdb::Key;
+use flotilla_rdb::{Key, functions};
 use futures_util::future::LocalBoxFuture;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -98,6 +98,9 @@ impl fmt::Display for Difference {
             Mismatch::Deadline => "has another deadline",
             Mismatch::Groups => "has other consumer groups or pending entries",
         };
+        if functions::is_key(self.database, &self.name) {
+            return write!(f, "the set of libraries of functions {problem}");
+        }
         let name = self.name.escape_ascii().to_string();
         write!(f, "`{name:.200}` in database {} {problem}", self.database)
     }
@@ -249,7 +252,9 @@ impl Comparison {
             allows_later_deadlines: true,
             verdict: Verdict::default(),
         };
-        let in_cluster = stored::count(&comparison.rows, &settings, comparison.horizon_ms()).await?;
+        let mut in_cluster = stored::count(&comparison.rows, &settings, comparison.horizon_ms()).await?;
+        in_cluster.remove(&functions::DATABASE);
+        comparison.plan_libraries()?;
         if let Some(refusal) = &comparison.reader.refusal {
             let warning = format!("no value was compared, because {refusal}");
             comparison.verdict.warnings.push(warning);
@@ -260,6 +265,16 @@ impl Comparison {
             comparison.plan(database, source, stored, depth);
         }
         Ok(comparison)
+    }
+
+    /// Adds the pass that compares the libraries of functions, or a warning if the move leaves them out.
+    fn plan_libraries(&mut self) -> Result<()> {
+        if self.settings.target_database().is_none() {
+            self.include(&[(functions::DATABASE, functions::key().name)].into());
+        } else if block_in_place(|| self.reader.shard_with_libraries())?.is_some() {
+            self.verdict.warnings.push(LIBRARIES_LEFT_OUT.to_owned());
+        }
+        Ok(())
     }
 
     /// Adds the counts and the passes of one `database` of the source.

@@ -17,6 +17,7 @@ mod control;
 mod dialect;
 mod fetched;
 mod finish;
+mod functions;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod late;
@@ -293,7 +294,7 @@ impl Follower {
         }
         mirror.raise(spool.path_in_fence(), checkpoint.replaces).await?;
         // Even an empty target may have expired keys, which would be visible behind this fence.
-        mirror.clear(checkpoint.step, None).await
+        mirror.clear(checkpoint.step).await
     }
 
     async fn try_follow(&mut self) -> Result<()> {

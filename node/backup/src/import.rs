@@ -36,6 +36,10 @@ use crate::{Error, Progress, Result, pieces};
 use fence::ImportFence;
 use futures_util::future::LocalBoxFuture;
 
+/// The warning for libraries of functions that an import leaves out.
+pub const LIBRARIES_LEFT_OUT: &str = "the libraries of functions are left out, because only one database is \
+    imported: copy them with FUNCTION DUMP and FUNCTION RESTORE";
+
 impl Import {
     /// Checks that the cluster accepts the collections of the inputs from this client. It changes no key.
     ///
@@ -76,7 +80,7 @@ impl Import {
         let mut step = 0;
         ImportFence::clear_within(cluster, &self.settings.scope()).await?;
         mirror.raise(None, true).await?;
-        mirror.clear(step, None).await?;
+        mirror.clear(step).await?;
         let mut windows = Windows::read(self, true);
         while let Some(window) = windows.next().await? {
             step += INSTALL_STEPS;

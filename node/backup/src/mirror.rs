@@ -62,7 +62,7 @@ impl Mirror {
         };
         Err(match refusal {
             SpanRefusal::NotEmpty => conflict(
-                "the target of the import has keys".to_owned(),
+                "the target of the import has keys, or libraries of functions".to_owned(),
                 "choose an empty database with --database, or delete the keys with --replace",
             ),
             SpanRefusal::Fenced(other) => conflict(
@@ -84,9 +84,17 @@ impl Mirror {
         self.send(&self.spans, step, Some(Vec::new())).await
     }
 
-    /// Deletes the keys of `database`, or all fenced keys if it is `None`.
-    pub(crate) async fn clear(&self, step: u64, database: Option<u16>) -> Result<()> {
-        let spans = database.map_or_else(|| self.spans.clone(), |_| scope_of(database).spans());
+    /// Deletes all fenced keys.
+    pub(crate) async fn clear(&self, step: u64) -> Result<()> {
+        self.send(&self.spans, step, None).await
+    }
+
+    /// Deletes the fenced keys that a flush of `database`, or of all databases, deletes.
+    pub(crate) async fn flush(&self, step: u64, database: Option<u16>) -> Result<()> {
+        let flushed = database.map_or_else(Scope::visible_spans, |_| scope_of(database).spans());
+        let within =
+            |fenced: &KeySpan| Vec::from_iter(flushed.iter().filter_map(|span| span.overlap(fenced)));
+        let spans: Vec<KeySpan> = self.spans.iter().flat_map(within).collect();
         self.send(&spans, step, None).await
     }
 

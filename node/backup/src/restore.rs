@@ -398,9 +398,10 @@ impl Restore {
         let may_undo = self.settings.share == Share::WHOLE || matches!(failure, SpanError::Refused(_));
         let is_undone = may_undo && self.undo_fence().await.is_ok_and(|is_undone| is_undone);
         let error = match failure {
-            SpanError::Refused(SpanRefusal::NotEmpty) => {
-                not_empty("which are new, have just expired, or are in a database beyond resp.databases")
-            }
+            SpanError::Refused(SpanRefusal::NotEmpty) => not_empty(
+                "which are new, have just expired, or are in a database beyond resp.databases, or it has \
+                     libraries of functions, which FUNCTION FLUSH deletes",
+            ),
             SpanError::Refused(SpanRefusal::Fenced(name)) => {
                 let other = self.fences().await.ok().and_then(|fences| fences.foreign);
                 other.map_or_else(|| other_restore(&name), |other| other_fence(&other))

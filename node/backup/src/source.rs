@@ -18,6 +18,7 @@ mod databases;
 mod expirations;
 mod guard;
 mod keys;
+mod libraries;
 mod link;
 mod notifications;
 mod replication;

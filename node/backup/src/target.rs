@@ -19,8 +19,11 @@ pub struct Limits {
 
 impl Limits {
     /// Returns the limits that a cluster needs to accept one key. If the key has a `piece`, `value` is the head of
-    /// a collection, to which no limit applies.
+    /// a collection, to which no limit applies. The libraries of functions need none either.
     pub(crate) fn needed_by(database: u16, key: &[u8], value: &[u8], piece: Option<&Piece>) -> Limits {
+        if piece.is_some() && flotilla_rdb::functions::is_key(database, key) {
+            return Limits::default();
+        }
         Limits {
             key_bytes: key.len() as u64,
             value_bytes: if piece.is_none() { value.len() as u64 } else { 0 },

@@ -14,7 +14,7 @@ use flotilla_backup::Progress;
 use flotilla_backup::compare::existing;
 use flotilla_backup::follower::{Phase, Spool};
 use flotilla_backup::import::fence::ImportFence;
-use flotilla_backup::import::{Import, Settings};
+use flotilla_backup::import::{Import, LIBRARIES_LEFT_OUT, Settings};
 use flotilla_backup::source::{Source, SourceSurvey};
 use flotilla_client::internal::protocol::spans::KeySpan;
 use flotilla_config::exit::{Code, Failure};
@@ -66,6 +66,9 @@ async fn copy(arguments: &ImportOptions, source: Option<Source>, format: Format)
     })
     .await?;
     survey.left_behind.extend(&import.left_behind);
+    if import.leaves_libraries && survey.warnings.insert(LIBRARIES_LEFT_OUT.to_owned()) {
+        format.warn(LIBRARIES_LEFT_OUT);
+    }
     if import.summary.entries + import.summary.expired == 0 && !survey.left_behind.is_empty() {
         let numbers: Vec<String> = survey.left_behind.keys().map(u16::to_string).collect();
         let hint = format!(

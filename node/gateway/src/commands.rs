@@ -17,6 +17,7 @@ mod direct;
 pub(crate) mod direct_replies;
 pub(crate) mod dump;
 pub(crate) mod exec_program;
+mod function;
 mod geo;
 pub(crate) mod hash;
 pub(crate) mod help;

@@ -37,6 +37,19 @@ pub(crate) fn piece_of(range: &RangeRoute, start: &Bytes, end: Option<&Bytes>) -
         .then_some(RangeRoute { group, start, end })
 }
 
+/// Returns the parts of `ranges` that lie within the ascending `spans`, in key order.
+pub(crate) fn pieces_within(ranges: &[RangeRoute], spans: &[(Bytes, Option<Bytes>)]) -> Vec<RangeRoute> {
+    let mut pieces = Vec::new();
+    for range in ranges {
+        pieces.extend(
+            spans
+                .iter()
+                .filter_map(|(start, end)| piece_of(range, start, end.as_ref())),
+        );
+    }
+    pieces
+}
+
 impl Database {
     /// The database with which a connection starts.
     pub(crate) const ZERO: Database = Database(0);
@@ -90,16 +103,7 @@ impl Database {
 
     /// Returns the parts of `ranges` that belong to the database, in key order.
     pub(crate) fn pieces(self, ranges: &[RangeRoute]) -> Vec<RangeRoute> {
-        let spans = database::spans(self.0);
-        let mut pieces = Vec::new();
-        for range in ranges {
-            pieces.extend(
-                spans
-                    .iter()
-                    .filter_map(|(start, end)| piece_of(range, start, end.as_ref())),
-            );
-        }
-        pieces
+        pieces_within(ranges, &database::spans(self.0))
     }
 
     /// Returns one part for each of `ranges` that can hold keys of the database from `start` to `end`, in key order. A

@@ -19,7 +19,8 @@
 //! 4. `clients` holds what a node knows about its connections, such as the keys that they wait for or cache.
 //! 5. `pubsub` carries published messages and keyspace events between nodes, and `discovery` chooses the
 //!    nodes that Sentinel and Cluster clients use.
-//! 6. `scripts` caches Lua scripts, and runs them for the router's programs.
+//! 6. `scripts` caches Lua scripts, and runs them for the router's programs. `functions` has the node's
+//!    copy of the libraries of functions.
 //! 7. `diagnostics` collects what INFO, MONITOR and ACL LOG show, and `node` is the state that all
 //!    connections share.
 //! 8. `dispatch` runs the commands that are not one request, and `login` determines the user of
@@ -43,6 +44,7 @@ mod discovery;
 mod dispatch;
 mod fairness;
 mod fanout;
+mod functions;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod limits;

@@ -219,6 +219,18 @@ pub const CACHED_SCRIPT_BYTES_MAX: usize = 64 << 20;
 /// The time for which a script must have run before SCRIPT KILL stops it. It exceeds `LATER_PROGRAM_TIME_MAX`, so a
 /// killed script is the first of its batch and is not run again.
 pub(crate) const SCRIPT_KILL_AGE_MIN: Duration = Duration::from_millis(150);
+/// The maximum size of all libraries of functions, in bytes. Every node keeps them in memory.
+pub const LIBRARIES_BYTES_MAX: usize = 8 << 20;
+/// The size with which a function counts against that limit, in addition to its name and its description.
+pub(crate) const FUNCTION_BYTES: usize = 256;
+/// The time in which a library must register its functions, as in Redis.
+pub(crate) const LIBRARY_LOAD_TIME_MAX: Duration = Duration::from_millis(500);
+/// The maximum size of a library whose functions may run inline, in bytes. Each thread compiles it only once.
+pub(crate) const INLINE_LIBRARY_BYTES_MAX: usize = 256 << 10;
+/// The time for which a node relies on its copy of the libraries (`functions.rs`). All nodes must use the same value.
+pub(crate) const FUNCTION_LEASE: Duration = Duration::from_secs(2);
+/// The number of bytes of a running command that FUNCTION STATS shows.
+pub(crate) const RUNNING_COMMAND_BYTES_MAX: usize = 256;
 /// The size of an answer, in bytes, from which a program's thread encodes the reply instead of the connection's.
 pub(crate) const PRERENDERED_BYTES_MIN: usize = 256 << 10;
 

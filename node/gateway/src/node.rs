@@ -16,6 +16,7 @@ use crate::discovery::sentinel::{Sentinel, SentinelOptions};
 use crate::fairness::log_limit::LogLimit;
 use crate::fairness::workload::Workload;
 use crate::fanout::cursors::Cursors;
+use crate::functions::Functions;
 use crate::limits::REFUSAL_LOG_INTERVAL;
 use crate::memory::ClientMemory;
 use crate::peer_call::PeerCallKind;
@@ -181,6 +182,7 @@ pub(crate) struct Node {
     pub(crate) program_rounds: Arc<tokio::sync::Semaphore>,
     pub(crate) router: Arc<Router>,
     pub(crate) scripts: Arc<Scripts>,
+    pub(crate) functions: Arc<Functions>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) key_counts: Arc<KeyCounts>,
     pub(crate) lobby: Arc<Lobby>,
@@ -217,6 +219,11 @@ impl Node {
         ));
         let node = Node {
             notifier: Notifier::new(service.clone(), bus.clone(), trackers, &options.keyspace_events),
+            functions: Arc::new(Functions::new(
+                service.clone(),
+                router.clone(),
+                options.guard.clone(),
+            )),
             sentinel,
             router,
             scripts,
@@ -331,6 +338,7 @@ fn listen(node: &Node) {
     let sentinel = Arc::downgrade(&node.sentinel);
     let bus = Arc::downgrade(&node.bus);
     let scripts = Arc::downgrade(&node.scripts);
+    let functions = Arc::downgrade(&node.functions);
     let notifier = Arc::downgrade(&node.notifier);
     let runtime = tokio::runtime::Handle::try_current().ok();
     node.service.listen(Box::new(move |message, respond| {
@@ -357,6 +365,10 @@ fn listen(node: &Node) {
                     Some((scripts, request)) => scripts.serve(request, respond),
                     None => respond(None),
                 }
+            }
+            PeerCallKind::FunctionsChanged => {
+                functions.upgrade().inspect(|functions| functions.end_lease());
+                respond(Some(Bytes::new()));
             }
             PeerCallKind::PollReadiness => match sentinel.upgrade() {
                 Some(sentinel) => respond(sentinel.respond(&message)),

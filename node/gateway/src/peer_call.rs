@@ -29,6 +29,8 @@ pub(crate) enum PeerCallKind {
     LoadScript = 0x41,
     /// A request to empty the cache of scripts.
     FlushScripts = 0x42,
+    /// A notification that the libraries of functions have changed. It needs `ATOMIC_LEVEL`.
+    FunctionsChanged = 0x43,
     /// A poll for the node's readiness and addresses, or an exchange of the nodes that clients should use.
     PollReadiness = 0x50,
     /// A request of CLIENT LIST, KILL or UNBLOCK.
@@ -38,7 +40,7 @@ pub(crate) enum PeerCallKind {
 }
 
 impl PeerCallKind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Publish,
         Self::ListSubscriptions,
         Self::CountSubscribers,
@@ -47,6 +49,7 @@ impl PeerCallKind {
         Self::FindScript,
         Self::LoadScript,
         Self::FlushScripts,
+        Self::FunctionsChanged,
         Self::PollReadiness,
         Self::ClientRequest,
         Self::PollJournal,

@@ -54,6 +54,11 @@ pub(crate) fn lua_budget(budget: Rc<ScriptBudget>) -> Rc<dyn Budget> {
     Rc::new(LuaBudget(budget))
 }
 
+/// Calls `run` with this thread's engine, for code that SCRIPT KILL need not stop.
+pub(crate) fn with_thread_engine<T>(run: impl FnOnce(&mut Engine) -> T) -> T {
+    ENGINE.with_borrow_mut(run)
+}
+
 struct LuaBudget(Rc<ScriptBudget>);
 
 impl Budget for LuaBudget {

@@ -32,6 +32,7 @@ mod expansion;
 mod failover;
 mod fences;
 mod forms;
+mod functions;
 mod hash;
 mod held_reads;
 mod honesty;
@@ -718,7 +719,7 @@ including the command's name. A negative arity is a minimum, so -2 means at leas
 const DIFFERENCES_INTRODUCTION: &str = "
 ## Differences from Redis
 
-A command that the tables above do not list is missing. That includes `FUNCTION`, `MIGRATE`, `SWAPDB`,
+A command that the tables above do not list is missing. That includes `MIGRATE`, `SWAPDB`,
 the commands of replication, and the arrays and modules of Redis 8. No key is ever evicted.
 
 | command | difference |

@@ -74,6 +74,7 @@ pub mod description;
 mod encoding;
 mod events;
 pub mod feature_level;
+pub mod functions;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod growth;

@@ -5,7 +5,7 @@ use crate::{
 };
 use bytes::Bytes;
 
-/// Reads `bytes` as a file and as a payload, and returns `true` if either is valid. A file is parsed before
+/// Reads `bytes` as a file and as both kinds of payloads, and returns `true` if one is valid. A file is parsed before
 /// its checksum is verified, so a fuzzer reaches all encodings.
 ///
 /// # Panics
@@ -18,7 +18,9 @@ pub fn rdb(bytes: &[u8]) -> bool {
         is_open = matches!(event, Event::Begin(_) | Event::Element(_));
         true
     });
-    is_file.is_ok() || read_payload(bytes, &mut |_| true).is_ok()
+    is_file.is_ok()
+        || read_payload(bytes, &mut |_| true).is_ok()
+        || crate::functions::read_payload(bytes).is_ok()
 }
 
 /// Returns valid inputs for [`rdb`]: an export, and files with the encodings that only Redis writes.

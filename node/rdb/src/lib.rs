@@ -14,9 +14,11 @@
 //! * `reader.rs` reads the structure of a file or a payload, and `value.rs` and `stream.rs` read the values.
 //! * `input.rs` reads numbers and strings, and `packed.rs` the compact lists inside such strings.
 //! * `writer.rs` writes files and payloads, and `payload_file.rs` joins payloads into a file.
+//! * `functions.rs` presents the libraries of functions as one key.
 //! * `slots.rs` hashes keys as Redis Cluster does.
 
 mod error;
+pub mod functions;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod input;

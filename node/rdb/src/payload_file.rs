@@ -3,7 +3,7 @@
 //! A payload is the record of a key without its name, followed by a version and a checksum.
 
 use crate::error::Error;
-use crate::numbers::{DATABASE, DEADLINE_MS, END, VALKEY_VERSION};
+use crate::numbers::{DATABASE, DEADLINE_MS, END, FUNCTIONS, VALKEY_VERSION};
 use crate::reader::open_payload;
 use crc_fast::{CrcAlgorithm, Digest};
 use std::io::{self, Write};
@@ -62,6 +62,20 @@ impl<'w> PayloadFile<'w> {
         }
         let length = (name.len() as u64).to_be_bytes();
         Ok(self.write(&[&[*encoding, LONG_LENGTH], &length, name, value])?)
+    }
+
+    /// Appends the library of functions with this `source`. The libraries must follow all keys.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written.
+    pub fn add_library(&mut self, source: &[u8]) -> io::Result<()> {
+        self.begin(EMPTY_VERSION)?;
+        self.write(&[
+            &[FUNCTIONS, LONG_LENGTH],
+            &(source.len() as u64).to_be_bytes(),
+            source,
+        ])
     }
 
     /// Ends the file, and flushes it.

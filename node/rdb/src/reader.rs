@@ -1,6 +1,7 @@
 //! Reads the structure of a file, or of a payload of DUMP.
 
 use crate::error::Error;
+use crate::functions;
 use crate::input::{Input, STRING_BYTES_MAX};
 use crate::model::{Event, Key, Kind, Visit};
 use crate::numbers::{self, CHECKSUM_VERSION, VALKEY_VERSION};
@@ -90,9 +91,21 @@ fn kind_of(input: &Input<'_>, version: u16, record: u8) -> Result<Kind, Error> {
 fn read_records(input: &mut Input<'_>, version: u16, visit: Visit<'_>) -> Result<(), Error> {
     let mut database = 0;
     let mut deadline = None;
+    let mut previous = None;
     loop {
         input.has_skipped = false;
-        match input.byte()? {
+        let record = input.byte()?;
+        // Consecutive libraries form one key.
+        let continues = match (
+            previous.replace(record) == Some(numbers::FUNCTIONS),
+            record == numbers::FUNCTIONS,
+        ) {
+            (false, true) => visit(Event::Begin(functions::key())),
+            (true, false) => visit(Event::End),
+            _ => true,
+        };
+        continues.then_some(()).ok_or(Error::Stopped)?;
+        match record {
             numbers::END => return Ok(()),
             numbers::DATABASE => {
                 let number = u16::try_from(input.number()?);
@@ -123,16 +136,8 @@ fn read_records(input: &mut Input<'_>, version: u16, visit: Visit<'_>) -> Result
                 input.repeat(|input| input.skip(4).and_then(|()| input.skip_module_values()))?
             }
             numbers::FUNCTIONS => {
-                // The first line of a library has its name.
-                let mut name = input.string()?;
-                name.truncate(name.iter().take_while(|byte| **byte != b'\n').count());
-                let key = Key {
-                    name,
-                    ..Key::default()
-                };
-                if !(visit(Event::Begin(key)) && visit(Event::Unsupported("libraries of functions"))) {
-                    return Err(Error::Stopped);
-                }
+                let field = functions::field_of(functions::read_source(input)?);
+                visit(Event::Element(field)).then_some(()).ok_or(Error::Stopped)?;
             }
             encoding => {
                 let kind = kind_of(input, version, encoding)?;

@@ -62,8 +62,7 @@ fn compact_encodings_are_expanded_and_other_types_are_reported() {
     });
     assert_eq!(
         shown.collect::<Vec<_>>().join(", "),
-        "aaaaaaaaaaaaaaaaaaaa, -1, 7, 2, a, b, -1, until 1, keys of modules, arrays, \
-         libraries of functions"
+        "aaaaaaaaaaaaaaaaaaaa, -1, 7, 2, a, b, -1, until 1, keys of modules, arrays"
     );
 }
 

@@ -3,8 +3,9 @@
 //! Version 9 has no room for the counters from which a consumer group's lag is computed, so Redis estimates
 //! them. A hash whose fields have deadlines gets the encoding of Redis 7.4, which that version and later ones
 //! accept in a file of any version. A transaction stores its answers on all replicas, so the payload for a
-//! given value must never change.
+//! given value must never change. A file with libraries of functions needs Redis 7.0 or later.
 
+use crate::functions;
 use crate::model::{Element, EntryId, Group, Key, Kind};
 use crate::numbers;
 use crate::packed::ListpackWriter;
@@ -25,6 +26,8 @@ pub struct Writer {
     database: Option<u16>,
     kind: Kind,
     has_deadlines: bool,
+    /// Whether the current key holds the libraries of functions, which a file has as records of their own.
+    is_libraries: bool,
     /// The number of the current key's elements that were announced, and that were written.
     counts: (u64, u64),
     /// The entries of a stream that do not fill a listpack yet.
@@ -43,6 +46,7 @@ impl Writer {
             database: None,
             kind: Kind::String,
             has_deadlines: false,
+            is_libraries: false,
             counts: (0, 0),
             entries: Vec::new(),
             groups: Vec::new(),
@@ -64,6 +68,11 @@ impl Writer {
         self.kind = key.kind;
         self.counts = (length, 0);
         self.has_deadlines = has_deadlines;
+        self.is_libraries =
+            self.is_file && key.kind == Kind::Hash && functions::is_key(key.database, &key.name);
+        if self.is_libraries {
+            return;
+        }
         if self.is_file && self.database != Some(key.database) {
             self.database = Some(key.database);
             self.out.put_u8(numbers::DATABASE);
@@ -104,6 +113,7 @@ impl Writer {
                 self.string(&name);
                 self.out.put_f64_le(score);
             }
+            Element::Field(_, source, _) if self.is_libraries => self.library(&source),
             Element::Field(name, value, deadline) => {
                 if self.has_deadlines {
                     self.number(deadline.map_or(0, |deadline| deadline.max(1)));
@@ -150,15 +160,26 @@ impl Writer {
     }
 
     /// Returns the rest of the output, which ends with the checksum.
-    pub fn finish(mut self) -> Vec<u8> {
+    pub fn finish(self) -> Vec<u8> {
+        self.finish_as(VERSION)
+    }
+
+    /// Returns the rest of the output as [`Self::finish`] does. A payload gets this `version`.
+    pub(crate) fn finish_as(mut self, version: u16) -> Vec<u8> {
         if self.is_file {
             self.out.put_u8(numbers::END);
         } else {
-            self.out.put_u16_le(VERSION);
+            self.out.put_u16_le(version);
         }
         let mut rest = self.take();
         rest.put_u64_le(self.digest.finalize());
         rest
+    }
+
+    /// Writes the record of a library of functions.
+    pub(crate) fn library(&mut self, source: &[u8]) {
+        self.out.put_u8(numbers::FUNCTIONS);
+        self.string(source);
     }
 
     fn number(&mut self, number: u64) {

@@ -22,6 +22,11 @@ pub(crate) const EDITS: &[Edit] = &[
     // Allocate one closure for each C function without upvalues, instead of one each time that it is pushed.
     edit("lapi.c", "lua_CFunction fn, int n) {", "@ if (n == 0) { push_shared_function(L, fn); return; }"),
 
+    // Make a tail call between a script and `sandbox.lua`, whose globals differ, an ordinary call. `redis.call` is a Lua
+    // function, so `return redis.call(...)` would otherwise discard the frame whose line an error must name.
+    edit("lvm.c", "/* tail call: put new frame in place of previous one */",
+        "if (ci_func(L->ci)->l.env != cl->env) { nexeccalls++; goto reentry; } @"),
+
     // Keep the collector from raising an error, because `mlua` runs it outside protected calls.
     edit("lgc.c", "if (g->tmudata) {", "if (g->tmudata && may_finalize(L)) {"),
 

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value as LuaValue, VmState};
 
 use crate::context::{Budget, Context, KillSwitch, Limits, Stop};
-use crate::errors::{self, SANDBOX_CHUNK, SCRIPT_CHUNK};
+use crate::errors::{self, LIBRARY_CHUNK, SANDBOX_CHUNK, SCRIPT_CHUNK};
 use crate::host::{Host, Value};
-use crate::script::Script;
+use crate::script::{Script, ScriptKind};
 use crate::{bridge, compile, convert, library};
 
 /// How many steps of Lua pass between two checks of the limits. `build/embedded.c` defines a step.
@@ -44,10 +44,13 @@ pub struct Engine {
     environment: Table,
     /// The function of `sandbox.lua` that runs a compiled script.
     runner: Function,
+    /// The counterparts of `environment` and `runner` for libraries, from `functions.lua`.
+    library_environment: Table,
+    library_runner: Function,
     cache: HashMap<String, CompiledScript>,
     /// Lua's parser does not protect the chunk name from the garbage collector (CVE-2025-49844). Strings are
-    /// interned, so this reference does.
-    _chunk_name: LuaString,
+    /// interned, so these references do.
+    _chunk_names: [LuaString; 2],
 }
 
 struct CompiledScript {
@@ -75,19 +78,27 @@ impl Engine {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let context = Rc::new(Context::new(lua.weak()));
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name(SANDBOX_CHUNK);
-        let (environment, runner) = sandbox.call(library::create(&lua, &context)?)?;
+        let (environment, runner, internals): (_, _, Table) =
+            sandbox.call(library::create(&lua, &context)?)?;
+        let functions = lua.load(include_str!("functions.lua")).set_name(SANDBOX_CHUNK);
+        let (library_environment, library_runner) = functions.call(internals)?;
         let hook_context = Rc::clone(&context);
         lua.set_global_hook(
             HookTriggers::new().every_nth_instruction(HOOK_STEPS),
             move |_, _| hook_context.check().map(|()| VmState::Continue),
         )?;
         Ok(Engine {
-            _chunk_name: lua.create_string(SCRIPT_CHUNK)?,
+            _chunk_names: [
+                lua.create_string(SCRIPT_CHUNK)?,
+                lua.create_string(LIBRARY_CHUNK)?,
+            ],
             cache: HashMap::new(),
             lua,
             context,
             environment,
             runner,
+            library_environment,
+            library_runner,
         })
     }
 
@@ -164,14 +175,19 @@ impl Engine {
             return Ok(cached.function.clone());
         }
         let source_bytes = script.code().len();
+        let (environment, what) = if script.kind == ScriptKind::Eval {
+            (&self.environment, "script (new function)")
+        } else {
+            (&self.library_environment, "function")
+        };
         let function = self
             .context
             .reserve_buffer(source_bytes.min(compile::CODE_BYTES_MAX) * COMPILE_BYTES_PER_BYTE)
             .and_then(|()| self.allow_growth(COMPILE_BYTES_MAX))
-            .and_then(|()| compile::compile(&self.lua, script.code(), &self.environment))
+            .and_then(|()| compile::compile(&self.lua, script.code(), script.chunk_name(), environment))
             .map_err(|error| {
                 let cause = errors::describe(&self.context, &error);
-                errors::one_line(format!("ERR Error compiling script (new function): {cause}").as_bytes())
+                errors::one_line(format!("ERR Error compiling {what}: {cause}").as_bytes())
             })?;
         self.evict_for(source_bytes);
         self.cache.insert(
@@ -216,7 +232,12 @@ impl Engine {
         let (is_ok, result, line): (bool, LuaValue, Option<usize>) = lua.scope(|scope| {
             let host = scope.create_function(|lua, request| bridge::serve(lua, context, &host, request))?;
             context.poll.replace(Some(host.clone()));
-            let result = self.runner.call((function, keys, arguments, host));
+            let result = if script.kind == ScriptKind::Eval {
+                self.runner.call((function, keys, arguments, host))
+            } else {
+                let name = script.function_name();
+                self.library_runner.call((function, keys, arguments, host, name))
+            };
             context.poll.replace(None);
             result
         })?;
@@ -232,8 +253,11 @@ impl Engine {
             }
             _ => b"ERR unknown error".to_vec(),
         };
-        if let Some(line) = line {
-            text.extend(format!(" script: {}, on {SCRIPT_CHUNK}:{line}.", script.sha()).as_bytes());
+        if script.kind == ScriptKind::Library {
+            text.splice(..0, *b"ERR Error registering functions: ");
+        } else if let Some(line) = line {
+            let name = script.function_name().unwrap_or(script.sha());
+            text.extend(format!(" script: {name}, on {}:{line}.", script.chunk_name()).as_bytes());
         }
         Ok(Value::Error(errors::one_line(&text)))
     }

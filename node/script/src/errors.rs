@@ -6,21 +6,24 @@ use crate::context::{Context, Stop};
 
 /// The chunk name of every script.
 pub(crate) const SCRIPT_CHUNK: &str = "@user_script";
-/// The chunk name of `sandbox.lua`.
+/// The chunk name of every library of functions.
+pub(crate) const LIBRARY_CHUNK: &str = "@user_function";
+/// The chunk name of `sandbox.lua` and `functions.lua`.
 pub(crate) const SANDBOX_CHUNK: &str = "@sandbox";
 /// The value that Lua raises when an allocation fails.
 const NO_MEMORY: &[u8] = b"not enough memory";
 /// How many frames are searched for the script's position.
 const FRAMES_MAX: usize = 64;
 
-/// Returns the current line of the innermost function of the script. If `skips_native` is `false`, the search
-/// ends at a native function, because Lua gives no position to the errors of a function that `pcall` called.
-fn script_line(lua: &Lua, skips_native: bool) -> Option<usize> {
+/// Returns the chunk name and the current line of the innermost function of the script. If `skips_native` is `false`,
+/// the search ends at a native function, because Lua gives no position to the errors of a function that `pcall` called.
+fn script_line(lua: &Lua, skips_native: bool) -> Option<(&'static str, usize)> {
     for level in 1..FRAMES_MAX {
         let (line, is_native) = lua.inspect_stack(level, |frame| {
             let source = frame.source();
-            let is_script = source.source.as_deref() == Some(SCRIPT_CHUNK);
-            (frame.current_line().filter(|_| is_script), source.what == "C")
+            let mut chunks = [SCRIPT_CHUNK, LIBRARY_CHUNK].into_iter();
+            let chunk = chunks.find(|chunk| source.source.as_deref() == Some(chunk));
+            (chunk.zip(frame.current_line()), source.what == "C")
         })?;
         if line.is_some() || (is_native && !skips_native) {
             return line;
@@ -29,8 +32,8 @@ fn script_line(lua: &Lua, skips_native: bool) -> Option<usize> {
     None
 }
 
-fn position(line: Option<usize>) -> String {
-    line.map_or_else(String::new, |line| format!("user_script:{line}: "))
+fn position(line: Option<(&str, usize)>) -> String {
+    line.map_or_else(String::new, |(chunk, line)| format!("{}:{line}: ", &chunk[1..]))
 }
 
 /// Adds the caller's position to the error of a library function.
@@ -83,7 +86,8 @@ pub(crate) fn uncaught(lua: &Lua, context: &Context, error: Value) -> Result<(Ve
             None => format!("ERR {}", other.to_string()?).into_bytes(),
         },
     };
-    Ok((until_nul(&text).to_vec(), script_line(lua, true)))
+    let line = script_line(lua, true).map(|(_, line)| line);
+    Ok((until_nul(&text).to_vec(), line))
 }
 
 /// Returns the table that represents an error reply. A text of one word gets the code `ERR`.

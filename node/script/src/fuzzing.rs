@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-use crate::{CommandArguments, Engine, Host, Interrupted, Limits, Script, Value};
+use crate::{CommandArguments, Engine, Host, Interrupted, LibrarySource, Limits, Script, Value};
 
 /// One script for each decoder. It returns 1 if the input is valid, and 0 if a guarantee is broken.
 const DECODERS: [&str; 4] = [
@@ -45,7 +45,7 @@ pub fn script_decoders(bytes: &[u8]) -> bool {
         return false;
     };
     let Some(source) = DECODERS.get(usize::from(selector) % (DECODERS.len() + 1)) else {
-        return Script::new(input).is_ok();
+        return Script::new(input).is_ok() || LibrarySource::new(input).is_ok();
     };
     let script = Script::new(source.as_bytes()).expect("the script has no shebang");
     let parts: Vec<&[u8]> = input.splitn(2, |&byte| byte == b'\n').collect();

@@ -5,6 +5,7 @@
 //!
 //! * `engine.rs` owns the Lua state, and `compile.rs` compiles scripts.
 //! * `sandbox.lua` builds the environment that scripts see, and `library/` has the functions written in Rust.
+//! * `functions.rs` and `functions.lua` add the libraries of functions that FCALL calls.
 //! * `bridge.rs` passes calls to the host, and `convert.rs` converts replies in both directions.
 //! * `context.rs` enforces the limits of a run, and `errors.rs` produces Redis's error texts.
 //! * `../build/` compiles Lua itself, with changes that make it count its work.
@@ -15,6 +16,7 @@ mod context;
 mod convert;
 mod engine;
 mod errors;
+mod functions;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod host;
@@ -29,6 +31,7 @@ pub use compile::CODE_BYTES_MAX;
 pub use context::{Budget, KillSwitch, Limits, Stop};
 pub use engine::{CompileError, Engine};
 pub use errors::one_line;
+pub use functions::{LibrarySource, RegisteredFunction};
 pub use host::{CommandArguments, Host, Interrupted, Value};
 pub use number::format_double;
 pub use script::Script;

@@ -1,5 +1,5 @@
 -- Builds the environment of scripts. Takes the functions of `library/`, and returns the table that scripts see
--- as their globals and the function that runs a script.
+-- as their globals, the function that runs a script, and the values that `functions.lua` needs.
 --
 -- A script reaches only the values that this file puts into `globals`. The wrappers call the original functions
 -- through locals of the same name, because Lua uses that name in the messages about bad arguments.
@@ -323,4 +323,7 @@ local function run(script, keys, arguments, current_host)
   return is_ok, result, error_line
 end
 
-return environment, run
+return environment, run, {
+  contents = contents, fail = fail, globals = globals, is_text = is_text, read_only = read_only, redis = redis,
+  reject_read = reject_read, reject_write = reject_write, run = run,
+}

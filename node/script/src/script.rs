@@ -1,5 +1,9 @@
 //! The text of a script, with its SHA-1 and the flags of its shebang line.
 
+use std::sync::Arc;
+
+use crate::errors::{LIBRARY_CHUNK, SCRIPT_CHUNK};
+
 /// The flags that Redis 7.0 accepts. Only `no-writes` has an effect here.
 const FLAGS: [&[u8]; 5] = [
     b"no-writes",
@@ -9,14 +13,26 @@ const FLAGS: [&[u8]; 5] = [
     b"allow-cross-slot-keys",
 ];
 
+/// The way in which the code of a [`Script`] is run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ScriptKind {
+    /// The code is the script, as for EVAL.
+    Eval,
+    /// The code is a library, and the reply describes the functions that it registers.
+    Library,
+    /// The code is a library, whose function of this name is called.
+    Function(String),
+}
+
 /// A script whose shebang line, if it has one, is valid. It may still fail to compile.
 #[derive(Clone, Debug)]
 pub struct Script {
-    source: Box<[u8]>,
-    sha: String,
+    pub(crate) source: Arc<[u8]>,
+    pub(crate) sha: String,
     /// The length of the shebang without its line feed, or 0 if there is none.
-    shebang_bytes: usize,
-    has_no_writes: bool,
+    pub(crate) shebang_bytes: usize,
+    pub(crate) has_no_writes: bool,
+    pub(crate) kind: ScriptKind,
 }
 
 impl Script {
@@ -38,6 +54,7 @@ impl Script {
             sha: Script::sha_of(source),
             shebang_bytes,
             has_no_writes,
+            kind: ScriptKind::Eval,
         })
     }
 
@@ -64,6 +81,22 @@ impl Script {
     /// Returns `true` if the source starts with a shebang line.
     pub fn has_shebang(&self) -> bool {
         self.shebang_bytes > 0
+    }
+
+    /// Returns the name of the function that the script calls, if it belongs to a library.
+    pub fn function_name(&self) -> Option<&str> {
+        match &self.kind {
+            ScriptKind::Function(name) => Some(name),
+            ScriptKind::Eval | ScriptKind::Library => None,
+        }
+    }
+
+    /// Returns the chunk name under which the code is compiled.
+    pub(crate) fn chunk_name(&self) -> &'static str {
+        match self.kind {
+            ScriptKind::Eval => SCRIPT_CHUNK,
+            ScriptKind::Library | ScriptKind::Function(_) => LIBRARY_CHUNK,
+        }
     }
 
     /// Returns the Lua code. It includes the shebang's line feed, so that line numbers match the source.
@@ -97,7 +130,7 @@ fn parse_shebang(line: &[u8]) -> Result<bool, Vec<u8>> {
 }
 
 /// Splits `line` at white space and removes quotes. Returns `None` if a quote is unbalanced or inside a word.
-fn split_words(mut line: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub(crate) fn split_words(mut line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut words = Vec::new();
     while !line.is_empty() {
         let end = line

@@ -2,6 +2,7 @@
 //! RESTORE.
 
 mod checks;
+mod functions;
 mod harm;
 mod page;
 mod proxies;

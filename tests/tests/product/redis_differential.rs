@@ -6,6 +6,7 @@
 //! the in-memory service.
 
 mod acl;
+mod functions;
 pub(crate) mod layouts;
 mod newer;
 mod races;

@@ -15,7 +15,7 @@ const TRANSFER: &str = "local from = redis.call('hincrby', ARGV[1], 'balance', -
 /// Two keys that lie in different ranges of a cluster with four ranges.
 const ACCOUNTS: [&[u8]; 2] = [b"\x01account", b"\xf0account"];
 
-fn connect(node: &Node) -> Connection {
+pub(crate) fn connect(node: &Node) -> Connection {
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/", node.resp_port)).unwrap();
     let mut connection = client.get_connection().unwrap();
     connection.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
@@ -121,7 +121,7 @@ fn draw(connection: &mut Connection) -> RedisResult<i64> {
 }
 
 /// Returns a cluster with one range, whose leader does not follow its clients. Node 1 leads it.
-fn led_by_first_node() -> Cluster {
+pub(crate) fn led_by_first_node() -> Cluster {
     let cluster = Cluster::start(3, 1, &[]);
     for line in ["balance pause", "range transfer-leader 2 --to 1 --wait"] {
         let words: Vec<&str> = line.split(' ').collect();

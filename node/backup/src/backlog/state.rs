@@ -43,7 +43,7 @@ impl Interval {
 fn flushed_within(point: &FlushPoint, spans: &[KeySpan]) -> SpanSet {
     let flushed = match point.database {
         Some(database) => KeySpan::of_prefix(database, b""),
-        None => vec![KeySpan::ALL],
+        None => Scope::visible_spans(),
     };
     let both = flushed
         .iter()

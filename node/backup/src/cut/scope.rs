@@ -1,16 +1,13 @@
 //! The keys that a backup or an export covers.
 
 use bytes::Bytes;
-use flotilla_client::internal::protocol::DATABASE_PREFIX;
 use flotilla_client::internal::protocol::spans::{KeySpan, stored_key};
-
-/// The last database, which clients cannot select.
-const HIDDEN_DATABASE: u16 = u16::MAX;
+use flotilla_kv::database;
 
 /// A set of keys, as an operator names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// All keys of all databases that clients can use.
+    /// All keys of all databases, and the libraries of functions, which are a key of the last database.
     All,
     /// The keys of one database that start with a prefix.
     Prefix {
@@ -29,12 +26,18 @@ impl Scope {
             Scope::Prefix { database, prefix } => KeySpan::of_prefix(*database, prefix),
             Scope::All => {
                 let mut spans = KeySpan::of_prefix(0, b"");
-                let end = Some(stored_key(HIDDEN_DATABASE, b""));
-                let start = Bytes::from_static(DATABASE_PREFIX);
+                let (start, end) = database::numbered();
+                let end = Some(end);
                 spans.push(KeySpan { start, end });
                 spans
             }
         }
+    }
+
+    /// Returns the stored keys that FLUSHALL deletes, which are all but the libraries of functions.
+    pub(crate) fn visible_spans() -> Vec<KeySpan> {
+        let spans = database::visible_spans().into_iter();
+        spans.map(|(start, end)| KeySpan { start, end }).collect()
     }
 
     /// Returns the smallest span that contains all of the scope's stored keys.
@@ -74,13 +77,12 @@ mod tests {
             (0, &[0xff; 40]),
             (1, b""),
             (1, b"a"),
-            (HIDDEN_DATABASE - 1, b"\xff"),
+            (database::HIDDEN, b"\xff"),
         ];
         let mut stored: Vec<Bytes> = keys
             .iter()
             .map(|(database, key)| stored_key(*database, key))
             .collect();
-        stored.push(stored_key(HIDDEN_DATABASE, b""));
         stored.sort();
         let spans = Scope::All.spans();
         let within = |span| stored.iter().filter(move |key| KeySpan::contains(span, key));

@@ -3,9 +3,9 @@
 use super::dialect::{Meaning, may_differ, meaning};
 use super::parser::{CommandParser, SourceCommand};
 use super::replay::{self, TimedWrite};
-use super::restore;
 use super::segments::SegmentReader;
 use super::spool::{BEGIN_AGAIN, Redo, Spool};
+use super::{functions, restore};
 use crate::import::Settings;
 use crate::rows::RowClient;
 use crate::{Error, ErrorKind, Result};
@@ -199,10 +199,12 @@ impl BatchRunner {
                 Meaning::Clear(_) if !batch.writes.is_empty() => break,
                 Meaning::Clear(database) => batch.clear = Some(Redo::Clear(database)),
                 Meaning::Unsupported(reason) => batch.failures.push((at, reason.to_owned())),
-                Meaning::Write(database, words) => match self.write_for(database, &words) {
-                    Ok(write) => {
-                        batch.writes.push((write, command.time_ms));
-                        batch.origins.push(at);
+                Meaning::Write(database, words) => match self.writes_for(database, &words) {
+                    Ok(writes) => {
+                        for write in writes {
+                            batch.writes.push((write, command.time_ms));
+                            batch.origins.push(at);
+                        }
                         if self.conditional_keys.len() < CONDITIONAL_KEYS_MAX
                             && may_differ(&command.words, &words)
                         {
@@ -219,11 +221,15 @@ impl BatchRunner {
         Ok(batch)
     }
 
-    fn write_for(&mut self, database: u16, words: &[Bytes]) -> Result<Bytes, String> {
-        if words[0].eq_ignore_ascii_case(b"restore") {
-            restore::translate(&self.settings, database, words)
+    /// Returns the encoded writes for the command `words` in the cluster's `database`.
+    fn writes_for(&mut self, database: u16, words: &[Bytes]) -> Result<Vec<Bytes>, String> {
+        let is = |name: &[u8]| words[0].eq_ignore_ascii_case(name);
+        if is(b"function") {
+            functions::translate(words)
+        } else if is(b"restore") {
+            Ok(vec![restore::translate(&self.settings, database, words)?])
         } else {
-            (self.translate)(database, words)
+            Ok(vec![(self.translate)(database, words)?])
         }
     }
 }

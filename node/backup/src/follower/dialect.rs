@@ -102,6 +102,8 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
         (b"pfcount" | b"pfdebug" | b"xidmprecord", _) => Meaning::Nothing,
         // MIGRATE sends the first of these, and atomic migrations send the others.
         (b"restore-asking" | b"cluster" | b"trimslots", _) => Meaning::SlotMove,
+        (b"function", _) if settings.target_database().is_some() => Meaning::Nothing,
+        (b"function", _) => Meaning::Write(flotilla_kv::database::HIDDEN, Cow::Borrowed(words)),
         (b"flushall", _) => Meaning::Clear(None),
         (b"swapdb", _) if !words[1..].iter().any(is_imported) => Meaning::Nothing,
         (b"swapdb", _) => Meaning::Unsupported("databases cannot be swapped"),

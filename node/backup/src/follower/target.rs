@@ -44,7 +44,7 @@ impl FencedTarget {
         self.save(Phase::Following)?;
         match &self.checkpoint.redo {
             Redo::Nothing => {}
-            Redo::Clear(database) => self.mirror.clear(self.checkpoint.step, *database).await?,
+            Redo::Clear(database) => self.mirror.flush(self.checkpoint.step, *database).await?,
             Redo::Install(encoded) => {
                 let Ok(Command::Install(install)) = Command::decode(encoded) else {
                     return Err(self.spool.damaged(CHECKPOINT));
@@ -94,7 +94,9 @@ impl FencedTarget {
         for (database, name, value) in states {
             push(vec!["SELECT".into(), database.to_string().into()]);
             // A value that is skipped must not leave an older one behind.
-            if value.is_none() || self.settings.skips_unsupported {
+            if database == flotilla_kv::database::HIDDEN {
+                push(vec!["FUNCTION".into(), "FLUSH".into()]);
+            } else if value.is_none() || self.settings.skips_unsupported {
                 push(vec!["DEL".into(), name.clone()]);
             }
             if let Some(DumpedValue { payload, deadline }) = value {

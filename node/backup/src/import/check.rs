@@ -39,6 +39,8 @@ pub struct Import {
     pub skipped: UnsupportedKeys,
     /// The number of keys in each database of Redis that is not imported.
     pub left_behind: BTreeMap<u16, u64>,
+    /// Whether the inputs have libraries of functions that are not imported.
+    pub leaves_libraries: bool,
     inputs: Vec<Input>,
     pub(crate) settings: Settings,
     items: u64,
@@ -96,6 +98,10 @@ impl Import {
                 *import.left_behind.entry(database).or_default() += keys;
             }
         }
+        import.leaves_libraries = import
+            .left_behind
+            .remove(&flotilla_kv::database::HIDDEN)
+            .is_some();
         if let Some(target) = settings.sole_target
             && (selected.len() > 1 || !import.left_behind.is_empty())
         {

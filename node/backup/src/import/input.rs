@@ -4,6 +4,7 @@ use crate::cut::Scope;
 use crate::lines::{self, Assembler, Item, Place, ReadError};
 use crate::target::{ClusterClock, Limits};
 use crate::{Error, ErrorKind, Result, mirror};
+use flotilla_kv::database::HIDDEN;
 use flotilla_rdb::{self as rdb, Event};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -40,6 +41,8 @@ impl Settings {
     /// out.
     pub(crate) fn target_of(&self, source: u16) -> Option<u16> {
         match self.databases {
+            // The libraries of functions belong to no single database, and others may depend on those of the cluster.
+            _ if source == HIDDEN && self.target_database().is_some() => None,
             Some((only, target)) => (source == only).then_some(target),
             None => self.sole_target.or(Some(source)),
         }

@@ -22,6 +22,9 @@ pub struct UnsupportedKey {
 
 impl fmt::Display for UnsupportedKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if flotilla_rdb::functions::is_key(self.database, &self.name) {
+            return f.write_str("the libraries of functions");
+        }
         write!(
             f,
             "`{:.KEY_CHARS_MAX$}` in database {}",

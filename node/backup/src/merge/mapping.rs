@@ -90,6 +90,8 @@ impl Mapping {
     /// Returns limits that suffice for all selected records of `part` under their new names.
     pub(crate) fn needs(&self, part: &Part) -> Limits {
         let (database, growth) = match self {
+            // The part holds only the libraries of functions.
+            Mapping::All if part.first.database == flotilla_kv::database::HIDDEN => return Limits::default(),
             Mapping::All => (part.last.database, 0),
             Mapping::Prefix { database, from, to } => (*database, to.len().saturating_sub(from.len())),
         };

@@ -274,6 +274,9 @@ impl KeyReader {
 
     /// Returns the state of each of `names`, or `None` for a key that does not exist.
     pub(crate) fn dump(&mut self, database: u16, names: &[Bytes]) -> Result<Vec<Option<DumpedValue>>> {
+        if database == flotilla_kv::database::HIDDEN {
+            return names.iter().map(|_| self.dump_libraries()).collect();
+        }
         let start = Instant::now();
         let deadline_command: &[u8] = if self.has_exact_deadlines {
             b"PEXPIRETIME"

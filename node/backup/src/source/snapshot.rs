@@ -140,6 +140,11 @@ impl KeyReader {
                 return Err(ambiguous_source(&databases, target));
             }
         }
+        if settings.target_database().is_none() {
+            for source in self.libraries()? {
+                out.add_library(&source).map_err(unwritable)?;
+            }
+        }
         out.finish().map_err(unwritable)
     }
 }

@@ -78,7 +78,13 @@ impl Source {
                 .warnings
                 .insert(format!("{error}; until that changes, no import can finish"));
         }
-        for (database, count) in KeyReader::open(self)?.counts(settings)? {
+        let mut reader = KeyReader::open(self)?;
+        if settings.target_database().is_some() && reader.shard_with_libraries()?.is_some() {
+            survey
+                .warnings
+                .insert(crate::import::LIBRARIES_LEFT_OUT.to_owned());
+        }
+        for (database, count) in reader.counts(settings)? {
             if settings.target_of(database).is_none() {
                 survey.left_behind.insert(database, count.keys);
             }
@@ -135,10 +141,6 @@ impl SourceSurvey {
         }
         if connection.info("stats")?.number("evicted_keys") > Some(0) {
             let warning = "the source has evicted keys, but Flotilla keeps a key until it expires";
-            self.warnings.insert(warning.to_owned());
-        }
-        if connection.info("memory")?.number("number_of_libraries") > Some(0) {
-            let warning = "the source has libraries of functions, which Flotilla cannot run";
             self.warnings.insert(warning.to_owned());
         }
         for (name, statistics) in connection.info("commandstats")?.0 {

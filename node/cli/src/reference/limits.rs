@@ -316,9 +316,14 @@ transaction also apply to scripts.";
 fn scripts() -> String {
     let limits = [
         (
-            "Source code of a script",
+            "Source code of a script or a library",
             bytes(resp::CODE_BYTES_MAX),
             "The script is rejected.",
+        ),
+        (
+            "All libraries of functions together",
+            bytes(resp::LIBRARIES_BYTES_MAX),
+            "`FUNCTION LOAD` or `FUNCTION RESTORE` fails.",
         ),
         (
             "Lua memory of a script",

@@ -175,6 +175,27 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "function",
+        &[
+            "DELETE <library>",
+            "    Delete a library with its functions.",
+            "DUMP",
+            "    Return all libraries as a payload for FUNCTION RESTORE.",
+            "FLUSH [ASYNC|SYNC]",
+            "    Delete all libraries.",
+            "KILL",
+            "    Stop the slow functions and scripts of this node. They change nothing.",
+            "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
+            "    Describe the libraries and their functions.",
+            "LOAD [REPLACE] <code>",
+            "    Add a library for all nodes. Its first line names it, as in '#!lua name=queue'.",
+            "RESTORE <payload> [APPEND|REPLACE|FLUSH]",
+            "    Add the libraries of a payload, and keep, replace or first delete the existing ones.",
+            "STATS",
+            "    Count the libraries and functions, and show this node's longest running call.",
+        ],
+    ),
+    (
         "script",
         &[
             "DEBUG NO",

@@ -115,12 +115,7 @@ pub(crate) fn is_allowed(call: &Call<'_>, id: CommandId) -> bool {
 
 /// Returns `true` if the command `spec` must not run with a table of users that may be outdated.
 pub(crate) fn needs_current_users(spec: &Spec) -> bool {
-    spec.is_about_data()
-        || spec.group == "pubsub"
-        || matches!(
-            spec.name,
-            "acl" | "exec" | "eval" | "evalsha" | "eval_ro" | "evalsha_ro"
-        )
+    spec.is_about_data() || spec.group == "pubsub" || matches!(spec.name, "acl" | "exec" | "function")
 }
 
 fn check_restricted(call: &Call<'_>, id: CommandId) -> Result<(), Refused> {

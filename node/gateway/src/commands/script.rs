@@ -1,7 +1,8 @@
-//! The commands EVAL, EVALSHA, their read-only forms, and SCRIPT.
+//! The commands EVAL, EVALSHA, FCALL, their read-only forms, and SCRIPT.
 //!
 //! A script runs as a program, so it is one transaction over all keys that it accesses. `host.rs` runs the commands that
 //! it calls, `delegated.rs` rebuilds the scripts of other nodes, and `crate::scripts` is the cache.
+//! A function is a script that `crate::functions` finds by its name.
 //! The rows of these commands are in `table.rs`, because a script needs the table.
 
 pub(crate) mod delegated;
@@ -12,7 +13,7 @@ use super::security;
 use crate::database::user_key;
 use crate::dispatch::routine::{Body, Publications, Routine};
 use crate::dispatch::task::{self, Class, Task};
-use crate::limits::{SCRIPT_BYTES_MAX, SCRIPT_KILL_AGE_MIN};
+use crate::limits::{INLINE_LIBRARY_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_KILL_AGE_MIN};
 use crate::node::Node;
 use crate::protocol::reply::{Protocol, Refused};
 use crate::protocol::value::write_value;
@@ -39,9 +40,13 @@ static ALL_RIGHTS: LazyLock<Rights> = LazyLock::new(Rights::all);
 /// The index of the first key among the arguments of EVAL.
 const FIRST_KEY: usize = 3;
 
-/// Executes EVAL, EVALSHA, EVAL_RO and EVALSHA_RO.
+/// Executes EVAL, EVALSHA, FCALL and their read-only forms.
 pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
-    let keys = usize::try_from(call.integer(2)?).map_err(|_| "ERR Number of keys can't be negative")?;
+    let count = match call.integer(2) {
+        Err(_) if call.spec.name.starts_with("fcall") => return Err("ERR Bad number of keys provided".into()),
+        count => count?,
+    };
+    let keys = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
     if keys > call.arguments.len() - FIRST_KEY {
         return Err("ERR Number of keys can't be greater than number of args".into());
     }
@@ -56,7 +61,7 @@ pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
     Ok(Some(call.routine_work(invocation.into_routine())))
 }
 
-/// One EVAL, with everything that it needs from its connection.
+/// One EVAL or FCALL, with everything that it needs from its connection.
 struct Invocation {
     /// The arguments, with the keys in their stored form.
     command: QueuedCommand,
@@ -77,6 +82,13 @@ impl Body for Invocation {
         // The script changes these settings only for itself.
         let protocol = self.session.protocol;
         let database = self.session.database;
+        // A restricted call has chosen its function already. Any other may see other libraries in each run.
+        if self.is_function() && (self.script.is_none() || !environment.is_restricted()) {
+            let name = self.command.arguments().get(1);
+            let functions = &self.session.login.node().functions;
+            let found = functions.find(name, environment, publications.has_changed_functions)?;
+            self.script = Some(found.ok_or_else(|| b"ERR Function not found".to_vec()));
+        }
         // The budget also covers the reply, so it is kept until that is encoded.
         let budget = environment.script_budget();
         let value = self.evaluate(environment, publications, &budget);
@@ -92,6 +104,10 @@ impl Body for Invocation {
     fn inline_identity(&mut self) -> Option<u64> {
         if self.command.bytes.len() > INLINE_BYTES_MAX {
             return None;
+        }
+        if self.is_function() {
+            let script = self.leased_function()?;
+            return (script.source().len() <= INLINE_LIBRARY_BYTES_MAX).then(|| identity_of(&script));
         }
         // Only a cached script is sure to need no other node and no file.
         let scripts = &self.session.login.node().scripts;
@@ -109,6 +125,9 @@ impl Body for Invocation {
     fn portable(&mut self) -> Option<PortableScript<'_>> {
         // This node must cache the script too, because the client may call it by its SHA-1 after the leader has failed.
         let node = self.session.login.node().clone();
+        if self.is_function() {
+            self.leased_function()?;
+        }
         let script = self.script(&node).ok()?;
         let session = &self.session;
         // The client's node must learn which keys the script has read.
@@ -133,12 +152,25 @@ impl Body for Invocation {
 }
 
 fn identity_of(script: &Script) -> u64 {
-    xxh3_64(script.sha().as_bytes())
+    let function = script.function_name().map_or(0, |name| xxh3_64(name.as_bytes()));
+    xxh3_64(script.sha().as_bytes()) ^ function
 }
 
 impl Invocation {
     fn is_by_sha(&self) -> bool {
         self.command.handler.spec.name.starts_with("evalsha")
+    }
+
+    fn is_function(&self) -> bool {
+        self.command.handler.spec.name.starts_with("fcall")
+    }
+
+    /// Chooses the function of an FCALL if that needs no read, and returns it.
+    fn leased_function(&mut self) -> Option<Arc<Script>> {
+        let functions = &self.session.login.node().functions;
+        let script = functions.leased(self.command.arguments().get(1))?;
+        self.script = Some(Ok(script.clone()));
+        Some(script)
     }
 
     fn into_routine(self) -> Routine {
@@ -204,6 +236,8 @@ impl Invocation {
             },
             budget: Some(lua_budget(budget.clone())),
         };
+        // A restricted call ends within a moment, so FUNCTION STATS need not show it.
+        let is_shown = script.function_name().is_some() && !environment.is_restricted();
         let mut host = ScriptHost {
             node: &node,
             is_read_only: self.is_read_only() || script.has_no_writes(),
@@ -214,9 +248,20 @@ impl Invocation {
             limit: None,
             has_called: false,
         };
-        let result = node
-            .scripts
-            .with_engine(|engine| engine.run(&script, &keys, &arguments, &mut host, limits));
+        let run = || {
+            node.scripts
+                .with_engine(|engine| engine.run(&script, &keys, &arguments, &mut host, limits))
+        };
+        let result = if is_shown {
+            let command = self.command.arguments();
+            let words = command
+                .iter()
+                .take(FIRST_KEY)
+                .chain(keys.iter().chain(&arguments).copied());
+            node.functions.while_running(words, run)
+        } else {
+            run()
+        };
         result.map_err(|stop| match stop {
             Stop::Interrupted => host.limit.unwrap_or(Limit::Interrupted),
             Stop::TimedOut => Limit::Time,
@@ -256,8 +301,7 @@ pub(crate) fn script(call: &mut Call<'_>) -> Outcome {
             });
         }
         "help" => return call.help(),
-        "kill" if call.node.scripts.kill() => call.reply().ok(),
-        "kill" => return kill_delegated(call),
+        "kill" => return kill(call),
         "load" => {
             let client = call.session.client.id;
             return chore(call, move |node| {
@@ -269,6 +313,15 @@ pub(crate) fn script(call: &mut Call<'_>) -> Outcome {
         }
         other => unreachable!("{other} is in the table"),
     }
+    Ok(None)
+}
+
+/// Executes SCRIPT KILL and FUNCTION KILL.
+pub(super) fn kill(call: &mut Call<'_>) -> Outcome {
+    if !call.node.scripts.kill() {
+        return kill_delegated(call);
+    }
+    call.reply().ok();
     Ok(None)
 }
 

@@ -82,6 +82,13 @@ const SCRIPTING: &[Handler] = commands! {
         "Run a cached Lua script." => eval;
     "evalsha_ro" -3 [readonly noscript stale skip_monitor no_mandatory_keys movablekeys] (0 0 0 Read) scripting
         "Run a cached Lua script that only reads." => eval;
+    "fcall" -3 [noscript stale skip_monitor no_mandatory_keys movablekeys] (0 0 0 ReadWrite) scripting
+        "Call a function as one transaction." => eval;
+    "fcall_ro" -3 [readonly noscript stale skip_monitor no_mandatory_keys movablekeys] (0 0 0 Read) scripting
+        "Call a function that only reads." => eval;
+    "function" -2 [] (0 0 0) scripting "Manage the libraries of functions." => super::function::function, {
+        "delete" 3 "dump" 2 "flush" -2 "help" 2 "kill" 2 "list" -2 "load" -3 "restore" -3 "stats" 2
+    };
     "script" -2 [] (0 0 0) scripting "Manage the cache of scripts, or stop running ones." => script::script, {
         "debug" 3 "exists" -3 "flush" -2 "help" 2 "kill" 2 "load" 3
     };
@@ -338,7 +345,7 @@ mod tests {
             let writes = |access| matches!(access, &KeyAccess::Write | &KeyAccess::ReadWrite);
             // As in Redis, a script needs the right to write its keys, and a consumer only needs to read its stream.
             let is_write = match name {
-                "eval" | "evalsha" => true,
+                "eval" | "evalsha" | "fcall" => true,
                 "xreadgroup" => false,
                 _ => spec.has_keys() && spec.flags.contains(&"write"),
             };

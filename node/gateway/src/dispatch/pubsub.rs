@@ -155,7 +155,12 @@ impl Subscriptions {
     /// Notes that the connection has started the command `spec`, whose reply precedes the one with the sequence
     /// number `next_reply`.
     pub(crate) fn note_command(&mut self, spec: &Spec, next_reply: u64) {
-        let can_publish = || matches!(spec.name, "eval" | "evalsha" | "exec" | "publish" | "spublish");
+        let can_publish = || {
+            matches!(
+                spec.name,
+                "eval" | "evalsha" | "fcall" | "exec" | "publish" | "spublish"
+            )
+        };
         if !self.is_empty() && can_publish() {
             self.after_publishers = next_reply;
         }

@@ -7,12 +7,12 @@
 //! keys and keys that were written during the flush.
 
 use super::part::keys_part;
-use crate::database::Database;
+use crate::database::{Database, pieces_within};
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_kv::txn::flush::FlushRequest;
-use flotilla_kv::{Answer, Command, KeyCommand, Slice};
+use flotilla_kv::{Answer, Command, KeyCommand, Slice, database};
 use flotilla_range::view::RangeRoute;
 use flotilla_router::service::{Kind, Request, Service, Target};
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl Flush {
         }
         let ranges = match database {
             Some(database) => database.pieces(&service.ranges()),
-            None => service.ranges(),
+            None => pieces_within(&service.ranges(), &database::visible_spans()),
         };
         let begin = |range: RangeRoute| Progress {
             next: Some(range.start.clone()),

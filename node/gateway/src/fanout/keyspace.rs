@@ -185,6 +185,9 @@ impl Survey {
     /// Records a numbered `database` that may have keys. Returns the request that looks for the next one, or
     /// `None` if the range has no other.
     fn add(&mut self, database: Database) -> Option<Request> {
+        if database.0 == database::HIDDEN {
+            return None;
+        }
         self.databases.push(database);
         self.has_numbered = true;
         self.find_from(&database.end()?)

@@ -163,6 +163,15 @@ impl Checks<'_> {
 
     /// Checks a key that includes the prefix of its database, and its value if it has one.
     fn stored_pair(&self, stored_key: &[u8], value: Option<Slice<'_>>) -> CheckResult {
+        // The libraries of functions are the only key of their database, and are a collection.
+        if value.is_none() && stored_key == &kv::functions::STORED_KEY[..] {
+            let why = "libraries of functions cannot be loaded until all nodes are upgraded";
+            return self
+                .service
+                .allows(ATOMIC_LEVEL)
+                .then_some(())
+                .ok_or_else(|| bad_request(why));
+        }
         let (number, key) = kv::database::split(stored_key);
         self.limits
             .stored_key(self.limits.database(number.into())?, key)?;

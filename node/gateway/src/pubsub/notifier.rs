@@ -262,6 +262,9 @@ impl Notifier {
                     };
                     self.trackers.invalidate_span(range).await;
                 }
+                // The key of the libraries of functions is no key of a client.
+                Notice::Change(key) | Notice::ChangeBy { key, .. } | Notice::Event(_, key)
+                    if database::split(&key).0 == database::HIDDEN => {}
                 Notice::Change(key) => self.trackers.invalidate(database::split(&key).1, None),
                 Notice::ChangeBy { key, node, number } => {
                     let write = (node == self.service.node().0).then_some(number);

@@ -42,6 +42,9 @@ const FORMS: &str = "
     eval 'return 1' 1 a; eval_ro 'return {1,{map={a=false}},{double=1},{set={a=true}}}' 1 a;
     evalsha e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 a; evalsha_ro e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 a;
     script debug no; script exists x y; script flush; script help; !script kill; script load 'return 2';
+    function load replace \"#!lua name=l\\nredis.register_function{function_name='f',callback=function() end,flags={'no-writes'}}\";
+    fcall f 1 a; fcall_ro f 1 a; function list withcode; function dump; function stats; function help; !function kill;
+    !function restore x; function delete l; function flush;
     acl cat; acl deluser u; acl dryrun default get a; acl genpass; acl getuser default; acl help; acl list; !acl load;
     acl log; acl save; acl setuser u; acl users; acl whoami; command; command count; command docs get x;
     command getkeys get a; command help; command info get x; command list; config get *; config help;
@@ -165,7 +168,7 @@ async fn check_all(mode: Mode) {
         let is_forbidden = spec.flags.contains(&"noscript")
             || matches!(
                 name,
-                "acl" | "client" | "config" | "script" | "flushall" | "flushdb"
+                "acl" | "client" | "config" | "function" | "script" | "flushall" | "flushdb"
             );
         let mut has_succeeded = false;
         for (protocol, version) in [(Protocol::Two, 2), (Protocol::Three, 3)] {

@@ -59,8 +59,14 @@ fn an_atomic_flush_is_one_request_that_is_never_repeated() {
 fn flushed(rig: &mut Rig, outcomes: [Option<Outcome>; 2]) -> String {
     rig.send("SET a 1\r\nSET z 1\r\n");
     let mut reply = rig.finish();
-    assert_eq!(replied(rig, "FLUSHALL\r\n", [None, None]), "", "after {reply}");
-    reply = replied(rig, "", outcomes);
+    assert_eq!(
+        replied(rig, "FLUSHALL\r\n", [None, None, None]),
+        "",
+        "after {reply}"
+    );
+    // The last range has a request for each side of the libraries of functions.
+    let [first, last] = outcomes;
+    reply = replied(rig, "", [first, last.clone(), last]);
     reply + &rig.finish()
 }
 
@@ -96,8 +102,8 @@ fn a_flush_names_the_keys_that_it_deletes_and_nothing_overtakes_it() {
     assert_eq!(replies, "+OK\r\n$-1\r\n+OK\r\n:1\r\n");
     assert_eq!(
         writes,
-        10 + 2 + 1,
-        "deletes of 33 keys, the last step in each range, and SET"
+        10 + 3 + 1,
+        "deletes of 33 keys, the last step in each piece of a range, and SET"
     );
 }
 

@@ -152,7 +152,7 @@ fn a_transaction_invites_a_retry_only_if_nothing_happened() {
     for (commands, served, error) in [
         ("DBSIZE\nSET a 1", 0, "-TRYAGAIN "),
         ("SET a 1\nFLUSHALL", 0, "-TRYAGAIN "),
-        ("FLUSHALL\nSET a 1", 4, "-UNKNOWN the transaction failed after"),
+        ("FLUSHALL\nSET a 1", 6, "-UNKNOWN the transaction failed after"),
         (
             "SET a 1\nDBSIZE",
             1,

@@ -14,6 +14,9 @@ pub const RESERVED: &[u8] = b"\xff\xff\x9c\x4e\xd1\x07\xb3\x6a\xe8\x15\xa2\x5d";
 /// The least key that sorts after all keys with the prefix [`RESERVED`].
 const AFTER_RESERVED: &[u8] = b"\xff\xff\x9c\x4e\xd1\x07\xb3\x6a\xe8\x15\xa2\x5e";
 
+/// The last database, which holds the libraries of functions (`functions.rs`). Clients cannot select it.
+pub const HIDDEN: u16 = flotilla_rdb::functions::DATABASE;
+
 /// Returns the stored form of `key` in the given database.
 pub fn key(database: u16, key: &[u8]) -> Cow<'_, [u8]> {
     match database {
@@ -47,6 +50,13 @@ pub fn spans(database: u16) -> Vec<(Bytes, Option<Bytes>)> {
         start_of(database),
         Some(database.checked_add(1).map_or(after, start_of)),
     )]
+}
+
+/// Returns the spans of all databases but [`HIDDEN`], as [`spans`] does for one database.
+pub fn visible_spans() -> Vec<(Bytes, Option<Bytes>)> {
+    let hidden = Bytes::from(key(HIDDEN, &[]).into_owned());
+    let (_, after) = numbered();
+    vec![(Bytes::new(), Some(hidden)), (after, None)]
 }
 
 /// Returns the start (inclusive) and the end (exclusive) of the stored keys of all databases above 0.

@@ -23,12 +23,10 @@ use bytes::Bytes;
 use std::iter::once;
 use std::ops::{Bound, ControlFlow};
 
-/// Returns the keys within `bounds` that a flush of `database`, or of all databases, deletes.
+/// Returns the keys within `bounds` that a flush of `database`, or of all databases, deletes. As in Redis, no flush
+/// deletes the libraries of functions.
 pub(crate) fn flushed_spans(database: Option<u16>, bounds: Span<'_>) -> Vec<KeySpan> {
-    let Some(database) = database else {
-        return vec![bounds.into()];
-    };
-    let spans = database::spans(database);
+    let spans = database.map_or_else(database::visible_spans, database::spans);
     let within = spans.iter().filter_map(|span| Span::from(span).overlap(bounds));
     within.map(KeySpan::from).collect()
 }

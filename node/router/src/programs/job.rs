@@ -387,6 +387,13 @@ impl<'e, 's> Environment<'e, 's> {
         self.check_time(true).map(|()| outcome)
     }
 
+    /// Returns the current answer of a range to `query`, which names a key. The read is no part of the program's
+    /// transaction, so it neither reserves nor checks the key, and does not see the batch's changes.
+    pub fn read_unchecked(&self, query: &Query<'_>) -> Result<Answer, Limit> {
+        self.require_own_thread()?;
+        self.remote.read_unchecked(query).ok_or(Limit::Interrupted)
+    }
+
     /// Runs an encoded command or query that names its keys, and returns its encoded answer.
     pub fn run(&mut self, request: Step<'_>) -> Result<Bytes, Limit> {
         self.charge_repetitions(repetition_bytes(request))?;

@@ -367,6 +367,12 @@ impl<'s> RemoteRows<'s> {
         self.read_encoded((target, query.encode()), is_checked)
     }
 
+    /// Sends a query as `read` does, for keys that the `Install` will not check.
+    pub(super) fn read_unchecked(&self, query: &Query<'_>) -> Option<Answer> {
+        let target = Target::Keys(Bytes::copy_from_slice(query.routing_key()?));
+        self.read_encoded((target, query.encode()), false)
+    }
+
     /// Sends an encoded read as `read` does. Its confirmation may be deferred if the `Install` would check it.
     fn read_encoded(&self, read: (Target, Bytes), is_checked: bool) -> Option<Answer> {
         let sent = Instant::now();

@@ -27,7 +27,7 @@ pub struct ScriptUser<'a> {
     pub rules: Option<String>,
 }
 
-/// One EVAL, EVALSHA or read-only form of them.
+/// One EVAL, EVALSHA, FCALL or read-only form of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptCall<'a> {
     /// The index of the client's user in `ScriptBatch::users`.

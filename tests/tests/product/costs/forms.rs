@@ -214,7 +214,9 @@ fn argument(word: &str) -> String {
     } else {
         word.to_owned()
     };
-    let word = word.replace('#', PLACEHOLDER);
+    let word = word
+        .replace('#', PLACEHOLDER)
+        .replace("[library]", "#!lua name=costs\n");
     let mut text = String::new();
     let mut rest = &word[..];
     while let Some((before, after)) = rest.split_once('<') {

@@ -11,7 +11,7 @@ use std::sync::mpsc::{Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
 
 /// The flags of a server that lacks the commands which hosted services hide.
-const HOSTED: &str = "--rename-command PSYNC hidden1 --rename-command SYNC hidden2 --rename-command CONFIG hidden3 \
+pub(super) const HOSTED: &str = "--rename-command PSYNC hidden1 --rename-command SYNC hidden2 --rename-command CONFIG hidden3 \
     --rename-command REPLCONF hidden4";
 
 /// One job in each of three kinds of queues. The queues keep a backlog, and the stream keeps pending entries.

@@ -35,10 +35,13 @@ impl<'a> Commands<'a> {
     }
 }
 
-/// Returns `true` if `command` is a form of EVAL.
+/// Returns `true` if `command` is a form of EVAL or of FCALL.
 pub(crate) fn is_script(command: &[Slice<'_>]) -> bool {
-    let start = command.first().and_then(|name| name.0.get(..4));
-    start.is_some_and(|start| start.eq_ignore_ascii_case(b"eval"))
+    let starts_with = |prefix: &[u8]| {
+        let start = command.first().and_then(|name| name.0.get(..prefix.len()));
+        start.is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+    };
+    starts_with(b"eval") || starts_with(b"fcall")
 }
 
 /// Returns the index of a command's first key, and the number of keys that are known to start there.
@@ -131,6 +134,7 @@ mod tests {
             ("XREAD COUNT 1 STREAMS s 0", &["s"]),
             ("EVALSHA digest 2 a b argument", &["a", "b"]),
             ("EVAL source 0 argument", &[]),
+            ("fcall_ro name 1 a argument", &["a"]),
             ("EVAL source many", &[]),
             ("DBSIZE", &[]),
         ] {

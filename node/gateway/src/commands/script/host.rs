@@ -69,13 +69,13 @@ pub(super) struct ScriptHost<'h, 'e, 's> {
     pub(super) has_called: bool,
 }
 
-/// Returns `true` if scripts may not call the command. Redis sets `noscript` on the subcommands of the first four. A
+/// Returns `true` if scripts may not call the command. Redis sets `noscript` on the subcommands of the first five. A
 /// flush could not be undone if the script had to run again.
 fn is_forbidden(spec: &Spec) -> bool {
     spec.flags.contains(&"noscript")
         || matches!(
             spec.name,
-            "acl" | "client" | "config" | "script" | "flushall" | "flushdb"
+            "acl" | "client" | "config" | "function" | "script" | "flushall" | "flushdb"
         )
 }
 

@@ -1,0 +1,50 @@
+//! Reads the libraries of functions of a source as the one key that holds them in a cluster.
+
+use super::keys::{DumpedValue, KeyReader};
+use super::reply::Reply;
+use crate::Result;
+use bytes::Bytes;
+use flotilla_rdb::{Writer, functions};
+
+impl KeyReader {
+    /// Returns the index of the last shard that has libraries. As for any key that several snapshots have, an import
+    /// keeps those of the last one.
+    pub(crate) fn shard_with_libraries(&mut self) -> Result<Option<usize>> {
+        for (at, link) in self.links.iter_mut().enumerate().rev() {
+            if link.connection.info("memory")?.number("number_of_libraries") > Some(0) {
+                return Ok(Some(at));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the source code of each library.
+    pub(super) fn libraries(&mut self) -> Result<Vec<Bytes>> {
+        let Some(at) = self.shard_with_libraries()? else {
+            return Ok(Vec::new());
+        };
+        let connection = &mut self.links[at].connection;
+        let sources = match connection.require(&[b"FUNCTION", b"DUMP"])? {
+            Reply::Text(payload) => functions::read_payload(&payload).ok(),
+            _ => None,
+        };
+        sources.ok_or_else(|| connection.unexpected())
+    }
+
+    /// Returns the libraries as the payload of their hash, or `None` if there are none.
+    pub(super) fn dump_libraries(&mut self) -> Result<Option<DumpedValue>> {
+        let sources = self.libraries()?;
+        if sources.is_empty() {
+            return Ok(None);
+        }
+        let mut writer = Writer::of_payload();
+        writer.begin(&functions::key(), sources.len() as u64, false);
+        sources
+            .into_iter()
+            .for_each(|source| writer.add(functions::field_of(source)));
+        Ok(Some(DumpedValue {
+            payload: writer.finish().into(),
+            deadline: None,
+        }))
+    }
+}
