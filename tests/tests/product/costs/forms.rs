@@ -231,7 +231,8 @@ fn argument(word: &str) -> String {
 
 /// Appends `block` to `out` several times, and numbers the placeholders of the copies from 1000000 on.
 fn repeat(block: &[u8], times: usize, out: &mut Vec<u8>) {
-    let places = (0..block.len()).filter(|at| block[*at] == b'#');
+    // The shebang of a library is no placeholder.
+    let places = (0..block.len()).filter(|at| block[*at] == b'#' && !block[*at..].starts_with(b"#!"));
     let places: Vec<usize> = places.step_by(PLACEHOLDER.len()).collect();
     let mut number = *b"1000000";
     for _ in 0..times {
