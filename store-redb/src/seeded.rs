@@ -64,6 +64,8 @@ pub enum RunBug {
     AdoptionKeepsHotRows,
     /// The result of a lookup becomes a hot row although a checkpoint has overtaken the lookup.
     HotRowOutlivesEpoch,
+    /// A delete discards the key's write in the active memtable, although an older value needs a tombstone.
+    DeleteUncoversOlderRow,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -183,6 +183,7 @@ impl AnyBug {
             RunBug::PunchesReusedPages,
             RunBug::ConversionRevivesRows,
             RunBug::ConversionDeletesFirst,
+            RunBug::DeleteUncoversOlderRow,
         ];
         Bug::ALL
             .map(AnyBug::Store)
@@ -210,6 +211,7 @@ impl AnyBug {
                 | RunBug::DeleteKeepsHotRow
                 | RunBug::AdoptionKeepsHotRows
                 | RunBug::HotRowOutlivesEpoch
+                | RunBug::DeleteUncoversOlderRow
                 | RunBug::KeyOrderSkipsTombstones,
             ) => &["[state]"],
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],

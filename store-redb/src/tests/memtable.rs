@@ -19,6 +19,8 @@ enum Action {
     },
     Put(Vec<u8>),
     Delete(Vec<u8>),
+    /// Discards single writes, one by one, so that leaves become empty.
+    Unwrite(Bounds),
     Discard(Bounds),
     Scan(Bounds),
 }
@@ -43,6 +45,7 @@ fn action() -> impl Strategy<Value = Action> {
         3 => (key(), step, 0..400_u16).prop_map(|(prefix, step, count)| Action::Series { prefix, step, count }),
         3 => key().prop_map(Action::Put),
         2 => key().prop_map(Action::Delete),
+        1 => bounds().prop_map(Action::Unwrite),
         1 => bounds().prop_map(Action::Discard),
         3 => bounds().prop_map(Action::Scan),
     ]
@@ -70,6 +73,11 @@ impl LayerWithModel {
             }
             Action::Put(key) => self.put(key),
             Action::Delete(key) => self.write(key, None),
+            Action::Unwrite(bounds) => {
+                for (key, _) in self.model.extract_if(.., |key, _| contains(&bounds, key)) {
+                    self.layer.unwrite_key(&key);
+                }
+            }
             Action::Discard(bounds) => {
                 self.layer.discard(&bounds.0, bounds.1.as_deref());
                 self.model.retain(|key, _| !contains(&bounds, key));

@@ -281,6 +281,8 @@ fn writes_among_removed_keys_do_not_make_scans_visit_them_again() {
     let mut node = Node::open();
     let key = |number: usize| format!("{:05}", number % KEYS).into_bytes();
     (0..KEYS).for_each(|number| node.state.put(GROUPS[0], &key(number), Bytes::new()));
+    // The deletes leave tombstones only because the values are in an older memtable.
+    node.freeze();
     (0..KEYS).for_each(|number| node.state.delete(GROUPS[0], &key(number)));
     assert!(first(&node, 1).is_empty());
     let before = node.state.walked_over();
@@ -297,6 +299,25 @@ fn writes_among_removed_keys_do_not_make_scans_visit_them_again() {
         walked_over <= 4 * KEYS as u64,
         "{walked_over} steps for {KEYS} scans"
     );
+}
+
+#[test]
+fn only_a_key_with_an_older_value_leaves_a_tombstone() {
+    let mut node = Node::open();
+    node.state.put(GROUPS[0], b"stored", Bytes::new());
+    node.freeze();
+    assert!(node.store.checkpoint_once());
+    node.state.put(GROUPS[0], b"frozen", Bytes::new());
+    node.freeze();
+    // The load of the run's filter and block lets the deletes see that the run lacks their keys.
+    assert_eq!(node.state.get(GROUPS[0], b"stored"), Some(Bytes::new()));
+    let brief = (0..1000).map(|number| format!("brief {number}"));
+    for key in brief.chain(["stored", "frozen"].map(String::from)) {
+        node.state.put(GROUPS[0], key.as_bytes(), Bytes::new());
+        node.state.delete(GROUPS[0], key.as_bytes());
+    }
+    assert!(first(&node, 1).is_empty());
+    assert_eq!(node.state.walked_over(), 2);
 }
 
 /// Scans of a queue must not repeatedly pass the tombstones of its deleted and checkpointed front. No merge

@@ -15,14 +15,17 @@ use crate::limits::{LITTER_ROWS, LOAD_BYTES_MIN};
 use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, ReadError, Version, key_after};
 use crate::state::loads::Load;
 use crate::state::memtable::gaps::RemovedKeys;
-use crate::state::memtable::{Key, Pairs, WorkerMemtables, Write};
+use crate::state::memtable::{Pairs, WorkerMemtables, Write};
 use bytes::Bytes;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 /// The read-ahead factor of a scan. After a cache miss, the load reads this many times the bytes that the
 /// scan had passed, so a long scan needs few retries.
 const LOAD_GROWTH: u64 = 8;
+
+/// The room that an excerpt reserves for each key at first, in bytes.
+const KEY_BYTES_TYPICAL: usize = 64;
 
 /// The settings and the progress of one scan.
 pub(crate) struct Scan<'s, 'v> {
@@ -83,7 +86,11 @@ fn pass_key<'m>(
     direction: Direction,
 ) {
     for table in tables {
-        if table.next.is_some_and(|(next, _)| next == key) {
+        // The key usually stems from this table, and then needs no comparison.
+        if table
+            .next
+            .is_some_and(|(next, _)| std::ptr::eq(next, key) || next == key)
+        {
             table.next = direction.next(&mut table.rest);
         }
     }
@@ -93,8 +100,9 @@ fn pass_key<'m>(
 pub(crate) struct Excerpt {
     part: Piece,
     version: Arc<Version>,
-    /// The newest write to each key of `part`, in key order.
-    writes: Vec<(Key, Option<Bytes>)>,
+    /// The newest write to each key of `part` in key order, with the position of its key in `keys`.
+    writes: Vec<(Range<usize>, Option<Bytes>)>,
+    keys: Vec<u8>,
 }
 
 impl Excerpt {
@@ -110,7 +118,8 @@ impl Excerpt {
         let (whole, _) = memory.gaps.between(piece, direction).next()?;
         let mut part = whole.clone();
         let mut tables = writes_in(memory, &whole, direction);
-        let mut writes = Vec::new();
+        let mut writes = Vec::with_capacity(writes_max);
+        let mut keys = Vec::with_capacity(writes_max * KEY_BYTES_TYPICAL);
         while let Some((key, value)) = next_write(&tables, direction) {
             if writes.len() == writes_max {
                 match direction {
@@ -119,7 +128,8 @@ impl Excerpt {
                 }
                 break;
             }
-            writes.push((Key::from(key), value.clone()));
+            writes.push((keys.len()..keys.len() + key.len(), value.clone()));
+            keys.extend_from_slice(key);
             pass_key(&mut tables, key, direction);
         }
         if direction == Direction::Backward {
@@ -129,6 +139,7 @@ impl Excerpt {
             part,
             version: Arc::clone(memory.version()),
             writes,
+            keys,
         })
     }
 
@@ -216,7 +227,10 @@ impl Scan<'_, '_> {
     ) -> Result<ControlFlow<()>, ReadError> {
         let range = KeyRange::of(&excerpt.part);
         let mut cursor = Cursor::new(&excerpt.version, range, self.direction, self.access);
-        let writes = excerpt.writes.iter().map(|(key, value)| (&key[..], value));
+        let writes = excerpt
+            .writes
+            .iter()
+            .map(|(key, value)| (&excerpt.keys[key.clone()], value));
         let tables = &mut [Writes::new(writes, self.direction)];
         self.merge(tables, &mut cursor, removed, &mut Vec::new())
     }

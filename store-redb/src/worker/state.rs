@@ -364,8 +364,34 @@ impl WorkerState {
     ///
     /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn delete(&mut self, group: GroupId, key: &[u8]) {
-        let written = self.unsettled_memory().write(group, key, None);
+        let mut memory = self.unsettled_memory();
+        let row = memory.reserve(group, key);
+        // A key that only the top layer has held needs no tombstone. Scans would otherwise pass one for each member that
+        // has come and gone since the last checkpoint.
+        let is_only_in_top = row.is_written
+            && match memory.find_below_top(row.slot, key) {
+                MemtableLookup::Known(older) => older.is_none(),
+                MemtableLookup::Unknown if !memory.version().has_runs() => true,
+                MemtableLookup::Unknown => {
+                    let version = Arc::clone(memory.version());
+                    // Leased reads fail while the lock is held. A checkpoint that ends meanwhile only moves older rows.
+                    MutexGuard::unlocked(&mut memory, || self.is_known_absent(&version, row.slot, key))
+                }
+            };
+        if is_only_in_top || (row.is_written && seeded::is_on(RunBug::DeleteUncoversOlderRow)) {
+            return memory.unwrite(&row, key);
+        }
+        let written = memory.fill(&row, key, None);
+        drop(memory);
         self.count_growth(written.grown);
+    }
+
+    /// Returns `true` if the cache shows that `version` has no value for `key`.
+    fn is_known_absent(&self, version: &Version, slot: Slot, key: &[u8]) -> bool {
+        let stored = slot.lookup_key(key);
+        let runs = &self.engine.runs;
+        let found = runs.get_from(version, &stored, Depth::Head, Access::CacheOnly, &mut 0);
+        matches!(found, Ok(None))
     }
 
     /// Visits the keys in `[start, end)` in byte order, until the visitor breaks. An `end` of `None` is

@@ -63,8 +63,8 @@ impl Clone for UseCount {
 pub(super) struct Row {
     /// The value, or `None` for a tombstone.
     pub(super) value: Option<Bytes>,
-    /// Whether the row holds a write. This is false while the row is only reserved, and after the key's group has
-    /// left the worker.
+    /// Whether the row holds a write. This is false while the row is only reserved, after a delete that needs no
+    /// tombstone, and after the key's group has left the worker.
     pub(super) is_written: bool,
     pub(super) uses: UseCount,
     key_start: u16,

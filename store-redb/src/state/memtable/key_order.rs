@@ -81,8 +81,7 @@ impl Leaf {
 /// A set of rows, ordered by their keys.
 #[derive(Clone, Debug)]
 pub(super) struct KeyOrder {
-    /// The leaves by their lower bounds. An empty leaf stays, because the prefix of its predecessor depends on
-    /// its bound.
+    /// The leaves by their lower bounds. The prefix of a leaf depends on the bound of the next one.
     leaves: BTreeMap<Key, Leaf>,
 }
 
@@ -112,6 +111,26 @@ impl KeyOrder {
         }
     }
 
+    /// Removes the row `id`, which must be in the set. Removes its leaf too if that becomes empty, because scans would
+    /// otherwise pass all leaves that a queue has ever filled.
+    pub(super) fn remove_row(&mut self, arena: &Arena, id: RowId) {
+        let key = arena.key(id);
+        let mut until = self.leaves.range_mut::<[u8], _>((Unbounded, Included(key)));
+        let (lower, leaf) = until.next_back().expect("the first leaf starts at the empty key");
+        let removed = leaf.entries.remove(leaf.position(arena, key));
+        assert_eq!(removed.id, id, "the row is in the key order");
+        if !leaf.entries.is_empty() || lower.is_empty() {
+            return;
+        }
+        let lower = lower.clone();
+        self.leaves.remove(&lower);
+        let next = self.leaves.range::<[u8], _>((Excluded(key), Unbounded)).next();
+        let upper = next.map(|(upper, _)| upper.clone()).unwrap_or_default();
+        let mut until = self.leaves.range_mut::<[u8], _>((Unbounded, Included(key)));
+        let (lower, previous) = until.next_back().expect("the first leaf stays");
+        previous.set_prefix(arena, shared_bytes(lower, &upper));
+    }
+
     /// Returns the rows in `[start, end)`, in key order.
     pub(super) fn range(
         &self,
@@ -119,17 +138,21 @@ impl KeyOrder {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = RowId> {
-        let leaves = self
-            .leaves
-            .range::<[u8], _>(bounds(self.lower_bound_of(start), end));
-        leaves
-            .flat_map(move |(lower, leaf)| &leaf.entries[leaf.positions(arena, lower, start, end)])
-            .map(|entry| entry.id)
+        let (lower, first) = self.leaf_of(start);
+        let positions = first.positions(arena, lower, start, end);
+        // Most short scans end within their first leaf, and need no second search of the tree.
+        let goes_on = positions.end == first.entries.len() && end.is_none_or(|end| start < end);
+        let later = goes_on
+            .then_some((Excluded(start), end.map_or(Unbounded, Excluded)))
+            .into_iter()
+            .flat_map(|bounds| self.leaves.range::<[u8], _>(bounds))
+            .flat_map(move |(lower, leaf)| &leaf.entries[leaf.positions(arena, lower, start, end)]);
+        first.entries[positions].iter().chain(later).map(|entry| entry.id)
     }
 
     /// Removes the rows in `[start, end)`, and returns them.
     pub(super) fn remove(&mut self, arena: &Arena, start: &[u8], end: Option<&[u8]>) -> Vec<RowId> {
-        let first = Key::from(self.lower_bound_of(start));
+        let first = self.leaf_of(start).0.clone();
         let leaves = self.leaves.range_mut::<[u8], _>(bounds(&first, end));
         leaves
             .flat_map(|(lower, leaf)| leaf.entries.drain(leaf.positions(arena, lower, start, end)))
@@ -145,13 +168,10 @@ impl KeyOrder {
         self.leaves.values().all(|leaf| leaf.entries.is_empty())
     }
 
-    /// Returns the lower bound of the leaf to which `key` belongs.
-    fn lower_bound_of(&self, key: &[u8]) -> &[u8] {
+    /// Returns the leaf to which `key` belongs, with its lower bound.
+    fn leaf_of(&self, key: &[u8]) -> (&Key, &Leaf) {
         let mut until = self.leaves.range::<[u8], _>((Unbounded, Included(key)));
-        until
-            .next_back()
-            .expect("the first leaf starts at the empty key")
-            .0
+        until.next_back().expect("the first leaf starts at the empty key")
     }
 }
 

@@ -108,6 +108,23 @@ impl Layer {
         None
     }
 
+    /// Discards the write in the row `id`, which must hold one. The row stays reserved for its key.
+    pub(super) fn unwrite(&mut self, id: RowId) {
+        self.order.remove_row(&self.arena, id);
+        let row = self.arena.row_mut(id);
+        row.value = None;
+        row.is_written = false;
+    }
+
+    /// Discards the write to `key`, if there is one.
+    #[cfg(test)]
+    pub(crate) fn unwrite_key(&mut self, key: &[u8]) {
+        let id = self.reserve(key);
+        if self.is_written(id) {
+            self.unwrite(id);
+        }
+    }
+
     /// Returns the writes in `[start, end)`, in key order. `end` must not be below `start`, and `None` is
     /// unbounded.
     pub(crate) fn range<'a>(

@@ -243,6 +243,16 @@ impl WorkerMemtables {
         WriteOutcome { grown, replaced }
     }
 
+    /// Deletes `key` without a tombstone, by discarding the write in its `row`. Nothing below the top layer may have a
+    /// value for the key.
+    pub(crate) fn unwrite(&mut self, row: &ReservedRow, key: &[u8]) {
+        self.gaps.widen(row.slot, key);
+        self.active.note_write(row.group);
+        let pairs = self.active.slots.get_mut(&row.slot);
+        let pairs = pairs.expect("the slot of a reserved row is in the memtable");
+        pairs.top_mut().unwrite(row.id);
+    }
+
     /// Records that the memtables reflect all entries of `group` up to and including `applied`.
     pub(crate) fn mark_applied(&mut self, group: GroupId, applied: EntryId) {
         assert!(
