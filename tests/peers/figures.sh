@@ -6,7 +6,7 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 defaults=(applications etcd redis sustained compression ranges many-ranges threads types slow probe cost splits idle placement
-    pipelines transactions backups cut tls restart scrape collections)
+    pipelines transactions backups cut tls restart scrape breadth collections)
 
 # Sets `limit` to a section's timeout in seconds, which is at least twice its usual time, and `run` to its command.
 select_section() {
@@ -34,6 +34,7 @@ select_section() {
     tls) limit=240 run=("$here/access.py" "$data") ;;
     restart) limit=300 run=("$here/restart.py" "$FLOTILLA" "$data/node" 100 1024 3072) ;;
     scrape) limit=180 run=("$here/scrape.py" "$FLOTILLA") ;;
+    breadth) limit=1200 run=("$here/breadth.py" "$FLOTILLA") ;;
     collections) limit=1200 run=("$here/large_collections.py" "$data") ;;
     deletes) limit=900 run=("$here/sustained.py" "$FLOTILLA" puts delete --gb 3 --settle-seconds 10) ;;
     cloud) limit=900 run=("$here/sustained.py" "$FLOTILLA" cloud --seconds 10 --load-seconds 180 --settle-seconds 20
