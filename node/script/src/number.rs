@@ -39,7 +39,9 @@ pub fn format_double(number: f64) -> String {
     if !number.is_finite() {
         return number.to_string().to_lowercase();
     } else if number.fract() == 0.0 && number.abs() <= INTEGER_MAX {
-        return format!("{number:.0}");
+        // Formatting an integer is many times faster, but would lose the sign of -0.
+        let sign = if number.is_sign_negative() { "-" } else { "" };
+        return format!("{sign}{}", number.abs() as u64);
     }
     let scientific = format!("{number:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
