@@ -3,6 +3,7 @@
 //! The first byte of an encoded answer identifies its kind. A key's stored row is a valid answer as it is,
 //! and the most frequent answers are static, so most answers need no allocation and no copy.
 
+use crate::limits::SCAN_EXAMINED_MAX;
 use crate::limits::{TRANSACTION_KEYS_MAX, TRANSACTION_RANGES_MAX};
 use crate::record::{RECORD_FORMAT, Record};
 use crate::tree::Tree;
@@ -326,15 +327,36 @@ pub fn many(answers: &[Bytes]) -> Bytes {
 
 /// Encodes [`Answer::Page`].
 pub(crate) fn page(page: &Page) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(64 + page.rows.len() * 32);
-    bytes.put_u8(PAGE);
-    put_block(&mut bytes, page.next.as_deref());
-    bytes.put_u32_le(u32::try_from(page.rows.len()).expect("limited by SCAN_EXAMINED_MAX"));
+    let mut rows = PageRows::default();
     for (key, value) in &page.rows {
-        put_block(&mut bytes, Some(key));
-        put_block(&mut bytes, value.as_deref());
+        rows.push(key, value.as_deref());
     }
-    bytes.freeze()
+    rows.into_answer(page.next.as_deref())
+}
+
+/// The encoded rows of an [`Answer::Page`].
+#[derive(Default)]
+pub(crate) struct PageRows {
+    bytes: BytesMut,
+    count: u32,
+}
+
+impl PageRows {
+    pub(crate) fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
+        put_block(&mut self.bytes, Some(key));
+        put_block(&mut self.bytes, value);
+        self.count += 1;
+    }
+
+    /// Returns the encoded answer with these rows, and with this value of [`Page::next`].
+    pub(crate) fn into_answer(self, next: Option<&[u8]>) -> Bytes {
+        let mut bytes = BytesMut::with_capacity(9 + next.map_or(0, <[u8]>::len) + self.bytes.len());
+        bytes.put_u8(PAGE);
+        put_block(&mut bytes, next);
+        bytes.put_u32_le(self.count);
+        bytes.put_slice(&self.bytes);
+        bytes.freeze()
+    }
 }
 
 fn put_block(bytes: &mut BytesMut, block: Option<&[u8]>) {
@@ -427,8 +449,9 @@ fn read_many(bytes: &mut Bytes) -> Option<Vec<Answer>> {
 fn read_page(bytes: &mut Bytes) -> Option<Page> {
     let next = get_block(bytes)?;
     let count = bytes.try_get_u32_le().ok()?;
-    let rows = (0..count)
-        .map(|_| Some((get_block(bytes)??, get_block(bytes)?)))
-        .collect::<Option<_>>()?;
+    let mut rows = Vec::with_capacity(count.min(SCAN_EXAMINED_MAX).min(bytes.len() as u32 / 8) as usize);
+    for _ in 0..count {
+        rows.push((get_block(bytes)??, get_block(bytes)?));
+    }
     Some(Page { rows, next })
 }

@@ -17,11 +17,13 @@
 mod cache;
 pub mod delegation;
 mod field_expiry;
+mod gaps;
 mod history;
 mod listing;
 mod routing;
 mod rows;
 mod staging;
+mod stretches;
 #[cfg(test)]
 mod tests;
 mod workspace;

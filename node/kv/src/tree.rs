@@ -6,6 +6,8 @@ use bytes::{Buf, BufMut, Bytes};
 
 /// The deepest nesting that a tree may have.
 const DEPTH_MAX: usize = 12;
+/// The number of items for which the decoder reserves memory before it has seen them.
+const RESERVED_ITEMS_MAX: u64 = 256;
 
 /// A value in an answer.
 #[derive(Clone, Debug, PartialEq)]
@@ -109,12 +111,9 @@ impl Tree {
             |bytes: &mut Bytes| Tree::decode(bytes, Some(depth + 1).filter(|depth| *depth <= DEPTH_MAX)?);
         let block =
             |bytes: &mut Bytes| (number <= bytes.len() as u64).then(|| bytes.split_to(number as usize));
-        let items = |bytes: &mut Bytes| (0..number).map(|_| next(bytes)).collect::<Option<_>>();
-        let pairs = |bytes: &mut Bytes| {
-            (0..number)
-                .map(|_| Some((next(bytes)?, next(bytes)?)))
-                .collect::<Option<_>>()
-        };
+        let items = |bytes: &mut Bytes| decode_many(bytes, number, next);
+        let pairs =
+            |bytes: &mut Bytes| decode_many(bytes, number, |bytes| Some((next(bytes)?, next(bytes)?)));
         Some(match (tag, number) {
             (0, 0) => Tree::Done,
             (1, 0) => Tree::Nil,
@@ -153,6 +152,16 @@ impl From<bool> for Tree {
     fn from(flag: bool) -> Tree {
         Tree::Integer(flag.into())
     }
+}
+
+/// Calls `decode` for `count` items at the start of `bytes`. Returns `None` if one is malformed.
+fn decode_many<T>(bytes: &mut Bytes, count: u64, decode: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
+    // The count is not trusted, and an item has at least two bytes.
+    let mut items = Vec::with_capacity(count.min(RESERVED_ITEMS_MAX).min(bytes.len() as u64 / 2) as usize);
+    for _ in 0..count {
+        items.push(decode(bytes)?);
+    }
+    Some(items)
 }
 
 fn put_varint(out: &mut impl BufMut, mut number: u64) {

@@ -16,7 +16,7 @@ pub mod hyperloglog;
 pub(crate) mod keys;
 pub mod list;
 pub mod member_scan;
-mod ranks;
+pub(crate) mod ranks;
 pub mod reap;
 pub mod set;
 pub mod sort;

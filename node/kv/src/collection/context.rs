@@ -196,6 +196,11 @@ impl<'c> Context<'c> {
         self.budget.is_outside_log
     }
 
+    /// Returns `true` if the operation belongs to a log entry, whose charges must never change.
+    pub(crate) fn is_entry(&self) -> bool {
+        self.budget.is_of_entry()
+    }
+
     /// Returns the row of `key`, or `None` if the key does not exist.
     pub(crate) fn record(&self, key: &[u8]) -> Result<Option<Record>, Stop> {
         self.budget.spend(1, 0)?;

@@ -19,6 +19,9 @@ use std::ops::{Bound, ControlFlow};
 /// The number of parts in the first and in the largest page that [`Collection::iter`] reads.
 const PAGE_PARTS: (usize, usize) = (8, 256);
 
+/// The number of parts in the largest first page of [`Collection::iter_about`].
+const FIRST_PAGE_PARTS_MAX: u64 = 1024;
+
 /// The family of a hash whose parts begin with a deadline (`types/hash/deadlines.rs`).
 pub(crate) const TIMED_FAMILY: u8 = 2;
 
@@ -68,7 +71,7 @@ pub(crate) struct Collection<'c> {
     /// The number of fields, members, elements or entries. The data type maintains it. Saving a collection of length
     /// 0 deletes the key, unless it is a stream.
     pub(crate) length: u64,
-    /// The ordered parts that a sorted set has gained (1) or lost (-1), and that its index does not count
+    /// The ordered parts that a list or a sorted set has gained (1) or lost (-1), and that its index does not count
     /// yet.
     pub(crate) uncounted: Vec<(RowKey, i64)>,
     pub(super) key: RowKey,
@@ -79,7 +82,7 @@ pub(crate) struct Collection<'c> {
     pub(crate) orders_whole_names: bool,
     state: &'c dyn State,
     pub(super) budget: &'c Budget,
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     exists: bool,
     meta: Bytes,
     /// The start of the keys of the member rows, or `None` if there are none.
@@ -359,36 +362,124 @@ impl<'c> Collection<'c> {
         direction: Direction,
         count: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, Failure> {
+        let mut found = Vec::new();
+        if count > 0 {
+            self.visit(interval, direction, |part, value| {
+                self.budget.spend(1, part.len() + value.len())?;
+                found.push((Bytes::copy_from_slice(part), value.clone()));
+                Ok(found.len() < count)
+            })?;
+        }
+        Ok(found)
+    }
+
+    /// Visits the parts of `interval` in `direction` with their values, until `visit` breaks. It copies nothing.
+    ///
+    /// A log entry is charged as if it used [`Self::iter`]. For other requests, a part costs a fraction of an access.
+    pub(crate) fn search(
+        &self,
+        interval: &Interval,
+        direction: Direction,
+        mut visit: impl FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Failure> {
+        let is_entry = self.budget.is_of_entry();
+        let mut page_parts = PAGE_PARTS.0;
+        let mut page_end = page_parts;
+        let mut passed = 0_usize;
+        let mut is_done = false;
+        self.visit(interval, direction, |part, value| {
+            passed += 1;
+            let parts = usize::from(is_entry || passed.is_multiple_of(PASSED_PER_PART));
+            self.budget.spend(parts, part.len() + value.len())?;
+            is_done = is_done || visit(part, value).is_break();
+            if passed > page_end {
+                page_parts = PAGE_PARTS.1.min(2 * page_parts);
+                page_end += page_parts;
+            }
+            Ok(!is_done || (is_entry && passed < page_end))
+        })
+    }
+
+    /// Takes the first `count` parts in `direction` out of `interval`. Returns `false` if it has fewer. They are charged
+    /// as those of [`Self::take`] are.
+    pub(crate) fn skip(
+        &self,
+        interval: &mut Interval,
+        direction: Direction,
+        count: u64,
+    ) -> Result<bool, Failure> {
+        let mut passed = 0;
+        let mut last = None;
+        if count > 0 {
+            self.visit(interval, direction, |part, value| {
+                self.budget.spend(1, part.len() + value.len())?;
+                passed += 1;
+                if passed == count {
+                    last = Some(Part::from(part));
+                }
+                Ok(passed < count)
+            })?;
+        }
+        if let Some(last) = last {
+            interval.pass(&last, direction);
+        }
+        Ok(passed == count)
+    }
+
+    /// Visits the parts of `interval` in `direction` for as long as `visit` returns `Ok(true)`. It charges nothing.
+    fn visit(
+        &self,
+        interval: &Interval,
+        direction: Direction,
+        mut visit: impl FnMut(&[u8], &Bytes) -> Result<bool, Failure>,
+    ) -> Result<(), Failure> {
         let family = interval.start[0];
-        let Some((low, high)) = self.extent(family).filter(|_| count > 0) else {
-            return Ok(Vec::new());
+        let Some((low, high)) = self.extent(family) else {
+            return Ok(());
         };
-        let after_high = Interval::after(&high);
+        let after_high = join(&high, &[0]);
         let start = interval.start.as_slice().max(&low[..]);
         let end = interval.end.as_slice().min(&after_high[..]);
-        let mut found = Vec::new();
-        let mut spent = Ok(());
+        let mut first = None;
+        let mut result = Ok(true);
         self.scan((start, end), direction, false, &mut |part, value| {
-            spent = self.budget.spend(1, part.len() + value.len());
-            found.push((Bytes::copy_from_slice(part), value.clone()));
-            continue_if(spent.is_ok() && found.len() < count)
+            first.get_or_insert_with(|| Part::from(part));
+            result = visit(part, value);
+            continue_if(result == Ok(true))
         });
-        spent?;
+        result?;
         // A scan from the edge of the extent has found the family's first or last part.
         let is_from_low = *start == low[..];
         let is_from_high = *end == after_high[..];
         let mut extents = self.extents.borrow_mut();
-        match (found.first(), extents.get_mut(&family), direction) {
-            (Some((part, _)), Some(extent), Direction::Forward) if is_from_low => {
-                extent.0 = Part::from(&part[..])
-            }
-            (Some((part, _)), Some(extent), Direction::Backward) if is_from_high => {
-                extent.1 = Part::from(&part[..])
-            }
+        match (first, extents.get_mut(&family), direction) {
+            (Some(part), Some(extent), Direction::Forward) if is_from_low => extent.0 = part,
+            (Some(part), Some(extent), Direction::Backward) if is_from_high => extent.1 = part,
             (None, Some(_), _) if is_from_low && is_from_high => drop(extents.remove(&family)),
             _ => {}
         }
-        Ok(found)
+        Ok(())
+    }
+
+    /// Announces that the operation will access at least `count` parts. A read that cannot afford them fails at once,
+    /// instead of after it has spent its budget.
+    pub(crate) fn expect_parts(&self, count: u64) -> Result<(), Failure> {
+        if !self.is_outside_log() || self.is_packed() {
+            return Ok(());
+        }
+        let count = count.try_into().unwrap_or(usize::MAX);
+        self.expect_rows(count);
+        self.budget.require(count)
+    }
+
+    /// Announces that the operation will scan about `rows` rows (see [`State::expect_rows`]).
+    pub(super) fn expect_rows(&self, rows: usize) {
+        self.state.expect_rows(rows);
+    }
+
+    /// Returns `true` if the operation is a read that belongs neither to a log entry nor to a program.
+    pub(crate) fn is_outside_log(&self) -> bool {
+        self.budget.is_outside_log
     }
 
     /// Visits the parts between an inclusive and an exclusive bound. `is_passing` selects [`State::pass`].
@@ -492,9 +583,23 @@ impl<'c> Collection<'c> {
         interval: Interval,
         direction: Direction,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), Failure>> + use<'_, 'c> {
+        self.iter_about(interval, direction, 0)
+    }
+
+    /// Iterates as [`Self::iter`] does, for a caller that will need about `expected` parts. Unless the operation belongs to a
+    /// log entry, one scan reads them.
+    pub(crate) fn iter_about(
+        &self,
+        interval: Interval,
+        direction: Direction,
+        expected: u64,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), Failure>> + use<'_, 'c> {
         let mut rest = Some(interval);
         let mut page = Vec::new().into_iter();
         let mut count = PAGE_PARTS.0;
+        if !self.budget.is_of_entry() {
+            count = count.max(expected.min(FIRST_PAGE_PARTS_MAX) as usize);
+        }
         std::iter::from_fn(move || {
             if page.len() == 0 {
                 let mut interval = rest.take()?;

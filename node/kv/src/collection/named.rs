@@ -10,10 +10,12 @@ use crate::encoding::Slice;
 use crate::keyspace::head::Kind;
 use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::state::Direction;
-use crate::limits::{PASSED_PER_PART, SKIMMED_PER_BYTE};
+use crate::limits::{PASSED_PER_PART, SCANNED_PER_LOOKUP_MAX, SKIMMED_PER_BYTE};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, Bytes};
+use std::iter::Peekable;
 use std::ops::{ControlFlow, Range};
+use std::vec::IntoIter;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const FAMILY: u8 = 0;
@@ -26,6 +28,8 @@ pub(crate) const SHORT_BYTES_MAX: usize = 256;
 
 /// A name with its value.
 pub(crate) type Member = (Bytes, Bytes);
+/// A part of family 0 with its stored value. A name has the same part in every collection.
+pub(crate) type StoredMember = (Bytes, Bytes);
 
 /// Returns `prefix` followed by the form that `name` has in a part. A long name is replaced by its beginning and its
 /// SHA-256, so the value of its part must be made with [`value_with`].
@@ -49,8 +53,9 @@ pub(crate) fn value_with(name: &[u8], value: &[u8]) -> Bytes {
 }
 
 /// Returns the name and the value in a part that was made with a prefix of `prefix_bytes` bytes.
-pub(crate) fn member_of(prefix_bytes: usize, (part, stored): (Bytes, Bytes)) -> Member {
-    let name = part.slice(prefix_bytes.min(part.len())..);
+pub(crate) fn member_of(prefix_bytes: usize, (mut name, stored): (Bytes, Bytes)) -> Member {
+    // A slice would need an allocation for its reference count.
+    name.advance(prefix_bytes.min(name.len()));
     if name.len() <= SHORT_BYTES_MAX {
         return (name, stored);
     }
@@ -93,6 +98,53 @@ fn hash_in(part: &[u8]) -> u64 {
 /// Returns the name and the value in a part of family 0.
 pub(crate) fn member(stored: (Bytes, Bytes)) -> Member {
     member_of(1 + HASH_BYTES, stored)
+}
+
+/// Returns the name in a part of family 0.
+fn name_in((part, stored): &StoredMember) -> &[u8] {
+    let name = part.get(1 + HASH_BYTES..).unwrap_or_default();
+    match stored.split_first_chunk() {
+        Some((length, rest)) if name.len() > SHORT_BYTES_MAX => {
+            &rest[..rest.len().min(u32::from_be_bytes(*length) as usize)]
+        }
+        _ => name,
+    }
+}
+
+/// Finds members of other collections in one collection. The calls must follow the order of the members' parts.
+pub(crate) struct Finder<'f, 'c> {
+    collection: &'f Collection<'c>,
+    /// The members that no call has passed yet, or `None` if each call looks its member up.
+    rest: Option<Peekable<IntoIter<StoredMember>>>,
+}
+
+impl<'f, 'c> Finder<'f, 'c> {
+    /// Returns a finder for about `calls` members. It reads the whole collection if that is cheaper than their lookups.
+    pub(crate) fn new(collection: &'f Collection<'c>, calls: u64) -> Result<Self, Failure> {
+        let mut rest = None;
+        if collection.length <= calls.saturating_mul(SCANNED_PER_LOOKUP_MAX) {
+            rest = Some(collection.read_stored()?.into_iter().peekable());
+        }
+        Ok(Finder { collection, rest })
+    }
+
+    /// Returns a finder that looks each member up.
+    pub(crate) fn by_lookups(collection: &'f Collection<'c>) -> Self {
+        Finder {
+            collection,
+            rest: None,
+        }
+    }
+
+    /// Returns the value that the collection has for the name of `wanted`.
+    pub(crate) fn find(&mut self, wanted: &StoredMember) -> Result<Option<Bytes>, Failure> {
+        let Some(rest) = &mut self.rest else {
+            return self.collection.get_named(name_in(wanted));
+        };
+        while rest.next_if(|(part, _)| *part < wanted.0).is_some() {}
+        let found = rest.next_if(|(part, _)| *part == wanted.0);
+        Ok(found.map(|stored| member(stored).1))
+    }
 }
 
 fn from_hash(hash: u64) -> Interval {
@@ -175,12 +227,14 @@ impl Collection<'_> {
 
     /// Iterates over the members in `interval`.
     pub(super) fn named_in(&self, interval: Interval) -> impl Iterator<Item = Result<Member, Failure>> {
-        self.iter(interval, Direction::Forward)
-            .filter(|row| {
-                row.as_ref()
-                    .map_or(true, |(part, stored)| self.is_visible(part, stored))
-            })
-            .map(|row| row.map(member))
+        self.stored_in(interval).map(|row| row.map(member))
+    }
+
+    fn stored_in(&self, interval: Interval) -> impl Iterator<Item = Result<StoredMember, Failure>> {
+        self.iter(interval, Direction::Forward).filter(|row| {
+            row.as_ref()
+                .map_or(true, |(part, stored)| self.is_visible(part, stored))
+        })
     }
 
     /// Deletes the row of the member `name` if `is_due` accepts its value, and returns the size of that row.
@@ -225,9 +279,22 @@ impl Collection<'_> {
         Ok(old.map(|stored| value_in(name, stored)))
     }
 
-    /// Iterates over all members in the order of their hashes, which is the same in every collection.
-    pub(crate) fn all_named(&self) -> impl Iterator<Item = Result<Member, Failure>> {
-        self.named_in(from_hash(0))
+    /// Iterates over all members in the order of their parts.
+    pub(crate) fn all_stored(&self) -> impl Iterator<Item = Result<StoredMember, Failure>> {
+        self.stored_in(from_hash(0))
+    }
+
+    /// Returns all members in the order of their parts.
+    pub(crate) fn read_stored(&self) -> Result<Vec<StoredMember>, Failure> {
+        self.expect_parts(self.length)?;
+        let mut members = self.take(&from_hash(0), Direction::Forward, usize::MAX)?;
+        members.retain(|(part, stored)| self.is_visible(part, stored));
+        Ok(members)
+    }
+
+    /// Returns the names and the values of all members, in the order of their parts.
+    pub(crate) fn read_named(&self) -> Result<Vec<Member>, Failure> {
+        Ok(self.read_stored()?.into_iter().map(member).collect())
     }
 
     /// Returns up to `count` different members that follow the position `random`, wrapping around at the end.
@@ -261,7 +328,8 @@ impl Collection<'_> {
         let mut last = None;
         let start = if self.is_packed() { 0 } else { cursor };
         let pattern = pattern.filter(|pattern| pattern.0 != b"*");
-        for (examined, stored) in (0..).zip(self.iter(from_hash(start), Direction::Forward)) {
+        let members = self.iter_about(from_hash(start), Direction::Forward, count.saturating_add(1));
+        for (examined, stored) in (0..).zip(members) {
             let stored = stored?;
             let hash = hash_in(&stored.0);
             if !self.is_packed() && examined >= count.max(1) && last != Some(hash) {

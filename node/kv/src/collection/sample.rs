@@ -15,11 +15,14 @@ use super::named::{FAMILY, Member, member, with_hashes};
 use crate::answer::Failure;
 use crate::keyspace::rows::continue_if;
 use crate::keyspace::state::Direction;
-use crate::limits::{PACKED_PARTS_MAX, PASSED_PER_PART};
+use crate::limits::{BUDGET_BYTES, BUDGET_PARTS, PACKED_PARTS_MAX, PASSED_PER_PART};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The number of members for each drawn one up to which a read passes all of them. Each window costs a seek.
+const READ_PER_DRAWN_MAX: u64 = 128;
 
 // These numbers decide which members a pop removes, so they must never change.
 
@@ -81,7 +84,10 @@ impl Collection<'_> {
     fn draw_distinct(&self, count: u64, random: &mut Random) -> Result<Vec<Member>, Failure> {
         self.budget.spend(count as usize, 0)?;
         let mut found = None;
-        if self.length > (PASSED_PER_DRAWN_MAX * count).max(PACKED_PARTS_MAX as u64) {
+        if self.passes_all(count) {
+            self.expect_rows(self.length as usize);
+        } else {
+            self.expect_rows((PASSED_PER_DRAWN_MAX * count) as usize);
             found = self.draw_from_windows(count, random)?;
             // A client that deletes members while it scans them leaves a gap, which the bounds may still include.
             if found.is_none() && self.find_bounds()? {
@@ -100,6 +106,20 @@ impl Collection<'_> {
         }
         members.truncate(count as usize);
         Ok(members)
+    }
+
+    /// Returns `true` if passing all members is cheaper than drawing `count` of them from windows.
+    fn passes_all(&self, count: u64) -> bool {
+        // A read need not agree with other releases, but it must stay well within its budget.
+        let is_affordable = self.is_outside_log()
+            && self.length / PASSED_PER_PART as u64 + 2 * count < BUDGET_PARTS as u64
+            && self.member_bytes < BUDGET_BYTES as u64 * 3 / 4;
+        let per_drawn = if is_affordable {
+            READ_PER_DRAWN_MAX
+        } else {
+            PASSED_PER_DRAWN_MAX
+        };
+        self.length <= (per_drawn * count).max(PACKED_PARTS_MAX as u64)
     }
 
     /// Narrows the bounds of the hashes to the first and the last member. Returns `false` if there is none.
@@ -156,9 +176,10 @@ impl Collection<'_> {
         let mut spent = self.budget.spend(1, 0);
         // A program keeps the rows of short passes, because a script may draw from them again.
         let is_passing = needed > PACKED_PARTS_MAX as u64;
+        let mut later_ranks = ranks.iter().peekable();
         let bounds = (&interval.start[..], &interval.end[..]);
         self.scan(bounds, Direction::Forward, is_passing, &mut |part, value| {
-            let is_drawn = ranks.contains(&passed);
+            let is_drawn = later_ranks.next_if_eq(&&passed).is_some();
             if is_drawn {
                 members.push(member((Bytes::copy_from_slice(part), value.clone())));
             }

@@ -109,6 +109,19 @@ impl Budget {
         self.is_program
     }
 
+    /// Returns `true` if the request is a log entry. Its charges decide its effect, so they must never change.
+    pub(crate) fn is_of_entry(&self) -> bool {
+        !self.is_program && !self.is_outside_log
+    }
+
+    /// Fails if fewer than `parts` parts are left, but charges nothing otherwise.
+    pub(crate) fn require(&self, parts: usize) -> Result<(), Failure> {
+        if parts > self.parts.get() {
+            return Err(self.exhaust());
+        }
+        Ok(())
+    }
+
     /// Charges for `parts` parts and `bytes` bytes. Fails if that exceeds the budget.
     pub(crate) fn spend(&self, parts: usize, bytes: usize) -> Result<(), Failure> {
         let left = self

@@ -60,6 +60,9 @@ pub trait State {
     /// result.
     fn prefetch(&self, _keys: &[&[u8]]) {}
 
+    /// Announces that a read is about to scan this many rows, so that a state with a lower limit can fail at once.
+    fn expect_rows(&self, _rows: usize) {}
+
     /// Writes a row as `put` does. A state that copies its keys overrides this, which saves an allocation.
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
         self.put(Bytes::copy_from_slice(key), value);
@@ -221,6 +224,10 @@ impl<S: State + ?Sized> State for ReadOnly<'_, S> {
 
     fn pass(&self, bounds: (&[u8], &[u8]), direction: Direction, visit: Visit<'_>) {
         self.0.pass(bounds, direction, visit);
+    }
+
+    fn expect_rows(&self, rows: usize) {
+        self.0.expect_rows(rows);
     }
 
     fn admit_row(&self, bytes: usize) -> bool {

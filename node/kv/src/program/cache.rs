@@ -1,13 +1,17 @@
 //! The rows that a program has fetched.
 //!
 //! Member rows are fetched in pages that grow with each fetch from the same key. A script that looks at one member
-//! therefore fetches little, and a command that reads all members needs few requests.
+//! therefore fetches little, and a command that reads all members needs few requests. If requests are cheap, the first
+//! members that are looked up are fetched alone.
 
+use super::stretches::{Stretch, Stretches};
 use crate::answer::Page;
 use crate::collection::TIMED_FAMILY;
 use crate::encoding::Slice;
+use crate::feature_level::ATOMIC_LEVEL;
 use crate::keyspace::head::{Kind, Summary, decode_head, with_shifted_fields};
 use crate::keyspace::members;
+use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::staged::Stage;
 use crate::keyspace::state::{Direction, Visit, user_key};
 use crate::limits::{FETCHED_PARTS, LOOKUP_PAGE_BYTES, PROGRAM_BUDGET_BYTES, REAPED_ELEMENTS_MAX};
@@ -15,10 +19,12 @@ use crate::operands::Watched;
 use crate::query::fetch::Members;
 use crate::record::Record;
 use crate::txn::run::shift;
-use crate::types::sorted_set::index::is_indexed;
+use crate::types::ranks::{WALKED_PARTS_MAX, index::is_indexed};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included, Unbounded};
+
+/// The number of parts in a page that cost as much as one request to a range on this node.
+const PARTS_PER_NEAR_LOOKUP: u64 = 32;
 
 /// The way in which a workspace reaches the ranges. Its methods block, and return `None` if they fail. The source
 /// must remember that, because the workspace then shows the rows as absent.
@@ -61,11 +67,14 @@ pub trait Source {
         None
     }
 
-    /// Reports that a command is walking far into the sorted set at `key`, which has no index. The source may
-    /// fail in order to build one first.
-    fn suggest_index(&self, key: &[u8]) {
-        let _ = key;
+    /// Returns `true` if a request for members of `key` takes microseconds, because it needs no other node.
+    fn is_near(&self, _key: &[u8]) -> bool {
+        false
     }
+
+    /// Reports that a command is walking far into the list or the sorted set at `key`, which has no index. The source may
+    /// fail in order to build one first.
+    fn suggest_index(&self, _key: &[u8], _kind: Kind) {}
 
     /// Returns `true` if the workspace's `Install` may need this feature level.
     fn allows(&self, _level: u16) -> bool {
@@ -96,6 +105,8 @@ pub(super) struct FetchedKey {
     pub(super) absence: Option<u64>,
     /// The number of parts in the next page.
     page_parts: u32,
+    /// The number of member rows that were fetched one by one.
+    lookups: u64,
 }
 
 impl FetchedKey {
@@ -141,19 +152,11 @@ fn within_deadlines(head: &[u8], start: &[u8], end: &[u8]) -> (Vec<u8>, Vec<u8>)
     })
 }
 
-/// An interval of member rows, all of which are at hand.
-struct Stretch {
-    low: Bytes,
-    high: Bytes,
-    /// The rows in the order of the scan, if the cache does not keep them.
-    passing: Vec<(Bytes, Bytes)>,
-}
-
 /// The fetched rows of one attempt of a program.
 pub(super) struct Cache<'s> {
     source: &'s dyn Source,
     pub(super) keys: BTreeMap<Bytes, FetchedKey>,
-    /// The sorted sets in which the current command needs a rank.
+    /// The lists and the sorted sets in which the current command needs a rank.
     pub(super) ranked: BTreeSet<Bytes>,
     /// The keys that a transaction watches. Building an index changes the key's version, which would abort it.
     watched: BTreeSet<Bytes>,
@@ -161,9 +164,7 @@ pub(super) struct Cache<'s> {
     pub(super) expiring_hashes: Vec<Bytes>,
     /// Whether the current request renames or copies a key.
     pub(super) is_copying: bool,
-    pub(super) members: BTreeMap<Bytes, Bytes>,
-    /// The disjoint intervals of member rows that `members` holds completely. Each maps its start to its end.
-    pub(super) known: BTreeMap<Bytes, Bytes>,
+    pub(super) members: Stretches,
 }
 
 impl<'s> Cache<'s> {
@@ -175,8 +176,7 @@ impl<'s> Cache<'s> {
             watched: BTreeSet::new(),
             expiring_hashes: Vec::new(),
             is_copying: false,
-            members: BTreeMap::new(),
-            known: BTreeMap::new(),
+            members: Stretches::default(),
         }
     }
 
@@ -214,6 +214,7 @@ impl<'s> Cache<'s> {
                     row,
                     absence: None,
                     page_parts,
+                    lookups: 0,
                 },
             );
         }
@@ -254,29 +255,40 @@ impl<'s> Cache<'s> {
             self.load(std::iter::once(key));
             return self.keys.get(key)?.row.clone();
         }
-        if self.known_around(row, Direction::Forward).is_none() {
-            let (key, generation, part) = members::split(row)?;
-            let fetched = self.keys.get_mut(&key[..])?;
-            let summary = fetched
-                .summary()
-                .filter(|summary| summary.generation == generation)?;
-            if let Some(value) = self.source.member(&key, part) {
-                return value;
-            }
-            // The neighbours of a member pay off only if the program may fetch the whole collection.
-            if summary.member_bytes > PROGRAM_BUDGET_BYTES as u64 {
-                let parts = LOOKUP_PAGE_BYTES.saturating_mul(summary.length) / summary.member_bytes;
-                fetched.page_parts = parts.clamp(1, fetched.page_parts.into()) as u32;
-            }
-            let prefix = &row[..row.len() - part.len()];
-            let end = match (summary.kind, *part.first()?) {
-                // The page stays within its family, so that `within_deadlines` can narrow it.
-                (Kind::Hash, family @ ..=TIMED_FAMILY) => [prefix, &[family + 1]].concat().into(),
-                _ => members::end_of(prefix),
-            };
-            self.fetch(row, &end, Direction::Forward, false)?;
+        if let Some(value) = self.members.get(row) {
+            return value.cloned();
         }
-        self.members.get(row).cloned()
+        let (key, generation, part) = members::split(row)?;
+        let fetched = self.keys.get_mut(&key[..])?;
+        let summary = fetched
+            .summary()
+            .filter(|summary| summary.generation == generation)?;
+        if let Some(value) = self.source.member(&key, part) {
+            return value;
+        }
+        // Pages pay off only once the single lookups have cost as much as fetching the whole collection would.
+        if fetched.lookups * PARTS_PER_NEAR_LOOKUP < summary.length && self.source.is_near(&key) {
+            fetched.lookups += 1;
+            let page_parts = std::mem::replace(&mut fetched.page_parts, 1);
+            let found = self.fetch(row, &join(row, &[0]), Direction::Forward, false);
+            self.keys.get_mut(&key[..])?.page_parts = page_parts;
+            self.members.add(found?.0);
+            return self.members.get(row)?.cloned();
+        }
+        // The neighbours of a member pay off only if the program may fetch the whole collection.
+        if summary.member_bytes > PROGRAM_BUDGET_BYTES as u64 {
+            let parts = LOOKUP_PAGE_BYTES.saturating_mul(summary.length) / summary.member_bytes;
+            fetched.page_parts = parts.clamp(1, fetched.page_parts.into()) as u32;
+        }
+        let prefix = &row[..row.len() - part.len()];
+        let end = match (summary.kind, *part.first()?) {
+            // The page stays within its family, so that `within_deadlines` can narrow it.
+            (Kind::Hash, family @ ..=TIMED_FAMILY) => [prefix, &[family + 1]].concat().into(),
+            _ => members::end_of(prefix),
+        };
+        let (stretch, _) = self.fetch(row, &end, Direction::Forward, false)?;
+        self.members.add(stretch);
+        self.members.get(row)?.cloned()
     }
 
     /// Visits the member rows from `start` (inclusive) to `end` (exclusive), which belong to one collection.
@@ -288,80 +300,63 @@ impl<'s> Cache<'s> {
         is_passing: bool,
         visit: Visit<'_>,
     ) {
-        let mut start = Bytes::copy_from_slice(start);
-        let mut end = Bytes::copy_from_slice(end);
+        let mut start = RowKey::from(start);
+        let mut end = RowKey::from(end);
         while start < end {
             let edge = if direction == Direction::Forward {
                 &start
             } else {
                 &end
             };
-            let known = self.known_around(edge, direction).map(|(low, high)| Stretch {
-                low,
-                high,
-                passing: Vec::new(),
-            });
-            let Some(Stretch { low, high, passing }) =
-                known.or_else(|| self.fetch(&start, &end, direction, is_passing))
-            else {
+            let passing;
+            let stretch = match self.members.around(edge, direction) {
+                Some(stretch) => stretch,
+                None => match self.fetch(&start, &end, direction, is_passing) {
+                    None => return,
+                    Some((stretch, false)) => {
+                        self.members.add(stretch);
+                        continue;
+                    }
+                    Some((stretch, true)) => {
+                        passing = stretch;
+                        &passing
+                    }
+                },
+            };
+            if stretch.scan((&start, &end), direction, visit).is_break() {
                 return;
-            };
-            let low = low.max(start.clone());
-            let high = high.min(end.clone());
-            let mut rows = self.members.range(low.clone()..high.clone());
-            let flow = match direction {
-                _ if !passing.is_empty() => passing.iter().try_for_each(|(row, value)| visit(row, value)),
-                Direction::Forward => rows.try_for_each(|(row, value)| visit(row, value)),
-                Direction::Backward => rows.rev().try_for_each(|(row, value)| visit(row, value)),
-            };
+            }
             match direction {
-                _ if flow.is_break() => return,
-                Direction::Forward => start = high,
-                Direction::Backward => end = low,
+                Direction::Forward => start = RowKey::from(&stretch.high[..]),
+                Direction::Backward => end = RowKey::from(&stretch.low[..]),
             }
         }
     }
 
-    /// Returns the known interval in which a scan from `edge` in `direction` begins, if there is one.
-    pub(super) fn known_around(&self, edge: &[u8], direction: Direction) -> Option<(Bytes, Bytes)> {
-        let is_forward = direction == Direction::Forward;
-        let last = if is_forward {
-            Included(edge)
-        } else {
-            Excluded(edge)
-        };
-        let (low, high) = self.known.range::<[u8], _>((Unbounded, last)).next_back()?;
-        (*edge < high[..] || (!is_forward && *edge == high[..])).then(|| (low.clone(), high.clone()))
-    }
-
-    /// Fetches the first page of the rows from `start` to `end` in `direction`, and returns the interval that has
-    /// become known. Returns `None` if the collection has no stored rows because the program has created it.
-    fn fetch(&mut self, start: &[u8], end: &[u8], direction: Direction, is_passing: bool) -> Option<Stretch> {
+    /// Fetches the first page of the rows from `start` to `end` in `direction`. Returns it with a flag that is set if the
+    /// cache must not keep it. Returns `None` if the collection has no stored rows because the program has created it.
+    fn fetch(
+        &mut self,
+        start: &[u8],
+        end: &[u8],
+        direction: Direction,
+        is_passing: bool,
+    ) -> Option<(Stretch, bool)> {
         let (key, generation, part) = members::split(start)?;
         let prefix = &start[..start.len() - part.len()];
         let fetched = self.keys.get_mut(&key[..])?;
-        fetched
+        let Summary { kind, .. } = fetched
             .summary()
             .filter(|summary| summary.generation == generation)?;
-        if 2 * fetched.page_parts >= FETCHED_PARTS.1 {
+        // The pages double, so the earlier ones have had almost as many parts as this one.
+        if u64::from(fetched.page_parts) >= WALKED_PARTS_MAX {
             let wants_index = self.ranked.remove(&key[..]) && !self.watched.contains(&key[..]);
-            if wants_index && !is_indexed(&key, &fetched.head.record.as_ref()?.value) {
-                self.source.suggest_index(&key);
+            let may_have_index = kind == Kind::SortedSet || self.source.allows(ATOMIC_LEVEL);
+            if wants_index && may_have_index && !is_indexed(&key, &fetched.head.record.as_ref()?.value) {
+                self.source.suggest_index(&key, kind);
             }
         }
-        // Stop at the nearest known interval, so that the intervals stay disjoint.
-        let mut start = Bytes::copy_from_slice(start);
-        let mut end = Bytes::copy_from_slice(end);
-        match direction {
-            Direction::Forward => {
-                let next = self.known.range(start.clone()..).next();
-                end = next.map_or(end.clone(), |(low, _)| end.min(low.clone()));
-            }
-            Direction::Backward => {
-                let previous = self.known.range(..end.clone()).next_back();
-                start = previous.map_or(start.clone(), |(_, high)| start.max(high.clone()));
-            }
-        }
+        let (mut start, mut end) = self.members.missing((start, end), direction);
         let is_passing = is_passing && fetched.page_parts == FETCHED_PARTS.1;
         let record = fetched.head.record.as_ref()?;
         let (first, after) =
@@ -391,19 +386,16 @@ impl<'s> Cache<'s> {
             (Some(last), Direction::Forward) => end = [prefix, &last, &[0]].concat().into(),
             (Some(last), Direction::Backward) => start = [prefix, &last].concat().into(),
         }
-        let rows = page.rows.into_iter();
-        let rows = rows.map(|(part, value)| ([prefix, &part].concat().into(), value.unwrap_or_default()));
-        let mut passing = Vec::new();
-        if is_passing {
-            passing.extend(rows);
-        } else {
-            self.members.extend(rows);
-            self.known.insert(start.clone(), end.clone());
+        let mut rows = page.rows;
+        if direction == Direction::Backward {
+            rows.reverse();
         }
-        Some(Stretch {
+        let stretch = Stretch {
             low: start,
             high: end,
-            passing,
-        })
+            prefix_bytes: prefix.len(),
+            rows,
+        };
+        Some((stretch, is_passing))
     }
 }

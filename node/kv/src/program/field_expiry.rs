@@ -61,6 +61,6 @@ pub(super) fn first_replaced_deadline(
     let replaced = rows
         .changes
         .range(family)
-        .filter_map(|(row, new)| cache.members.get(row).filter(|old| new.as_ref() != Some(old)));
+        .filter_map(|(row, new)| cache.members.get(row)?.filter(|old| new.as_ref() != Some(old)));
     replaced.filter_map(|value| future_deadline(value)).min()
 }

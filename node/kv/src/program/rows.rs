@@ -1,6 +1,7 @@
 //! The rows of a workspace, which are its changes on top of the fetched rows.
 
 use super::cache::{Cache, Source};
+use super::gaps::Gaps;
 use crate::keyspace::overlay::{self, Changes};
 use crate::keyspace::row_key::join;
 use crate::keyspace::state::{Direction, State, Visit, user_key, user_row_key};
@@ -49,6 +50,8 @@ pub(super) struct Rows<'s> {
     source: &'s dyn Source,
     pub(super) cache: RefCell<Cache<'s>>,
     pub(super) changes: Changes,
+    /// The intervals in which `changes` leave no row.
+    gaps: RefCell<Gaps>,
     /// The size of all `changes`.
     pub(super) changed: ChangeSize,
     /// The size of `changes` without the member rows of new collections, which can be staged.
@@ -72,6 +75,7 @@ impl<'s> Rows<'s> {
             source,
             cache: RefCell::new(Cache::new(source)),
             changes: Changes::new(),
+            gaps: RefCell::default(),
             changed: ChangeSize::default(),
             unstageable: ChangeSize::default(),
             undo: None,
@@ -86,6 +90,9 @@ impl<'s> Rows<'s> {
         if user_key(&row).is_some() || members::is_member(&row) {
             if let Some(unrecorded) = &mut self.unrecorded {
                 unrecorded.insert(row.clone());
+            }
+            if value.is_some() {
+                self.gaps.get_mut().fill(&row);
             }
             let undone_row = self.undo.is_some().then(|| row.clone());
             let old = self.set_entry(row, Some(value));
@@ -120,6 +127,7 @@ impl<'s> Rows<'s> {
 
     /// Undoes the changes since the last checkpoint.
     pub(super) fn roll_back(&mut self) {
+        self.gaps.take();
         if let Some(undo) = self.undo.take() {
             for (row, old) in undo {
                 self.set_entry(row, old);
@@ -192,7 +200,7 @@ impl<'s> Rows<'s> {
         let (Bound::Included(start), Bound::Excluded(end)) = bounds else {
             return;
         };
-        let below = |visit: Visit<'_>| {
+        let fetched = |(start, end): (&[u8], &[u8]), visit: Visit<'_>| {
             let mut cache = self.cache.borrow_mut();
             let Some((own, fetched)) = self.sharing(start) else {
                 return cache.scan((start, end), direction, is_passing, visit);
@@ -203,7 +211,8 @@ impl<'s> Rows<'s> {
             });
         };
         if members::is_member(start) {
-            overlay::scan(&self.changes, bounds, direction, below, visit);
+            let mut gaps = self.gaps.borrow_mut();
+            gaps.scan((&self.changes, &fetched), (start, end), direction, visit);
         }
     }
 }
@@ -247,6 +256,7 @@ impl State for Rows<'_> {
     }
 
     fn share(&mut self, from: &[u8], to: &[u8]) {
+        self.gaps.take();
         let fetched = self
             .shared
             .get(from)

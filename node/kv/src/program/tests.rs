@@ -1,5 +1,6 @@
 //! Compares programs that hide or stage rows with programs that fetch and change them one by one.
 
+mod costs;
 mod feeds;
 mod order;
 
@@ -40,6 +41,7 @@ struct TestRange {
     /// The memory above which changes are refused.
     memory_max: Option<usize>,
     has_extended: Cell<bool>,
+    is_near: bool,
     requested_parts: Cell<u32>,
     fetched_parts: Cell<usize>,
     /// The interval of parts of each read.
@@ -69,6 +71,10 @@ impl Source for TestRange {
         );
         self.fetched_parts.set(self.fetched_parts.get() + page.rows.len());
         Some(page)
+    }
+
+    fn is_near(&self, _key: &[u8]) -> bool {
+        self.is_near
     }
 
     fn extend_deadline(&self) {

@@ -306,7 +306,8 @@ impl<'s> Workspace<'s> {
                 operation: TypedOperation::Fields(fields),
                 ..
             })) => self.has_shown_time |= matches!(fields.action, FieldAction::Inspect { .. }),
-            DecodedStep::Read(Query::Typed(typed)) | DecodedStep::Write(Command::Typed(typed)) if matches!(&typed.operation, TypedOperation::SortedSet(set) if set.uses_index()) =>
+            DecodedStep::Read(Query::Typed(typed)) | DecodedStep::Write(Command::Typed(typed))
+                if typed.operation.uses_index() =>
             {
                 let key = typed.keys.last().map(|key| Bytes::copy_from_slice(key.0));
                 self.rows.cache.get_mut().ranked.extend(key);

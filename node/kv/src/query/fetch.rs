@@ -1,6 +1,6 @@
 //! The reads with which a program fetches rows (`program.rs`).
 
-use crate::answer::{self, Page};
+use crate::answer::{self, Page, PageRows};
 use crate::encoding::Slice;
 
 use crate::keyspace::head::Summary;
@@ -83,25 +83,47 @@ impl<S: State + ?Sized> Reader<'_, S> {
         let Some(summary) = head.and_then(|(record, _)| Summary::of(&record)) else {
             return Ok(answer::nil());
         };
-        Ok(answer::page(&read.page(self.state, summary.generation)))
+        self.state
+            .expect_rows(summary.length.min(read.count.into()) as usize);
+        let mut rows = PageRows::default();
+        let next = read.scan(self.state, summary.generation, |part, value| {
+            rows.push(part, Some(value))
+        });
+        Ok(rows.into_answer(next.as_deref()))
     }
 }
 
 impl Members<'_> {
     /// Returns the requested rows of the key's collection, which has this `generation`.
     pub(crate) fn page<S: State + ?Sized>(&self, state: &S, generation: u64) -> Page {
+        let mut rows = Vec::new();
+        let next = self.scan(state, generation, |part, value| {
+            rows.push((Bytes::copy_from_slice(part), Some(value.clone())));
+        });
+        Page { rows, next }
+    }
+
+    /// Visits the parts of the page with their values. Returns the last part if more may follow.
+    fn scan<S: State + ?Sized>(
+        &self,
+        state: &S,
+        generation: u64,
+        mut add: impl FnMut(&[u8], &Bytes),
+    ) -> Option<Bytes> {
         let prefix = members::prefix(self.key.0, generation);
         let [start, end] = [self.start, self.end].map(|part| [&prefix[..], part.0].concat());
-        let mut page = Page::default();
+        let mut last = None;
+        let mut count = 0;
         let mut bytes = 0;
         let visit: Visit<'_> = &mut |row, value| {
-            let part = Bytes::copy_from_slice(&row[prefix.len()..]);
+            let part = &row[prefix.len()..];
+            add(part, value);
+            count += 1;
             bytes += part.len() + value.len();
-            page.rows.push((part.clone(), Some(value.clone())));
-            if page.rows.len() < self.count.min(SCAN_EXAMINED_MAX) as usize && bytes < SCAN_BYTES_MAX {
+            if count < self.count.min(SCAN_EXAMINED_MAX) && bytes < SCAN_BYTES_MAX {
                 return ControlFlow::Continue(());
             }
-            page.next = Some(part);
+            last = Some(Bytes::copy_from_slice(part));
             ControlFlow::Break(())
         };
         match self.direction {
@@ -109,6 +131,6 @@ impl Members<'_> {
             Direction::Forward => state.scan(Bound::Included(&start), Bound::Excluded(&end), visit),
             Direction::Backward => state.scan_back(Bound::Included(&start), Bound::Excluded(&end), visit),
         }
-        page
+        last
     }
 }

@@ -213,7 +213,7 @@ fn all(
     hash: &Collection<'_>,
 ) -> Result<impl Iterator<Item = (Tree, Tree)> + use<>, Stop> {
     let expired = deadlines::expired(context, hash)?;
-    let mut fields = hash.all_named().collect::<Result<Vec<_>, _>>()?;
+    let mut fields = hash.read_named()?;
     fields.retain(|(field, _)| !expired.contains(field));
     Ok(ordered(hash, fields))
 }

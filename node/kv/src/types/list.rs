@@ -3,18 +3,23 @@
 //! The part of an element is its *position*, a 64-bit number. A push leaves a gap after the previous position, so that
 //! LINSERT can usually place an element between two others without moving any. Pushes take the outermost positions
 //! from the collection's extent, and therefore read no element.
+//!
+//! Positions say nothing about indexes, so a list gets the index of ranks (`ranks/index.rs`) when a command first walks far
+//! into it. Only `ListOperation::Index` creates one, so entries of earlier releases keep their effect.
 
-use super::ranks::{Row, ranks_between};
+use super::ranks::{Row, index, ranks_between};
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
 use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
+use crate::keyspace::rows::continue_if;
 use crate::keyspace::state::Direction;
+use crate::limits::LEAF_MEMBERS;
 use crate::tree::Tree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 /// The family of the elements' parts.
 pub(super) const FAMILY: u8 = 0;
@@ -109,6 +114,8 @@ operations! {
         /// Answers with the indexes of an element.
         Find(Search<'a>) => Effect::Reads,
         [ATOMIC_LEVEL]
+        /// Takes one step of building the index of ranks, and answers whether that was the last one.
+        Index => Effect::Grows; event => Event::NONE,
     }
 }
 
@@ -119,6 +126,18 @@ impl End {
 
     fn pop_event(self) -> Event {
         Event::list(if self == End::Left { "lpop" } else { "rpop" })
+    }
+}
+
+impl ListOperation<'_> {
+    /// Returns `true` if an index would spare the operation a walk through many elements.
+    pub(crate) fn uses_index(&self) -> bool {
+        let is_far = |index: i64| index.unsigned_abs() > LEAF_MEMBERS;
+        match *self {
+            Self::Get(Some(index)) | Self::Set(Some(index), _) => is_far(index),
+            Self::Range(start, stop) => is_far(start) && is_far(stop),
+            _ => false,
+        }
     }
 }
 
@@ -174,10 +193,17 @@ impl Operate for ListOperation<'_> {
             Self::Insert { side, pivot, element } => insert(&mut list, *side, pivot.0, element.0)?,
             Self::Remove(from, count, element) => remove(&mut list, *from, *count, element.0)?,
             Self::Find(search) => find(&list, search)?,
+            Self::Index => index::build(&mut list)?.into(),
         };
-        context.save(list);
+        save(context, list)?;
         Ok(answer)
     }
+}
+
+fn save(context: &Context<'_>, mut list: Collection<'_>) -> Result<(), Failure> {
+    index::update(&mut list)?;
+    context.save(list);
+    Ok(())
 }
 
 fn all() -> Interval {
@@ -230,20 +256,20 @@ pub(super) fn push(list: &mut Collection<'_>, end: End, element: Bytes) -> Resul
 }
 
 fn add(list: &mut Collection<'_>, position: u64, element: Bytes) -> Result<(), Failure> {
-    list.put(&part_at(position), element)?;
+    let part = part_at(position);
+    list.put(&part, element)?;
+    index::note(list, &part, 1);
     list.length += 1;
     Ok(())
 }
 
 /// Moves `rows` to the positions that follow `base` at distances of `step`.
 fn renumber(list: &mut Collection<'_>, rows: Vec<Row>, base: u64, step: u64) -> Result<(), Failure> {
-    for (part, element) in &rows {
-        list.remove_seen(part, element);
-    }
+    discard(list, &rows);
     let mut position = base;
     for (_, element) in rows {
         position = position.saturating_add(step);
-        list.put(&part_at(position), element)?;
+        add(list, position, element)?;
     }
     Ok(())
 }
@@ -251,6 +277,7 @@ fn renumber(list: &mut Collection<'_>, rows: Vec<Row>, base: u64, step: u64) -> 
 fn discard(list: &mut Collection<'_>, rows: &[Row]) {
     for (part, element) in rows {
         list.remove_seen(part, element);
+        index::note(list, part, -1);
     }
     list.length = list.length.saturating_sub(rows.len() as u64);
 }
@@ -264,23 +291,19 @@ fn pop(list: &mut Collection<'_>, end: End, count: u64) -> Result<Vec<Row>, Fail
 /// Removes the elements whose indexes are not among `kept`.
 fn trim(list: &mut Collection<'_>, kept: Range<u64>) -> Result<(), Failure> {
     for (end, count) in [(End::Left, kept.start), (End::Right, list.length - kept.end)] {
-        match (list.should_hide(count), end) {
-            (false, _) => drop(pop(list, end, count)?),
-            (true, End::Left) => list.hide(
-                &Interval {
-                    end: list.bound_at(FAMILY, count),
-                    ..all()
-                },
-                count,
-            )?,
-            (true, End::Right) => list.hide(
-                &Interval {
-                    start: list.bound_at(FAMILY, list.length - count),
-                    ..all()
-                },
-                count,
-            )?,
+        if !list.should_hide(count) {
+            pop(list, end, count)?;
+            continue;
         }
+        // The index must count the changes at the other end before it is read.
+        index::update(list)?;
+        let mut hidden = all();
+        match end {
+            End::Left => hidden.end = list.bound_of_rank(FAMILY, count)?,
+            End::Right => hidden.start = list.bound_of_rank(FAMILY, list.length - count)?,
+        }
+        index::note_hidden(list, &hidden.start, count)?;
+        list.hide(&hidden, count)?;
     }
     Ok(())
 }
@@ -302,7 +325,7 @@ fn move_element(context: &Context<'_>, source: &mut Collection<'_>, from: End, t
     } else {
         let mut destination = context.open(context.key(1)?, Kind::List)?;
         push(&mut destination, to, element.clone())?;
-        context.save(destination);
+        save(context, destination)?;
     }
     Ok(element.into())
 }
@@ -310,32 +333,31 @@ fn move_element(context: &Context<'_>, source: &mut Collection<'_>, from: End, t
 fn insert(list: &mut Collection<'_>, side: End, pivot: &[u8], element: &[u8]) -> Result<Tree, Failure> {
     let mut previous = None;
     let mut found = None;
-    for row in list.iter(all(), Direction::Forward) {
-        let (part, value) = row?;
+    list.search(&all(), Direction::Forward, |part, value| {
         if value == pivot {
-            found = Some(part);
-            break;
+            found = Some(position_of(part));
+            return ControlFlow::Break(());
         }
-        previous = Some(part);
-    }
+        previous = Some(position_of(part));
+        ControlFlow::Continue(())
+    })?;
     let element = Bytes::copy_from_slice(element);
     match (side, previous, found) {
         (_, _, None) => return Ok(Tree::Integer(-1)),
         (End::Left, None, _) => push(list, End::Left, element)?,
-        (End::Left, Some(left), _) | (End::Right, _, Some(left)) => insert_after(list, &left, element)?,
+        (End::Left, Some(left), _) | (End::Right, _, Some(left)) => insert_after(list, left, element)?,
     }
     Ok(Tree::count(list.length))
 }
 
-/// Inserts `element` directly after the part `left`.
+/// Inserts `element` directly after the position `base`.
 ///
 /// If no position is free there, the following elements are spread out evenly. Their number doubles until their new
 /// distance is at least that number, so moving many elements makes room for many further insertions.
-fn insert_after(list: &mut Collection<'_>, left: &[u8], element: Bytes) -> Result<(), Failure> {
-    let base = position_of(left);
+fn insert_after(list: &mut Collection<'_>, base: u64, element: Bytes) -> Result<(), Failure> {
     let mut following = all();
     let mut moved = 0;
-    following.pass(left, Direction::Forward);
+    following.pass(&part_at(base), Direction::Forward);
     loop {
         let mut rows = list.take(&following, Direction::Forward, moved + 1)?;
         let step = match rows.get(moved) {
@@ -353,33 +375,39 @@ fn insert_after(list: &mut Collection<'_>, left: &[u8], element: Bytes) -> Resul
 }
 
 fn remove(list: &mut Collection<'_>, from: End, count: u64, element: &[u8]) -> Result<Tree, Failure> {
-    let matches = list
-        .iter(all(), from.inwards())
-        .filter(|row| !matches!(row, Ok((_, value)) if value != element));
-    let rows = matches
-        .take(count.try_into().unwrap_or(usize::MAX))
-        .collect::<Result<Vec<_>, _>>()?;
+    let mut rows = Vec::new();
+    if count > 0 {
+        list.search(&all(), from.inwards(), |part, value| {
+            if value == element {
+                rows.push((Bytes::copy_from_slice(part), value.clone()));
+            }
+            continue_if((rows.len() as u64) < count)
+        })?;
+    }
     discard(list, &rows);
     Ok(Tree::count(rows.len()))
 }
 
 fn find(list: &Collection<'_>, search: &Search<'_>) -> Result<Tree, Failure> {
     let mut indexes = Vec::new();
-    let mut skipped = 0;
-    for (walked, row) in (0..search.compared_max).zip(list.iter(all(), search.from.inwards())) {
-        if row?.1 != search.element.0 {
-            continue;
-        } else if skipped < search.skipped {
-            skipped += 1;
-            continue;
-        }
-        indexes.push(Tree::count(match search.from {
-            End::Left => walked,
-            End::Right => list.length.saturating_sub(walked + 1),
-        }));
-        if indexes.len() as u64 >= search.count.unwrap_or(1) {
-            break;
-        }
+    let mut matches = 0;
+    let mut walked = 0;
+    if search.compared_max > 0 {
+        list.search(&all(), search.from.inwards(), |_, value| {
+            walked += 1;
+            if value == search.element.0 {
+                matches += 1;
+                if matches > search.skipped {
+                    indexes.push(Tree::count(match search.from {
+                        End::Left => walked - 1,
+                        End::Right => list.length.saturating_sub(walked),
+                    }));
+                }
+            }
+            continue_if(
+                walked < search.compared_max && (indexes.len() as u64) < search.count.unwrap_or(1).max(1),
+            )
+        })?;
     }
     Ok(match search.count {
         Some(_) => Tree::Array(indexes),

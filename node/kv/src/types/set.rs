@@ -6,16 +6,15 @@
 use super::member_scan::MemberScan;
 use super::string::number;
 use crate::answer::Failure;
-use crate::collection::named::Member;
+use crate::collection::named::{Finder, Member, StoredMember, member};
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
 use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
-use crate::limits::{ORDERED_INTEGERS_MAX, SCANNED_PER_LOOKUP_MAX};
+use crate::limits::ORDERED_INTEGERS_MAX;
 use crate::tree::Tree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 operations! {
     /// An operation on sets. New variants must be appended, because their order defines the log's format.
@@ -89,7 +88,7 @@ impl Operate for SetOperation<'_> {
                     .map(|member| contains(&set, member.0).map(Tree::from));
                 Tree::Array(flags.collect::<Result<_, _>>()?)
             }
-            Self::Members => Tree::Set(listed(members_of(&open()?).collect::<Result<_, _>>()?)),
+            Self::Members => Tree::Set(listed(names(open()?.read_named()?).collect())),
             Self::RandomMember => Tree::optional(names(context.sample(&open()?, 1)?).next()),
             Self::RandomMembers(count) => {
                 Tree::Array(names(context.sample(&open()?, *count)?).map(Tree::Bulk).collect())
@@ -97,7 +96,9 @@ impl Operate for SetOperation<'_> {
             Self::Scan(scan) => scan.run(&open()?, |page| Ok(listed(names(page).collect())))?,
             Self::Combine(combination) => {
                 let members = combination.of(open_all(context, context.keys())?)?;
-                Tree::Set(listed(members.into_iter().collect()))
+                let mut members = names_in(members);
+                members.sort_unstable();
+                Tree::Set(listed(members))
             }
             Self::Store(combination) => store(context, *combination)?,
             Self::CountIntersection(limit) => {
@@ -174,8 +175,8 @@ fn names(members: Vec<Member>) -> impl Iterator<Item = Bytes> {
     members.into_iter().map(|(name, _)| name)
 }
 
-fn members_of(set: &Collection<'_>) -> impl Iterator<Item = Result<Bytes, Failure>> {
-    set.all_named().map(|member| member.map(|(name, _)| name))
+fn names_in(members: Vec<StoredMember>) -> Vec<Bytes> {
+    members.into_iter().map(|stored| member(stored).0).collect()
 }
 
 /// Returns `members` as the items of an answer, in ascending order if they are few and all are integers.
@@ -204,49 +205,51 @@ fn open_all<'c>(context: &Context<'c>, keys: &[Slice<'_>]) -> Result<Vec<Collect
 }
 
 impl Combination {
-    /// Returns the members of this combination of `sets`.
-    fn of(self, mut sets: Vec<Collection<'_>>) -> Result<BTreeSet<Bytes>, Failure> {
+    /// Returns the members of this combination of `sets`, in the order of their parts.
+    fn of(self, mut sets: Vec<Collection<'_>>) -> Result<Vec<StoredMember>, Failure> {
         if self == Combination::Intersection {
             sets.sort_by_key(|set| set.length);
         }
         let Some((first, others)) = sets.split_first() else {
-            return Ok(BTreeSet::new());
+            return Ok(Vec::new());
         };
-        let mut members = members_of(first).collect::<Result<BTreeSet<_>, _>>()?;
+        let mut members = first.read_stored()?;
         for other in others {
             match self {
-                Combination::Union => members.extend(members_of(other).collect::<Result<Vec<_>, _>>()?),
-                Combination::Intersection => members = take_common(&mut members, other)?,
-                Combination::Difference => drop(take_common(&mut members, other)?),
+                Combination::Union => members.extend(other.read_stored()?),
+                Combination::Intersection => members = select(members, other, true)?,
+                Combination::Difference => members = select(members, other, false)?,
             }
+        }
+        if self == Combination::Union {
+            // A stable sort only has to merge the sorted members of each set.
+            members.sort_by(|(one, _), (other, _)| one.cmp(other));
+            members.dedup_by(|(one, _), (other, _)| one == other);
         }
         Ok(members)
     }
 }
 
-/// Removes from `members` those that `set` has too, and returns them. The cost is proportional to the smaller of the
-/// two.
-fn take_common(members: &mut BTreeSet<Bytes>, set: &Collection<'_>) -> Result<BTreeSet<Bytes>, Failure> {
-    let mut common = BTreeSet::new();
-    if set.length <= members.len() as u64 * SCANNED_PER_LOOKUP_MAX {
-        for member in members_of(set) {
-            common.extend(members.take(&member?));
+/// Returns those of `members` that `set` has too if `is_common` is set, and otherwise those that it lacks. The cost is
+/// proportional to the number of `members`.
+fn select(
+    members: Vec<StoredMember>,
+    set: &Collection<'_>,
+    is_common: bool,
+) -> Result<Vec<StoredMember>, Failure> {
+    let mut finder = Finder::new(set, members.len() as u64)?;
+    let mut selected = Vec::new();
+    for member in members {
+        if finder.find(&member)?.is_some() == is_common {
+            selected.push(member);
         }
-        return Ok(common);
     }
-    for member in std::mem::take(members) {
-        if contains(set, &member)? {
-            common.insert(member);
-        } else {
-            members.insert(member);
-        };
-    }
-    Ok(common)
+    Ok(selected)
 }
 
 fn store(context: &Context<'_>, combination: Combination) -> Outcome {
     let (key, sources) = context.keys().split_first().ok_or(Failure::Undecodable)?;
-    let members = combination.of(open_all(context, sources)?)?;
+    let members = names_in(combination.of(open_all(context, sources)?)?);
     let mut destination = context.create(key.0, Kind::Set);
     destination.reserve_parts(members.iter().map(Bytes::len))?;
     for member in &members {
@@ -263,10 +266,10 @@ fn count_intersection(mut sets: Vec<Collection<'_>>, limit: u64) -> Result<u64, 
         return Ok(Combination::Intersection.of(sets)?.len() as u64);
     }
     let mut count = 0;
-    'members: for member in members_of(smallest) {
-        let member = member?;
+    'members: for stored in smallest.all_stored() {
+        let (name, _) = member(stored?);
         for other in others {
-            if !contains(other, &member)? {
+            if !contains(other, &name)? {
                 continue 'members;
             }
         }

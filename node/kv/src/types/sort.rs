@@ -102,38 +102,40 @@ impl SortOperation<'_> {
         if self.weights == Weights::None && kind != Kind::Set {
             return Ok(elements(kind, &source, ranks, self.direction)?);
         }
-        let mut weighted = Vec::new();
-        for element in elements(kind, &source, 0..source.length, Direction::Forward)? {
-            let weight = match self.weights {
-                Weights::Pattern(pattern) => look_up(context, (pattern.0, star_in(pattern.0)), &element)?,
-                Weights::Elements | Weights::None => Some(element.clone()),
-            };
-            // Equal numbers are ordered by their elements.
-            weighted.push(if self.is_alphabetic || self.weights == Weights::None {
-                ((0.0, weight), element)
-            } else {
-                (
-                    (
-                        number(weight.as_deref().unwrap_or_default())?,
-                        Some(element.clone()),
-                    ),
-                    element,
-                )
-            });
-        }
-        weighted.sort_by(|(a, _), (b, _)| {
-            let ordering = a.partial_cmp(b).unwrap_or(Ordering::Equal);
-            if self.direction == Direction::Forward {
-                ordering
-            } else {
-                ordering.reverse()
+        let elements = elements(kind, &source, 0..source.length, Direction::Forward)?;
+        let mut named_weights = Vec::new();
+        let mut numbers = Vec::with_capacity(elements.len());
+        let is_numeric = !self.is_alphabetic && self.weights != Weights::None;
+        for (at, element) in elements.iter().enumerate() {
+            let mut weight = &element[..];
+            if let Weights::Pattern(pattern) = self.weights {
+                named_weights.push(look_up(context, (pattern.0, star_in(pattern.0)), element)?);
+                weight = named_weights[at].as_deref().unwrap_or_default();
             }
-        });
-        let selected = weighted
-            .into_iter()
-            .take(ranks.end as usize)
-            .skip(ranks.start as usize);
-        Ok(selected.map(|(_, element)| element).collect())
+            numbers.push((if is_numeric { number(weight)? } else { 0.0 }, at));
+        }
+        // Equal numbers are ordered by their elements, and equal weights keep their order in both directions.
+        let text = |at: usize| match named_weights.get(at) {
+            Some(weight) if !is_numeric => weight.as_ref(),
+            _ => Some(&elements[at]),
+        };
+        let compare = |(one, one_at): &(f64, usize), (other, other_at): &(f64, usize)| {
+            let ordering = one.partial_cmp(other).unwrap_or(Ordering::Equal);
+            let ordering = ordering.then_with(|| text(*one_at).cmp(&text(*other_at)));
+            let directed = match self.direction {
+                Direction::Forward => ordering,
+                Direction::Backward => ordering.reverse(),
+            };
+            directed.then(one_at.cmp(other_at))
+        };
+        let end = ranks.end as usize;
+        if end < numbers.len() {
+            numbers.select_nth_unstable_by(end, compare);
+            numbers.truncate(end);
+        }
+        numbers.sort_unstable_by(compare);
+        let selected = numbers.into_iter().skip(ranks.start as usize);
+        Ok(selected.map(|(_, at)| elements[at].clone()).collect())
     }
 }
 
@@ -151,7 +153,7 @@ fn elements(
             .map(|row| row.1)
             .collect()),
         Kind::SortedSet => names_at_ranks(source, ranks, direction),
-        Kind::Set => source.all_named().map(|member| Ok(member?.0)).collect(),
+        Kind::Set => Ok(source.read_named()?.into_iter().map(|member| member.0).collect()),
         Kind::Hash | Kind::Stream => Err(Failure::WrongType),
     }
 }

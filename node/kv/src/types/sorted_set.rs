@@ -2,10 +2,9 @@
 //!
 //! Each member has two parts. The one in family 0 maps its name to its score (`collection/named.rs`), and the one in
 //! family 1 places it in the order (`sorted_set/order.rs`). Family 2 holds the index of ranks
-//! (`sorted_set/index.rs`).
+//! (`ranks/index.rs`).
 
 mod combine;
-pub(crate) mod index;
 pub(super) mod order;
 pub(super) mod removal;
 mod runs;
@@ -16,6 +15,7 @@ pub(super) use order::names_at_ranks;
 pub use order::{Score, parse_lenient};
 pub use selection::{NameBound, ScoreBound, Selection, Window};
 
+use super::ranks::index;
 use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop, operations};
@@ -327,7 +327,7 @@ fn distinct_sample(context: &Context<'_>, set: &Collection<'_>, count: u64) -> R
     if !draws_from_all(set, count) {
         return set.named_from(context.random(), count as usize);
     }
-    let mut rest = set.all_named().collect::<Result<Vec<_>, _>>()?;
+    let mut rest = set.read_named()?;
     let draw = |_| Some(rest.swap_remove(context.random().checked_rem(rest.len() as u64)? as usize));
     Ok((0..count).map_while(draw).collect())
 }
@@ -339,7 +339,7 @@ fn repeating_sample(context: &Context<'_>, set: &Collection<'_>, count: u64) -> 
             context.spend(1, 0)?;
             drawn.extend(set.named_from(context.random(), 1)?);
         }
-    } else if let all @ [_, ..] = &set.all_named().collect::<Result<Vec<_>, _>>()?[..] {
+    } else if let all @ [_, ..] = &set.read_named()?[..] {
         context.spend(count.try_into().unwrap_or(usize::MAX), 0)?;
         for _ in 0..count {
             let member = &all[(context.random() % all.len() as u64) as usize];

@@ -138,6 +138,15 @@ impl<'a> TypedOperation<'a> {
         })
     }
 
+    /// Returns `true` if an index of its last key would spare the operation a walk through many elements.
+    pub(crate) fn uses_index(&self) -> bool {
+        match self {
+            Self::List(operation) => operation.uses_index(),
+            Self::SortedSet(operation) => operation.uses_index(),
+            _ => false,
+        }
+    }
+
     /// Returns the operation if it reads entries of streams.
     pub fn stream_read(&mut self) -> Option<&mut Read<'a>> {
         match self {

@@ -237,12 +237,12 @@ impl<'b> Batch<'b> {
                     self.prepare_to_fetch_found_keys(&fault);
                     reservations = reservations.map(|_| reserve());
                 }
-                Fault::Unindexed(key) => {
+                Fault::Unindexed(key, kind) => {
                     reservations = reservations.map(|_| reserve());
                     // The other half of the time remains for a walk, in case the index is not complete by
                     // then.
                     let deadline = self.jobs[0].job.deadline - self.jobs[0].timeout / 2;
-                    self.may_index = indexing::build(service, &key, deadline);
+                    self.may_index = indexing::build(service, &key, kind, deadline);
                 }
                 // The `Install` may have taken effect, so the programs must not run again.
                 Fault::Failed(Outcome::Unknown) => return Err(Outcome::Unknown),
@@ -577,7 +577,7 @@ impl<'b> Batch<'b> {
                 return remote.fail(Fault::PrefetchRun);
             }
             // The earlier programs must not wait for the index.
-            if !is_first && matches!(*remote.fault.borrow(), Some(Fault::Unindexed(_))) {
+            if !is_first && matches!(*remote.fault.borrow(), Some(Fault::Unindexed(..))) {
                 remote.fault.replace(Some(Fault::Changed));
                 self.make_first_of_next(at);
                 break;

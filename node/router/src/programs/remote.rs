@@ -73,8 +73,8 @@ pub(super) enum Fault {
         /// Whether they have used most of their time, so that another run will not end either.
         was_slow: bool,
     },
-    /// The sorted set at this key should get an index first (`indexing.rs`).
-    Unindexed(Bytes),
+    /// The list or the sorted set at this key should get an index first (`indexing.rs`).
+    Unindexed(Bytes, head::Kind),
     /// The attempt has fetched too much.
     TooMuch,
     /// The fetched and the changed rows exceed the node's budget for clients.
@@ -848,9 +848,14 @@ impl Source for RemoteRows<'_> {
         self.fail(Fault::Failed(Outcome::Refused(Refusal::Overloaded)))
     }
 
-    fn suggest_index(&self, key: &[u8]) {
+    fn is_near(&self, key: &[u8]) -> bool {
+        // Only an optimistic attempt defers the confirmation of its reads, which takes a round trip.
+        self.is_optimistic.get() && !self.service.is_led_elsewhere(self.service.group_of(key))
+    }
+
+    fn suggest_index(&self, key: &[u8], kind: head::Kind) {
         if self.may_index.get() {
-            self.fail::<()>(Fault::Unindexed(Bytes::copy_from_slice(key)));
+            self.fail::<()>(Fault::Unindexed(Bytes::copy_from_slice(key), kind));
         }
     }
 

@@ -170,6 +170,24 @@ fn a_rank_takes_one_read_once_a_set_has_its_index() {
 }
 
 #[test]
+fn an_element_takes_one_read_once_a_list_has_its_index() {
+    let mut twins = Twins::start();
+    twins.fill(20_000, "'rpush', 'l', i");
+    for write in [
+        "LSET l 9000 a",
+        "LINSERT l AFTER 5000 b; LREM l 1 700; LPOP l 300; LTRIM l 10 -1000; LMOVE l l LEFT RIGHT",
+        "RENAME l m; RENAME m l; LINDEX l 9000",
+    ] {
+        twins.run(write);
+        let before = twins.reads();
+        twins.run("LINDEX l 8999; LINDEX l -7000; LRANGE l 4600 4800");
+        // One walk to the middle would take about ten reads.
+        assert!(before > 0.0 && twins.reads() - before < 10.0, "{write}");
+    }
+    twins.assert_same();
+}
+
+#[test]
 fn scripts_and_transactions_visit_many_keys_and_keys_sees_a_scripts_changes() {
     let mut twins = Twins::start();
 

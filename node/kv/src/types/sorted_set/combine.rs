@@ -2,10 +2,10 @@
 
 use super::order::{Score, ScoredMember, nan_as_zero, score_in};
 use crate::answer::Failure;
+use crate::collection::named::{Finder, StoredMember, member};
 use crate::collection::{Collection, Context, Stop};
 use crate::keyspace::head::Kind;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The rule that decides which members a combination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,14 +71,14 @@ impl Input<'_> {
         self.weight * if self.has_scores { score_in(value) } else { 1.0 }
     }
 
-    fn score(&self, name: &[u8]) -> Result<Option<f64>, Failure> {
-        Ok(self.members.get_named(name)?.map(|value| self.weigh(&value)))
-    }
-
-    fn iter(&self) -> impl Iterator<Item = Result<ScoredMember, Failure>> {
-        self.members
-            .all_named()
-            .map(|member| member.map(|(name, value)| (name, nan_as_zero(self.weigh(&value)))))
+    /// Iterates over the members in the order of their parts, each with its weighted score.
+    fn iter(&self) -> impl Iterator<Item = Result<(StoredMember, f64), Failure>> {
+        self.members.all_stored().map(|member| {
+            let (part, stored) = member?;
+            // The score follows a long name.
+            let score = self.weigh(&stored[stored.len().saturating_sub(size_of::<f64>())..]);
+            Ok(((part, stored), nan_as_zero(score)))
+        })
     }
 }
 
@@ -132,36 +132,55 @@ impl Combination {
             inputs.sort_by_key(|input| input.members.length);
         }
         let (first, others) = inputs.split_first().ok_or(Failure::Undecodable)?;
-        Ok(match self.operator {
+        // A log entry must keep the charges of its lookups, and a limit usually ends them early.
+        let is_whole = !context.is_entry() && !matches!(self.output, CombinedOutput::Count(1..));
+        let lookups = if is_whole { first.members.length } else { 0 };
+        first.members.expect_parts(lookups)?;
+        let members = match self.operator {
             SetOperator::Union => self.union(&inputs)?,
-            SetOperator::Intersection => self.intersection(first, others)?,
-            SetOperator::Difference => difference(first, others)?,
-        })
+            SetOperator::Intersection => self.intersection(first, others, lookups)?,
+            SetOperator::Difference => difference(first, others, lookups)?,
+        };
+        let named = members
+            .into_iter()
+            .map(|(stored, score)| (member(stored).0, score));
+        Ok(named.collect())
     }
 
-    fn union(&self, inputs: &[Input<'_>]) -> Result<Vec<ScoredMember>, Failure> {
-        let mut totals = BTreeMap::new();
-        for member in inputs.iter().flat_map(Input::iter) {
-            let (name, score) = member?;
-            totals
-                .entry(name)
-                .and_modify(|total| *total = self.aggregate.apply(*total, score))
-                .or_insert(score);
-        }
-        Ok(totals.into_iter().collect())
+    fn union(&self, inputs: &[Input<'_>]) -> Result<Vec<(StoredMember, f64)>, Failure> {
+        let mut members = inputs
+            .iter()
+            .flat_map(Input::iter)
+            .collect::<Result<Vec<_>, _>>()?;
+        // A stable sort only has to merge the inputs, and keeps their order among the scores of one member.
+        members.sort_by(|((one, _), _), ((other, _), _)| one.cmp(other));
+        members.dedup_by(|((later, _), score), ((first, _), total)| {
+            let is_same = later == first;
+            if is_same {
+                *total = self.aggregate.apply(*total, *score);
+            }
+            is_same
+        });
+        Ok(members)
     }
 
-    fn intersection(&self, smallest: &Input<'_>, others: &[Input<'_>]) -> Result<Vec<ScoredMember>, Failure> {
+    fn intersection(
+        &self,
+        smallest: &Input<'_>,
+        others: &[Input<'_>],
+        lookups: u64,
+    ) -> Result<Vec<(StoredMember, f64)>, Failure> {
+        let mut finders = finders(others, lookups)?;
         let mut members = Vec::new();
         'members: for member in smallest.iter() {
-            let (name, mut total) = member?;
-            for other in others {
-                let Some(score) = other.score(&name)? else {
+            let (stored, mut total) = member?;
+            for (other, finder) in others.iter().zip(&mut finders) {
+                let Some(value) = finder.find(&stored)? else {
                     continue 'members;
                 };
-                total = self.aggregate.apply(total, score);
+                total = self.aggregate.apply(total, other.weigh(&value));
             }
-            members.push((name, total));
+            members.push((stored, total));
             if self.output == CombinedOutput::Count(members.len() as u64) {
                 break;
             }
@@ -170,12 +189,26 @@ impl Combination {
     }
 }
 
-fn difference(first: &Input<'_>, others: &[Input<'_>]) -> Result<Vec<ScoredMember>, Failure> {
+/// Returns a finder for each of `inputs`, in which about `lookups` members will be searched.
+fn finders<'i, 'c>(inputs: &'i [Input<'c>], lookups: u64) -> Result<Vec<Finder<'i, 'c>>, Failure> {
+    let finder = |input: &'i Input<'c>| match lookups {
+        0 => Ok(Finder::by_lookups(&input.members)),
+        _ => Finder::new(&input.members, lookups),
+    };
+    inputs.iter().map(finder).collect()
+}
+
+fn difference(
+    first: &Input<'_>,
+    others: &[Input<'_>],
+    lookups: u64,
+) -> Result<Vec<(StoredMember, f64)>, Failure> {
+    let mut finders = finders(others, lookups)?;
     let mut members = Vec::new();
     'members: for member in first.iter() {
         let member = member?;
-        for other in others {
-            if other.score(&member.0)?.is_some() {
+        for finder in &mut finders {
+            if finder.find(&member.0)?.is_some() {
                 continue 'members;
             }
         }

@@ -4,7 +4,6 @@
 //! `named::part_with`. Members with equal scores are therefore stored in the order of the first 256 bytes of their
 //! names, and `runs.rs` orders them by the rest. A score of -0 is stored as 0, as Redis stores it in a small sorted set.
 
-use super::index::{self, Index};
 use super::runs::{self, PREFIX_BYTES};
 use crate::answer::Failure;
 use crate::collection::{Collection, Interval, named};
@@ -12,6 +11,7 @@ use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::state::Direction;
 use crate::limits::LEAF_MEMBERS;
 use crate::types::ranks::Row;
+use crate::types::ranks::index::{self, Index};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -187,26 +187,7 @@ pub(super) fn at_ranks(
     ranks: Range<u64>,
     direction: Direction,
 ) -> Result<Vec<Row>, Failure> {
-    let behind = set.length.saturating_sub(ranks.end);
-    let Some(index) = Index::of(set).filter(|_| ranks.start.min(behind) > LEAF_MEMBERS && !ranks.is_empty())
-    else {
-        return runs::sort(set, set.at_ranks(FAMILY, ranks, direction)?, direction);
-    };
-    let lowest = if direction == Direction::Forward {
-        ranks.start
-    } else {
-        behind
-    };
-    let mut rows = set.page(
-        index.seek(set, lowest)?,
-        Direction::Forward,
-        0,
-        ranks.end - ranks.start,
-    )?;
-    if direction == Direction::Backward {
-        rows.reverse();
-    }
-    runs::sort(set, rows, direction)
+    runs::sort(set, set.at_ranks(FAMILY, ranks, direction)?, direction)
 }
 
 /// Returns up to `count` ordered parts of `interval` in `direction`, after skipping `offset` parts.

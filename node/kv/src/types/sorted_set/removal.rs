@@ -1,6 +1,5 @@
 //! Removes a window of any size from a sorted set.
 
-use super::index::{self, Index};
 use super::order::{self, score_in};
 use super::runs;
 use super::selection::{Selection, Window};
@@ -11,6 +10,7 @@ use crate::keyspace::state::Direction;
 use crate::limits::{HIDDEN_ELEMENTS_MIN, REWRITTEN_BYTES_MAX};
 use crate::tree::Tree;
 use crate::types::ranks::Row;
+use crate::types::ranks::index::{self, Index};
 
 /// Removes the members in `window`, and answers with their number.
 pub(super) fn remove_range<'c>(

@@ -1,6 +1,5 @@
 //! Selects consecutive members of a sorted set by their ranks, their scores or their names.
 
-use super::index::Index;
 use super::order::{self, FAMILY, Score};
 use super::runs;
 use crate::answer::Failure;
@@ -60,7 +59,7 @@ pub struct Selection<'a> {
 
 impl<'a> Selection<'a> {
     /// Returns the selection of all members of `window`, in ascending order.
-    pub(super) fn of(window: Window<'a>) -> Selection<'a> {
+    pub(in crate::types) fn of(window: Window<'a>) -> Selection<'a> {
         Selection {
             window,
             direction: Direction::Forward,
@@ -105,10 +104,7 @@ impl Window<'_> {
     /// Returns the interval of the window's ordered parts. Without an index, it may walk through half of the
     /// set. If it cuts a run, its parts there only have the ranks of the window's members (`runs.rs`).
     pub(super) fn interval(&self, set: &Collection<'_>) -> Result<Interval, Failure> {
-        let bound = |rank| match Index::of(set).filter(|_| rank < set.length) {
-            Some(index) => index.seek(set, rank).map(|later| later.start),
-            None => Ok(set.bound_at(FAMILY, rank)),
-        };
+        let bound = |rank| set.bound_of_rank(FAMILY, rank);
         match *self {
             Window::Ranks(start, stop) => {
                 let ranks = ranks_between(start, stop, set.length);

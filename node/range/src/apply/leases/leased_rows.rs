@@ -98,6 +98,12 @@ impl State for LeasedRows<'_> {
         self.walk((start, end), Direction::Backward, visit);
     }
 
+    fn expect_rows(&self, rows: usize) {
+        if self.range.rows.get().saturating_add(rows) > ROWS_MAX {
+            self.has_missed.set(true);
+        }
+    }
+
     fn put(&mut self, _key: Bytes, _value: Bytes) {
         unreachable!("{READ_ONLY}");
     }

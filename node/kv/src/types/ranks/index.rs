@@ -1,12 +1,12 @@
-//! The index that converts between the ordered parts of a large sorted set and their ranks in logarithmic
-//! time.
+//! The index that converts between the ordered parts of a large list or sorted set and their ranks in logarithmic
+//! time. The code calls both a *set*, and the elements of a list its members.
 //!
 //! The index is a B-tree whose entries count the members below them. A *leaf* is only an entry, which stands
 //! for a few hundred consecutive ordered parts. The root lies in the set's head, and each other node is a
 //! part of family 2. Nodes are divided when they grow, and removed when they are empty.
 //!
 //! **A set gets its index when a command first walks far into it** (`program/cache.rs`), so queues pay
-//! nothing. The index begins as one leaf, from which each `SortedSetOperation::Index` cuts a few others.
+//! nothing. The index begins as one leaf, from which each `Index` operation cuts a few others.
 //! Writes keep the counts up to date meanwhile.
 //!
 //! **An index belongs to one generation of one key.** A copy, such as a restored set, may have passed through
@@ -14,7 +14,7 @@
 
 use crate::answer::Failure;
 use crate::collection::{Collection, Interval};
-use crate::keyspace::head::decode_head;
+use crate::keyspace::head::{Kind, decode_head};
 use crate::keyspace::members;
 use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::state::Direction;
@@ -26,9 +26,6 @@ use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 const FAMILY: u8 = 2;
-/// The bounds of all ordered parts.
-const START: &[u8] = &[1];
-const END: &[u8] = &[FAMILY];
 const LEAF_MEMBERS_MAX: u64 = 2 * LEAF_MEMBERS;
 /// The number that an entry has instead of a node if it is a leaf.
 const LEAF: u64 = 0;
@@ -53,7 +50,7 @@ fn as_bytes<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, 
 
 /// The root of an index.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Index<'a> {
+pub(in crate::types) struct Index<'a> {
     /// The hash of the prefix of the set's member rows.
     owner: u64,
     /// Whether the last leaf is as small as the others.
@@ -61,6 +58,14 @@ pub(super) struct Index<'a> {
     last_node: u64,
     #[serde(borrow)]
     entries: Vec<Entry<'a>>,
+}
+
+/// Returns the inclusive and the exclusive bound of all ordered parts of `set`.
+fn bounds(set: &Collection<'_>) -> (&'static [u8], &'static [u8]) {
+    match set.kind {
+        Kind::List => (&[0], &[1]),
+        _ => (&[1], &[FAMILY]),
+    }
 }
 
 fn part_of(node: u64) -> RowKey {
@@ -91,7 +96,7 @@ fn position(entries: &[Entry<'_>], part: &[u8]) -> usize {
         .map_or(0, |later| later.partition_point(|entry| *entry.start <= *part))
 }
 
-/// Returns `true` if the sorted set with this `head` at `key` has a complete index.
+/// Returns `true` if the collection with this `head` at `key` has a complete index.
 pub(crate) fn is_indexed(key: &[u8], head: &[u8]) -> bool {
     let index = decode_head(head).and_then(|(summary, body)| {
         Index::decode(body.meta.0, &members::prefix_key(key, summary.generation))
@@ -107,13 +112,13 @@ impl<'a> Index<'a> {
     }
 
     /// Returns the complete index of `set`, if it has one. The operation must not have changed the set yet.
-    pub(super) fn of(set: &'a Collection<'_>) -> Option<Index<'a>> {
+    pub(in crate::types) fn of(set: &'a Collection<'_>) -> Option<Index<'a>> {
         assert!(set.uncounted.is_empty(), "the index is out of date");
         Index::decode(set.meta(), set.row_prefix()).filter(|index| index.is_complete)
     }
 
     /// Returns the number of ordered parts that are less than `bound`.
-    pub(super) fn rank(&self, set: &Collection<'_>, bound: &[u8]) -> Result<u64, Failure> {
+    pub(in crate::types) fn rank(&self, set: &Collection<'_>, bound: &[u8]) -> Result<u64, Failure> {
         let (start, ranks) = self.descend(set, |entries, _| position(entries, bound));
         Ok(ranks
             .start
@@ -121,18 +126,19 @@ impl<'a> Index<'a> {
     }
 
     /// Returns the interval of the ordered parts from `rank` on.
-    pub(super) fn seek(&self, set: &Collection<'_>, rank: u64) -> Result<Interval, Failure> {
+    pub(in crate::types) fn seek(&self, set: &Collection<'_>, rank: u64) -> Result<Interval, Failure> {
         let (start, ranks) = self.leaf_at(set, rank);
         let mut found = start.to_vec();
         let skipped = rank.saturating_sub(ranks.start).min(LEAF_MEMBERS_MAX);
-        set.pass((&start, END), skipped + 1, |at, part| {
+        let (_, end) = bounds(set);
+        set.pass((&start, end), skipped + 1, |at, part| {
             if at == skipped {
                 found = part.to_vec()
             }
         })?;
         Ok(Interval {
             start: found,
-            end: END.to_vec(),
+            end: end.to_vec(),
         })
     }
 
@@ -156,7 +162,8 @@ impl<'a> Index<'a> {
         set: &Collection<'_>,
         choose: impl Fn(&[Entry<'_>], u64) -> usize,
     ) -> (RowKey, Range<u64>) {
-        let mut start = RowKey::from(START);
+        let (lowest, _) = bounds(set);
+        let mut start = RowKey::from(lowest);
         let mut before = 0;
         let mut members = 0;
         let mut enter = |entries: &[Entry<'_>]| {
@@ -164,7 +171,7 @@ impl<'a> Index<'a> {
             let entry = entries.get(at)?;
             before = before.saturating_add(total(&entries[..at]));
             members = entry.members;
-            if at > 0 && entry.start.starts_with(START) {
+            if at > 0 && entry.start.starts_with(lowest) {
                 start = RowKey::from(&entry.start[..]);
             }
             (entry.node != LEAF).then_some(entry.node)
@@ -179,7 +186,7 @@ impl<'a> Index<'a> {
 
 /// Notes that `set` has gained (1) or lost (-1) an ordered part. [`update`] must follow before the set is
 /// saved.
-pub(super) fn note(set: &mut Collection<'_>, part: &[u8], change: i64) {
+pub(in crate::types) fn note(set: &mut Collection<'_>, part: &[u8], change: i64) {
     if !set.meta().is_empty() {
         set.uncounted.push((RowKey::from(part), change));
     }
@@ -187,7 +194,11 @@ pub(super) fn note(set: &mut Collection<'_>, part: &[u8], change: i64) {
 
 /// Notes that `set` is about to hide `count` ordered parts from `start` on, with one change for each of their
 /// leaves. An incomplete index is dropped.
-pub(super) fn note_hidden(set: &mut Collection<'_>, start: &[u8], count: u64) -> Result<(), Failure> {
+pub(in crate::types) fn note_hidden(
+    set: &mut Collection<'_>,
+    start: &[u8],
+    count: u64,
+) -> Result<(), Failure> {
     let Some(index) = Index::of(set) else {
         set.set_meta(Bytes::new());
         return Ok(());
@@ -210,7 +221,7 @@ pub(super) fn note_hidden(set: &mut Collection<'_>, start: &[u8], count: u64) ->
 
 /// Counts the changes of an operation in the index of `set`, if it has one. Each node is written at most
 /// once.
-pub(super) fn update(set: &mut Collection<'_>) -> Result<(), Failure> {
+pub(in crate::types) fn update(set: &mut Collection<'_>) -> Result<(), Failure> {
     if set.uncounted.is_empty() {
         return Ok(());
     }
@@ -224,8 +235,9 @@ pub(super) fn update(set: &mut Collection<'_>) -> Result<(), Failure> {
 }
 
 /// Takes one step of building the index of `set`. Returns `true` if no further step is needed.
-pub(super) fn build(set: &mut Collection<'_>) -> Result<bool, Failure> {
+pub(in crate::types) fn build(set: &mut Collection<'_>) -> Result<bool, Failure> {
     let meta = set.meta().clone();
+    let (start, end) = bounds(set);
     let index = match Index::decode(&meta, set.row_prefix()) {
         _ if set.is_packed() => return Ok(true),
         Some(index) if index.is_complete => return Ok(true),
@@ -243,7 +255,7 @@ pub(super) fn build(set: &mut Collection<'_>) -> Result<bool, Failure> {
                 return Ok(false);
             }
             let whole = Entry {
-                start: START.into(),
+                start: start.into(),
                 members: set.length,
                 node: LEAF,
             };
@@ -255,7 +267,7 @@ pub(super) fn build(set: &mut Collection<'_>) -> Result<bool, Failure> {
             }
         }
     };
-    Writer::run(set, index, &[(RowKey::from(END), 0)], BUILT_LEAVES_MAX)
+    Writer::run(set, index, &[(RowKey::from(end), 0)], BUILT_LEAVES_MAX)
 }
 
 /// One pass that changes an index from its root to its leaves.
@@ -275,13 +287,14 @@ impl Writer<'_, '_> {
         changes: &[(RowKey, i64)],
         built_leaves: u64,
     ) -> Result<bool, Failure> {
+        let (start, _) = bounds(set);
         let mut writer = Writer {
             set,
             last_node: index.last_node,
             built_leaves,
             has_large_leaf: false,
         };
-        writer.count(&mut index.entries, START, changes, 0)?;
+        writer.count(&mut index.entries, start, changes, 0)?;
         while share(&index.entries) < index.entries.len() {
             index.entries = writer.add_nodes(&index.entries, share(&index.entries));
         }
@@ -377,7 +390,7 @@ impl Writer<'_, '_> {
         }
         let last = most.min(members / LEAF_MEMBERS - 1) * LEAF_MEMBERS;
         self.has_large_leaf |= members - last > LEAF_MEMBERS_MAX;
-        self.set.pass((start, END), last + 1, |at, part| {
+        self.set.pass((start, bounds(self.set).1), last + 1, |at, part| {
             if (at + 1).is_multiple_of(LEAF_MEMBERS) {
                 previous = RowKey::from(part);
             } else if at > 0 && at.is_multiple_of(LEAF_MEMBERS) {
