@@ -23,7 +23,8 @@ pub fn rdb(bytes: &[u8]) -> bool {
         || crate::functions::read_payload(bytes).is_ok()
 }
 
-/// Returns valid inputs for [`rdb`]: an export, and files with the encodings that only Redis writes.
+/// Returns valid inputs for [`rdb`]: an export, files with the encodings that only Redis writes, and a payload
+/// of libraries.
 pub fn rdb_seeds() -> Vec<Vec<u8>> {
     let records: [&[u8]; 7] = [
         b"\xfa\x01a\xc1\x39\x30\xfb\x01\x00\x00\x01k\xc3\x05\x14\x00a\xe0\x0a\x00",
@@ -35,7 +36,11 @@ pub fn rdb_seeds() -> Vec<Vec<u8>> {
         b"\x1c\x01k\x01\x00\x05\x00\x01a\xf5\x0c#!lua name=a",
     ];
     let files = records.map(|records| [b"REDIS0014", records, b"\xff\0\0\0\0\0\0\0\0"].concat());
-    std::iter::once(sample_file(2)).chain(files).collect()
+    let libraries = crate::functions::write_payload([&b"#!lua name=a\n"[..], b"#!lua name=b\nx = 1"]);
+    std::iter::once(sample_file(2))
+        .chain(files)
+        .chain([libraries])
+        .collect()
 }
 
 /// Returns a file with the keys of [`samples`].

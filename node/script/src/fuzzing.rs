@@ -63,12 +63,13 @@ pub fn script_decoders(bytes: &[u8]) -> bool {
 
 /// Returns the initial inputs for fuzzing the target `script_decoders`.
 pub fn script_decoders_seeds() -> Vec<Vec<u8>> {
-    let seeds: [&[u8]; 5] = [
+    let seeds: [&[u8]; 6] = [
         b"\x00{\"a\": [1, -2.5e3, 0x1f, null, true], \"b\": \"\\n\\ud83d\\ude00\"}",
         b"\x01\x82\xa1a\x93\x01\xd1\xff\x00\xc0\xd9\x01b\xca\x3f\xc0\x00\x00\xdc\x00\x01\xc3",
         b"\x02>!2Bc0hi3xsf\n\x01a\x00\x01\x00\x00\x02\x00b\x00\x00\x00\x00\x00\x00\x00",
         b"\x03%f[%w](%a+)=()%b()[^%s-]*.-%1?$\nkey=(a(b))c key",
         b"\x04#!lua flags=no-writes,allow-oom 'flags='\nreturn 1",
+        b"\x04#!LUA 'name=queue_1' \r\nredis.register_function('f', function() end)",
     ];
     seeds.map(<[u8]>::to_vec).into()
 }
