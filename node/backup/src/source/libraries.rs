@@ -10,8 +10,18 @@ impl KeyReader {
     /// Returns the index of the last shard that has libraries. As for any key that several snapshots have, an import
     /// keeps those of the last one.
     pub(crate) fn shard_with_libraries(&mut self) -> Result<Option<usize>> {
-        for (at, link) in self.links.iter_mut().enumerate().rev() {
-            if link.connection.info("memory")?.number("number_of_libraries") > Some(0) {
+        for at in (0..self.links.len()).rev() {
+            let connection = &mut self.links[at].connection;
+            let Some(count) = connection.info("memory")?.number("number_of_libraries") else {
+                continue;
+            };
+            // A node of Flotilla counts only its own copy of the libraries, which may be outdated.
+            let has_libraries = if connection.info("server")?.text("flotilla_version").is_empty() {
+                count > 0
+            } else {
+                !self.libraries_of(at)?.is_empty()
+            };
+            if has_libraries {
                 return Ok(Some(at));
             }
         }
@@ -20,9 +30,12 @@ impl KeyReader {
 
     /// Returns the source code of each library.
     pub(super) fn libraries(&mut self) -> Result<Vec<Bytes>> {
-        let Some(at) = self.shard_with_libraries()? else {
-            return Ok(Vec::new());
-        };
+        let shard = self.shard_with_libraries()?;
+        shard.map_or(Ok(Vec::new()), |at| self.libraries_of(at))
+    }
+
+    /// Returns the source code of each library of the shard with the index `at`.
+    fn libraries_of(&mut self, at: usize) -> Result<Vec<Bytes>> {
         let connection = &mut self.links[at].connection;
         let sources = match connection.require(&[b"FUNCTION", b"DUMP"])? {
             Reply::Text(payload) => functions::read_payload(&payload).ok(),
