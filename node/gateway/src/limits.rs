@@ -227,8 +227,6 @@ pub(crate) const FUNCTION_BYTES: usize = 256;
 pub(crate) const LIBRARY_LOAD_TIME_MAX: Duration = Duration::from_millis(500);
 /// The maximum size of a library whose functions may run inline, in bytes. Each thread compiles it only once.
 pub(crate) const INLINE_LIBRARY_BYTES_MAX: usize = 256 << 10;
-/// The time for which a node relies on its copy of the libraries (`functions.rs`). All nodes must use the same value.
-pub(crate) const FUNCTION_LEASE: Duration = Duration::from_secs(2);
 /// The number of bytes of a running command that FUNCTION STATS shows.
 pub(crate) const RUNNING_COMMAND_BYTES_MAX: usize = 256;
 /// The size of an answer, in bytes, from which a program's thread encodes the reply instead of the connection's.

@@ -182,7 +182,7 @@ pub(crate) struct Node {
     pub(crate) program_rounds: Arc<tokio::sync::Semaphore>,
     pub(crate) router: Arc<Router>,
     pub(crate) scripts: Arc<Scripts>,
-    pub(crate) functions: Arc<Functions>,
+    pub(crate) functions: Functions,
     pub(crate) directory: Arc<Directory>,
     pub(crate) key_counts: Arc<KeyCounts>,
     pub(crate) lobby: Arc<Lobby>,
@@ -219,11 +219,7 @@ impl Node {
         ));
         let node = Node {
             notifier: Notifier::new(service.clone(), bus.clone(), trackers, &options.keyspace_events),
-            functions: Arc::new(Functions::new(
-                service.clone(),
-                router.clone(),
-                options.guard.clone(),
-            )),
+            functions: Functions::default(),
             sentinel,
             router,
             scripts,
@@ -338,7 +334,6 @@ fn listen(node: &Node) {
     let sentinel = Arc::downgrade(&node.sentinel);
     let bus = Arc::downgrade(&node.bus);
     let scripts = Arc::downgrade(&node.scripts);
-    let functions = Arc::downgrade(&node.functions);
     let notifier = Arc::downgrade(&node.notifier);
     let runtime = tokio::runtime::Handle::try_current().ok();
     node.service.listen(Box::new(move |message, respond| {
@@ -365,10 +360,6 @@ fn listen(node: &Node) {
                     Some((scripts, request)) => scripts.serve(request, respond),
                     None => respond(None),
                 }
-            }
-            PeerCallKind::FunctionsChanged => {
-                functions.upgrade().inspect(|functions| functions.end_lease());
-                respond(Some(Bytes::new()));
             }
             PeerCallKind::PollReadiness => match sentinel.upgrade() {
                 Some(sentinel) => respond(sentinel.respond(&message)),

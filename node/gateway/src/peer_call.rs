@@ -29,8 +29,6 @@ pub(crate) enum PeerCallKind {
     LoadScript = 0x41,
     /// A request to empty the cache of scripts.
     FlushScripts = 0x42,
-    /// A notification that the libraries of functions have changed. It needs `ATOMIC_LEVEL`.
-    FunctionsChanged = 0x43,
     /// A poll for the node's readiness and addresses, or an exchange of the nodes that clients should use.
     PollReadiness = 0x50,
     /// A request of CLIENT LIST, KILL or UNBLOCK.
@@ -40,7 +38,7 @@ pub(crate) enum PeerCallKind {
 }
 
 impl PeerCallKind {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 11] = [
         Self::Publish,
         Self::ListSubscriptions,
         Self::CountSubscribers,
@@ -49,7 +47,6 @@ impl PeerCallKind {
         Self::FindScript,
         Self::LoadScript,
         Self::FlushScripts,
-        Self::FunctionsChanged,
         Self::PollReadiness,
         Self::ClientRequest,
         Self::PollJournal,

@@ -6,7 +6,6 @@ use crate::redis_scripts::{connect, led_by_first_node};
 use flotilla_tests::cluster::{Cluster, Node, wait_until};
 use redis::{Connection, RedisResult, Value};
 use std::thread;
-use std::time::{Duration, Instant};
 
 /// Returns a library with one function of the same `name`, which has this `code`.
 pub(crate) fn library(name: &str, code: &str) -> String {
@@ -54,7 +53,7 @@ fn every_node_calls_the_acknowledged_version_even_after_crashes() {
             assert_eq!(version_of(connection, "f"), (!is_deleted).then_some(version));
         }
     }
-    wait_until("a function needs one call to the leader", || {
+    wait_until("a function needs only the call that delegates it", || {
         let forwarded = || cluster.nodes[1].metric("flotilla_requests_forwarded_total");
         let before = forwarded();
         (0..4).for_each(|_| assert_eq!(call(&mut connections[1], "f").unwrap(), 11));
@@ -63,12 +62,7 @@ fn every_node_calls_the_acknowledged_version_even_after_crashes() {
 
     cluster.nodes[0].kill();
     assert_eq!(version_of(&mut connections[2], "f"), Some(11));
-    let start = Instant::now();
     load(&mut connections[1], "f", 12);
-    assert!(
-        start.elapsed() >= Duration::from_secs(2),
-        "the dead node's lease must have expired"
-    );
     assert_eq!(version_of(&mut connections[2], "f"), Some(12));
     redis::cmd("FLUSHALL").exec(&mut connections[2]).unwrap();
 

@@ -52,7 +52,6 @@ pub(crate) fn task(
     let mut keys: Vec<Bytes> = watched.iter().map(|(key, _)| key.clone()).collect();
     let mut bytes = 0;
     let mut is_read = true;
-    let mut class = Class::Program;
     for action in &actions {
         match action {
             Action::Request(part) => {
@@ -64,15 +63,12 @@ pub(crate) fn task(
                 keys.extend(routine.keys.iter().cloned());
                 bytes += routine.bytes;
                 is_read = is_read && routine.is_read;
-                if routine.body.class() == Class::Alone {
-                    class = Class::Alone;
-                }
             }
             Action::Publish(_, message) => bytes += message.bytes(),
         }
     }
     let unstarted = UnstartedExec(Some(exec));
-    Task::new(class, bytes, move |node, ticket| {
+    Task::new(Class::Program, bytes, move |node, ticket| {
         let publishes = actions.iter().any(|action| matches!(action, Action::Publish(..)));
         let program = Box::new(ExecProgram {
             node: node.clone(),

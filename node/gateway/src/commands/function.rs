@@ -1,12 +1,10 @@
 //! The command FUNCTION. FCALL is in `script.rs`.
 //!
-//! A change of the libraries is a program on their key, so it is atomic, also as a part of a transaction. Its reply
-//! waits until all nodes use the new libraries (`crate::functions`).
+//! A change of the libraries is a program on their key, so it is atomic, also as a part of a transaction.
 
 use super::call::{Call, Outcome, as_c_string};
 use super::{script, security};
 use crate::dispatch::routine::{Body, Publications, Routine};
-use crate::dispatch::task::Class;
 use crate::functions::catalog::{Catalog, Library, LibraryError, check_size};
 use crate::limits::{FUNCTION_BYTES, LIBRARY_LOAD_TIME_MAX, PATTERN_STEPS_MAX};
 use crate::node::Node;
@@ -15,7 +13,6 @@ use bytes::Bytes;
 use flotilla_access::EventKind;
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_kv::functions::{self, STORED_KEY};
-use flotilla_kv::program::DecodedStep;
 use flotilla_kv::{Answer, Command, Tree, glob};
 use flotilla_rdb as rdb;
 use flotilla_router::programs::{Environment, Limit};
@@ -184,38 +181,18 @@ struct FunctionCommand {
 }
 
 impl Body for FunctionCommand {
-    fn run(
-        &mut self,
-        environment: &mut Environment<'_, '_>,
-        publications: &mut Publications,
-    ) -> Result<Bytes, Limit> {
-        match self.execute(environment, publications.has_changed_functions) {
-            Ok(reply) => {
-                publications.has_changed_functions |= !self.subcommand.is_read();
-                Ok(reply)
-            }
+    fn run(&mut self, environment: &mut Environment<'_, '_>, _: &mut Publications) -> Result<Bytes, Limit> {
+        match self.execute(environment) {
+            Ok(reply) => Ok(reply),
             Err(LibraryError::Reply(text)) => Ok(self.protocol.encode(|reply| reply.error(text))),
             Err(LibraryError::Stopped(limit)) => Err(limit),
-        }
-    }
-
-    fn class(&self) -> Class {
-        // A later FCALL of the same pipeline must not choose its function before the change is announced.
-        if self.subcommand.is_read() {
-            Class::Program
-        } else {
-            Class::Alone
         }
     }
 }
 
 impl FunctionCommand {
-    /// Returns the encoded reply. After an error, nothing is changed. `is_changed` is as in `Functions::current`.
-    fn execute(
-        &self,
-        environment: &mut Environment<'_, '_>,
-        is_changed: bool,
-    ) -> Result<Bytes, LibraryError> {
+    /// Returns the encoded reply. After an error, nothing is changed.
+    fn execute(&self, environment: &mut Environment<'_, '_>) -> Result<Bytes, LibraryError> {
         let protocol = self.protocol;
         let ok = || protocol.encode(|reply| reply.ok());
         Ok(match &self.subcommand {
@@ -238,17 +215,17 @@ impl FunctionCommand {
                 ok()
             }
             Subcommand::List { pattern, with_code } => {
-                let catalog = self.node.functions.current(environment, is_changed)?;
+                let catalog = self.node.functions.current(environment)?;
                 let libraries = matching(&catalog, pattern.as_deref())?;
                 protocol.encode(|reply| write_list(reply, &libraries, *with_code))
             }
             Subcommand::Dump => {
-                let catalog = self.node.functions.current(environment, is_changed)?;
+                let catalog = self.node.functions.current(environment)?;
                 let sources = catalog.libraries.values().map(|library| &library.source[..]);
                 protocol.encode(|reply| reply.bulk(&rdb::functions::write_payload(sources)))
             }
             Subcommand::Stats => {
-                let catalog = self.node.functions.current(environment, is_changed)?;
+                let catalog = self.node.functions.current(environment)?;
                 protocol.encode(|reply| write_stats(reply, &self.node, &catalog))
             }
         })
@@ -354,7 +331,7 @@ fn load_new(
 
 /// Runs a `command` on the key of the libraries, and returns its answer unless it has failed.
 fn write(command: Command<'_>, environment: &mut Environment<'_, '_>) -> Result<Answer, LibraryError> {
-    match environment.call(&DecodedStep::Write(command))? {
+    match crate::functions::change(command, environment)? {
         Answer::Failed(failure) => Err(format!("ERR cannot store the libraries: {failure}").into()),
         Answer::Tree(Tree::Error(text)) => Err(LibraryError::Reply(text.into())),
         answer => Ok(answer),

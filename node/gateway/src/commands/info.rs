@@ -119,7 +119,13 @@ fn memory(call: &Call<'_>) -> String {
         }
     }
     let scripts = call.node.scripts.len();
-    format!("{text}maxmemory_policy:noeviction\r\nnumber_of_cached_scripts:{scripts}\r\n")
+    let catalog = call.node.functions.last_read();
+    let functions = catalog.function_count();
+    let libraries = catalog.libraries.len();
+    format!(
+        "{text}maxmemory_policy:noeviction\r\nnumber_of_cached_scripts:{scripts}\r\n\
+         number_of_functions:{functions}\r\nnumber_of_libraries:{libraries}\r\n"
+    )
 }
 
 /// Formats a size in the way that Redis does for the `_human` fields of INFO.

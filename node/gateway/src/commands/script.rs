@@ -21,6 +21,7 @@ use crate::scripts::lua_budget;
 use bytes::Bytes;
 use flotilla_access::Rights;
 use flotilla_kv::Slice;
+use flotilla_kv::functions::STORED_KEY;
 use flotilla_router::programs::limits::{INLINE_BYTES_MAX, INLINE_SCRIPT_BYTES_MAX};
 use flotilla_router::programs::wire::ScriptCall;
 use flotilla_router::programs::{Environment, Job, Limit, PortableScript, ScriptBudget};
@@ -33,6 +34,7 @@ use std::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 const NOTBUSY: &str = "NOTBUSY No scripts in execution right now.";
+const FUNCTION_NOT_FOUND: &str = "ERR Function not found";
 const NOSCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
 
 static ALL_RIGHTS: LazyLock<Rights> = LazyLock::new(Rights::all);
@@ -42,14 +44,20 @@ const FIRST_KEY: usize = 3;
 
 /// Executes EVAL, EVALSHA, FCALL and their read-only forms.
 pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
+    let is_function = call.spec.name.starts_with("fcall");
     let count = match call.integer(2) {
-        Err(_) if call.spec.name.starts_with("fcall") => return Err("ERR Bad number of keys provided".into()),
+        Err(_) if is_function => return reject_call(call, "ERR Bad number of keys provided"),
         count => count?,
     };
-    let keys = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
-    if keys > call.arguments.len() - FIRST_KEY {
-        return Err("ERR Number of keys can't be greater than number of args".into());
-    }
+    let keys = match usize::try_from(count) {
+        Ok(keys) if keys <= call.arguments.len() - FIRST_KEY => Ok(keys),
+        Ok(_) => Err("ERR Number of keys can't be greater than number of args"),
+        Err(_) => Err("ERR Number of keys can't be negative"),
+    };
+    let keys = match keys {
+        Err(error) if is_function => return reject_call(call, error),
+        keys => keys?,
+    };
     let (handler, _) = lookup(call.argument(0)).expect("the command was found by this name");
     let invocation = Invocation {
         command: QueuedCommand::new(handler, call.arguments.iter()),
@@ -59,6 +67,24 @@ pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
         script: None,
     };
     Ok(Some(call.routine_work(invocation.into_routine())))
+}
+
+/// Executes an FCALL whose number of keys is invalid. As in Redis, it replies with `error` only if the function exists.
+fn reject_call(call: &mut Call<'_>, error: &'static str) -> Outcome {
+    let node = call.session.login.node().clone();
+    let protocol = call.session.protocol;
+    let name = call.argument(1).to_vec();
+    let routine = Routine {
+        keys: Vec::new(),
+        is_read: true,
+        bytes: name.len(),
+        body: Box::new(move |environment: &mut Environment<'_, '_>| {
+            let exists = node.functions.current(environment)?.function(&name).is_some();
+            let text = if exists { error } else { FUNCTION_NOT_FOUND };
+            Ok(protocol.encode(|reply| reply.error(text)))
+        }),
+    };
+    Ok(Some(call.routine_work(routine)))
 }
 
 /// One EVAL or FCALL, with everything that it needs from its connection.
@@ -82,12 +108,9 @@ impl Body for Invocation {
         // The script changes these settings only for itself.
         let protocol = self.session.protocol;
         let database = self.session.database;
-        // A restricted call has chosen its function already. Any other may see other libraries in each run.
-        if self.is_function() && (self.script.is_none() || !environment.is_restricted()) {
-            let name = self.command.arguments().get(1);
-            let functions = &self.session.login.node().functions;
-            let found = functions.find(name, environment, publications.has_changed_functions)?;
-            self.script = Some(found.ok_or_else(|| b"ERR Function not found".to_vec()));
+        // Each run may see other libraries.
+        if self.is_function() {
+            self.choose_function(environment)?;
         }
         // The budget also covers the reply, so it is kept until that is encoded.
         let budget = environment.script_budget();
@@ -106,7 +129,10 @@ impl Body for Invocation {
             return None;
         }
         if self.is_function() {
-            let script = self.leased_function()?;
+            // An inline call cannot wait for another node to report the version of the libraries.
+            let service = &self.session.login.node().service;
+            let is_local = !service.is_led_elsewhere(service.group_of(&STORED_KEY));
+            let script = self.likely_function().filter(|_| is_local)?;
             return (script.source().len() <= INLINE_LIBRARY_BYTES_MAX).then(|| identity_of(&script));
         }
         // Only a cached script is sure to need no other node and no file.
@@ -125,10 +151,11 @@ impl Body for Invocation {
     fn portable(&mut self) -> Option<PortableScript<'_>> {
         // This node must cache the script too, because the client may call it by its SHA-1 after the leader has failed.
         let node = self.session.login.node().clone();
-        if self.is_function() {
-            self.leased_function()?;
-        }
-        let script = self.script(&node).ok()?;
+        let script = if self.is_function() {
+            self.likely_function()?
+        } else {
+            self.script(&node).ok()?
+        };
         let session = &self.session;
         // The client's node must learn which keys the script has read.
         if session.tracking.is_some() {
@@ -165,12 +192,23 @@ impl Invocation {
         self.command.handler.spec.name.starts_with("fcall")
     }
 
-    /// Chooses the function of an FCALL if that needs no read, and returns it.
-    fn leased_function(&mut self) -> Option<Arc<Script>> {
-        let functions = &self.session.login.node().functions;
-        let script = functions.leased(self.command.arguments().get(1))?;
-        self.script = Some(Ok(script.clone()));
-        Some(script)
+    /// Returns the function that an FCALL will probably run, without a read.
+    fn likely_function(&self) -> Option<Arc<Script>> {
+        let catalog = self.session.login.node().functions.last_read();
+        catalog.function(self.command.arguments().get(1))
+    }
+
+    /// Sets `script` to the current function of an FCALL.
+    fn choose_function(&mut self, environment: &mut Environment<'_, '_>) -> Result<(), Limit> {
+        let catalog = self.session.login.node().functions.current(environment)?;
+        let found = catalog.function(self.command.arguments().get(1));
+        // The library may have grown since the call was queued.
+        let is_large = |script: &Arc<Script>| script.source().len() > INLINE_LIBRARY_BYTES_MAX;
+        if environment.is_inline() && found.as_ref().is_some_and(is_large) {
+            environment.require_own_thread()?;
+        }
+        self.script = Some(found.ok_or_else(|| FUNCTION_NOT_FOUND.into()));
+        Ok(())
     }
 
     fn into_routine(self) -> Routine {

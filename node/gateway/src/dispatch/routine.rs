@@ -25,11 +25,6 @@ pub(crate) trait Body: Send {
         publications: &mut Publications,
     ) -> Result<Bytes, Limit>;
 
-    /// Returns the order of the routine, or of its transaction, among the commands of its connection.
-    fn class(&self) -> Class {
-        Class::Program
-    }
-
     /// See `Program::is_script`.
     fn is_script(&self) -> bool {
         false
@@ -68,8 +63,6 @@ pub(crate) struct Routine {
 pub(crate) struct Publications {
     messages: Vec<Message>,
     bytes: usize,
-    /// Whether the run has changed the libraries of functions, which is announced like a last message.
-    pub(crate) has_changed_functions: bool,
 }
 
 impl Publications {
@@ -90,13 +83,8 @@ impl Publications {
     where
         F: FnOnce(i64) + Send + 'static,
     {
-        let count = self.messages.len();
         for (at, message) in self.messages.into_iter().enumerate() {
             pubsub::publish(node, message, done(at));
-        }
-        if self.has_changed_functions {
-            let done = done(count);
-            node.functions.announce(move || done(0));
         }
     }
 }
@@ -104,7 +92,7 @@ impl Publications {
 impl Routine {
     /// Returns the task that runs the routine alone, as the command `spec` of the connection `client`.
     pub(crate) fn into_task(self, client: u64, spec: &'static Spec, protocol: Protocol) -> Task {
-        Task::new(self.body.class(), self.bytes, move |node, ticket| {
+        Task::new(Class::Program, self.bytes, move |node, ticket| {
             node.router
                 .run(self.into_job(node, client, spec, protocol, ticket));
         })

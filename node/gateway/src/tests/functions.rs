@@ -1,13 +1,10 @@
-//! Tests the lease on the libraries of functions, and the limits of libraries. The differential tests cover the replies.
+//! Tests which libraries of functions a call sees, and the limits of libraries. The differential tests cover the replies.
 
 use super::{Rig, words};
 use crate::RespOptions;
-use crate::limits::FUNCTION_LEASE;
 use crate::testing::MemoryService;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 fn send(rig: &mut Rig, command: &[&str]) -> String {
     let bulks = command
@@ -24,24 +21,34 @@ fn load(rig: &mut Rig, name: &str, result: &str) -> String {
 }
 
 #[test]
-fn a_node_that_misses_an_announcement_relies_on_its_copy_only_during_its_lease() {
+fn a_call_sees_the_changes_of_another_node_at_once() {
     let mut writer = Rig::new(RespOptions::default());
-    let options = RespOptions::default();
-    let time = Arc::new(Mutex::new(Duration::ZERO));
-    let clock = time.clone();
-    options.guard.lease().require(move || *clock.lock());
-    options.guard.lease().renew(100 * FUNCTION_LEASE);
-    // These nodes have no runtime, so they send no announcements.
-    let mut reader = Rig::over(writer.service.clone(), options);
+    let mut reader = Rig::over(writer.service.clone(), RespOptions::default());
+    for version in ["1", "2"] {
+        load(&mut writer, "f", version);
+        reader.expect(&[("FCALL f 0", &format!(":{version}"))]);
+    }
+    let info = send(&mut reader, &["INFO", "memory"]);
+    assert!(
+        info.contains("number_of_functions:1 number_of_libraries:1"),
+        "{info}"
+    );
+    writer.expect(&[("FUNCTION DELETE f", "+OK")]);
+    reader.expect(&[("FCALL f 0", "-ERR Function not found")]);
+}
 
-    load(&mut writer, "f", "1");
-    reader.expect(&[("FCALL f 0", ":1")]);
-    load(&mut writer, "g", "7");
-    reader.expect(&[("FCALL g 0", ":7")]);
-    load(&mut writer, "f", "2");
-    writer.expect(&[("FCALL f 0", ":2")]);
-    *time.lock() += FUNCTION_LEASE;
-    reader.expect(&[("FCALL f 0", ":2")]);
+#[test]
+fn a_call_writes_only_after_its_read_of_the_libraries_is_confirmed() {
+    let mut rig = Rig::new(RespOptions::default());
+    load(&mut rig, "f", "redis.call('incr', 'a')");
+    rig.expect(&[("FCALL f 1 a", ":1")]);
+    // The first attempt fails its confirmation, and must not count. The second needs none, because its reads wait.
+    rig.service
+        .failing_confirmations
+        .store(usize::MAX, Ordering::SeqCst);
+    let before = rig.service.confirmations.load(Ordering::SeqCst);
+    rig.expect(&[("FCALL f 1 a", ":2")]);
+    assert_eq!(rig.service.confirmations.load(Ordering::SeqCst), before + 1);
 }
 
 #[test]

@@ -391,8 +391,8 @@ impl<'b> Batch<'b> {
         {
             return None;
         }
-        let unconfirmed =
-            (install.is_none() || depends_on_time(&workspace)).then(|| remote.unconfirmed.clone());
+        let unconfirmed = (install.is_none() || must_confirm_first(&workspace, &remote))
+            .then(|| remote.unconfirmed.clone());
         let delay_max = self.delay_max(workspace.shortest_lifetime_ms());
         drop(workspace);
         drop(remote);
@@ -610,7 +610,7 @@ impl<'b> Batch<'b> {
             self.defer_from(at.max(1));
             return Err(Fault::Changed);
         }
-        if depends_on_time(workspace) {
+        if must_confirm_first(workspace, remote) {
             remote.confirm()?;
         }
         if let Some(key) = self.delegation.as_ref().map(|delegation| delegation.key.clone()) {
@@ -769,9 +769,11 @@ pub(super) fn install_request(
 }
 
 /// Returns `true` if the reads must be confirmed even before an `Install`. That checks the rows and the expiry of their
-/// keys, but no other use of the programs' time. The clock of a leader that was paused and deposed may be far behind.
-fn depends_on_time(workspace: &Workspace<'_>) -> bool {
-    workspace.has_shown_time
+/// keys, but no unchecked read and no other use of the programs' time. The clock of a leader that was paused and deposed may
+/// be far behind.
+fn must_confirm_first(workspace: &Workspace<'_>, remote: &RemoteRows<'_>) -> bool {
+    remote.has_unchecked_read.get()
+        || workspace.has_shown_time
         || workspace.has_used_stream()
         || workspace.shortest_lifetime_ms().is_some()
         || workspace.has_fetched_field_deadline()

@@ -347,16 +347,19 @@ impl<'e, 's> Environment<'e, 's> {
         Ok(*self.time.insert(replies.next(self.remote.precise_time())))
     }
 
-    /// Returns a cache that the programs of this attempt share. It is emptied when further programs join, because
-    /// those must not see anything that was cached before they arrived.
+    /// Returns the cache of type `T` that the programs of this attempt share. All of them have arrived before anything
+    /// was cached.
     ///
     /// # Panics
     ///
-    /// Panics if the cache is borrowed already, or holds another type.
+    /// Panics if a cache is borrowed already.
     pub fn cache<T: Any + Default>(&self) -> RefMut<'s, T> {
-        RefMut::map(self.remote.cache.borrow_mut(), |cache| {
-            let cache = cache.get_or_insert_with(|| Box::new(T::default()));
-            cache.downcast_mut().expect("all programs cache the same type")
+        RefMut::map(self.remote.caches.borrow_mut(), |caches| {
+            if !caches.iter().any(|cache| cache.is::<T>()) {
+                caches.push(Box::new(T::default()));
+            }
+            let found = caches.iter_mut().find_map(|cache| cache.downcast_mut());
+            found.expect("the cache has been added")
         })
     }
 
@@ -387,10 +390,10 @@ impl<'e, 's> Environment<'e, 's> {
         self.check_time(true).map(|()| outcome)
     }
 
-    /// Returns the current answer of a range to `query`, which names a key. The read is no part of the program's
-    /// transaction, so it neither reserves nor checks the key, and does not see the batch's changes.
+    /// Returns the answer of a range to `query`, which names a key. The program takes effect only if that answer was
+    /// current. The read is no part of its transaction, so it neither reserves nor checks the key, and does not see the
+    /// batch's changes.
     pub fn read_unchecked(&self, query: &Query<'_>) -> Result<Answer, Limit> {
-        self.require_own_thread()?;
         self.remote.read_unchecked(query).ok_or(Limit::Interrupted)
     }
 

@@ -123,7 +123,9 @@ pub(super) struct RemoteRows<'s> {
     /// Whether a read after the programs' time has found a hash, or no key.
     has_late_read: Cell<bool>,
     /// See `Environment::cache`.
-    pub(super) cache: RefCell<Option<Box<dyn Any>>>,
+    pub(super) caches: RefCell<Vec<Box<dyn Any>>>,
+    /// Whether a program has read a key that the `Install` will not check.
+    pub(super) has_unchecked_read: Cell<bool>,
     /// The number of reads since the programs began to run, and their total duration.
     reads: Cell<(usize, Duration)>,
     /// The moment at which the programs began to run.
@@ -187,7 +189,8 @@ impl<'s> RemoteRows<'s> {
             latest_time: Cell::new(None),
             time: Cell::new(None),
             has_late_read: Cell::new(false),
-            cache: RefCell::default(),
+            caches: RefCell::default(),
+            has_unchecked_read: Cell::new(false),
             reads: Cell::default(),
             running_since: Cell::new(None),
             checked: Cell::new((0, FIRST_CHECK_AFTER)),
@@ -367,13 +370,15 @@ impl<'s> RemoteRows<'s> {
         self.read_encoded((target, query.encode()), is_checked)
     }
 
-    /// Sends a query as `read` does, for keys that the `Install` will not check.
+    /// Sends a query as `read` does, for keys that the `Install` will not check. The batch confirms the read
+    /// before its `Install`, so even an inline program may send it.
     pub(super) fn read_unchecked(&self, query: &Query<'_>) -> Option<Answer> {
         let target = Target::Keys(Bytes::copy_from_slice(query.routing_key()?));
-        self.read_encoded((target, query.encode()), false)
+        self.has_unchecked_read.set(true);
+        self.read_encoded((target, query.encode()), true)
     }
 
-    /// Sends an encoded read as `read` does. Its confirmation may be deferred if the `Install` would check it.
+    /// Sends an encoded read as `read` does. Its confirmation may be deferred if the batch checks or confirms it later.
     fn read_encoded(&self, read: (Target, Bytes), is_checked: bool) -> Option<Answer> {
         let sent = Instant::now();
         let may_defer = is_checked && self.is_optimistic.get();

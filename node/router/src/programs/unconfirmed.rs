@@ -2,7 +2,8 @@
 //!
 //! A leader normally confirms each read with a round trip to other nodes. An attempt needs none of them if it commits an
 //! `Install`, because that checks the versions of all fetched keys in the log. Any other attempt confirms all its fetches
-//! together before it replies, and so does one that depends on its time before its `Install`. If that fails, the next attempt waits for
+//! together before it replies, and so does one that depends on its time or on an unchecked read, before its
+//! `Install`. If that fails, the next attempt waits for
 //! the confirmation of each fetch.
 //!
 //! This applies to the ranges that this node leads. Other nodes confirm a fetch before they respond.

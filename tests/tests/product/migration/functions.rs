@@ -10,8 +10,6 @@ use redis::Connection;
 
 /// Returns the version of each of the functions `a` to `d`, or 0 if it is missing.
 fn versions(link: &mut Connection) -> [i64; 4] {
-    // A restore or an import ends no lease, so the node must be made to read the libraries.
-    ask::<()>(link, "FUNCTION LIST", b"");
     ["a", "b", "c", "d"].map(|name| version_of(link, name).unwrap_or(0))
 }
 
@@ -55,6 +53,15 @@ fn backups_and_files_keep_the_libraries() {
         );
         assert_eq!(versions(link), expected, "{line}");
     }
+}
+
+#[test]
+fn an_import_from_another_cluster_keeps_the_libraries() {
+    let source = start(1);
+    load(&mut connect(port(&source)), "a", 1);
+    let site = start(1);
+    ok(&site, &format!("import redis://127.0.0.1:{}", port(&source)));
+    assert_eq!(versions(&mut connect(port(&site))), [1, 0, 0, 0]);
 }
 
 #[test]

@@ -24,7 +24,8 @@ const CALLBACKS: &str = "return {keys, args} / return redis.call('incr') / error
 
 /// Commands on the libraries `one` and `two`, whose sources `$1` and `$2` stand for. `$3` has the name of the second
 /// and the function of the first.
-const CONVERSATION: &str = "FUNCTION FLUSH / FUNCTION LIST / FUNCTION STATS / FCALL f 0 / FUNCTION LOAD $1 / FCALL F 0 / \
+const CONVERSATION: &str = "FUNCTION FLUSH / FUNCTION LIST / FUNCTION STATS / FCALL f 0 / FCALL f x / FCALL f -1 / \
+    FCALL f 1 / FUNCTION LOAD $1 / FCALL F 0 / \
     FUNCTION LOAD $1 / FUNCTION LOAD x $1 / FUNCTION LOAD REPLACE / FUNCTION LOAD $3 / FUNCTION LOAD $2 / FCALL_RO g 0 / \
     FUNCTION LOAD REPLACE $3 / FCALL_RO f 0 / FCALL g 1 a / FCALL f x / FCALL f -1 / FCALL f 1 / FUNCTION STATS / \
     FUNCTION LIST LIBRARYNAME T* WITHCODE / FUNCTION LIST x / FUNCTION LIST LIBRARYNAME / FUNCTION LIST WITHCODE WITHCODE / \

@@ -72,18 +72,14 @@ fn user(described: &ScriptUser<'_>) -> Option<Arc<User>> {
 fn invocation(call: &ScriptCall<'_>, session: SessionState, lookup: Lookup) -> Option<Invocation> {
     let (handler, _) = lookup(call.arguments.first()?.0)?;
     let has_keys = call.arguments.len().checked_sub(FIRST_KEY)? >= call.keys;
-    let mut invocation = has_keys.then(|| Invocation {
+    let is_script = ["eval", "fcall"]
+        .iter()
+        .any(|prefix| handler.spec.name.starts_with(prefix));
+    (is_script && has_keys).then(|| Invocation {
         command: QueuedCommand::new(handler, call.arguments.iter().map(|argument| argument.0)),
         keys: call.keys,
         session,
         lookup,
         script: None,
-    })?;
-    if invocation.is_function() {
-        // Without its lease, this node begins to renew it, and the client's node runs this batch.
-        invocation.leased_function()?;
-    } else if !handler.spec.name.starts_with("eval") {
-        return None;
-    }
-    Some(invocation)
+    })
 }
