@@ -4,6 +4,7 @@
 //! that only Flotilla has. It includes commands that Flotilla does not implement, so that the rules of an
 //! existing `users.acl` are accepted, and apply as soon as such a command is added.
 
+use flotilla_kv::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use std::sync::LazyLock;
 
 /// The names of all ACL categories, in the order of `ACL CAT`.
@@ -121,6 +122,10 @@ const ROWS: &[(&str, &str)] = &[
         script|load"),
 ];
 
+/// The commands that the catalog of `BASE_LEVEL` lacks. Add each new name here too, because a node cannot decode a
+/// table of users in which a rule names a command that it does not know.
+const ATOMIC_LEVEL_NAMES: &str = "delex delifeq digest increx msetex xackdel xcfgset xdelex xnack";
+
 /// The number of commands that a `CommandSet` can hold.
 const CAPACITY: usize = 512;
 
@@ -182,6 +187,15 @@ impl CommandId {
     /// Returns the command's name in lower case.
     pub fn name(self) -> &'static str {
         COMMANDS[usize::from(self.0)].0
+    }
+
+    /// Returns the feature level from which a stored rule may name the command.
+    pub fn level(self) -> u16 {
+        if ATOMIC_LEVEL_NAMES.split(' ').any(|name| name == self.name()) {
+            ATOMIC_LEVEL
+        } else {
+            BASE_LEVEL
+        }
     }
 
     /// Returns `true` if the command belongs to `category`.

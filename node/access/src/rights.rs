@@ -181,6 +181,14 @@ impl Rights {
         Ok(())
     }
 
+    /// Returns the commands that the rules name themselves, instead of through a category.
+    pub fn named_commands(&self) -> impl Iterator<Item = CommandId> {
+        self.command_rules.iter().filter_map(|(target, _)| match target {
+            Target::Command(command) => Some(*command),
+            Target::Category(_) => None,
+        })
+    }
+
     fn reset_commands(&mut self, allowed: bool) {
         self.starts_with_all_commands = allowed;
         self.command_rules.clear();

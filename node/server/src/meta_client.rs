@@ -38,6 +38,11 @@ impl MetaClient {
         MetaClient { service, timeout }
     }
 
+    /// Returns `true` if all nodes support the feature level `level`.
+    pub(crate) fn allows(&self, level: u16) -> bool {
+        self.service.allows(level)
+    }
+
     /// Joins the cluster, or rejoins it with the same state file.
     pub async fn join(&self, file: u128, member: Member) -> Result<(), Failed> {
         self.done(&Command::Join { file, member }).await

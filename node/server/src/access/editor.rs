@@ -110,6 +110,7 @@ impl Synchronizer {
                 return Ok((version, 0));
             }
             check_size(policy.table(), &table, actor)?;
+            self.check_level(&table)?;
             let by = format!("{} at {}", actor.user, actor.address.ip());
             let was_unknown = std::mem::replace(may_be_written, true);
             written_count = count;
@@ -122,6 +123,22 @@ impl Synchronizer {
                 Err(Failed::Refused(Refused::Changed(_))) => *may_be_written = was_unknown,
                 Err(_) => return Err(unavailable(was_unknown)),
             }
+        }
+    }
+
+    /// Fails if a rule in `table` names a command that some node does not know. That node could not decode the table,
+    /// so it would lose its lease, and would stop serving keys.
+    fn check_level(&self, table: &Table) -> Result<(), EditError> {
+        let named = table.users.values().flat_map(|user| user.rights.named_commands());
+        match named.max_by_key(|command| command.level()) {
+            Some(command) if !self.meta.allows(command.level()) => Err(EditError::new(
+                EditErrorKind::Invalid,
+                format!(
+                    "a rule cannot name the command {} until all nodes are upgraded: nothing was changed",
+                    command.name()
+                ),
+            )),
+            _ => Ok(()),
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::meta_client::MetaClient;
 use bytes::Bytes;
 use flotilla_access::{Actor, Edit, EditErrorKind, Existence, Port, Table, UserChange};
 use flotilla_config::options::RespOptions;
+use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_meta::{self as meta, Applier, Command, Member};
 use flotilla_range::view::RangeRoute;
 use flotilla_router::service::{Kind, Request, Service};
@@ -47,8 +48,8 @@ impl Service for MetaGroup {
         0
     }
 
-    fn allows(&self, _level: u16) -> bool {
-        true
+    fn allows(&self, level: u16) -> bool {
+        level <= BASE_LEVEL
     }
 }
 
@@ -144,21 +145,24 @@ fn synchronizer(node: u64, group: &Arc<MetaGroup>) -> Arc<Synchronizer> {
     })
 }
 
-/// Adds the user `id`, which fails if it is applied twice. Returns whether the user must exist afterwards, or
-/// `None` if the outcome is unknown.
-async fn add_user(node: Arc<Synchronizer>, id: u64) -> (u64, Option<bool>) {
-    let actor = Actor {
+fn default_user() -> Actor {
+    Actor {
         port: Port::Redis,
         address: ([127, 0, 0, 1], 1).into(),
         user: "default".to_owned(),
         certificate: None,
-    };
+    }
+}
+
+/// Adds the user `id`, which fails if it is applied twice. Returns whether the user must exist afterwards, or
+/// `None` if the outcome is unknown.
+async fn add_user(node: Arc<Synchronizer>, id: u64) -> (u64, Option<bool>) {
     let edit = Edit::SetUsers(vec![UserChange {
         name: id.to_string(),
         existence: Existence::Absent,
         ..UserChange::default()
     }]);
-    let committed = node.commit(&actor, id, &edit, &mut false).await;
+    let committed = node.commit(&default_user(), id, &edit, &mut false).await;
     match committed.map_err(|error| error.kind) {
         Ok(_) => (id, Some(true)),
         Err(EditErrorKind::Unknown) => (id, None),
@@ -228,4 +232,29 @@ async fn a_node_gives_a_rebuilt_meta_group_its_table_back() {
         group.step(u64::MAX);
     }
     assert_eq!((checked.await.unwrap(), group.table()), (Ok(()), table));
+}
+
+#[tokio::test]
+async fn a_rule_cannot_name_a_command_that_an_older_node_does_not_know() {
+    for (rule, is_stored) in [
+        ("-del", true),
+        ("+@string", true),
+        ("-DELEX", false),
+        ("+xnack", false),
+    ] {
+        let group = founded(false);
+        let node = synchronizer(1, &group);
+        let edit = Edit::SetUsers(vec![UserChange {
+            name: "shop".to_owned(),
+            rules: vec![rule.to_owned(), "+get".to_owned()],
+            ..UserChange::default()
+        }]);
+        let committed = tokio::spawn(async move { node.commit(&default_user(), 1, &edit, &mut false).await });
+        while !committed.is_finished() {
+            tokio::task::yield_now().await;
+            group.step(u64::MAX);
+        }
+        assert_eq!(committed.await.unwrap().is_ok(), is_stored, "{rule}");
+        assert_eq!(group.table().users.contains_key("shop"), is_stored, "{rule}");
+    }
 }
