@@ -188,6 +188,11 @@ impl Run {
                 Finding::Ended(Outcome::Answered(answer)) if is_table(&answer) => {
                     Some(self.operation.stream_read(false))
                 }
+                // The group's index needs another step, which a trial cannot store.
+                Finding::Nothing if self.operation.next_look == Some(Duration::ZERO) => {
+                    self.operation.next_look = None;
+                    Some(self.operation.stream_read(false))
+                }
                 other => return other,
             },
         }

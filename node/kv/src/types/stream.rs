@@ -149,7 +149,8 @@ operations! {
         Release(Slice<'a>, ParsedArguments<'a, Release>) => Effect::Grows; event => Event::NONE,
         /// Reads as `Read` does. A member of a group first claims the pending entries that have been idle for this many
         /// milliseconds. If the first attempt of a command that waits finds nothing, its `Array` instead has the time in
-        /// milliseconds until each stream's next entry can be claimed.
+        /// milliseconds until each stream's next entry can be claimed. That time is 0 if a further write must first
+        /// work on the group's index.
         ReadClaiming(Read<'a>, u64) => Effect::Grows; event => Event::NONE,
         /// Changes how long the stream remembers the identities of entries.
         Configure(ParsedArguments<'a, Retention>) => Effect::Grows; event => Event::NONE,

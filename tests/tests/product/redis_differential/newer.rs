@@ -154,6 +154,9 @@ const CLAIMS: &str = "
     XREADGROUP GROUP g c NOACK CLAIM 1000000 STREAMS s > / XREADGROUP GROUP g c CLAIM 1000000 STREAMS s > / XPENDING s g
     XCLAIM s g a 0 6 IDLE 2000000 / XACK s g 6 / XREADGROUP GROUP g c CLAIM 1000000 BLOCK 10 STREAMS s >
     XGROUP DELCONSUMER s g b / XREADGROUP GROUP g c CLAIM 0 STREAMS s >
+    XGROUP CREATE u g 0 MKSTREAM / EVAL for\ti=1,20000\tdo\tredis.call('xadd','u',i,'f','v')end 1 u
+    EVAL redis.call('xreadgroup','group','g','a','streams','u','>') 1 u / XCLAIM u g a 0 20000 IDLE 3000000
+    XREADGROUP GROUP g b CLAIM 1000000 BLOCK 9000 STREAMS u >
 ";
 
 #[test]

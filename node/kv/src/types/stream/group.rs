@@ -18,6 +18,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The number of rows that one read adds to a group's index, or deletes from it, besides those of the entries that it
+/// returns. Without this limit, a large backlog would make every read with CLAIM fail as too large.
+const INDEX_STEP_ROWS: usize = 8192;
+
 /// The summary of the pending entries of a group or a consumer.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Backlog {
@@ -100,6 +104,8 @@ pub(super) struct Claims {
     /// A lower bound for the times in the group's index (`waiting.rs`), or `None` if it has no index. Scans begin
     /// here, so that they do not pass the deleted rows of acknowledged entries.
     oldest: Option<u64>,
+    /// The ID from which pending entries may be missing in the index, or `None` if the index is complete.
+    unindexed: Option<Id>,
 }
 
 /// The stored fields of a consumer.
@@ -196,7 +202,8 @@ impl Delivery {
 pub(super) struct IdleEntries {
     /// The entries, beginning with the one that has waited longest. Each has its last delivery and its stored value.
     pub(super) found: Vec<(Id, Delivery, Bytes)>,
-    /// The time at which the next entry will be idle, if the search has stopped at that entry.
+    /// The time at which the next entry will be idle, if the search has stopped at that entry. It is the current time
+    /// if the index needs another step.
     pub(super) next: Option<u64>,
 }
 
@@ -558,19 +565,14 @@ impl Group {
     }
 
     /// Returns up to `count` pending entries that have been idle for `idle_min` milliseconds, and that the stream still
-    /// has. It builds the group's index if there is none.
+    /// has. It may miss some while the group's index needs further steps.
     pub(super) fn idle_entries(
         &mut self,
         stream: &mut Stream<'_>,
         idle_min: u64,
         count: u64,
     ) -> AccessResult<IdleEntries> {
-        if self.state.claims.oldest.is_none() {
-            self.state.claims.oldest = Some(u64::MAX);
-            for (id, delivery) in self.pending(stream, None, IdRange::ALL, u64::MAX)? {
-                self.index(stream, id, &delivery)?;
-            }
-        }
+        self.extend_index(stream)?;
         let interval = waiting::interval(self.state.number, self.state.claims.oldest.unwrap_or(0));
         let mut idle = IdleEntries::default();
         let mut oldest = u64::MAX;
@@ -580,6 +582,10 @@ impl Group {
             let id = Id::in_part(&row.0);
             let Some((delivery, value)) = self.delivery(stream, id)?.zip(stream.entry(id)?) else {
                 // A deleted entry stays pending, but can never be claimed, so later reads need not pass it.
+                if obsolete.len() == INDEX_STEP_ROWS {
+                    oldest = oldest.min(waiting::time_in(&row.0));
+                    break;
+                }
                 obsolete.push(row);
                 continue;
             };
@@ -593,9 +599,32 @@ impl Group {
                 break;
             }
         }
+        if obsolete.len() == INDEX_STEP_ROWS || self.state.claims.unindexed.is_some() {
+            idle.next = Some(stream.context.now());
+        }
         stream.remove_all(obsolete);
         self.state.claims.oldest = Some(oldest);
         Ok(idle)
+    }
+
+    /// Starts the group's index if there is none, and adds the next pending entries that may be missing in it. Every
+    /// later delivery adds its own row, so one pass over the pending entries completes the index.
+    fn extend_index(&mut self, stream: &mut Stream<'_>) -> AccessResult<()> {
+        let claims = &mut self.state.claims;
+        if claims.oldest.is_none() {
+            claims.oldest = Some(u64::MAX);
+            claims.unindexed = Some(Id::MIN);
+        }
+        let Some(first) = claims.unindexed else {
+            return Ok(());
+        };
+        let rest = IdRange { first, last: Id::MAX };
+        let pending = self.pending(stream, None, rest, INDEX_STEP_ROWS as u64 + 1)?;
+        self.state.claims.unindexed = pending.get(INDEX_STEP_ROWS).map(|(id, _)| *id);
+        for (id, delivery) in pending.iter().take(INDEX_STEP_ROWS) {
+            self.index(stream, *id, delivery)?;
+        }
+        Ok(())
     }
 
     /// Adds a delivery of the entry `id` to the group's index, if there is one.

@@ -1,6 +1,6 @@
 //! The index of a group's pending entries by the time of their last delivery, in which XREADGROUP finds those to claim.
 //!
-//! The index costs a row for each pending entry, so a group gets it only at its first read with CLAIM. A part holds the
+//! The index costs a row for each pending entry, so only reads with CLAIM build it, a step at a time. A part holds the
 //! group's number, the delivery time, the order of the release and the entry's ID. Released entries have the time 0, so
 //! they come first, in the order in which they were released.
 
