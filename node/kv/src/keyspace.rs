@@ -5,6 +5,7 @@ pub(crate) mod answer_rows;
 pub(crate) mod applier;
 pub(crate) mod budget;
 pub(crate) mod change;
+mod changed_rows;
 pub mod database;
 pub(crate) mod draft;
 pub mod due;

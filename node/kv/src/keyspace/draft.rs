@@ -5,9 +5,9 @@
 //! all answers are known to fit within the transaction's size limits.
 
 use crate::keyspace::applier::{Applier, whole};
+use crate::keyspace::changed_rows::ChangedRows;
 use crate::keyspace::overlay;
 use crate::keyspace::row_key::{RowKey, join};
-use crate::keyspace::small_map::SmallMap;
 use crate::keyspace::state::{Direction, State, Visit, VisitHeads, user_key};
 use bytes::Bytes;
 use std::cell::Cell;
@@ -16,8 +16,7 @@ use std::ops::Bound;
 /// Uncommitted changes to a group's rows. Dropping the draft discards them.
 pub(crate) struct Draft<'a> {
     below: &'a mut dyn State,
-    /// The new value of each changed row. `None` marks a deleted row.
-    changed: SmallMap<RowKey, Option<Bytes>>,
+    changed: ChangedRows,
     /// The total size in bytes of the rows that were read or written through the draft.
     touched: Cell<usize>,
     /// The user key's row that was read last, unless the draft has changed since. An operation on a collection reads that row, and
@@ -30,7 +29,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn over(below: &'a mut dyn State) -> Draft<'a> {
         Draft {
             below,
-            changed: SmallMap::new(),
+            changed: ChangedRows::new(),
             touched: Cell::new(0),
             last_read: Cell::new(None),
         }
@@ -119,7 +118,7 @@ impl State for Draft<'_> {
 
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let row = match self.changed.get(key) {
-            Some(value) => value.clone(),
+            Some(value) => value,
             None => self.below.get(key),
         };
         self.touch(row.as_ref().map_or(0, Bytes::len));
@@ -148,7 +147,13 @@ impl State for Draft<'_> {
             self.touch(value.len());
             visit(key, value)
         };
-        overlay::scan(&self.changed, (start, end), Direction::Forward, below, visit);
+        overlay::scan(
+            &*self.changed.sorted(),
+            (start, end),
+            Direction::Forward,
+            below,
+            visit,
+        );
     }
 
     fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
@@ -157,13 +162,19 @@ impl State for Draft<'_> {
             self.touch(value.len());
             visit(key, value)
         };
-        overlay::scan(&self.changed, (start, end), Direction::Backward, below, visit);
+        overlay::scan(
+            &*self.changed.sorted(),
+            (start, end),
+            Direction::Backward,
+            below,
+            visit,
+        );
     }
 
     fn pass(&self, (start, end): (&[u8], &[u8]), direction: Direction, visit: Visit<'_>) {
         let below = |visit: Visit<'_>| self.below.pass((start, end), direction, visit);
         overlay::scan(
-            &self.changed,
+            &*self.changed.sorted(),
             (Bound::Included(start), Bound::Excluded(end)),
             direction,
             below,
@@ -173,7 +184,8 @@ impl State for Draft<'_> {
 
     fn share(&mut self, from: &[u8], to: &[u8]) {
         self.below.share(from, to);
-        for (part, value) in overlay::parts(&self.changed, from) {
+        let parts = overlay::parts(&*self.changed.sorted(), from);
+        for (part, value) in parts {
             let row = join(to, &part);
             if !self.admit_row(row.len()) {
                 return;
@@ -195,7 +207,7 @@ impl State for Draft<'_> {
             return row.map(whole);
         }
         match self.changed.get(key) {
-            Some(value) => value.as_ref().map(|row| (row.clone(), row.len())),
+            Some(value) => value.map(whole),
             None => self.below.head(key),
         }
     }
