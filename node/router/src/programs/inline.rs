@@ -13,7 +13,7 @@ use super::delegating::finish_as_unknown;
 use super::limits::INLINE_TURN_TIME_SOFT;
 use super::queue::{Claim, Entry};
 use super::setbacks::{ScriptInRange, Tolerance};
-use super::{Job, Runner};
+use super::{Job, Pool, Runner};
 use crate::service::{callback_ticket, withdrawable_ticket};
 use crate::turn;
 use flotilla_kv::Answer;
@@ -74,12 +74,20 @@ impl Runner {
         (!self.handovers.is_barred(program)).then_some(program)
     }
 
+    /// Calls a thread if it could take a program. Among many clients, some program nearly always waits for the key of a running
+    /// batch, and a thread would only hold the lock while it passes the others. The end of that batch calls one.
+    fn call_thread_if_unblocked(self: &Arc<Self>, pool: &mut Pool) {
+        if pool.queue.has_unblocked() {
+            self.call_thread(pool);
+        }
+    }
+
     /// Runs the inline programs of the turn that has ended.
     pub(super) fn end_turn(self: Arc<Self>) {
         let mut pool = self.pool.lock();
         pool.is_turn_coming = false;
         let batches = pool.queue.take_inline();
-        self.call_thread(&mut pool);
+        self.call_thread_if_unblocked(&mut pool);
         drop(pool);
         let until = Instant::now() + INLINE_TURN_TIME_SOFT;
         for (jobs, claim) in batches {
@@ -184,7 +192,7 @@ impl InlineBatch {
         // The claim ends before the replies leave, so that the next program of a client can run inline too.
         let mut pool = runner.pool.lock();
         pool.queue.release(&self.claim, deferred);
-        runner.call_thread(&mut pool);
+        runner.call_thread_if_unblocked(&mut pool);
         drop(pool);
         let count = jobs.len() as u64;
         if let Ending::Done = ending {

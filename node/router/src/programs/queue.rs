@@ -191,6 +191,12 @@ impl Queue {
         self.waiting.len() > self.inline && self.queued.by_name.keys().any(|name| self.has_thread(name))
     }
 
+    /// Returns `true` if a program waits for a thread, and for no running batch. The time grows with the queue.
+    pub(super) fn has_unblocked(&self) -> bool {
+        let is_unblocked = |entry: &Entry| entry.inline.is_none() && !overlaps(&self.running, &entry.names);
+        self.has_waiting() && self.waiting.iter().any(is_unblocked)
+    }
+
     #[cfg(feature = "testing")]
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.running.is_empty()
