@@ -55,9 +55,14 @@ fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     is_shared && one.port() == other.port() && one.port() != 0
 }
 
+/// The number of connections that may wait to be accepted, unless `net.core.somaxconn` is lower. With the 128 of the standard
+/// library, a pool that opens hundreds at once loses some of its handshakes, and repeats them only after a second.
+const BACKLOG: i32 = 4096;
+
 fn bind(address: SocketAddr, option: &str) -> Result<TcpListener, Failure> {
     let bound = TcpListener::bind(address).and_then(|listener| {
         listener.set_nonblocking(true)?;
+        rustix::net::listen(&listener, BACKLOG)?;
         Ok(listener)
     });
     bound.map_err(|error| taken(address, "tcp", option, &error))
@@ -115,6 +120,15 @@ pub(crate) fn lost(transport: &Transport) -> impl Future<Output = Failure> + Sen
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pool_of_connections_need_not_wait_to_be_accepted() {
+        let listener = bind("127.0.0.1:0".parse().unwrap(), "resp").unwrap();
+        let address = listener.local_addr().unwrap();
+        let connect = |_| std::net::TcpStream::connect_timeout(&address, std::time::Duration::from_secs(5));
+        let pool: Result<Vec<_>, _> = (0..300).map(connect).collect();
+        assert_eq!(pool.unwrap().len(), 300);
+    }
 
     #[test]
     fn the_advice_fits_the_refusal() {
