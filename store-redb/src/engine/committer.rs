@@ -20,6 +20,12 @@ use multiraft::{Completion, LogBatch};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+/// The number of bytes that a log must have used before it fills segments early.
+const EARLY_FILL_FROM_BYTES: u64 = 64 << 20;
+/// A log is quiet if it writes at most [`QUIET_BYTES_MAX`] in this time.
+const QUIET_TIME: Duration = Duration::from_millis(500);
+const QUIET_BYTES_MAX: u64 = 64 << 10;
+
 /// The outcome of one call of `Engine::commit_once`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitStep {
@@ -282,6 +288,9 @@ impl Engine {
     }
 
     /// Runs the thread that fills the ring's next segment with zeros before the log reaches it.
+    ///
+    /// Filling doubles the bytes that a burst of writes sends to the disk. A log that has had such a burst therefore uses its
+    /// quiet moments to keep as much space ready as it has used.
     pub(crate) fn fill_until_stopped(&self) {
         loop {
             let ready = {
@@ -290,7 +299,19 @@ impl Engine {
                     if self.is_stopping() {
                         return;
                     }
-                    self.log.ring_changed.wait(&mut state);
+                    let Some(head) = state
+                        .ring
+                        .head_past_middle()
+                        .filter(|head| *head > EARLY_FILL_FROM_BYTES)
+                    else {
+                        self.log.ring_changed.wait(&mut state);
+                        continue;
+                    };
+                    let has_waited = self.log.ring_changed.wait_for(&mut state, QUIET_TIME).timed_out();
+                    let written = state.ring.head_past_middle().map(|later| later.abs_diff(head));
+                    if has_waited && written.is_some_and(|written| written <= QUIET_BYTES_MAX) {
+                        break;
+                    }
                 }
                 state.ring.ready()
             };

@@ -117,6 +117,12 @@ impl Ring {
         self.ready = ready;
     }
 
+    /// Returns the head if the ring can still grow, and has less usable space after the head than before it.
+    pub(crate) fn head_past_middle(&self) -> Option<u64> {
+        let can_grow = self.lap_end.is_none() && self.ready < self.capacity;
+        (can_grow && self.head > self.ready / 2).then_some(self.head)
+    }
+
     /// Returns `true` if the head is within half a segment of the end of the usable space, and the ring can
     /// still grow.
     pub(crate) fn grows_soon(&self, segment_bytes: u64) -> bool {
