@@ -67,8 +67,8 @@ pub(crate) const BACKLOG_BYTES_PER_WORKER_MAX: usize = 1 << 20;
 /// loads for a write's entries before they are committed.
 pub(crate) const PREFETCHED_WRITES: u8 = 32;
 
-/// The size of the entries that count as a further one of those writes, in bytes. Prefetching costs about half as much as applying,
-/// so a rare load among thousands of commands must not keep it going.
+/// The size of the entries that count as a further one of those writes, in bytes. Prefetching is not free, so
+/// a rare load among thousands of commands must not keep it going.
 pub(crate) const PREFETCHED_WRITE_BYTES: usize = 2 << 10;
 
 /// The bytes that each read counts against [`READS_BYTES_SOFT`] besides its query and its answer.

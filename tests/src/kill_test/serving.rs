@@ -76,8 +76,8 @@ fn unserved_through(ranges: &[Range], node: usize, port: u16, limit: Duration) -
 /// Sends one write to each pending range, in one pipeline. Removes those that succeed, and notes the error of
 /// the others.
 ///
-/// The node executes the writes concurrently, but responds in their order. Every response is therefore awaited,
-/// even after `deadline`, so that a range that is slow does not hide the outcomes of those behind it. A success
+/// The node responds in the order of the writes. Every response is therefore awaited, even after `deadline`, so that a range
+/// that is slow does not hide the outcomes of those behind it. A success
 /// counts as late only if all earlier responses had arrived by the deadline.
 fn write_to_pending(
     ranges: &[Range],

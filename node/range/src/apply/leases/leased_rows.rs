@@ -14,8 +14,7 @@ use std::cell::Cell;
 use std::ops::{Bound, ControlFlow};
 use store_redb::internal::Direction;
 
-/// The most rows that a leased read or a batch of them accesses. They take about 0.3 ms, for which the thread serves no other
-/// client.
+/// The most rows that a leased read or a batch of them accesses. The thread serves no other client meanwhile.
 const ROWS_MAX: usize = 1024;
 
 const READ_ONLY: &str = "leased rows are only read";
