@@ -20,7 +20,7 @@ use multiraft::{Completion, LogBatch};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// The number of bytes that a log must have used before it fills segments early.
+/// The number of bytes that a log must have written since its start before it fills segments early.
 const EARLY_FILL_FROM_BYTES: u64 = 64 << 20;
 /// A log is quiet if it writes at most [`QUIET_BYTES_MAX`] in this time.
 const QUIET_TIME: Duration = Duration::from_millis(500);
@@ -292,6 +292,8 @@ impl Engine {
     /// Filling doubles the bytes that a burst of writes sends to the disk. A log that has had such a burst therefore uses its
     /// quiet moments to keep as much space ready as it has used.
     pub(crate) fn fill_until_stopped(&self) {
+        // A start must not fill early, because a sparse log on a full disk would then end each start.
+        let early_from = self.log.ring.lock().ring.head() + EARLY_FILL_FROM_BYTES;
         loop {
             let ready = {
                 let mut state = self.log.ring.lock();
@@ -299,11 +301,7 @@ impl Engine {
                     if self.is_stopping() {
                         return;
                     }
-                    let Some(head) = state
-                        .ring
-                        .head_past_middle()
-                        .filter(|head| *head > EARLY_FILL_FROM_BYTES)
-                    else {
+                    let Some(head) = state.ring.head_past_middle().filter(|head| *head > early_from) else {
                         self.log.ring_changed.wait(&mut state);
                         continue;
                     };
