@@ -105,8 +105,10 @@ impl Pairs {
 
     fn seal(&mut self) {
         self.collapse();
-        if !self.top.is_empty() {
-            self.sealed.push(Arc::new(std::mem::take(&mut self.top)));
+        // A layer without writes may still have many unused rows, which a fork would copy.
+        let top = std::mem::take(&mut self.top);
+        if !top.is_empty() {
+            self.sealed.push(Arc::new(top));
         }
     }
 
