@@ -127,7 +127,7 @@ pub const WALK_KEYS_MAX: u32 = 10_000;
 /// The reply size in bytes at which FLOTILLA.SCAN stops fetching further pages.
 pub(crate) const WALK_BYTES_SOFT: usize = 4 << 20;
 /// The maximum number of source keys of one BITOP.
-pub const COMBINED_MAX: usize = 64;
+pub(crate) const COMBINED_MAX: usize = 64;
 /// The limit on the number of keys that one connection can watch.
 pub const WATCHED_MAX: usize = 4096;
 /// The maximum length of a client name, library name or library version, in bytes.

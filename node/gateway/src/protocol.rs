@@ -1,6 +1,5 @@
 //! The Redis protocol: parses commands from bytes, and writes the answers of ranges as replies.
 
-pub(crate) mod bits;
 pub(crate) mod codec;
 pub(crate) mod refusal;
 pub(crate) mod reply;

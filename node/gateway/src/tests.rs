@@ -46,6 +46,7 @@ mod mixed_batches;
 mod monitor;
 mod order;
 mod peer_calls;
+mod pieces;
 mod program_faults;
 mod programs;
 mod pubsub;

@@ -21,6 +21,7 @@ mod neighbours;
 mod operate;
 mod sample;
 mod stored;
+pub(crate) mod string;
 
 pub(crate) use context::{Context, Outcome, SavedChanges, Stop};
 pub(crate) use map::{Collection, Interval, TIMED_FAMILY, time_in};

@@ -3,8 +3,19 @@
 //! A limit that affects how a command is applied is part of the deterministic behaviour, so changing it
 //! requires a new command format.
 
-/// The maximum size of a value in bytes, even if a command specifies a higher limit.
+/// The maximum size of a value in one row, in bytes, even if a command specifies a higher limit.
 pub const VALUE_BYTES_MAX: u64 = 16 << 20;
+/// The maximum length of a string in pieces, in bytes. It is the limit of Redis.
+pub const STRING_BYTES_MAX: u64 = 512 << 20;
+/// The length up to which a request reads or writes a string at once, in bytes. A longer one needs a program, and is
+/// always stored in pieces.
+pub const WHOLE_BYTES_MAX: usize = 8 << 20;
+/// The length up to which a string stays whole when a part of it is written, in bytes.
+pub const EDITED_BYTES_MAX: usize = 16 << 10;
+/// The length up to which a string stays whole when its deadline is renewed, in bytes.
+pub const RENEWED_BYTES_MAX: usize = 64 << 10;
+/// The size of a piece of a string, in bytes.
+pub const PIECE_BYTES: usize = 4 << 10;
 /// The maximum number of expired keys that are deleted in one pass. Every applied entry makes such a pass
 /// before its command runs.
 pub const PURGE_KEYS_MAX: usize = 64;
@@ -155,7 +166,7 @@ pub const BUILT_LEAVES_MAX: u64 = 64;
 
 /// The number of parts that are passed without their values for the price of accessing one.
 pub const PASSED_PER_PART: usize = 8;
-/// The number of bytes of long names that are compared for the price of copying one.
+/// The number of bytes of long names or of strings that are passed for the price of one byte of an element.
 pub const SKIMMED_PER_BYTE: usize = 16;
 
 /// The number of members up to which a set of integers is listed in ascending order.

@@ -4,7 +4,7 @@
 
 use crate::answer::{self, Failure};
 use crate::encoding::FORMAT;
-use crate::keyspace::head::Summary;
+use crate::keyspace::head::{Summary, is_of_string};
 use crate::keyspace::state::user_row_key;
 use crate::query::Query;
 use crate::record::Record;
@@ -29,15 +29,22 @@ pub fn row_key(key: &[u8]) -> impl Deref<Target = [u8]> + AsRef<[u8]> + use<> {
 
 /// Returns the answer for a key that has this `row`. If the key has a deadline, `time` must return the leader's
 /// time. Returns `None` if that time is unknown or has reached the deadline, because only the log expires keys.
+/// Also returns `None` for a string in pieces, which needs further rows.
 pub fn answer(row: Option<Bytes>, time: impl FnOnce() -> Option<u64>) -> Option<Bytes> {
     match row {
         None => Some(answer::nil()),
         Some(row) => match Record::deadline_in(&row) {
             Some(deadline) if deadline <= time()? => None,
+            _ if is_in_pieces(&row) => None,
             _ if Record::is_collection_row(&row) => Some(answer::failed(Failure::WrongType)),
             _ => Some(row),
         },
     }
+}
+
+/// Returns `true` if `row` holds only the head of a string in pieces.
+pub fn is_in_pieces(row: &[u8]) -> bool {
+    Record::is_collection_row(row) && Record::head_in(row).is_some_and(is_of_string)
 }
 
 /// Returns `true` if `Query::Heads` would return this `row` at the leader's `time`. Otherwise the key or one of its

@@ -19,7 +19,7 @@ use crate::keyspace::applier::KeyLookup;
 use crate::keyspace::budget::Budget;
 use crate::keyspace::due;
 use crate::keyspace::flush::{few_keys, flushed_spans, other_keys, staged_marks};
-use crate::keyspace::head::Summary;
+use crate::keyspace::head::{Kind, Summary};
 use crate::keyspace::members::{self, Sweep};
 use crate::keyspace::rows::{continue_if, count_down, heads};
 use crate::keyspace::segments::Spans;
@@ -29,7 +29,10 @@ use crate::keyspace::state::{
     Counters, State, announce, deadline_row, deadline_rows, read_deadline_row, user_row_key,
 };
 use crate::keyspace::window_rows::WindowRows;
-use crate::limits::{CLEANED_KEYS_MAX, COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEPT_MAX};
+use crate::limits::{
+    CLEANED_KEYS_MAX, COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SKIMMED_PER_BYTE, SWEPT_MAX,
+    WHOLE_BYTES_MAX,
+};
 use crate::operands::{Mark, Watched, WindowMark};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
@@ -40,6 +43,7 @@ use crate::txn::protocol::{Commit, Message, RangeLock, Resolve};
 use crate::txn::window::earlier_answer;
 use crate::types::keys::KeyCommand;
 use crate::types::typed::{Typed, TypedOperation};
+use bytes::Bytes;
 use multiraft::Timestamp;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -66,6 +70,8 @@ pub struct Prefetch<'s, S: ?Sized> {
     scans: usize,
     /// The work on collections that the current entry may still do.
     budget: Budget,
+    /// The work on the pieces of whole strings that the batch may still do.
+    pieces: Budget,
     /// The intents of the flushes that hold the range before the batch, or that the batch may create.
     flushes: Vec<Arc<Intent>>,
 }
@@ -86,6 +92,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             sweeps: 0,
             scans: 0,
             budget: Budget::none(),
+            pieces: Budget::of_request(0),
             flushes: Vec::new(),
         }
     }
@@ -209,6 +216,9 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         }
         if let Command::Key(KeyCommand::Rename { key, .. } | KeyCommand::Copy { key, .. }) = command {
             self.members(key.0);
+        }
+        if let Command::Key(KeyCommand::Expire { key, .. } | KeyCommand::Renew { key, .. }) = command {
+            return drop(self.row(*key, true));
         }
         match command.info().keys {
             // A `StringCommand::Batch` without operations counts the keys that a split or a merge left
@@ -433,6 +443,11 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             return self.typed(typed);
         }
         match query.info().keys {
+            keys if matches!(query, Query::Range { key, .. } if !self.has_only_head(*key)) => {
+                if keys.are_within(self.span) {
+                    evaluate_now(self.state, query, &self.counters, self.span, &self.budget);
+                }
+            }
             Keys::Named(keys) => self.keys(keys),
             keys if keys.are_within(self.span) && self.may_scan() => {
                 evaluate_now(self.state, query, &self.counters, self.span, &self.budget);
@@ -461,16 +476,37 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             .for_each(|(key, access)| self.key(key, access.reads_value()));
     }
 
+    /// Reads the row of `key`. If the value is needed, it also reads the pieces of a string that a request may assemble.
     fn key(&self, key: Slice<'_>, needs_value: bool) {
+        let row = self.row(key, needs_value).filter(|_| needs_value);
+        let summary = row.and_then(|row| Summary::in_row(&row));
+        if let Some(string) = summary.filter(|summary| summary.kind == Kind::String && !summary.is_packed())
+            && string.length <= WHOLE_BYTES_MAX as u64
+            && self
+                .pieces
+                .spend(0, string.member_bytes as usize / SKIMMED_PER_BYTE)
+                .is_ok()
+        {
+            let start = members::prefix_key(key.0, string.generation);
+            let end = members::end_of(&start);
+            let visit = &mut |_: &[u8], _: &Bytes| ControlFlow::Continue(());
+            self.state
+                .scan(Bound::Included(&start), Bound::Excluded(&end), visit);
+        }
+    }
+
+    /// Reads and returns the row of `key`, or only its start unless it `needs_value`.
+    fn row(&self, key: Slice<'_>, needs_value: bool) -> Option<Bytes> {
         let row = user_row_key(key.0);
-        let is_stored = if needs_value {
-            self.state.get(&row).is_some()
+        let stored = if needs_value {
+            self.state.get(&row)
         } else {
-            self.state.head(&row).is_some()
+            self.state.head(&row).map(|(head, _)| head)
         };
-        if !is_stored {
+        if stored.is_none() {
             absence::stored_version(self.state, &self.counters, key.0);
         }
+        stored
     }
 
     /// Counts one more prefetched scan. Returns `false` if the current batch exceeds `SCANS_MAX`, so that the

@@ -10,15 +10,16 @@ pub mod fetch;
 pub mod multi_get;
 
 use crate::answer::{self, Failure, Page};
+use crate::collection::string::{OpenString, assembled, whole_row};
 use crate::encoding::{Slice, Undecodable, body, decode_with_flag, encode};
 use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::budget::Budget;
-use crate::keyspace::head::{Kind, Summary, weight};
+use crate::keyspace::head::{Kind, Summary, collection_kind, is_of_string, length_in_pieces, weight};
 use crate::keyspace::rows::{continue_if, key_rows};
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
-use crate::keyspace::state::{Counters, State, user_key, user_row};
+use crate::keyspace::state::{Counters, ReadOnly, State, user_key, user_row};
 use crate::keyspace::{absence, glob, split};
 use crate::legacy;
 use crate::limits::{
@@ -183,7 +184,8 @@ pub struct Scan<'a> {
     pub pattern: Option<Slice<'a>>,
     /// The number of keys to examine, whether they match or not.
     pub examine: u32,
-    /// Whether to return the values as well as the keys. A collection is returned without a value.
+    /// Whether to return the values as well as the keys. A collection is returned without a value, and so is a
+    /// string above `limits::WHOLE_BYTES_MAX`.
     pub values: bool,
 }
 
@@ -492,7 +494,9 @@ impl<S: State + ?Sized> Reader<'_, S> {
     fn answer(&self, query: &Query<'_>, counters: &Counters) -> Result<Bytes, AdvanceClock> {
         Ok(match query {
             Query::Get { key } => match self.row(key.0)? {
-                Some((_, record)) if record.is_collection => answer::failed(Failure::WrongType),
+                Some((_, record)) if record.is_collection => {
+                    whole_row(self.state, self.budget, key.0, record).unwrap_or_else(answer::failed)
+                }
                 row => row.map_or_else(answer::nil, |(row, _)| row),
             },
             Query::GetMany { keys }
@@ -503,10 +507,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
             {
                 answer::failed(Failure::AnswerTooLong)
             }
-            Query::GetMany { keys } => match self.get_many(keys)? {
-                Some(values) => answer::values(&values),
-                None => answer::failed(Failure::AnswerTooLong),
-            },
+            Query::GetMany { keys } => self.get_many(keys)?,
             Query::Exists { keys } => self.exists(keys)?,
             Query::Length { key } => self.length(key.0)?,
             Query::Range { key, start, end } => self.range(key.0, *start, *end)?,
@@ -515,9 +516,9 @@ impl<S: State + ?Sized> Reader<'_, S> {
                 Some((record, _)) => answer::expiry(record.deadline, self.timestamp),
             },
             Query::Scan(scan) => answer::page(&self.scan(scan, |_| true)?),
-            Query::ScanKind(scan, kind) => answer::page(&self.scan(scan, |record| {
-                Summary::of(record).map(|summary| summary.kind) == *kind
-            })?),
+            Query::ScanKind(scan, kind) => {
+                answer::page(&self.scan(scan, |record| collection_kind(record) == *kind)?)
+            }
             Query::Typed(typed) => typed
                 .evaluate(self.state, self.budget, (counters, self.timestamp))
                 .ok_or(AdvanceClock)?,
@@ -567,6 +568,24 @@ impl<S: State + ?Sized> Reader<'_, S> {
         Ok(self.is_live(&record)?.then_some(row))
     }
 
+    /// Returns the row of `key` as [`Self::row_looking`] does, but with its whole string. A string that is too long
+    /// for an answer stays in pieces.
+    pub(crate) fn whole_row_looking(
+        &self,
+        key: &[u8],
+        looked: &mut usize,
+    ) -> Result<Option<Bytes>, AdvanceClock> {
+        Ok(self.row_looking(key, looked)?.map(|row| {
+            let pieces = Record::head_in(&row)
+                .is_some_and(is_of_string)
+                .then(|| Record::decode(row.clone()));
+            let whole = pieces
+                .flatten()
+                .and_then(|record| whole_row(self.state, self.budget, key, record).ok());
+            whole.unwrap_or(row)
+        }))
+    }
+
     /// Returns the record of `key` without its full value, and the length of that value. Returns `None` if
     /// the key does not exist. Adds the examined bytes to `looked`.
     pub(crate) fn head(
@@ -593,6 +612,9 @@ impl<S: State + ?Sized> Reader<'_, S> {
 
     fn length(&self, key: &[u8]) -> Result<Bytes, AdvanceClock> {
         Ok(match self.head(key, &mut 0)? {
+            Some((record, _)) if let Some(length) = length_in_pieces(&record) => {
+                answer::integer(signed(length))
+            }
             Some((record, _)) if record.is_collection => answer::failed(Failure::WrongType),
             head => answer::integer(head.map_or(0, |(_, length)| signed(length))),
         })
@@ -600,7 +622,14 @@ impl<S: State + ?Sized> Reader<'_, S> {
 
     fn range(&self, key: &[u8], start: i64, end: i64) -> Result<Bytes, AdvanceClock> {
         Ok(match self.row(key)? {
-            Some((_, record)) if record.is_collection => answer::failed(Failure::WrongType),
+            Some((_, record)) if record.is_collection => {
+                let state = ReadOnly(self.state);
+                OpenString::new(&state, self.budget, key, Some(record))
+                    .and_then(|string| {
+                        string.read_after(&answer::value(&[]), byte_range(string.len(), start, end))
+                    })
+                    .unwrap_or_else(answer::failed)
+            }
             Some((_, record)) => answer::value(&record.value[byte_range(record.value.len(), start, end)]),
             None => answer::value(&[]),
         })
@@ -631,22 +660,29 @@ impl<S: State + ?Sized> Reader<'_, S> {
         ])))
     }
 
-    /// Returns the values of `keys`, or `None` if their total size exceeds the limit.
-    fn get_many(&self, keys: &[Slice<'_>]) -> Result<Option<Vec<Option<Bytes>>>, AdvanceClock> {
+    /// Returns the record of `key` with its whole string, or `None` if the key does not exist.
+    fn whole(&self, key: &[u8]) -> Result<Result<Option<Record>, Failure>, AdvanceClock> {
+        let assemble = |(_, record)| assembled(self.state, self.budget, key, record);
+        Ok(self.row(key)?.map(assemble).transpose())
+    }
+
+    fn get_many(&self, keys: &[Slice<'_>]) -> Result<Bytes, AdvanceClock> {
         let mut values = Vec::new();
         let mut bytes = 0;
         for key in keys {
-            let record = self.row(key.0)?.map(|(_, record)| record);
-            let value = record
-                .filter(|record| !record.is_collection)
-                .map(|record| record.value);
+            let value = match self.whole(key.0)? {
+                Ok(record) => record
+                    .filter(|record| !record.is_collection)
+                    .map(|record| record.value),
+                Err(failure) => return Ok(answer::failed(failure)),
+            };
             bytes += value.as_ref().map_or(0, Bytes::len);
             if bytes > self.bounds.values {
-                return Ok(None);
+                return Ok(answer::failed(Failure::AnswerTooLong));
             }
             values.push(value);
         }
-        Ok(Some(values))
+        Ok(answer::values(&values))
     }
 
     fn versions(&self, keys: &[Slice<'_>]) -> Result<Vec<Option<Bytes>>, AdvanceClock> {
@@ -674,7 +710,10 @@ impl<S: State + ?Sized> Reader<'_, S> {
 
     fn check(&self, key: &[u8], expect: &Expect<'_>) -> Result<Bytes, AdvanceClock> {
         let record = match expect {
-            Expect::Value(_) => self.row(key)?.map(|(_, record)| record),
+            Expect::Value(_) => match self.whole(key)? {
+                Ok(record) => record,
+                Err(failure) => return Ok(answer::failed(failure)),
+            },
             _ => self.head(key, &mut 0)?.map(|(record, _)| record),
         };
         Ok(if expect.holds_for(record.as_ref()) {
@@ -735,6 +774,13 @@ impl<S: State + ?Sized> Reader<'_, S> {
         if undecided {
             return Err(AdvanceClock);
         }
+        // The pieces are read after the scan, because a state cannot nest scans.
+        for (at, record) in page.in_pieces {
+            let (key, value) = &mut page.page.rows[at];
+            *value = assembled(self.state, self.budget, key, record)
+                .ok()
+                .map(|record| record.value);
+        }
         let mut page = page.page;
         page.next = page.next.or_else(|| goes_on.map(Bytes::copy_from_slice));
         Ok(page)
@@ -751,6 +797,8 @@ fn weighed(keys: u64, bytes: u64, next: Option<Bytes>) -> Bytes {
 struct PageUnderWay<'a> {
     scan: &'a Scan<'a>,
     page: Page,
+    /// The rows of the page whose strings must still be assembled, each with its index.
+    in_pieces: Vec<(usize, Record)>,
     examined: u32,
     /// The size in bytes of the keys and values in the page.
     bytes: usize,
@@ -764,6 +812,7 @@ impl<'a> PageUnderWay<'a> {
         PageUnderWay {
             scan,
             page: Page::default(),
+            in_pieces: Vec::new(),
             examined: 0,
             bytes: 0,
             looked: 0,
@@ -789,6 +838,10 @@ impl<'a> PageUnderWay<'a> {
         self.looked += (usize::MAX - steps) * PATTERN_STEP_BYTES;
         if !is_returned {
             return;
+        }
+        if let Some(length) = length_in_pieces(record).filter(|_| self.scan.values) {
+            self.bytes += length;
+            self.in_pieces.push((self.page.rows.len(), record.clone()));
         }
         let value = (self.scan.values && !record.is_collection).then(|| value.clone());
         self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);

@@ -7,6 +7,7 @@
 //! CONTRIBUTING.md shows how to add one.
 
 pub mod bitfield;
+pub mod bitmap;
 pub mod draw;
 pub mod dump;
 pub mod elements;
@@ -23,5 +24,6 @@ pub mod sort;
 pub mod sorted_set;
 pub mod stream;
 pub(crate) mod string;
+pub mod substring;
 pub mod text;
 pub(crate) mod typed;

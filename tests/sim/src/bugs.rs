@@ -197,6 +197,8 @@ pub enum Bug {
     RanksMissWrites,
     /// A collection with rows to reap does not enter the index of due times.
     DueTimesAreLost,
+    /// A write to a string in pieces changes its head, but not a piece that exists.
+    PieceIsNotRewritten,
     /// A transaction across ranges locks keys that a program has reserved.
     LocksPassReservations,
     /// A reservation ends after a second although its program renews it.
@@ -291,7 +293,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 135] = [
+    pub const ALL: [Bug; 136] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -382,6 +384,7 @@ impl Bug {
         Bug::SweepTakesStagedRows,
         Bug::RanksMissWrites,
         Bug::DueTimesAreLost,
+        Bug::PieceIsNotRewritten,
         Bug::LocksPassReservations,
         Bug::RenewalsAreIgnored,
         Bug::ProgramSkipsSettling,
@@ -558,6 +561,7 @@ impl Bug {
                 | Bug::SweepTakesStagedRows
                 | Bug::RanksMissWrites
                 | Bug::DueTimesAreLost
+                | Bug::PieceIsNotRewritten
                 | Bug::LocksPassReservations
                 | Bug::RenewalsAreIgnored
                 | Bug::ProgramSkipsSettling

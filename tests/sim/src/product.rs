@@ -13,7 +13,7 @@ use super::machine::{
 use super::spans::bugs::drop_history;
 use super::spans::observer::{Frontier, ObservedRange};
 use super::transactions::bugs::{FaultyRange, delete_windows};
-use super::transactions::indexed::{BOARD, FIELDS};
+use super::transactions::indexed::{BOARD, FIELDS, SKETCH};
 use super::transactions::operation::is_list_or_account;
 use super::transactions::queues::is_queue;
 use bytes::Bytes;
@@ -340,7 +340,9 @@ impl Product {
             checksum = fold(fold(checksum, key), value);
             // The counters, the intents and the commit records share their first byte.
             let is_followed = user_key(key).is_some_and(|key| {
-                is_list_or_account(key) || is_queue(key) || key.ends_with(BOARD) || key.ends_with(FIELDS)
+                is_list_or_account(key)
+                    || is_queue(key)
+                    || [BOARD, FIELDS, SKETCH].iter().any(|end| key.ends_with(end))
             });
             if is_followed
                 || key.starts_with(&intent[..1])

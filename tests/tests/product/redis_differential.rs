@@ -1131,7 +1131,10 @@ impl Generator {
         let name = self.pick(&["GETBIT", "SETBIT", "BITCOUNT", "BITPOS", "BITOP", "BITOP"]);
         let mut command = vec![name.into()];
         if name == "BITOP" {
-            command.push(self.pick(&["AND", "or", "XOR", "NOT", "NAND"]).into());
+            command.push(
+                self.pick(&["AND", "or", "XOR", "NOT", "NAND", "DIFF", "diff1", "ANDOR", "ONE"])
+                    .into(),
+            );
             command.extend((0..self.below(3) + 2).map(|_| self.key()));
             return command;
         }

@@ -4,6 +4,9 @@ use super::sink::LINE_END;
 use crate::lines::Entry;
 use crate::lines::plain::CollectionWriter;
 use crate::{Error, ErrorKind, Result};
+use bytes::Bytes;
+use flotilla_client::internal::protocol::collections::Piece;
+use flotilla_kv::head;
 use flotilla_kv::types::elements::ElementReader;
 use flotilla_rdb::{Element, Key, Kind, Writer};
 
@@ -63,15 +66,9 @@ impl Encoder {
     }
 
     /// Adds the next entry. Fails if its collection is malformed.
-    pub(super) fn add(&mut self, entry: Entry) -> Result<()> {
-        if let Output::Lines(_, out) = &mut self.output
-            && entry.collection.is_none()
-        {
-            entry.write_line(out);
-            return Ok(());
-        }
+    pub(super) fn add(&mut self, mut entry: Entry) -> Result<()> {
         let name = entry.key.clone();
-        self.add_elements(entry).ok_or_else(|| {
+        let unreadable = || {
             Error::new(
                 ErrorKind::NewerFormat,
                 format!(
@@ -80,7 +77,38 @@ impl Encoder {
                 ),
             )
             .with_hint("use the version of Flotilla that has written it")
-        })
+        };
+        if let Some(piece) = entry.collection.take_if(|_| head::is_of_string(&entry.value)) {
+            match self.join_string(&entry.value, piece).ok_or_else(unreadable)? {
+                Some(value) => entry.value = value,
+                None => return Ok(()),
+            }
+        }
+        if let Output::Lines(_, out) = &mut self.output
+            && entry.collection.is_none()
+        {
+            entry.write_line(out);
+            return Ok(());
+        }
+        self.add_elements(entry).ok_or_else(unreadable)
+    }
+
+    /// Takes the next `piece` of the string with this `head`, and returns the string after the last one. The outer `None`
+    /// means that the string is malformed.
+    fn join_string(&mut self, head: &Bytes, piece: Piece) -> Option<Option<Bytes>> {
+        if piece.from.is_empty() {
+            self.open = Some(ElementReader::new(head)?);
+        }
+        for member in piece.members {
+            self.open.as_mut()?.take(member.part, member.value?);
+        }
+        if piece.next.is_some() {
+            return Some(None);
+        }
+        match self.open.take()?.finish().pop()? {
+            Element::Item(value) => Some(Some(value)),
+            _ => None,
+        }
     }
 
     fn add_elements(&mut self, entry: Entry) -> Option<()> {

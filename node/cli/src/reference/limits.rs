@@ -169,16 +169,6 @@ fn commands() -> String {
             "The node searches for the position of an older cursor, and may return keys twice.",
         ),
         (
-            "Source keys of `BITOP`",
-            number(resp::COMBINED_MAX),
-            "The command fails.",
-        ),
-        (
-            "Source values of `BITOP`",
-            bytes(kv::COMBINE_BYTES_MAX),
-            "The command fails.",
-        ),
-        (
             "Keys for which a blocking command waits",
             number(resp::WAITED_KEYS_MAX),
             "The command fails.",

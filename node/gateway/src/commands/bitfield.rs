@@ -5,6 +5,7 @@ use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Refused;
 use flotilla_kv::number;
 use flotilla_kv::types::bitfield::{BitfieldOperation, Field, FieldAccess, Overflow};
+use flotilla_kv::types::substring::SubstringOperation;
 
 /// The commands on bit fields, and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
@@ -22,6 +23,9 @@ fn bitfield(call: &mut Call<'_>) -> Outcome {
     };
     if call.spec.name == "bitfield_ro" && operation.written_length().is_some() {
         return Err("ERR BITFIELD_RO only supports the GET subcommand".into());
+    }
+    if call.allows_pieces() {
+        return call.operate(SubstringOperation::Bitfield(operation));
     }
     call.operate(operation)
 }

@@ -1,19 +1,17 @@
 //! The bitmap commands.
-//!
-//! Writes are executed by the range's state machine. Reads fetch the value, and the gateway evaluates it with
-//! `protocol/bits.rs`.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, commands};
 use crate::limits::COMBINED_MAX;
-use crate::protocol::bits::Bits;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::Shape;
+use flotilla_kv::types::bitmap::{BitQuery, Section};
+use flotilla_kv::types::substring::SubstringOperation;
 use flotilla_kv::{BitOperation, Query, StringCommand, number};
 
 /// The bitmap commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "bitcount" -2 [readonly] (1 1 1 Read) bitmap "Count the set bits in a value."
-        => |call| call.get(call.slice(1), Shape::BitCount(bits_from(call, 2)?));
+        => |call| examine(call, BitQuery::Count(section_from(call, 2)?));
     "bitop" -4 [write denyoom] (2 -1 1 Write Read) bitmap "Apply a bitwise operation to several values." => bitop;
     "bitpos" -3 [readonly] (1 1 1 Read) bitmap "Find the first set or clear bit in a value." => bitpos;
     "getbit" 3 [readonly fast] (1 1 1 Read) bitmap "Read a bit of a value." => getbit;
@@ -42,17 +40,30 @@ fn getbit(call: &mut Call<'_>) -> Outcome {
 }
 
 fn setbit(call: &mut Call<'_>) -> Outcome {
-    let command = StringCommand::SetBit {
-        key: call.slice(1),
-        offset: offset(call)?.cast_unsigned(),
-        bit: match call.argument(3) {
-            b"0" => false,
-            b"1" => true,
-            _ => return Err("ERR bit is not an integer or out of range".into()),
-        },
-        bytes_max: call.node.options.value_bytes_max as u64,
+    let offset = offset(call)?.cast_unsigned();
+    let bit = match call.argument(3) {
+        b"0" => false,
+        b"1" => true,
+        _ => return Err("ERR bit is not an integer or out of range".into()),
     };
-    call.write(command, Shape::Plain)
+    let bytes_max = call.node.options.value_bytes_max as u64;
+    if call.allows_pieces() {
+        return call.operate(SubstringOperation::SetBit {
+            offset,
+            bit,
+            bytes_max,
+        });
+    }
+    let key = call.slice(1);
+    call.write(
+        StringCommand::SetBit {
+            key,
+            offset,
+            bit,
+            bytes_max,
+        },
+        Shape::Plain,
+    )
 }
 
 fn bitop(call: &mut Call<'_>) -> Outcome {
@@ -61,10 +72,25 @@ fn bitop(call: &mut Call<'_>) -> Outcome {
         ("or", BitOperation::Or),
         ("xor", BitOperation::Xor),
         ("not", BitOperation::Not),
+        ("diff", BitOperation::OnlyFirst),
+        ("diff1", BitOperation::OnlyOthers),
+        ("andor", BitOperation::FirstAndOther),
+        ("one", BitOperation::One),
     ];
     let operation = call.one_of(1, operations)?;
     if operation == BitOperation::Not && call.arguments.len() > 4 {
         return Err("ERR BITOP NOT must be called with a single source key.".into());
+    }
+    let compares_first = matches!(
+        operation,
+        BitOperation::OnlyFirst | BitOperation::OnlyOthers | BitOperation::FirstAndOther
+    );
+    if compares_first && call.arguments.len() < 5 {
+        let name = String::from_utf8_lossy(call.argument(1)).to_uppercase();
+        return Err(format!("ERR BITOP {name} must be called with at least two source keys.").into());
+    }
+    if call.allows_pieces() || compares_first || operation == BitOperation::One {
+        return call.operate(SubstringOperation::Combine(operation));
     }
     let to = call.slice(2);
     if call.arguments.len() - 3 > COMBINED_MAX {
@@ -76,7 +102,7 @@ fn bitop(call: &mut Call<'_>) -> Outcome {
 
 /// Parses the range arguments of BITCOUNT or BITPOS, which start at index `first`. If several arguments are
 /// invalid, returns the error that Redis would report.
-fn bits_from(call: &Call<'_>, first: usize) -> Result<Bits, Refused> {
+fn section_from(call: &Call<'_>, first: usize) -> Result<Section, Refused> {
     let count = call.arguments.len() - first;
     let is_count = call.spec.name == "bitcount";
     if count > 3 || (is_count && count == 1) {
@@ -90,7 +116,7 @@ fn bits_from(call: &Call<'_>, first: usize) -> Result<Bits, Refused> {
     }
     let end = (count > 1).then(|| call.integer(first + 1)).transpose()?;
     if is_unit {
-        Ok(Bits { start, end, in_bits })
+        Ok(Section { start, end, in_bits })
     } else {
         Err(SYNTAX.into())
     }
@@ -102,5 +128,13 @@ fn bitpos(call: &mut Call<'_>) -> Outcome {
         1 => true,
         _ => return Err("ERR The bit argument must be 1 or 0.".into()),
     };
-    call.get(call.slice(1), Shape::BitPosition(wanted, bits_from(call, 3)?))
+    examine(call, BitQuery::Position(wanted, section_from(call, 3)?))
+}
+
+fn examine(call: &Call<'_>, query: BitQuery) -> Outcome {
+    if call.allows_pieces() {
+        call.operate(SubstringOperation::Examine(query))
+    } else {
+        call.get(call.slice(1), Shape::Bits(query))
+    }
 }

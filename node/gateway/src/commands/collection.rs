@@ -115,6 +115,11 @@ impl<'a> Call<'a> {
         })
     }
 
+    /// Returns `true` if all nodes can store strings in pieces.
+    pub(crate) fn allows_pieces(&self) -> bool {
+        self.node.service.allows(ATOMIC_LEVEL)
+    }
+
     /// Returns the arguments from index `first` on.
     pub(crate) fn rest(&self, first: usize) -> Vec<Slice<'a>> {
         (first..self.arguments.len()).map(|at| self.slice(at)).collect()

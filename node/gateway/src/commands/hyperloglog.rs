@@ -14,6 +14,9 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
 fn pfadd(call: &mut Call<'_>) -> Outcome {
     let elements = call.rest(2);
     let bytes_max = call.node.options.value_bytes_max as u64;
+    if call.allows_pieces() {
+        return call.operate(HyperLogLogOperation::AddToPieces { elements, bytes_max });
+    }
     call.operate(HyperLogLogOperation::Add { elements, bytes_max })
 }
 

@@ -180,10 +180,19 @@ fn set_deadline(call: &Call<'_>, unit: Unit, lifetime: fn(i64) -> Lifetime) -> O
 }
 
 fn write_lifetime(call: &Call<'_>, lifetime: Lifetime, condition: ExpireCondition) -> Outcome {
-    let command = KeyCommand::Expire {
-        key: call.slice(1),
-        lifetime,
-        condition,
+    let key = call.slice(1);
+    let command = if call.allows_pieces() {
+        KeyCommand::Renew {
+            key,
+            lifetime,
+            condition,
+        }
+    } else {
+        KeyCommand::Expire {
+            key,
+            lifetime,
+            condition,
+        }
     };
     call.write(command, Shape::Plain)
 }

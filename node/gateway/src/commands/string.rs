@@ -9,6 +9,7 @@ use crate::fanout::reading::MultiKeyRead;
 use crate::limits::RESERVED_VALUE_BYTES_MAX;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit};
+use flotilla_kv::types::substring::SubstringOperation;
 use flotilla_kv::types::text::{SubsequenceOutput, TextOperation};
 use flotilla_kv::{Comparand, Comparison, Condition, KeyCommand, Lifetime, Query, Slice, StringCommand};
 use flotilla_router::service::Kind;
@@ -276,12 +277,20 @@ fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
 }
 
 fn append(call: &mut Call<'_>) -> Outcome {
-    let command = StringCommand::Append {
-        key: call.slice(1),
-        value: call.slice(2),
-        bytes_max: call.node.options.value_bytes_max as u64,
-    };
-    call.write(command, Shape::Plain)
+    let value = call.slice(2);
+    let bytes_max = call.node.options.value_bytes_max as u64;
+    if call.allows_pieces() {
+        return call.operate(SubstringOperation::Append { value, bytes_max });
+    }
+    let key = call.slice(1);
+    call.write(
+        StringCommand::Append {
+            key,
+            value,
+            bytes_max,
+        },
+        Shape::Plain,
+    )
 }
 
 fn getrange(call: &mut Call<'_>) -> Outcome {
@@ -292,11 +301,21 @@ fn getrange(call: &mut Call<'_>) -> Outcome {
 }
 
 fn setrange(call: &mut Call<'_>) -> Outcome {
+    let offset = u64::try_from(call.integer(2)?).map_err(|_| "ERR offset is out of range")?;
+    let value = call.slice(3);
+    let bytes_max = call.node.options.value_bytes_max as u64;
+    if call.allows_pieces() {
+        return call.operate(SubstringOperation::SetRange {
+            offset,
+            value,
+            bytes_max,
+        });
+    }
     let command = StringCommand::SetRange {
         key: call.slice(1),
-        offset: u64::try_from(call.integer(2)?).map_err(|_| "ERR offset is out of range")?,
-        value: call.slice(3),
-        bytes_max: call.node.options.value_bytes_max as u64,
+        offset,
+        value,
+        bytes_max,
     };
     call.write(command, Shape::Plain)
 }

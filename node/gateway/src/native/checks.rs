@@ -137,6 +137,9 @@ impl Checks<'_> {
         for record in records {
             let value = record.collection.is_none().then_some(Slice(&record.value));
             self.stored_pair(&record.key, value)?;
+            if record.collection.is_some() {
+                self.head(&record.value)?;
+            }
         }
         Ok(())
     }
@@ -146,19 +149,34 @@ impl Checks<'_> {
     fn written_rows(&self, entry: &[u8]) -> CheckResult {
         match range::Write::decode(entry).map(|write| write.action) {
             Some(range::Action::Stage(piece)) => self.stored_pair(piece.key.0, None),
-            Some(range::Action::Adopt(adoption)) => self.stored_pair(adoption.key.0, None),
+            Some(range::Action::Adopt(adoption)) => self
+                .stored_pair(adoption.key.0, None)
+                .and(self.head(adoption.head.0)),
             Some(
                 range::Action::Put(changes)
                 | range::Action::Mirror {
                     changes: Some(changes),
                     ..
                 },
-            ) => changes
-                .iter()
-                .filter(|change| matches!(change.content, kv::Content::Collection(_)))
-                .try_for_each(|change| self.stored_pair(change.key.0, None)),
+            ) => changes.iter().try_for_each(|change| match &change.content {
+                kv::Content::Collection(new) => {
+                    self.stored_pair(change.key.0, None).and(self.head(new.head.0))
+                }
+                kv::Content::Staged { head, .. } => self.head(head.0),
+                kv::Content::Deleted | kv::Content::String(_) => Ok(()),
+            }),
             _ => Ok(()),
         }
+    }
+
+    /// Checks that all nodes can store the collection with this `head`.
+    fn head(&self, head: &[u8]) -> CheckResult {
+        if kv::head::is_of_string(head) && !self.service.allows(ATOMIC_LEVEL) {
+            return Err(bad_request(
+                "a string in pieces cannot be stored until all nodes are upgraded: finish the upgrade, and try again",
+            ));
+        }
+        Ok(())
     }
 
     /// Checks a key that includes the prefix of its database, and its value if it has one.

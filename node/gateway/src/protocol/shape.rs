@@ -1,6 +1,5 @@
 //! Converts the state machine's answers and failures into Redis replies.
 
-use super::bits::{Bits, write_count, write_position};
 use super::refusal::OVERLOADED;
 use super::reply::{Protocol, Refused, Reply};
 use super::sink::ReplySink;
@@ -9,6 +8,8 @@ use super::tree::write_tree;
 use crate::limits::{EXEC_BYTES_MAX, PRERENDERED_BYTES_MIN};
 use bytes::{Bytes, BytesMut};
 use flotilla_kv::limits::COMBINE_BYTES_MAX;
+use flotilla_kv::record::Record;
+use flotilla_kv::types::bitmap::BitQuery;
 use flotilla_kv::{Answer, Failure, Tree};
 use flotilla_router::service::Render;
 use flotilla_script::format_double;
@@ -45,10 +46,8 @@ pub(crate) enum Shape {
     /// Replies with the bit at this position in the answer's first byte. Position 0 is the most significant
     /// bit.
     Bit(u8),
-    /// Replies with the number of set bits in a section of the value, for BITCOUNT.
-    BitCount(Bits),
-    /// Replies with the position of the first bit that has the given value, for BITPOS.
-    BitPosition(bool, Bits),
+    /// Replies with the answer to this query about the value, for BITCOUNT and BITPOS below `ATOMIC_LEVEL`.
+    Bits(BitQuery),
     /// Replies with the stored size of the key and its value, for MEMORY USAGE.
     Size,
     /// Replies with a page of ZSCAN, whose scores are strings even in RESP3.
@@ -118,8 +117,10 @@ pub(crate) fn write_answer(reply: &mut impl ReplySink, spec: &Spec, shape: &Shap
             let byte = value.first().copied().unwrap_or(0);
             reply.integer(i64::from(byte >> (7 - at) & 1));
         }
-        (Shape::BitCount(bits), answer) => write_count(reply, value_of(answer), bits),
-        (Shape::BitPosition(bit, bits), answer) => write_position(reply, value_of(answer), *bit, bits),
+        (Shape::Bits(query), answer) => match query.answer_for(record_of(answer)) {
+            Ok(number) => reply.integer(number),
+            Err(failure) => reply.error(&failure_text(failure, spec).0),
+        },
         (Shape::Remaining(_) | Shape::Deadline(_), Answer::Nil) => reply.integer(-2),
         (Shape::Remaining(unit), Answer::Expiry { deadline, timestamp }) => {
             reply.integer(deadline.map_or(-1, |at| unit.rounded(at.saturating_sub(*timestamp))));
@@ -255,9 +256,9 @@ fn too_long() -> String {
     )
 }
 
-fn value_of(answer: &Answer) -> Option<&[u8]> {
+fn record_of(answer: &Answer) -> Option<Record> {
     match answer {
-        Answer::Record(record) => Some(&record.value),
+        Answer::Record(record) => Some(record.clone()),
         _ => None,
     }
 }

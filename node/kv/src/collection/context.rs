@@ -2,11 +2,12 @@
 
 use super::map::Collection;
 use super::stored::StoredCollection;
+use super::string::{OpenString, StringChange, assembled};
 use crate::answer::Failure;
 use crate::encoding::Slice;
 use crate::keyspace::applier::{Applier, check_length};
 use crate::keyspace::budget::Budget;
-use crate::keyspace::head::{Kind, Summary};
+use crate::keyspace::head::{Kind, collection_kind};
 use crate::keyspace::notices::News;
 use crate::keyspace::row_key::RowKey;
 use crate::keyspace::state::{Counters, State, user_row_key};
@@ -225,7 +226,7 @@ impl<'c> Context<'c> {
         let Some(record) = self.record(key)? else {
             return Ok(None);
         };
-        let kind = Summary::of(&record).ok_or(Failure::WrongType)?.kind;
+        let kind = collection_kind(&record).ok_or(Failure::WrongType)?;
         self.budget.spend(0, record.value.len())?;
         let mut collection = Collection::empty(self.state, self.budget, key, kind);
         collection.load(&record.value);
@@ -279,9 +280,15 @@ impl<'c> Context<'c> {
         }
     }
 
+    /// Returns `record`, which is the row of `key`, with its whole value if that is a string in pieces.
+    pub(crate) fn assembled(&self, key: &[u8], record: Record) -> Result<Record, Failure> {
+        assembled(self.state, self.budget, key, record)
+    }
+
     /// Returns the string at `key`, or `None` if the key does not exist. Fails if it holds a collection.
     pub(crate) fn string(&self, key: &[u8]) -> Result<Option<Bytes>, Stop> {
-        match self.record(key)? {
+        let record = self.record(key)?.map(|record| self.assembled(key, record));
+        match record.transpose()? {
             Some(record) if record.is_collection => Err(Failure::WrongType.into()),
             record => Ok(record.map(|record| record.value)),
         }
@@ -294,6 +301,35 @@ impl<'c> Context<'c> {
         let change = (RowKey::from(key), deadline, SavedState::String(value));
         self.saved.borrow_mut().0.push(change);
         Ok(())
+    }
+
+    /// Opens the string at `key`, which is empty if the key does not exist. Fails if it holds a collection.
+    pub(crate) fn open_string(&self, key: &[u8]) -> Result<OpenString<'c>, Stop> {
+        Ok(OpenString::new(self.state, self.budget, key, self.record(key)?)?)
+    }
+
+    /// Saves the changes of `string`. If it has none, its key keeps its version.
+    pub(crate) fn save_open_string(&self, string: OpenString<'_>) {
+        match string.into_change() {
+            None => {}
+            Some((_, _, StringChange::Pieces(pieces))) => self.save(pieces),
+            Some((key, deadline, StringChange::Whole(value))) => {
+                self.saved
+                    .borrow_mut()
+                    .0
+                    .push((key, deadline, SavedState::String(value)));
+            }
+        }
+    }
+
+    /// Replaces any value of `key` with a string that has no deadline. An empty `value` deletes the key instead.
+    pub(crate) fn replace_string(&self, key: &[u8], value: Bytes) {
+        let saved = if value.is_empty() {
+            SavedState::Deleted
+        } else {
+            SavedState::String(value)
+        };
+        self.saved.borrow_mut().0.push((RowKey::from(key), None, saved));
     }
 
     /// Ends the operation, and returns the changes that it has saved.

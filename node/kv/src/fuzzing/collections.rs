@@ -8,8 +8,11 @@ use crate::limits::PACKED_BYTES_MAX;
 use crate::query::fetch::Members;
 use crate::record::Record;
 use crate::state::user_row;
+use crate::types::bitfield::{BitfieldOperation, Field, FieldAccess, Overflow};
+use crate::types::bitmap::{BitOperation, BitQuery, Section};
 use crate::types::draw::{DrawOperation, DrawPurpose};
 use crate::types::hash::{FieldAction, FieldOperation, HashOperation};
+use crate::types::hyperloglog::HyperLogLogOperation;
 use crate::types::list::{End, ListOperation};
 use crate::types::reap::ReapOperation;
 use crate::types::set::SetOperation;
@@ -18,6 +21,7 @@ use crate::types::stream::{
     Attempt, Deletion, GroupChange, Id, Identity, NewId, Position, Read, Reader, References, Release,
     ReleaseMode, Retention, StreamOperation, Threshold, Trim,
 };
+use crate::types::substring::SubstringOperation;
 use crate::types::text::{SubsequenceOutput, TextOperation};
 use crate::{
     Answer, Applier, Change, CollectionChange, Command, Content, Direction, Effect, Install, KeyCommand,
@@ -60,6 +64,10 @@ pub fn collection(data: &[u8]) -> bool {
         return false;
     };
     let mut rows = Rows::new();
+    // A few bytes can describe a long sparse string, whose value would exceed the memory that a decoder may use.
+    if Summary::decode(change.head.0).is_some_and(|head| head.kind == Kind::String && head.length > 1 << 16) {
+        return false;
+    }
     if apply(&mut rows, &install(&change, None).encode()) != Answer::Done {
         return false;
     }
@@ -141,6 +149,15 @@ fn add_and_remove(kind: Kind, name: Slice<'_>, number: u32) -> [TypedOperation<'
             SortedSetOperation::Add(AddOptions::default(), vec![(f64::from(number).into(), name)]).into(),
             SortedSetOperation::Remove(names).into(),
         ],
+        Kind::String => [1, 0].map(|bit| {
+            let offset = u64::from(number) << 17;
+            SubstringOperation::SetBit {
+                offset,
+                bit: bit == 1,
+                bytes_max: u64::MAX,
+            }
+            .into()
+        }),
         Kind::Stream => {
             let add = StreamOperation::Add {
                 id: NewId::Exactly(id),
@@ -330,6 +347,7 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
     ];
     seeds.extend(texts.map(|text| [&list[..], &encode(&[Slice(b"missing"); 2], text)].concat()));
     seeds.extend(newer_stream_seeds());
+    seeds.extend(string_seeds());
     seeds
 }
 
@@ -397,6 +415,51 @@ fn newer_stream_operations() -> [StreamOperation<'static>; 6] {
             messages_max: Some(1),
         })),
     ]
+}
+
+/// Returns seed inputs with the requests that read or change a string in pieces.
+fn string_seeds() -> Vec<Vec<u8>> {
+    let [key, _] = KEYS;
+    let value = NAMES[2];
+    let bytes_max = 1 << 20;
+    let field = Field {
+        offset: 1 << 17,
+        width: 9,
+        is_signed: true,
+    };
+    let accesses = vec![(field, FieldAccess::Increment(3, Overflow::Wrap))];
+    let operations = [
+        SubstringOperation::Append { value, bytes_max },
+        SubstringOperation::SetRange {
+            offset: 4094,
+            value,
+            bytes_max,
+        },
+        SubstringOperation::Bitfield(BitfieldOperation { accesses, bytes_max }),
+        SubstringOperation::Examine(BitQuery::Count(Section::default())),
+        SubstringOperation::Examine(BitQuery::Position(false, Section::default())),
+        SubstringOperation::Combine(BitOperation::One),
+    ];
+    let add = HyperLogLogOperation::AddToPieces {
+        elements: vec![value],
+        bytes_max,
+    };
+    let others = [
+        encode(&KEYS[..1], add),
+        Query::Get { key }.encode(),
+        Query::Range {
+            key,
+            start: 9,
+            end: -9,
+        }
+        .encode(),
+    ];
+    let sample = sample(Kind::String, false, false);
+    let requests = operations
+        .map(|operation| encode(&KEYS, operation))
+        .into_iter()
+        .chain(others);
+    requests.map(|request| [&sample[..], &request].concat()).collect()
 }
 
 /// Returns a seed input with a fair draw from each type that has one.

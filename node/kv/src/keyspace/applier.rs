@@ -263,9 +263,9 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         self.state.put_borrowed(&found.row, record);
     }
 
-    /// Finds a key as `find` does, but fails if it holds a collection.
+    /// Finds a key with its whole string, even if that is stored in pieces. Fails if it holds a collection.
     pub(crate) fn find_string(&self, key: &[u8]) -> Result<KeyLookup, Failure> {
-        self.find(key).into_string()
+        self.assemble(self.find(key))?.into_string()
     }
 
     /// Writes a value without a deadline, replacing any existing value.

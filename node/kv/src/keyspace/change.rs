@@ -2,9 +2,9 @@
 //!
 //! A change has no version and no generation, because the range assigns both when it installs the change.
 
-use super::head::decode_head;
+use super::head::{Kind, decode_head};
 use crate::encoding::{Slice, decode};
-use crate::limits::{DEADLINE_MAX, MEMBER_BYTES_MAX, PART_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{DEADLINE_MAX, MEMBER_BYTES_MAX, PART_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
 /// The new state of one key.
@@ -100,7 +100,9 @@ impl<'a> CollectionChange<'a> {
         } else {
             body.packed.is_empty() && body.hidden.is_valid()
         };
+        let is_valid_string = (1..=STRING_BYTES_MAX).contains(&summary.length) && summary.due.is_none();
         has_one_form
+            && (summary.kind != Kind::String || is_valid_string)
             && summary.member_bytes.max(summary.length) <= MEMBER_BYTES_MAX
             && self.members.iter().all(|(part, _)| is_part(part))
             && body.packed.iter().all(|(part, _)| is_part(part))

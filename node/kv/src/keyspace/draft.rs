@@ -9,9 +9,14 @@ use crate::keyspace::changed_rows::ChangedRows;
 use crate::keyspace::overlay;
 use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::state::{Direction, State, Visit, VisitHeads, user_key};
+use crate::limits::RENEWED_BYTES_MAX;
 use bytes::Bytes;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
 use std::ops::Bound;
+
+/// The size below which a row counts for each access, in bytes. Remembering it would cost more than the access.
+const COUNTED_ONCE_BYTES_MIN: usize = 128;
 
 /// Uncommitted changes to a group's rows. Dropping the draft discards them.
 pub(crate) struct Draft<'a> {
@@ -19,6 +24,9 @@ pub(crate) struct Draft<'a> {
     changed: ChangedRows,
     /// The total size in bytes of the rows that were read or written through the draft.
     touched: Cell<usize>,
+    /// The long rows that `touched` includes already, if each counts only once. Only a program counts in that way,
+    /// because the effect of a log entry must not change.
+    counted: Option<RefCell<HashSet<Vec<u8>>>>,
     /// The user key's row that was read last, unless the draft has changed since. An operation on a collection reads that row, and
     /// then needs its head again to replace it.
     last_read: Cell<Option<(RowKey, Option<Bytes>)>>,
@@ -31,6 +39,7 @@ impl<'a> Draft<'a> {
             below,
             changed: ChangedRows::new(),
             touched: Cell::new(0),
+            counted: None,
             last_read: Cell::new(None),
         }
     }
@@ -47,6 +56,23 @@ impl<'a> Draft<'a> {
 
     fn touch(&self, row: usize) {
         self.touched.set(self.touched.get() + row);
+    }
+
+    /// Counts an access to `bytes` of the row at `key`, unless that row counts only once and has done so.
+    fn touch_row(&self, key: &[u8], bytes: usize) {
+        let counted = self.counted.as_ref().filter(|_| bytes >= COUNTED_ONCE_BYTES_MIN);
+        if counted.is_none_or(|counted| counted.borrow_mut().insert(key.to_vec())) {
+            self.touch(bytes);
+        }
+    }
+
+    /// Counts a write of `bytes` to the row at `key`. A long value counts each time, because each write copies it.
+    fn touch_written(&self, key: &[u8], bytes: usize) {
+        if bytes > 2 * RENEWED_BYTES_MAX {
+            self.touch(bytes);
+        } else {
+            self.touch_row(key, bytes);
+        }
     }
 
     /// Records the new `value` of a row, and returns its previous change.
@@ -71,6 +97,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn with_draft<T>(&mut self, run: impl FnOnce(&mut Applier<'_, Draft<'_>>) -> (bool, T)) -> T {
         let mut state = &mut *self.state;
         let mut draft = Draft::over(&mut state);
+        draft.counted = self.budget.is_program().then(RefCell::default);
         let changed_before = self.changed_collections.len();
         let noticed = self.notices.mark();
         let mut drafted = Applier {
@@ -121,7 +148,7 @@ impl State for Draft<'_> {
             Some(value) => value,
             None => self.below.get(key),
         };
-        self.touch(row.as_ref().map_or(0, Bytes::len));
+        self.touch_row(key, row.as_ref().map_or(0, Bytes::len));
         if user_key(key).is_some() {
             self.last_read.set(Some((RowKey::from(key), row.clone())));
         }
@@ -133,7 +160,7 @@ impl State for Draft<'_> {
     }
 
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
-        self.touch(value.len());
+        self.touch_written(key, value.len());
         self.change(RowKey::from(key), Some(value));
     }
 
@@ -213,16 +240,16 @@ impl State for Draft<'_> {
     }
 
     fn charged_head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
-        self.head(key).inspect(|(_, length)| self.touch(*length))
+        self.head(key).inspect(|(_, length)| self.touch_row(key, *length))
     }
 
     fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
-        self.touch(value.len());
+        self.touch_written(key, value.len());
         let old = match self.change(RowKey::from(key), Some(value)) {
             Some(drafted) => drafted.map(whole),
             None => self.below.head(key),
         };
-        old.inspect(|(_, length)| self.touch(*length))
+        old.inspect(|(_, length)| self.touch_row(key, *length))
     }
 }
 

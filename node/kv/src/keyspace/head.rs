@@ -7,6 +7,7 @@
 use super::hidden::HiddenIntervals;
 use crate::buffer;
 use crate::encoding::{Slice, decode};
+use crate::limits::PIECE_BYTES;
 use crate::record::Record;
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -25,10 +26,12 @@ pub enum Kind {
     SortedSet = 4,
     /// A log of entries, with consumer groups.
     Stream = 5,
+    /// A string in pieces (`collection/string.rs`). It needs `ATOMIC_LEVEL`.
+    String = 6,
 }
 
 impl Kind {
-    /// All data types of collections.
+    /// All data types that users know as collections.
     pub const ALL: [Kind; 5] = [Kind::Hash, Kind::Set, Kind::List, Kind::SortedSet, Kind::Stream];
 
     /// Returns the name by which users know the data type.
@@ -39,6 +42,7 @@ impl Kind {
             Kind::List => "list",
             Kind::SortedSet => "zset",
             Kind::Stream => "stream",
+            Kind::String => "string",
         }
     }
 }
@@ -53,7 +57,7 @@ pub struct Summary {
     pub generation: u64,
     /// The total size of the member rows in bytes.
     pub member_bytes: u64,
-    /// The number of fields, members, elements or entries.
+    /// The number of fields, members, elements or entries, or the bytes of a string.
     pub length: u64,
     /// The time from which the collection has rows to reap, if it will have any (`keyspace/due.rs`).
     pub due: Option<u64>,
@@ -71,7 +75,10 @@ impl Summary {
         let generation = head.try_get_u64().ok()?;
         let flagged = head.try_get_u64().ok()?;
         Some(Summary {
-            kind: Kind::ALL.into_iter().find(|known| *known as u8 == kind)?,
+            kind: Kind::ALL
+                .into_iter()
+                .chain([Kind::String])
+                .find(|known| *known as u8 == kind)?,
             generation,
             member_bytes: flagged & !Summary::HAS_DUE,
             length: head.try_get_u64().ok()?,
@@ -90,6 +97,14 @@ impl Summary {
     /// Returns `true` if the members are stored in the head.
     pub fn is_packed(&self) -> bool {
         self.generation == 0
+    }
+
+    /// Returns the number of elements, or an upper bound for the pieces of a long string.
+    pub(crate) fn elements(&self) -> u64 {
+        match self.kind {
+            Kind::String => self.length.div_ceil(PIECE_BYTES as u64),
+            _ => self.length,
+        }
     }
 
     /// Returns the first deadline among the fields of a hash, if it has one.
@@ -212,6 +227,22 @@ pub(crate) fn omissible_intervals(head: &[u8]) -> HiddenIntervals {
         return body.hidden;
     }
     HiddenIntervals::default()
+}
+
+/// Returns the type of the collection in `record`, or `None` if the record holds a string in either form.
+pub fn collection_kind(record: &Record) -> Option<Kind> {
+    Some(Summary::of(record)?.kind).filter(|kind| *kind != Kind::String)
+}
+
+/// Returns the length of the string in `record`, or `None` unless that is a string in pieces.
+pub fn length_in_pieces(record: &Record) -> Option<usize> {
+    let head = Some(&record.value).filter(|head| record.is_collection && is_of_string(head))?;
+    Some(Summary::decode(head)?.length as usize)
+}
+
+/// Returns `true` if `head` is that of a string in pieces.
+pub fn is_of_string(head: &[u8]) -> bool {
+    head.first() == Some(&(Kind::String as u8))
 }
 
 /// Returns `true` if `head` has a due time.

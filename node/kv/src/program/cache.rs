@@ -276,7 +276,11 @@ impl<'s> Cache<'s> {
             return self.members.get(row)?.cloned();
         }
         // The neighbours of a member pay off only if the program may fetch the whole collection.
-        if summary.member_bytes > PROGRAM_BUDGET_BYTES as u64 {
+        if summary.kind == Kind::String {
+            // Pieces are large and usually far apart, so only a program that has needed many reads ahead.
+            fetched.lookups += 1;
+            fetched.page_parts = (1 + fetched.lookups / 8).min(FETCHED_PARTS.1.into()) as u32;
+        } else if summary.member_bytes > PROGRAM_BUDGET_BYTES as u64 {
             let parts = LOOKUP_PAGE_BYTES.saturating_mul(summary.length) / summary.member_bytes;
             fetched.page_parts = parts.clamp(1, fetched.page_parts.into()) as u32;
         }

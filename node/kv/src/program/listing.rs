@@ -2,7 +2,9 @@
 
 use super::rows::Rows;
 use crate::answer::Page;
-use crate::keyspace::head::Summary;
+use crate::collection::string::assembled;
+use crate::keyspace::budget::Budget;
+use crate::keyspace::head::collection_kind;
 use crate::keyspace::state::{is_empty, user_key, user_row, user_rows};
 use crate::keyspace::{database, glob};
 use crate::query::census::CensusTask;
@@ -49,7 +51,7 @@ pub(super) fn merge_changes(
     }
     let is_wanted = |key: &[u8], record: &Record| {
         number.is_none_or(|number| database::split(key).0 == number)
-            && kind.is_none_or(|kind| Summary::of(record).map(|summary| summary.kind) == kind)
+            && kind.is_none_or(|kind| collection_kind(record) == kind)
     };
     let mut merged: BTreeMap<Bytes, Option<Bytes>> = page.rows.drain(..).collect();
     for (row, value) in rows.changes.range::<[u8], _>(bounds) {
@@ -61,7 +63,13 @@ pub(super) fn merge_changes(
         };
         match record.filter(|record| is_match && is_wanted(key, record)) {
             Some(record) => {
-                let value = (scan.values && !record.is_collection).then_some(record.value);
+                let whole = scan
+                    .values
+                    .then(|| assembled(rows, &Budget::of_request(0), key, record).ok());
+                let value = whole
+                    .flatten()
+                    .filter(|record| !record.is_collection)
+                    .map(|record| record.value);
                 merged.insert(row.slice_ref(key), value)
             }
             None => merged.remove(key),

@@ -139,7 +139,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
                 break;
             }
             let one = if multi_get.values {
-                self.row_looking(key.0, &mut looked)?
+                self.whole_row_looking(key.0, &mut looked)?
             } else {
                 let head = self.head(key.0, &mut looked)?;
                 head.map(|(head, _)| version(&head))

@@ -1,15 +1,18 @@
 //! Applies the entries of transactions across ranges.
 
 use crate::answer::{self, Failure};
+use crate::collection::string::assembled;
 use crate::encoding::Slice;
 use crate::info::{Access, Keys};
 use crate::keyspace::absence;
 use crate::keyspace::applier::Applier;
+use crate::keyspace::budget::Budget;
 use crate::keyspace::flush::flushed_spans;
+use crate::keyspace::head::length_in_pieces;
 use crate::keyspace::rows::heads;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::State;
-use crate::limits::EXEC_ROWS_BYTES_MAX;
+use crate::limits::{EXEC_ROWS_BYTES_MAX, WHOLE_BYTES_MAX};
 use crate::record::Record;
 use crate::txn::locks::{Intent, Locks, Update, floor_row, intent_row, record_row};
 use crate::txn::protocol::{
@@ -198,10 +201,20 @@ impl<S: State + ?Sized> Applier<'_, S> {
             } else {
                 self.find_head(key.0)
             };
-            let length = found.value_length();
+            let mut length = found.value_length();
             let Some(mut record) = found.live else {
                 return Ok(None);
             };
+            // The coordinator has no member rows, so it gets a string in pieces as a whole one if possible.
+            if let Some(whole) =
+                length_in_pieces(&record).filter(|whole| !needs_value || *whole <= WHOLE_BYTES_MAX)
+            {
+                length = whole;
+                if needs_value {
+                    record = assembled(&*self.state, &Budget::of_request(0), key.0, record)?;
+                }
+                record.is_collection = false;
+            }
             if needs_value {
                 bytes += length;
             } else {

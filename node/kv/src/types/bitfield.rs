@@ -4,6 +4,7 @@
 //! behind the end of the string are zero.
 
 use crate::answer::Failure;
+use crate::collection::string::OpenString;
 use crate::collection::{Context, Effect, HasEffect, Operate, Outcome};
 use crate::keyspace::applier::check_length;
 use crate::keyspace::event::Event;
@@ -64,6 +65,39 @@ impl BitfieldOperation {
     }
 }
 
+impl BitfieldOperation {
+    /// Runs the accesses on `string`, and touches only the bytes of their fields.
+    pub(super) fn run_on(&self, string: &mut OpenString<'_>) -> Result<Tree, Failure> {
+        if !self.accesses.iter().all(|(field, _)| field.is_valid()) {
+            return Err(Failure::Undecodable);
+        }
+        // As in Redis, the string also grows for a write that then fails.
+        if let Some(length) = self
+            .written_length()
+            .filter(|length| *length > string.len() as u64)
+        {
+            string.extend(length, self.bytes_max)?;
+        }
+        let mut answers = Vec::with_capacity(self.accesses.len());
+        for (field, access) in &self.accesses {
+            let offset = field.offset / 8;
+            let near = Field {
+                offset: field.offset % 8,
+                ..*field
+            };
+            let length = near.bits().end.div_ceil(8) as usize;
+            let mut old = [0; 9];
+            string.read_into(offset as usize, &mut old[..length])?;
+            let mut new = old;
+            answers.push(near.access(&mut new, *access).map_or(Tree::Nil, Tree::Integer));
+            if new != old {
+                string.write(offset.into(), &new[..length], self.bytes_max)?;
+            }
+        }
+        Ok(Tree::Array(answers))
+    }
+}
+
 impl HasEffect for BitfieldOperation {
     fn effect(&self) -> Effect {
         self.written_length().map_or(Effect::Reads, |length| {
@@ -76,6 +110,7 @@ impl HasEffect for BitfieldOperation {
     }
 }
 
+/// Gateways send the operation by itself only below `ATOMIC_LEVEL`. It then rewrites the whole string.
 impl Operate for BitfieldOperation {
     fn run(&self, context: &Context<'_>) -> Outcome {
         if !self.accesses.iter().all(|(field, _)| field.is_valid()) {

@@ -9,7 +9,7 @@ use crate::collection::{Context, Effect, HasEffect, Interval, Operate, Outcome, 
 use crate::encoding::Slice;
 use crate::keyspace::change::{CollectionChange, Content};
 use crate::keyspace::event::Event;
-use crate::keyspace::head::decode_head;
+use crate::keyspace::head::{Kind, decode_head};
 use crate::keyspace::state::Direction;
 use crate::operands::Lifetime;
 use crate::tree::Tree;
@@ -87,6 +87,9 @@ fn restore_collection(
     let (summary, body) = decode_head(change.head.0)
         .filter(|_| change.is_valid())
         .ok_or(Failure::Undecodable)?;
+    if summary.kind == Kind::String {
+        return Err(Failure::Undecodable);
+    }
     let mut collection = context.create(key, summary.kind);
     let members = change
         .members
@@ -109,6 +112,7 @@ fn dump(context: &Context<'_>, key: &[u8]) -> Outcome {
     let Some(record) = context.record(key)? else {
         return Ok(Tree::Nil);
     };
+    let record = context.assembled(key, record)?;
     let mut writer = Writer::of_payload();
     context.spend(0, record.value.len())?;
     if record.is_collection {

@@ -8,12 +8,12 @@ use super::list::{self, End};
 use super::sorted_set::order;
 use super::stream::elements::{self as stream, Groups};
 use crate::collection::named::{self, Member};
-use crate::collection::{Collection, Context, Stop, TIMED_FAMILY};
+use crate::collection::{Collection, Context, Stop, TIMED_FAMILY, string};
 use crate::keyspace::budget::Budget;
 use crate::keyspace::head::{Kind, Summary, decode_head};
 use crate::keyspace::hidden::HiddenIntervals;
 use crate::keyspace::state::Counters;
-use crate::limits::FIELD_DEADLINE_MAX;
+use crate::limits::{FIELD_DEADLINE_MAX, STRING_BYTES_MAX};
 use bytes::Bytes;
 use flotilla_rdb::{self as rdb, Element};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub struct BuiltRows {
 /// the previous step, if there was one. Returns `None` if the collection is empty.
 ///
 /// A step cannot see the members of earlier steps. So no name may occur in two steps, and one step must have
-/// all groups of a stream.
+/// all groups of a stream. A string is divided into pieces, in one step.
 ///
 /// # Errors
 ///
@@ -42,10 +42,13 @@ pub fn build(
     head: Option<&Bytes>,
     elements: &[Element],
 ) -> Result<Option<BuiltRows>, String> {
+    if let (rdb::Kind::String, [Element::Item(value)]) = (kind, elements) {
+        return Ok(string::divide(key, value).map(|(head, members)| BuiltRows { head, members }));
+    }
     let kind = Kind::ALL
         .into_iter()
         .find(|own| own.name() == kind.name())
-        .ok_or("a string is not a collection")?;
+        .ok_or("a string must have exactly one element")?;
     let no_rows = BTreeMap::new();
     let budget = Budget::unlimited();
     let context = Context::new(&no_rows, &budget, &[], (&Counters::of_copies(0, 0), 0), 0);
@@ -87,10 +90,11 @@ fn add(collection: &mut Collection<'_>, kind: Kind, element: &Element) -> Result
 
 /// Reads the elements of one collection from its head and its member rows.
 pub struct ElementReader {
+    head: Bytes,
     summary: Summary,
     meta: Bytes,
     hidden: HiddenIntervals,
-    /// The parts in the head, or all parts if the order of the member rows is not theirs.
+    /// The parts in the head, or all parts if they are pieces, or if the order of the member rows is not theirs.
     packed: Vec<(Bytes, Bytes)>,
     /// The fields of a hash that must wait for their order or their deadlines.
     fields: Vec<Member>,
@@ -102,11 +106,15 @@ impl ElementReader {
     /// Begins to read the collection with this `head`. Returns `None` if the head is malformed.
     pub fn new(head: &Bytes) -> Option<ElementReader> {
         let (summary, body) = decode_head(head)?;
+        if summary.kind == Kind::String && summary.length > STRING_BYTES_MAX {
+            return None;
+        }
         let packed = body
             .packed
             .iter()
             .map(|(part, value)| (head.slice_ref(part.0), head.slice_ref(value.0)));
         Some(ElementReader {
+            head: head.clone(),
             summary,
             meta: head.slice_ref(body.meta.0),
             packed: packed.collect(),
@@ -124,7 +132,11 @@ impl ElementReader {
             .find(|kind| kind.name() == self.summary.kind.name());
         (
             kind.unwrap_or_default(),
-            self.summary.length,
+            if self.summary.kind == Kind::String {
+                1
+            } else {
+                self.summary.length
+            },
             self.summary.first_field_deadline().is_some(),
         )
     }
@@ -135,7 +147,8 @@ impl ElementReader {
         if !self.hidden.is_empty() {
             part = self.hidden.visible(&part)?.into_vec().into();
         }
-        if self.hidden.has_shadows() && self.summary.kind != Kind::SortedSet {
+        let has_other_order = self.hidden.has_shadows() && self.summary.kind != Kind::SortedSet;
+        if has_other_order || self.summary.kind == Kind::String {
             self.packed.push((part, value));
             return None;
         }
@@ -169,6 +182,9 @@ impl ElementReader {
 
     /// Returns the remaining elements, after the last member row.
     pub fn finish(mut self) -> Vec<Element> {
+        if self.summary.kind == Kind::String {
+            return Vec::from_iter(string::join(&self.head, self.packed).map(Element::Item));
+        }
         self.packed.sort();
         let packed = std::mem::take(&mut self.packed).into_iter();
         let mut elements: Vec<_> = packed

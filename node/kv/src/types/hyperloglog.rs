@@ -8,13 +8,20 @@
 //! * **Sparse:** `00nnnnnn` and `01nnnnnn nnnnnnnn` are runs of `n + 1` zeros, and `1vvvvvnn` is a run of `n + 1`
 //!   registers with the value `v + 1`.
 //!
+//! PFADD keeps the string in small pieces (`collection/string.rs`), so that it rewrites only one of them. The string's note
+//! is the number of registers with each value, from which PFCOUNT gets its estimate without reading a piece.
+//!
 //! The hash function and the estimator are those that Redis uses, so the counts are equal: Austin Appleby's
 //! MurmurHash64A, and the improved estimator from Otmar Ertl's "New cardinality estimation algorithms for HyperLogLog
 //! sketches".
 
+use crate::answer::Failure;
+use crate::collection::string::OpenString;
 use crate::collection::{Context, Effect, Operate, Outcome, Stop, operations};
 use crate::encoding::Slice;
+use crate::keyspace::applier::check_length;
 use crate::keyspace::event::Event;
+use crate::keyspace::head::length_in_pieces;
 use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +37,10 @@ const HEADER: [u8; 16] = *b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80";
 const DENSE_BYTES: usize = REGISTERS * REGISTER_BITS / 8;
 /// The length to which an operation may extend its string.
 const STRING_BYTES_MAX: u64 = (HEADER.len() + DENSE_BYTES) as u64;
+/// The size of the pieces of a HyperLogLog.
+const PIECE_BYTES: usize = 1024;
+/// The number of elements above which decoding all registers is cheaper than finding each in its piece.
+const SINGLY_ADDED_MAX: usize = 128;
 const HASH_SEED: u64 = 0xadc8_3b19;
 
 const INVALID: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
@@ -56,13 +67,37 @@ operations! {
             bytes_max: u64,
         } => Effect::Extends(STRING_BYTES_MAX); event => Event::string("pfadd").even_if_unchanged(),
         [ATOMIC_LEVEL]
+        /// Adds elements as `Add` does, and stores the string in pieces.
+        AddToPieces {
+            /// The elements.
+            elements: Vec<Slice<'a>>,
+            /// The maximum length of a value.
+            bytes_max: u64,
+        } => Effect::Extends(STRING_BYTES_MAX); event => Event::string("pfadd"),
     }
 }
 
 impl Operate for HyperLogLogOperation<'_> {
     fn run(&self, context: &Context<'_>) -> Outcome {
         let key = context.key(0)?;
-        let stored = Sketch::open(context, key)?;
+        if let Self::AddToPieces { elements, bytes_max } = self {
+            let mut string = context.open_string(key)?;
+            let is_changed = add_to_pieces(&mut string, elements, *bytes_max)?;
+            context.save_open_string(string);
+            return Ok(is_changed.into());
+        }
+        let stored = match context.record(key)? {
+            None => None,
+            Some(record) if !record.is_collection => Some(Sketch::decode(&record.value)?),
+            Some(record) if length_in_pieces(&record).is_none() => return Err(Failure::WrongType.into()),
+            Some(_) => {
+                let string = context.open_string(key)?;
+                if let (Self::Count, [_], Some(histogram)) = (self, context.keys(), Histogram::of(&string)) {
+                    return Ok(Tree::count(histogram.estimate()));
+                }
+                Some(Sketch::decode(&string.value()?)?)
+            }
+        };
         let mut is_changed = stored.is_none();
         let mut sketch = stored.unwrap_or_else(Sketch::empty);
         for other in &context.keys()[1..] {
@@ -74,7 +109,7 @@ impl Operate for HyperLogLogOperation<'_> {
         let (answer, bytes_max) = match self {
             Self::Count => {
                 context.spend(0, DENSE_BYTES)?;
-                return Ok(Tree::count(sketch.estimate()));
+                return Ok(Tree::count(sketch.histogram().estimate()));
             }
             Self::Add { elements, bytes_max } => {
                 elements
@@ -83,12 +118,68 @@ impl Operate for HyperLogLogOperation<'_> {
                 (is_changed.into(), bytes_max)
             }
             Self::Merge { bytes_max } => (Tree::Done, bytes_max),
+            Self::AddToPieces { .. } => unreachable!("it has returned above"),
         };
         if is_changed {
             context.save_string(key, [&HEADER[..], &sketch.0].concat().into(), *bytes_max)?;
         }
         Ok(answer)
     }
+}
+
+/// Adds `elements` to `string`, and returns `true` if that has changed or created it.
+fn add_to_pieces(string: &mut OpenString<'_>, elements: &[Slice<'_>], bytes_max: u64) -> Result<bool, Stop> {
+    let mut is_changed = !string.exists();
+    if let Some(mut histogram) = Histogram::of(string).filter(|_| elements.len() <= SINGLY_ADDED_MAX) {
+        for element in elements {
+            let (index, value) = register_of(element.0);
+            let offset = HEADER.len() + index / 4 * 3;
+            let mut group = [0; 3];
+            string.read_into(offset, &mut group)?;
+            if let Some(old) = raise(&mut group, index, value) {
+                string.write(offset as u64, &group, bytes_max)?;
+                histogram.0[old as usize] = histogram.0[old as usize].saturating_sub(1);
+                histogram.0[value as usize] = histogram.0[value as usize].saturating_add(1);
+                is_changed = true;
+            }
+        }
+        if is_changed {
+            histogram.store(string);
+        }
+        return Ok(is_changed);
+    }
+    let mut sketch = if string.exists() {
+        Sketch::decode(&string.value()?)?
+    } else {
+        Sketch::empty()
+    };
+    for element in elements {
+        is_changed |= sketch.add(element.0);
+    }
+    if is_changed {
+        check_length(STRING_BYTES_MAX, bytes_max)?;
+        string.replace(&[&HEADER, &sketch.0], PIECE_BYTES);
+        sketch.histogram().store(string);
+    }
+    Ok(is_changed)
+}
+
+/// Returns the index of the register of `element`, and the value to which it raises that register.
+fn register_of(element: &[u8]) -> (usize, u32) {
+    let hash = murmur_hash(element);
+    let zeros = (hash >> INDEX_BITS).trailing_zeros().min(RANK_BITS as u32);
+    (hash as usize % REGISTERS, zeros + 1)
+}
+
+/// Raises the register with this `index` to `value`, given the `bytes` of its group. Returns its old value if that was
+/// lower.
+fn raise(bytes: &mut [u8; 3], index: usize, value: u32) -> Option<u32> {
+    let shift = index % 4 * REGISTER_BITS;
+    let group = group_of(*bytes);
+    let old = Some(group >> shift & REGISTER_MASK).filter(|old| *old < value)?;
+    let group = group & !(REGISTER_MASK << shift) | value << shift;
+    bytes.copy_from_slice(&group.to_le_bytes()[..3]);
+    Some(old)
 }
 
 /// Returns the registers of `value` in the dense encoding, or `None` if it is not a HyperLogLog. Two strings
@@ -147,22 +238,13 @@ impl Sketch {
 
     /// Raises a register to `value`. Returns `true` if it was lower.
     fn raise(&mut self, index: usize, value: u32) -> bool {
-        let bytes = &mut self.0[index / 4 * 3..][..3];
-        let shift = index % 4 * REGISTER_BITS;
-        let group = group_of([bytes[0], bytes[1], bytes[2]]);
-        let is_lower = group >> shift & REGISTER_MASK < value;
-        if is_lower {
-            let group = group & !(REGISTER_MASK << shift) | value << shift;
-            bytes.copy_from_slice(&group.to_le_bytes()[..3]);
-        }
-        is_lower
+        raise(&mut self.0.as_chunks_mut().0[index / 4], index, value).is_some()
     }
 
     /// Adds `element`, and returns `true` if a register has changed.
     fn add(&mut self, element: &[u8]) -> bool {
-        let hash = murmur_hash(element);
-        let zeros = (hash >> INDEX_BITS).trailing_zeros().min(RANK_BITS as u32);
-        self.raise(hash as usize % REGISTERS, zeros + 1)
+        let (index, value) = register_of(element);
+        self.raise(index, value)
     }
 
     /// Adds the elements of `other`, and returns `true` if a register has changed.
@@ -179,14 +261,48 @@ impl Sketch {
         is_changed
     }
 
-    fn estimate(&self) -> u64 {
-        let mut histogram = [0u32; 1 << REGISTER_BITS];
+    fn histogram(&self) -> Histogram {
+        // Neighbouring registers are often equal, so each place has its own counters, which need not wait for each other.
+        let mut counts = [[0_u16; 1 << REGISTER_BITS]; 4];
         for bytes in self.0.as_chunks().0 {
-            for place in 0..4 {
-                histogram[(group_of(*bytes) >> (place * REGISTER_BITS) & REGISTER_MASK) as usize] += 1;
+            let group = group_of(*bytes);
+            for (place, counts) in counts.iter_mut().enumerate() {
+                counts[(group >> (place * REGISTER_BITS) & REGISTER_MASK) as usize] += 1;
             }
         }
-        let histogram = histogram.map(f64::from);
+        Histogram(std::array::from_fn(|value| {
+            counts.iter().map(|counts| counts[value]).sum()
+        }))
+    }
+}
+
+/// The number of registers that have each value.
+struct Histogram([u16; 1 << REGISTER_BITS]);
+
+impl Histogram {
+    /// Returns the histogram in the note of `string`, or `None` if it has none.
+    fn of(string: &OpenString<'_>) -> Option<Histogram> {
+        let mut counts = [0; 1 << REGISTER_BITS];
+        for (count, bytes) in counts.iter_mut().zip(string.note().as_chunks().0) {
+            *count = u16::from_le_bytes(*bytes);
+        }
+        // An import may have stored any note, and the estimate converges only for a true histogram.
+        let registers: usize = counts.iter().copied().map(usize::from).sum();
+        (registers == REGISTERS).then_some(Histogram(counts))
+    }
+
+    /// Makes the histogram the note of `string`, without the zeros at its end.
+    fn store(&self, string: &mut OpenString<'_>) {
+        let used = self
+            .0
+            .iter()
+            .rposition(|count| *count > 0)
+            .map_or(0, |last| last + 1);
+        string.set_note(self.0.map(u16::to_le_bytes)[..used].as_flattened());
+    }
+
+    fn estimate(&self) -> u64 {
+        let histogram = self.0.map(f64::from);
         let registers = REGISTERS as f64;
         let saturated = registers * tau(1.0 - histogram[RANK_BITS + 1] / registers);
         let used = histogram[1..=RANK_BITS]

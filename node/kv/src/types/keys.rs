@@ -2,7 +2,7 @@
 
 use crate::answer::{self, Failure};
 use crate::encoding::{Slice, commands};
-use crate::feature_level::BASE_LEVEL;
+use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::info::Access::{Read, Update, Write};
 use crate::info::AnswerSize::Short;
 use crate::info::{CommandInfo, Growth, Keys};
@@ -16,7 +16,10 @@ use crate::keyspace::members;
 use crate::keyspace::rows::{continue_if, key_rows};
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{State, Visit};
-use crate::limits::{FLUSH_KEYS_MAX, PROGRAM_CHANGED_ROWS_MAX, STAGED_BYTES_MIN};
+use crate::limits::{
+    FLUSH_KEYS_MAX, PROGRAM_CHANGED_ROWS_MAX, RENEWED_BYTES_MAX, SKIMMED_PER_BYTE, STAGED_BYTES_MIN,
+    WHOLE_BYTES_MAX,
+};
 use crate::operands::Lifetime;
 use crate::record::Record;
 use bytes::Bytes;
@@ -57,6 +60,22 @@ commands! {
             keys: Keys::one(*key, Update),
             answer: Short,
             level: BASE_LEVEL,
+            event: Event::of_lifetime(*lifetime),
+        },
+        /// Changes a deadline as `Expire` does. If it replaces the deadline of a long string, it also divides that
+        /// string into pieces, so that further renewals do not rewrite it.
+        Renew {
+            /// The key whose deadline changes.
+            key: Slice<'a>,
+            /// The key's new expiry.
+            lifetime: Lifetime,
+            /// The condition under which the deadline changes.
+            condition: ExpireCondition,
+        } = 60 => {
+            growth: Growth::Rewrite,
+            keys: Keys::one(*key, Update),
+            answer: Short,
+            level: ATOMIC_LEVEL,
             event: Event::of_lifetime(*lifetime),
         },
         /// Deletes up to `limits::FLUSH_KEYS_MAX` keys of the range. Answers `Integer` with the number of
@@ -141,7 +160,8 @@ impl KeyCommand<'_> {
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
         match *self {
             Self::Delete { ref keys } => Ok(applier.delete(keys)),
-            Self::Expire { key, lifetime, condition } => applier.expire(key.0, lifetime, condition),
+            Self::Expire { key, lifetime, condition } => applier.expire(key.0, lifetime, condition, false),
+            Self::Renew { key, lifetime, condition } => applier.expire(key.0, lifetime, condition, true),
             Self::Flush => Ok(applier.flush_some()),
             Self::Rename { key, to, absent } => applier.rename(key.0, to.0, absent),
             Self::FlushSpan { start, end } => Ok(answer::integer(applier.flush(Span::new(start, end)).into())),
@@ -168,6 +188,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         key: &[u8],
         lifetime: Lifetime,
         condition: ExpireCondition,
+        may_divide: bool,
     ) -> Result<Bytes, Failure> {
         let found = self.find(key);
         let old_deadline = found.deadline();
@@ -179,18 +200,29 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if unchanged || !permits(condition, old_deadline, deadline) {
             return Ok(answer::integer(0));
         }
-        if old.is_collection {
-            self.budget.spend(1, 0)?;
-            let change = CollectionChange {
-                head: Slice(&old.value),
-                is_new: found.generation().is_none(),
-                members: Vec::new(),
-            };
-            self.write_collection(&found, deadline, &change);
+        let is_renewal = old_deadline.is_some() && deadline.is_some() && !self.is_too_late(key, deadline);
+        let is_long = (RENEWED_BYTES_MAX + 1..=WHOLE_BYTES_MAX).contains(&old.value.len());
+        if may_divide && is_renewal && is_long && !old.is_collection {
+            self.budget.spend(1, old.value.len() / SKIMMED_PER_BYTE)?;
+            self.write_pieces(&found, deadline, &[&old.value]);
         } else {
-            self.write_until(&found, deadline, &old.value);
+            self.budget.spend(old.is_collection.into(), 0)?;
+            self.write_deadline(&found, old, deadline);
         }
         Ok(answer::integer(1))
+    }
+
+    /// Gives another deadline to the key `found`, whose stored row is `record`.
+    pub(super) fn write_deadline(&mut self, found: &KeyLookup, record: &Record, deadline: Option<u64>) {
+        if !record.is_collection {
+            return self.write_until(found, deadline, &record.value);
+        }
+        let change = CollectionChange {
+            head: Slice(&record.value),
+            is_new: found.generation().is_none(),
+            members: Vec::new(),
+        };
+        self.write_collection(found, deadline, &change);
     }
 
     fn rename(&mut self, key: &[u8], to: &[u8], absent: bool) -> Result<Bytes, Failure> {
@@ -248,7 +280,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             } else {
                 0
             };
-            !summary.is_packed() && is_staged(summary.length, known_bytes)
+            !summary.is_packed() && is_staged(summary.elements(), known_bytes)
         };
         if Summary::of(record).is_some_and(is_large) {
             // Sharing visits the changed rows, which a transaction must not repeat once memory is refused.
@@ -257,7 +289,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         let new_prefix = members::prefix_key(to, 0).len();
         let mut bytes = 0;
-        let is_too_long = |summary: Summary| summary.length > PROGRAM_CHANGED_ROWS_MAX as u64;
+        let is_too_long = |summary: Summary| summary.elements() > PROGRAM_CHANGED_ROWS_MAX as u64;
         if self.replayed_at.is_none() && Summary::of(record).is_some_and(is_too_long) {
             return Err(self.budget.exhaust());
         }

@@ -154,7 +154,7 @@ fn elements(
             .collect()),
         Kind::SortedSet => names_at_ranks(source, ranks, direction),
         Kind::Set => Ok(source.read_named()?.into_iter().map(|member| member.0).collect()),
-        Kind::Hash | Kind::Stream => Err(Failure::WrongType),
+        Kind::Hash | Kind::Stream | Kind::String => Err(Failure::WrongType),
     }
 }
 

@@ -6,12 +6,13 @@ mod conditional;
 pub mod float;
 pub mod number;
 
-pub use bits::BitOperation;
+pub use super::bitmap::BitOperation;
 pub use bounded::{BoundedIncrement, Bounds, Increment};
 pub(super) use conditional::digest;
 pub use conditional::{Comparand, Comparison};
 
 use crate::answer::{self, Failure};
+use crate::collection::string::assembled;
 use crate::encoding::{Slice, commands};
 use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::info::Access::{Read, Update, Write};
@@ -362,7 +363,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
         get: bool,
     ) -> Result<Bytes, Failure> {
         let found = self.find_charged(key, get);
-        let found = if get { found.into_string()? } else { found };
+        let found = if get {
+            self.assemble(found)?.into_string()?
+        } else {
+            found
+        };
         check_length(value.len() as u64, VALUE_BYTES_MAX)?;
         let deadline = self.deadline(lifetime, found.deadline())?;
         let holds = condition.holds(found.live.is_some());
@@ -387,13 +392,17 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 
     fn touch(&mut self, key: &[u8], lifetime: Lifetime) -> Result<Bytes, Failure> {
-        let found = self.find_string(key)?;
-        let Some(old) = &found.live else {
+        let found = self.find(key);
+        let Some(stored) = &found.live else {
             return Ok(answer::nil());
         };
+        let old = assembled(&*self.state, &self.budget, key, stored.clone())?;
+        if old.is_collection {
+            return Err(Failure::WrongType);
+        }
         let deadline = self.deadline(lifetime, old.deadline)?;
         if deadline != old.deadline {
-            self.write_until(&found, deadline, &old.value);
+            self.write_deadline(&found, stored, deadline);
         }
         Ok(answer::value(&old.value))
     }
@@ -466,7 +475,13 @@ impl<S: State + ?Sized> Applier<'_, S> {
         lifetime: Lifetime,
     ) -> Result<Bytes, Failure> {
         check_length(value.map_or(0, <[u8]>::len) as u64, VALUE_BYTES_MAX)?;
-        let found = self.find_charged(key, matches!(expect, Expect::Value(_)));
+        let compares_value = matches!(expect, Expect::Value(_));
+        let found = self.find_charged(key, compares_value);
+        let found = if compares_value {
+            self.assemble(found)?
+        } else {
+            found
+        };
         let deadline = self.deadline(lifetime, found.deadline())?;
         if !expect.holds_for(found.live.as_ref()) {
             return Ok(answer::mismatch(found.live.map(|old| old.version)));

@@ -17,6 +17,7 @@ use super::set::SetOperation;
 use super::sort::SortOperation;
 use super::sorted_set::SortedSetOperation;
 use super::stream::{Read, Redis7StreamOperation, StreamOperation};
+use super::substring::SubstringOperation;
 use super::text::TextOperation;
 use crate::answer::{self, Failure};
 use crate::collection::{Context, Effect, HasEffect, Operate, Outcome, Stop};
@@ -111,6 +112,8 @@ data_types! {
     Draw(DrawOperation),
     /// A read that computes its result from whole strings.
     Text(TextOperation),
+    /// An operation on a part of a string.
+    Substring(SubstringOperation<'a>),
 }
 
 impl<'a> TypedOperation<'a> {

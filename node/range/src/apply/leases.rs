@@ -194,7 +194,10 @@ impl LeasedRange {
     /// workers' time.
     pub fn answer(&self, query: &[u8], clock: &dyn Fn() -> Instant) -> Option<Bytes> {
         if let Some(key) = point_read::key_of(query) {
-            return point_read::answer(self.row(key)?, || self.time(clock()));
+            let row = self.row(key)?;
+            if !row.as_deref().is_some_and(point_read::is_in_pieces) {
+                return point_read::answer(row, || self.time(clock()));
+            }
         }
         let rows = LeasedRows::new(self);
         let answer = evaluate_named(&rows, query, || self.time(clock()), self.span())?;

@@ -11,7 +11,8 @@
 
 use super::marker::{MarkedWrite, Marker, NextStep, Repetition};
 use super::{Connection, Request, Source, is_wanted, withdrawable_ticket};
-use flotilla_kv::answer::needs_program;
+use flotilla_kv::Failure;
+use flotilla_kv::answer::failure_in;
 use multiraft::{Outcome, Ticket};
 use std::sync::Arc;
 
@@ -84,7 +85,7 @@ impl Submission {
         let request = self.plan.marked.map_or(self.request, MarkedWrite::finish);
         match (self.plan.fallback, &outcome) {
             // The range has changed nothing, and no other copy can take effect, because it gets the same answer.
-            (Some((runner, connection)), Outcome::Answered(answer)) if needs_program(answer) => {
+            (Some((runner, connection)), Outcome::Answered(answer)) if suits_a_program(answer) => {
                 runner.run_request(connection, request, self.ticket);
             }
             _ => self.ticket.answer(outcome),
@@ -104,6 +105,12 @@ impl Submission {
             withdrawable_ticket(is_wanted, |outcome| self.conclude(outcome)),
         )
     }
+}
+
+/// Returns `true` if a program may succeed where a range has given this `answer`. A range counts a value for each
+/// command of a transaction that uses it, and a program counts it once.
+fn suits_a_program(answer: &[u8]) -> bool {
+    matches!(failure_in(answer), Some(Failure::NeedsProgram | Failure::TooMuch))
 }
 
 impl Marker {

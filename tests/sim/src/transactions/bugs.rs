@@ -4,7 +4,7 @@
 //! A rewrite depends only on the entry and the state, so the replicas of a range still agree. The bug of renewals
 //! rewrites the reads of programs instead, on their way to a router.
 
-use super::indexed::BOARD;
+use super::indexed::{BOARD, SKETCH};
 use super::operation::is_list;
 use crate::bugs::Bug;
 use bytes::Bytes;
@@ -56,7 +56,11 @@ impl FaultyRange<'_> {
         };
         let before = matches!(
             self.bug,
-            Bug::ReapDropsShadows | Bug::SweepTakesStagedRows | Bug::RanksMissWrites | Bug::DueTimesAreLost
+            Bug::ReapDropsShadows
+                | Bug::SweepTakesStagedRows
+                | Bug::RanksMissWrites
+                | Bug::DueTimesAreLost
+                | Bug::PieceIsNotRewritten
         )
         .then(|| self.copy());
         let answer = self.apply_all(&payloads.into_iter().map(with_payload).collect::<Vec<_>>());
@@ -121,6 +125,12 @@ impl FaultyRange<'_> {
             match self.bug {
                 Bug::ReapDropsShadows if is_moved(value) => self.rows.delete(self.group, row),
                 Bug::DueTimesAreLost if row[0] == kv::due::DUE => self.rows.delete(self.group, row),
+                Bug::PieceIsNotRewritten
+                    if kv::members::split(row).is_some_and(|(key, ..)| key.ends_with(SKETCH))
+                        && let Some(old) = before.get(row) =>
+                {
+                    self.rows.put(self.group, row, old.clone());
+                }
                 Bug::SweepTakesStagedRows
                     if kv::members::is_of_collection(row) && kv::members::staged_until(value).is_some() =>
                 {

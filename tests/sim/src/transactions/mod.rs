@@ -119,7 +119,10 @@ impl Options {
             Bug::InstallIgnoresVersions | Bug::ReapDropsShadows | Bug::SweepTakesStagedRows => {
                 workload.queueing = 900
             }
-            Bug::DeleteOrphansMembers | Bug::RanksMissWrites | Bug::DueTimesAreLost => {
+            Bug::DeleteOrphansMembers
+            | Bug::RanksMissWrites
+            | Bug::DueTimesAreLost
+            | Bug::PieceIsNotRewritten => {
                 workload.indexing = if bug == Bug::DeleteOrphansMembers { 0 } else { 900 };
                 self.splits = every(100, 60);
                 self.merges = every(100, 100);

@@ -239,6 +239,7 @@ fn indexes_stay_exact_through_splits_merges_and_crashes() {
         assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
         sum += report.totals;
         if ![
+            sum.states_with_pieces,
             sum.states_with_ranks,
             sum.states_with_shadows,
             sum.splits,

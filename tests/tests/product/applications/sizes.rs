@@ -225,3 +225,23 @@ fn scripts_and_transactions_visit_many_keys_and_keys_sees_a_scripts_changes() {
     twins.eval("redis.call('mset', 'job:new', 1, 'other', 1) local n = 0 repeat local keys = redis.call('keys', 'job:*') for _, key in ipairs(keys) do n = n + redis.call('del', key) end until #keys == 0 return n");
     twins.assert_same();
 }
+
+#[test]
+fn bitmaps_in_pieces_give_the_results_of_redis() {
+    let mut twins = Twins::start();
+    twins.run(&format!(
+        "SET a {}; SETBIT z 900001 1; APPEND a end",
+        "0123456789".repeat(10_000)
+    ));
+    for at in [0, 32_767, 32_768, 131_071, 800_023, 4_000_000] {
+        twins.run(&format!(
+            "SETBIT a {at} 1; BITFIELD z INCRBY i63 {at} -77 GET u9 {at}; BITCOUNT a {at} -3 BIT; BITPOS a 0 {at} -1 BIT; \
+             BITPOS z 1 {at} -1 BIT; SETRANGE m {at} text; GETRANGE a 4090 {at}"
+        ));
+    }
+    for operator in ["AND", "OR", "XOR", "DIFF", "DIFF1", "ANDOR", "ONE"] {
+        twins.run(&format!("BITOP {operator} r a z m none; GET r"));
+    }
+    twins.run("MULTI; SETBIT a 5 0; APPEND z end; GETSET m short; EXEC; COPY a y; RENAME z b; MGET a b y z; PFADD h 1 2; PFADD h 3; PFCOUNT h; DEL h");
+    twins.assert_same();
+}

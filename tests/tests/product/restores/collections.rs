@@ -1,4 +1,4 @@
-//! Follows collections of every type through feeds, backups, restores, exports and imports, and compares them through
+//! Follows collections of every type, and strings in pieces, through feeds, backups, restores, exports and imports, and compares them through
 //! the Redis port.
 
 use super::tools::{Site, now_ms};
@@ -8,7 +8,7 @@ use flotilla_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use redis::{Connection, Value};
 use std::ops::Range;
 
-const TYPES: [&str; 5] = ["hash", "set", "list", "zset", "stream"];
+const TYPES: [&str; 6] = ["hash", "set", "list", "zset", "stream", "string"];
 /// The keys of each type, each with its first number of members.
 const KEYS: [(&str, usize); 6] = [
     ("large", 20_000),
@@ -38,6 +38,13 @@ fn add(redis: &mut Connection, kind: &str, key: &str, numbers: Range<usize>) {
             "set" => run(redis, &format!("SADD {key} {}", words(|n| format!("m{n}")))),
             "list" => run(redis, &format!("RPUSH {key} {}", words(|n| format!("e{n}")))),
             "zset" => run(redis, &format!("ZADD {key} {}", words(|n| format!("{n}.5 m{n}")))),
+            "string" => {
+                let offset = 20_000 + 37 * chunk[0];
+                run(
+                    redis,
+                    &format!("SETRANGE {key} {offset} {}", "s".repeat(30 * chunk.len())),
+                )
+            }
             _ => {
                 let mut pipeline = redis::pipe();
                 chunk.iter().for_each(|n| {
@@ -60,6 +67,7 @@ fn remove_two(redis: &mut Connection, kind: &str, key: &str) {
         "set" => format!("SREM {key} m1 m3"),
         "list" => format!("LPOP {key} 2"),
         "zset" => format!("ZREM {key} m1 m3"),
+        "string" => format!("BITFIELD {key} SET u8 #20001 0 SET u8 #3 7"),
         _ => format!("XDEL {key} 1-1 3-1"),
     };
     run(redis, &line);
@@ -72,6 +80,7 @@ fn contents(redis: &mut Connection, kind: &str, key: &str) -> Vec<Value> {
         "set" => &["SCARD _", "SMEMBERS _"],
         "list" => &["LLEN _", "LRANGE _ 0 -1"],
         "zset" => &["ZCARD _", "ZRANGE _ 0 -1 WITHSCORES", "ZSCORE _ m4"],
+        "string" => &["GET _"],
         _ if key.ends_with("large") => &["XLEN _", "XRANGE _ - +", "XINFO GROUPS _", "XPENDING _ group"],
         _ => &["XLEN _", "XRANGE _ - +"],
     };
@@ -229,7 +238,7 @@ fn collections_survive_backups_restores_exports_and_imports() {
     std::fs::write(target.path("all"), &export).unwrap();
     add(redis, "set", "k:hash:large", 0..300);
     target.fails("import all", 4, "for 1 of the keys, such as `k:hash:large`");
-    assert_eq!(target.json("import all --overwrite")["keys"], 26);
+    assert_eq!(target.json("import all --overwrite")["keys"], 31);
     target.ok("export --prefix k: --file all.rdb");
     target.ok("import all all.rdb");
     assert_same(&source, &target, "k:");

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct Head {
     /// The data type, as the Redis command `TYPE` names it.
     pub kind: &'static str,
-    /// The number of fields, members, elements or entries.
+    /// The number of fields, members, elements or entries, or the bytes of a string in pieces.
     pub length: u64,
     /// Whether the head holds the whole collection.
     pub is_packed: bool,
@@ -23,7 +23,7 @@ pub struct Head {
 impl Head {
     /// Decodes the start of a head. Returns `None` if it is truncated, or if its data type is unknown.
     pub fn read(mut head: &[u8]) -> Option<Head> {
-        let kinds = ["hash", "set", "list", "zset", "stream"];
+        let kinds = ["hash", "set", "list", "zset", "stream", "string"];
         let kind = *kinds.get(usize::from(head.try_get_u8().ok()?).checked_sub(1)?)?;
         let is_packed = head.try_get_u64().ok()? == 0;
         let _reserved = head.try_get_u64().ok()?;

@@ -1,25 +1,12 @@
-//! The commands that set single bits of a value, or combine values bit by bit.
+//! SETBIT and BITOP on whole strings, which gateways send only below `ATOMIC_LEVEL` (`types/substring.rs`).
 
+use super::BitOperation;
 use crate::answer::{self, Failure};
 use crate::encoding::Slice;
 use crate::keyspace::applier::{Applier, check_length};
 use crate::keyspace::state::State;
 use crate::limits::COMBINE_BYTES_MAX;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-/// The bitwise operation that `Combine` performs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BitOperation {
-    /// Sets each bit that is set in all values.
-    And,
-    /// Sets each bit that is set in at least one value.
-    Or,
-    /// Sets each bit that is set in an odd number of values.
-    Xor,
-    /// Inverts every bit of a single value.
-    Not,
-}
 
 impl<S: State + ?Sized> Applier<'_, S> {
     pub(super) fn set_bit(
@@ -47,26 +34,17 @@ impl<S: State + ?Sized> Applier<'_, S> {
         to: &[u8],
         keys: &[Slice<'_>],
     ) -> Result<Bytes, Failure> {
-        let mut result: Option<Vec<u8>> = None;
+        let mut values = Vec::new();
         let mut bytes = 0;
-        let mut longest = 0;
         for key in keys {
             let value = self.find_string(key.0)?.value();
             bytes += value.len();
-            longest = longest.max(value.len());
             if bytes > COMBINE_BYTES_MAX {
                 return Err(Failure::TooMuch);
             }
-            result = Some(match result {
-                None => value.to_vec(),
-                Some(result) => operation.combine(result, &value),
-            });
+            values.push(value);
         }
-        let mut result = result.unwrap_or_default();
-        result.resize(longest, 0);
-        if operation == BitOperation::Not {
-            result.iter_mut().for_each(|byte| *byte = !*byte);
-        }
+        let result = operation.combine(&values);
         if result.is_empty() {
             let found = self.find_head(to);
             self.remove(&found);
@@ -74,25 +52,6 @@ impl<S: State + ?Sized> Applier<'_, S> {
             self.overwrite(to, &result);
         }
         Ok(answer::integer((result.len() as u64).cast_signed()))
-    }
-}
-
-impl BitOperation {
-    /// Combines two values bit by bit. The shorter value is padded with zero bytes. The result may lack trailing
-    /// zero bytes, so that the cost depends only on the length of `second`.
-    fn combine(self, mut first: Vec<u8>, second: &[u8]) -> Vec<u8> {
-        first.resize(first.len().max(second.len()), 0);
-        let pairs = first.iter_mut().zip(second);
-        // Each operation has its own loop so that the compiler can vectorize it.
-        match self {
-            BitOperation::And => {
-                pairs.for_each(|(byte, other)| *byte &= other);
-                first.truncate(second.len());
-            }
-            BitOperation::Or | BitOperation::Not => pairs.for_each(|(byte, other)| *byte |= other),
-            BitOperation::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
-        }
-        first
     }
 }
 

@@ -7,8 +7,9 @@ use crate::wrong_clocks::REPAIR_MS;
 use flotilla_kv::head::{Kind, decode_head};
 use flotilla_kv::record::Record;
 use flotilla_kv::state::user_key;
+use flotilla_kv::types::hyperloglog::HyperLogLogOperation;
 use flotilla_kv::types::sorted_set::SortedSetOperation;
-use flotilla_kv::{self as kv, Answer, Direction, Query, Slice, Tree, Typed, members};
+use flotilla_kv::{self as kv, Answer, Direction, Query, Slice, Tree, Typed, TypedOperation, members};
 use multiraft::{Queried, Timestamp};
 
 const NAME: &str = "indexes_exact";
@@ -55,6 +56,18 @@ pub(super) fn check(state: &State, totals: &mut Totals) -> Verdict {
             NAME,
             || format!("{} is due at {:?}, but is not in the index", place(), summary.due),
         )?;
+        if summary.kind == Kind::String {
+            totals.states_with_pieces += u64::from(!summary.is_packed());
+            // The count of one key comes from its head, and that of a union from the pieces.
+            let [noted, stored] =
+                [1, 2].map(|times| read(state, vec![Slice(key); times], HyperLogLogOperation::Count.into()));
+            require(noted == stored, NAME, || {
+                format!(
+                    "{} counts {noted:?} by its head, but {stored:?} by its pieces",
+                    place()
+                )
+            })?;
+        }
         if summary.kind == Kind::SortedSet {
             totals.states_with_ranks += u64::from(!body.meta.0.is_empty());
             for (rank, part) in family(1).enumerate().step_by(97) {
@@ -87,10 +100,18 @@ fn is_listed(state: &State, key: &[u8], due: u64) -> bool {
 }
 
 fn rank_of(state: &State, key: &[u8], name: &[u8]) -> Option<Answer> {
+    read(
+        state,
+        vec![Slice(key)],
+        SortedSetOperation::Rank(Direction::Forward, Slice(name)).into(),
+    )
+}
+
+fn read(state: &State, keys: Vec<Slice<'_>>, operation: TypedOperation<'_>) -> Option<Answer> {
     let query = Query::Typed(Typed {
-        keys: vec![Slice(key)],
+        keys,
         seed: 0,
-        operation: SortedSetOperation::Rank(Direction::Forward, Slice(name)).into(),
+        operation,
         orders_whole_names: false,
     });
     match kv::evaluate(&state.rows, &query.encode(), Timestamp(0)) {

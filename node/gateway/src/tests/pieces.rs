@@ -1,0 +1,101 @@
+//! Tests strings in pieces through the commands of clients.
+
+use super::*;
+
+/// Returns a session in which `a` and `z` are bitmaps of 6 MB in two ranges, whose last byte is `A`.
+fn bitmaps() -> Rig {
+    let mut rig = Rig::new(RespOptions {
+        value_bytes_max: 8 << 20,
+        request_timeout: Duration::from_secs(60),
+        ..RespOptions::default()
+    });
+    rig.expect(&[
+        ("SETRANGE a 5999999 A", ":6000000"),
+        ("SETRANGE z 5999999 A", ":6000000"),
+    ]);
+    rig
+}
+
+#[test]
+fn small_commands_on_a_long_string_move_only_pieces() {
+    let mut rig = bitmaps();
+    rig.service.forget_counts();
+    rig.expect(&[
+        ("SETBIT a 9 1", ":0"),
+        ("GETBIT a 9", ":1"),
+        ("APPEND a B", ":6000001"),
+        ("GETRANGE a -2 -1", "$2 AB"),
+        ("STRLEN a", ":6000001"),
+        ("TYPE a", "+string"),
+        ("BITCOUNT a", ":5"),
+        ("BITPOS a 1 2", ":47999993"),
+        ("BITFIELD a INCRBY u8 #6000000 1", "*1 :67"),
+        ("EXPIRE a 100", ":1"),
+        (
+            "EVAL \"redis.call('setbit','a',80000,1) return redis.call('getrange','z',-1,-1)\" 2 a z",
+            "$1 A",
+        ),
+        (
+            "MULTI\nSETBIT z 7 1\nGETBIT a 80000\nSTRLEN z\nEXEC",
+            "+OK +QUEUED +QUEUED +QUEUED *3 :0 :1 :6000000",
+        ),
+        (
+            "MULTI\nSTRLEN a\nSET y 1\nEXEC",
+            "+OK +QUEUED +QUEUED *2 :6000001 +OK",
+        ),
+        ("SCAN 0 TYPE string MATCH a", "*2 $1 0 *1 $1 a"),
+    ]);
+    assert!(rig.service.longest_answer() < 20_000);
+    assert!(rig.send("HGET a f\n").starts_with("-WRONGTYPE"));
+}
+
+#[test]
+fn a_transaction_counts_a_value_once() {
+    let mut rig = bitmaps();
+    let whole = "v".repeat(1 << 20);
+    rig.service.write("b", &whole);
+    rig.service.write("c", &whole[..100_000]);
+    for (count, command, last) in [
+        (100, "GETBIT b 1", ":1"),
+        (100, "SETBIT b 0 1", ":1"),
+        (500, "APPEND c v", ":100500"),
+        (9000, "SETRANGE a 4090 v", ":6000000"),
+        (5000, "PFADD d e", ":0"),
+    ] {
+        let commands = format!("{command}\n").repeat(count);
+        let reply = rig.send(&format!("MULTI\nSET e 1\n{commands}EXEC\n"));
+        assert!(
+            reply.ends_with(&format!("{last}\r\n")),
+            "{command}: {}",
+            &reply[reply.len() - 100..]
+        );
+    }
+}
+
+#[test]
+fn commands_on_whole_values_assemble_the_pieces() {
+    let mut rig = Rig::new(RespOptions::default());
+    let value = format!("{}A", "\0".repeat(20_000));
+    let bulk = format!("$20001\r\n{value}\r\n");
+    for (commands, expected) in [
+        ("GET a", bulk.clone()),
+        ("GETEX a EX 9", bulk.clone()),
+        ("GETSET a v", bulk.clone()),
+        ("SET a v IFNE v GET", bulk.clone()),
+        ("SET b A\nLCS a b", "$1\r\nA\r\n".to_owned()),
+        ("DELEX a IFNE v\nEXISTS a", ":1\r\n:0\r\n".to_owned()),
+        ("MGET a z", format!("*2\r\n{bulk}$-1\r\n")),
+        ("RENAME a z\nGETDEL z", format!("+OK\r\n{bulk}")),
+        ("COPY a b REPLACE\nGET b", format!(":1\r\n{bulk}")),
+        ("BITOP OR y a a\nGET y", format!(":20001\r\n{bulk}")),
+        ("MULTI\nSET x 1\nGET a\nEXEC", format!("*2\r\n+OK\r\n{bulk}")),
+        ("RPUSH l a\nSORT l BY none GET *", format!("*1\r\n{bulk}")),
+        ("EVAL \"return redis.call('get','a')\" 1 a", bulk.clone()),
+    ] {
+        rig.send("DEL a\nSETRANGE a 20000 A\n");
+        assert!(
+            rig.send(&format!("{commands}\n")).ends_with(&expected),
+            "{commands}"
+        );
+    }
+}
