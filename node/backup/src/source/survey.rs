@@ -1,6 +1,6 @@
 //! Collects the facts about a source that its snapshot does not show.
 
-use super::connection::{InfoFields, SourceConnection, attribute};
+use super::connection::{SourceConnection, attribute};
 use super::guard::counted_replicas;
 use super::keys::KeyReader;
 use super::reply::Reply;
@@ -17,21 +17,6 @@ const OPERATIONAL_COMMANDS: &str = "bgrewriteaof bgsave config|resetstat config|
     replconf replicaof save shutdown slaveof sync migrate restore-asking cluster|addslots cluster|addslotsrange \
     cluster|failover cluster|forget cluster|meet cluster|nodes cluster|replicate cluster|reset cluster|set-config-epoch \
     cluster|setslot cluster|countkeysinslot cluster|getkeysinslot";
-
-/// A form of a command that stops a follower, although Flotilla has other forms of that command.
-struct MissingForm {
-    command: &'static str,
-    /// The words that describe the form after the command's name.
-    form: &'static str,
-    /// The field of INFO that has the version of the server, and the first version that accepts the form.
-    since: (&'static str, [u32; 2]),
-}
-
-const MISSING_FORMS: [MissingForm; 1] = [MissingForm {
-    command: "bitop",
-    form: "with DIFF, DIFF1, ANDOR or ONE",
-    since: ("redis_version", [8, 2]),
-}];
 
 /// The facts about a source that its snapshot does not show.
 #[derive(Default)]
@@ -72,7 +57,7 @@ impl Source {
         for shard in &shards {
             survey.add(&mut shard.connect()?)?;
         }
-        survey.add_stops(&shards[0].connect()?.info("server")?, settings, shards.len() > 1);
+        survey.add_stops(settings, shards.len() > 1);
         if let Err(error) = self.await_primary() {
             survey
                 .warnings
@@ -94,19 +79,9 @@ impl Source {
 }
 
 impl SourceSurvey {
-    /// Warns of the used commands that may stop a follower, depending on their arguments. `server` is that
-    /// section of INFO.
-    fn add_stops(&mut self, server: &InfoFields, settings: &Settings, is_sharded: bool) {
-        let is_accepted = |missing: &&MissingForm| {
-            let (field, first) = missing.since;
-            let version = server
-                .text(field)
-                .split('.')
-                .map_while(|part| part.parse::<u32>().ok());
-            version.ge(first)
-        };
-        let accepted = MISSING_FORMS.iter().filter(is_accepted);
-        let mut stops: Vec<_> = accepted.map(|missing| (missing.command, missing.form)).collect();
+    /// Warns of the used commands that may stop a follower, depending on their arguments.
+    fn add_stops(&mut self, settings: &Settings, is_sharded: bool) {
+        let mut stops = Vec::new();
         if is_sharded {
             stops.extend(["flushdb", "flushall"].map(|command| (command, "in a Redis Cluster")));
         }
@@ -167,15 +142,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_form_is_named_only_if_the_source_accepts_it_and_has_run_its_command() {
-        for (version, expected) in [("7.4.7", 0), ("8.0.3", 0), ("8.2.0", 1), ("8.10.1", 1)] {
+    fn a_stop_is_named_only_if_it_can_occur_and_the_source_has_run_its_command() {
+        for (is_sharded, expected) in [(false, 0), (true, 1)] {
             let mut survey = SourceSurvey::default();
             survey
                 .commands
                 .extend(["bitop", "flushdb"].map(|name| (name.to_owned(), 1)));
-            let server = InfoFields([("redis_version".to_owned(), version.to_owned())].into());
-            survey.add_stops(&server, &Settings::default(), false);
-            assert_eq!(survey.warnings.len(), expected, "{version}");
+            survey.add_stops(&Settings::default(), is_sharded);
+            assert_eq!(survey.warnings.len(), expected, "{is_sharded}");
         }
     }
 }
