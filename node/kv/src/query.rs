@@ -674,6 +674,8 @@ impl<S: State + ?Sized> Reader<'_, S> {
                 Ok(record) => record
                     .filter(|record| !record.is_collection)
                     .map(|record| record.value),
+                // A read by itself cannot become a program. Its budget covers more pieces than its answer can hold.
+                Err(_) if self.budget.is_outside_log => return Ok(answer::failed(Failure::AnswerTooLong)),
                 Err(failure) => return Ok(answer::failed(failure)),
             };
             bytes += value.as_ref().map_or(0, Bytes::len);

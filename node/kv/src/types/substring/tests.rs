@@ -226,6 +226,17 @@ fn a_small_change_writes_one_piece_and_a_renewal_none() {
 }
 
 #[test]
+fn a_read_of_too_many_pieces_is_rejected_for_its_length() {
+    let mut range = Range::default();
+    range.set_range(7 << 20, b"x");
+    let keys = vec![KEY; 3];
+    assert_eq!(
+        range.read(&Query::GetMany { keys }.encode()),
+        Answer::Failed(Failure::AnswerTooLong)
+    );
+}
+
+#[test]
 fn every_request_for_a_whole_value_sees_a_string_in_pieces_as_it_sees_a_whole_one() {
     let value = long_value();
     let mut whole = Range::default();
