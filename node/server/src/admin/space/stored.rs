@@ -3,7 +3,7 @@
 use super::estimate::{RangeRows, Sample, Stored};
 use super::report::{KeySize, Size};
 use flotilla_kv::Span;
-use flotilla_kv::head::Summary;
+use flotilla_kv::head::{Kind, Summary};
 use flotilla_kv::members::{self, member_rows};
 use flotilla_kv::record::Record;
 use flotilla_kv::split::rows_of;
@@ -17,7 +17,9 @@ fn size_of_key(row: &[u8], head: &Head) -> KeySize {
         kind: summary.map_or("string", |summary| summary.kind.name()),
         row_bytes: (row.len() + head.length) as u64,
         member_bytes: summary.map_or(0, |summary| summary.member_bytes),
-        elements: summary.map(|summary| summary.length),
+        elements: summary
+            .filter(|summary| summary.kind != Kind::String)
+            .map(|summary| summary.length),
     }
 }
 
