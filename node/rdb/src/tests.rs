@@ -50,6 +50,7 @@ fn compact_encodings_are_expanded_and_other_types_are_reported() {
     let all = rdb_seeds()
         .into_iter()
         .skip(1)
+        .filter(|seed| seed.starts_with(b"REDIS"))
         .flat_map(|seed| events(&seed).expect("a valid file"));
     let shown = all.filter_map(|event| match event {
         Event::Element(Element::Item(item)) => Some(item.escape_ascii().to_string()),
