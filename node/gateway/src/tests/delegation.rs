@@ -200,12 +200,14 @@ fn a_mixed_batch_stays_mixed_on_its_leader_and_is_delegated_again_in_parts() {
     rig.service.hold();
     // Scripts in two ranges are not delegated, so these take all threads of the follower.
     let mut connections = Vec::new();
+    let mut latest = 0;
     for id in 0..PROGRAM_THREADS_MAX {
         connections.push(send(100 + id, &format!("2 k{id} z{id}")));
-        HeldFetch::of(rig, &format!("k{id}"));
+        latest = HeldFetch::of(rig, &format!("k{id}")).at;
     }
     connections.extend([send(10, "1 a"), send(11, "1 b")]);
-    rig.service.refuse(0, Outcome::Refused(Refusal::Overloaded));
+    // An earlier thread may have lost its patience, and would then wait for its probe instead.
+    rig.service.refuse(latest, Outcome::Refused(Refusal::Overloaded));
 
     // Only the leader's fetches have such a short timeout.
     let mixed = HeldFetch::of(rig, "a");
