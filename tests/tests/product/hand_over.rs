@@ -18,18 +18,18 @@ fn leader(cluster: &Cluster) -> Option<u64> {
     serde_json::from_slice::<Value>(&output.stdout).ok()?["items"][0]["leader"].as_u64()
 }
 
-/// Appends `bytes` bytes to the large value through `node`. Returns `true` if the write was acknowledged.
-fn append(node: &Node, bytes: usize) -> bool {
-    append_to(node, "key", bytes)
+/// Replaces the large value through `node`, which needs all of the old one. Returns `true` if the write was acknowledged.
+fn replace(node: &Node) -> bool {
+    exchange(node, "key", 600_000)
 }
 
-fn append_to(node: &Node, key: &str, bytes: usize) -> bool {
+fn exchange(node: &Node, key: &str, bytes: usize) -> bool {
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/", node.resp_port)).expect("an address");
     let mut connection = client.get_connection().expect("a ready node takes connections");
-    let mut command = redis::cmd("APPEND");
+    let mut command = redis::cmd("GETSET");
     let result = command.arg(key).arg("x".repeat(bytes)).exec(&mut connection);
     result
-        .inspect_err(|error| eprintln!("APPEND {key}: {error}"))
+        .inspect_err(|error| eprintln!("GETSET {key}: {error}"))
         .is_ok()
 }
 
@@ -56,14 +56,14 @@ fn cluster_with_a_cold_value(disks: &Preload) -> Cluster {
     wait_until("balancing is paused", || {
         run(&cluster, "balance pause").status.success()
     });
-    wait_until("a large value is written", || append(&cluster.nodes[0], 600_000));
+    wait_until("a large value is written", || replace(&cluster.nodes[0]));
     wait_until("node 1 has applied the write", || {
         transfer(&cluster);
-        leader(&cluster) == Some(1) && append(&cluster.nodes[0], 1)
+        leader(&cluster) == Some(1) && replace(&cluster.nodes[0])
     });
 
     // After a restart, the value is only on the disk. It is too large to be read together with other rows, so
-    // the next append needs a background read.
+    // the next write needs a background read.
     assert!(cluster.nodes[0].stop().success());
     cluster.nodes[0].spawn();
     cluster.nodes[0].wait_ready();
@@ -81,12 +81,12 @@ fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
             &cluster,
             &format!("range transfer-leader {RANGE} --to 2 --wait=30s"),
         );
-        append_to(behind, "other", 1) && leader(&cluster) == Some(2)
+        exchange(behind, "other", 1) && leader(&cluster) == Some(2)
     });
     disks.set(behind, InjectedFault::Loads, 1);
     wait_until("the value is changed", || {
         assert_ne!(leader(&cluster), Some(1), "the stalled node leads again");
-        append(&cluster.nodes[2], 1)
+        replace(&cluster.nodes[2])
     });
     wait_until("the read hangs", || disks.met(behind, InjectedFault::Loads) > 0);
     cluster
@@ -102,7 +102,7 @@ fn leadership_goes_to_a_replica_only_after_it_has_applied_its_log() {
         // The transfer times out, unless node 1 reports first that it is slow to apply its log.
         String::from_utf8_lossy(&output.stderr).contains("apply its log")
     });
-    wait_until("the range accepts writes", || append(&cluster.nodes[2], 1));
+    wait_until("the range accepts writes", || replace(&cluster.nodes[2]));
 
     disks.set(&cluster.nodes[0], InjectedFault::Loads, 0);
     wait_until("node 1 leads", || {
@@ -131,7 +131,7 @@ fn a_drain_prefers_a_replica_that_has_applied_its_log() {
             successor.is_some() || is_rejected
         });
         if successor != Some(1) {
-            return wait_until("the range accepts writes", || append(&cluster.nodes[2], 1));
+            return wait_until("the range accepts writes", || replace(&cluster.nodes[2]));
         }
     }
     panic!("each drain gave the range to the replica that cannot apply its log");
@@ -146,7 +146,7 @@ fn long_run_a_leader_whose_reads_stall_gives_up_its_range_and_status_reports_it(
         leader(&cluster) == Some(1)
     });
     disks.set(&cluster.nodes[0], InjectedFault::Loads, 1);
-    wait_until("another node accepts writes", || append(&cluster.nodes[2], 1));
+    wait_until("another node accepts writes", || replace(&cluster.nodes[2]));
     assert_ne!(leader(&cluster), Some(1));
     wait_until("status reports the stall", || {
         let output = run(&cluster, "status");
