@@ -21,7 +21,12 @@ const TEMPLATES: &[&str] = &[
     "LMOVE $list $list LEFT|RIGHT LEFT|RIGHT|UP",
     "RPOPLPUSH $list $list",
     "LMPOP 2|2|2|$i $list $list LEFT|RIGHT [COUNT $i]",
-    "SORT|SORT_RO $list|$set|$zset [LIMIT $i $i] [ALPHA] [DESC]",
+    "SORT|SORT_RO $list|$set|$zset [LIMIT $i $i] ALPHA [DESC]",
+    // Numbers have their own keys, because Redis 7.0 sorts an empty element as 0, and Redis 8.8 rejects it.
+    "RPUSH numbers:list 1|2|10|-1.5|1e2|x [1|3|2.0] [-7|0]",
+    "LTRIM numbers:list -3|-8 -1",
+    "SADD|SADD|SREM numbers:set 1|2|10|-1.5|1e2|2.0",
+    "SORT|SORT_RO numbers:list|numbers:set [LIMIT $i $i] [ALPHA] [DESC]",
     // Without STORE, the order would be undefined if the key holds a set.
     "SORT $list|$set|$zset BY nosort [LIMIT $i $i] [DESC] [GET #] STORE $list",
     "SORT $list|$set|$zset ALPHA [LIMIT $i $i] STORE $list",
