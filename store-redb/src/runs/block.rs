@@ -16,6 +16,7 @@ use super::large::{CompressedRest, LargeValue};
 use super::range::{KeyRange, shared_bytes};
 use crate::format::codec::{Malformed, Reader, pair_checksum, put_varint};
 use bytes::Buf;
+use multiraft::internal::layout::prefetch;
 use std::ops::Range;
 
 const TOMBSTONE: u8 = 0;
@@ -35,6 +36,10 @@ const LZ4_RATIO_MAX: usize = 256;
 const ZSTD_ROWS_BYTES_MAX: usize = 128 << 10;
 /// After a block that a codec compressed poorly, this many blocks are stored without an attempt to use it.
 const BLOCKS_SKIPPED: u32 = 7;
+
+/// The number of rows, and the size of their keys, that a lookup loads into the processor's cache before its search.
+const PREFETCHED_ROWS_MAX: usize = 64;
+const PREFETCHED_KEY_BYTES_MAX: usize = 2 << 10;
 
 /// The content of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -348,6 +353,9 @@ impl Block {
 
     /// Returns the position of the row with this `key`, or `None` if the block does not contain it.
     pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
+        // Each step of the search would otherwise miss the processor's cache twice, one after the other.
+        prefetch(&self.rows[..self.rows.len().min(PREFETCHED_ROWS_MAX)]);
+        prefetch(&self.keys[..self.keys.len().min(PREFETCHED_KEY_BYTES_MAX)]);
         self.rows
             .binary_search_by(|row| slice(&self.keys, &row.key).cmp(key))
             .ok()

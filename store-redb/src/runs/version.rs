@@ -60,7 +60,7 @@ impl Run {
     }
 
     /// Returns the part whose range contains `key`.
-    pub(super) fn part_of(&self, key: &[u8]) -> Option<&Part> {
+    pub(crate) fn part_of(&self, key: &[u8]) -> Option<&Part> {
         let after = self.parts.partition_point(|part| part.keys.start <= key);
         Some(&self.parts[after.checked_sub(1)?]).filter(|part| part.keys.end > key)
     }
@@ -113,9 +113,8 @@ pub(crate) struct Shape {
 impl Version {
     /// Returns the position of the partition that contains `key`.
     pub(super) fn position_of(&self, key: &[u8]) -> usize {
-        self.partitions
-            .partition_point(|partition| partition.keys.start <= key)
-            - 1
+        // The first partition begins at the empty key, which needs no call of `memcmp`.
+        self.partitions[1..].partition_point(|partition| partition.keys.start <= key)
     }
 
     pub(crate) fn partition_of(&self, key: &[u8]) -> &Arc<Partition> {

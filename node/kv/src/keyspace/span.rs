@@ -44,7 +44,8 @@ impl<'a> Span<'a> {
 
     /// Returns `true` if `key` lies within the span.
     pub fn contains(&self, key: &[u8]) -> bool {
-        self.start <= key && self.end.is_none_or(|end| key < end)
+        // An empty slice has no valid address, and `memcmp` is very slow for one on processors with AVX-512.
+        (self.start.is_empty() || self.start <= key) && self.end.is_none_or(|end| key < end)
     }
 
     /// Returns `true` if the span contains no key.

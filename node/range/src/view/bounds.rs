@@ -47,7 +47,13 @@ impl Bounds {
 
     /// Returns the number of bounds that are less than or equal to `key`.
     pub(super) fn count_up_to(&self, key: &[u8]) -> usize {
-        let Some(suffix) = key.strip_prefix(self.prefix.as_slice()) else {
+        // The prefix is usually empty, and `memcmp` is very slow for an empty slice on processors with AVX-512.
+        let suffix = if self.prefix.is_empty() {
+            Some(key)
+        } else {
+            key.strip_prefix(self.prefix.as_slice())
+        };
+        let Some(suffix) = suffix else {
             // A key without the shared prefix sorts before all bounds, or after all of them.
             let is_before = key < self.prefix.as_slice();
             return if is_before { 0 } else { self.heads.len() };

@@ -10,6 +10,7 @@
 use super::Key;
 use super::arena::{Arena, RowId};
 use crate::runs::shared_bytes;
+use multiraft::internal::layout::prefetch;
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::ops::Range;
@@ -99,6 +100,8 @@ impl KeyOrder {
         let key = arena.key(id);
         let mut until = self.leaves.range_mut::<[u8], _>((Unbounded, Included(key)));
         let (lower, leaf) = until.next_back().expect("the first leaf starts at the empty key");
+        // The search and the insertion touch most of the leaf, and would miss the processor's cache one line at a time.
+        prefetch(&leaf.entries[..]);
         let hint = hint_of(&key[leaf.prefix_bytes..]);
         leaf.entries
             .insert(leaf.position(arena, key), LeafEntry { hint, id });
