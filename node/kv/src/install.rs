@@ -26,6 +26,9 @@ const FIELD_DEADLINES: u8 = 0x7e;
 /// The byte that stands for [`Install::omits_changes`]. No receipt begins with it.
 const OMITS_CHANGES: u8 = 0x7f;
 
+/// The most heads that are kept from their checks for their changes. One may have 17 KiB.
+const KEPT_HEADS_MAX: usize = 256;
+
 /// Installs changes if no checked key has changed. Answers `Done` or its receipt, or `Nil` if a key has another
 /// version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,7 +166,7 @@ impl<'a> Install<'a> {
     /// clock of its range. Fails if the command is malformed.
     pub(crate) fn holds(
         &self,
-        is_unchanged: impl Fn(&Watched<'_>) -> bool,
+        is_unchanged: impl FnMut(&Watched<'_>) -> bool,
         clock: impl Fn(&[u8]) -> u64,
     ) -> Result<bool, Failure> {
         let is_checked = |change: &Change<'_>| {
@@ -195,13 +198,20 @@ impl<'a> Install<'a> {
 
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
         announce(applier.state, self.checks.iter().map(|check| check.key.0));
-        if !self.holds(|check| applier.is_unchanged(check), |_| applier.counters.clock)? {
+        let mut heads = Vec::with_capacity(self.checks.len().min(KEPT_HEADS_MAX));
+        let is_unchanged = |check: &Watched<'_>| {
+            let found = applier.find_head(check.key.0);
+            let has_version = applier.has_version(check, &found);
+            heads.extend((heads.len() < KEPT_HEADS_MAX).then_some(found));
+            has_version
+        };
+        if !self.holds(is_unchanged, |_| applier.counters.clock)? {
             return Ok(answer::nil());
         }
         if self.omits_changes && self.changes.iter().any(|change| applier.is_in_feed(change.key.0)) {
             return Ok(answer::mismatch(None));
         }
-        applier.install_all(&self.changes);
+        applier.install_found(&self.changes, heads);
         let copy = |reply: &Slice<'_>| Some(Bytes::copy_from_slice(reply.0));
         let new_version = |changes: &[Change<'_>]| {
             let version = applier.version(changes[0].key.0);

@@ -223,25 +223,40 @@ impl<'c> Context<'c> {
     /// Opens the collection at `key`, whatever its type is. Returns `None` if the key does not exist, and fails if
     /// it holds a string.
     pub(crate) fn open_any(&self, key: &[u8]) -> Result<Option<(Kind, Collection<'c>)>, Stop> {
-        let Some(record) = self.record(key)? else {
+        let Some((kind, record)) = self.collection_record(key)? else {
             return Ok(None);
         };
-        let kind = collection_kind(&record).ok_or(Failure::WrongType)?;
-        self.budget.spend(0, record.value.len())?;
         let mut collection = Collection::empty(self.state, self.budget, key, kind);
-        collection.load(&record.value);
-        collection.deadline = record.deadline;
-        collection.orders_whole_names = self.orders_whole_names;
+        self.load(&mut collection, &record);
         Ok(Some((kind, collection)))
     }
 
     /// Opens the collection at `key`, which is empty if the key does not exist. Fails if it has another type.
     pub(crate) fn open(&self, key: &[u8], kind: Kind) -> Result<Collection<'c>, Stop> {
-        match self.open_any(key)? {
-            None => Ok(Collection::empty(self.state, self.budget, key, kind)),
-            Some((found, collection)) if found == kind => Ok(collection),
-            Some(_) => Err(Failure::WrongType.into()),
+        // This does not call `open_any`, because each move of a handle copies about a kilobyte.
+        let mut collection = Collection::empty(self.state, self.budget, key, kind);
+        match self.collection_record(key)? {
+            Some((found, record)) if found == kind => self.load(&mut collection, &record),
+            Some(_) => return Err(Failure::WrongType.into()),
+            None => {}
         }
+        Ok(collection)
+    }
+
+    /// Returns the kind and the row of the collection at `key`, and charges for the row. Fails if the key holds a string.
+    fn collection_record(&self, key: &[u8]) -> Result<Option<(Kind, Record)>, Stop> {
+        let Some(record) = self.record(key)? else {
+            return Ok(None);
+        };
+        let kind = collection_kind(&record).ok_or(Failure::WrongType)?;
+        self.budget.spend(0, record.value.len())?;
+        Ok(Some((kind, record)))
+    }
+
+    fn load(&self, collection: &mut Collection<'c>, record: &Record) {
+        collection.load(&record.value);
+        collection.deadline = record.deadline;
+        collection.orders_whole_names = self.orders_whole_names;
     }
 
     /// Returns an empty collection without a deadline, which replaces any value of `key` when it is saved.

@@ -54,7 +54,7 @@ impl StoredCollection {
         let members = members.map(|(part, value)| (part, value.map(detach)));
         if let Some(summary) = applier.write_members(found, deadline, self.summary, self.is_new, members) {
             let record = head::encode_row(applier.counters.version, deadline, &summary, &self.body());
-            applier.write_head(found, deadline, record);
+            applier.write_head(found, summary.kind, deadline, record);
         }
     }
 

@@ -6,7 +6,7 @@
 use super::absence;
 use super::budget::Budget;
 use super::due;
-use super::head::{Summary, weight};
+use super::head::{Kind, Summary, weight};
 use super::notices::{News, Notices};
 use super::row_key::RowKey;
 use super::span::Span;
@@ -45,7 +45,7 @@ pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) budget: Budget,
     /// The original time of a command that is replayed from another server. The group clock is then 0.
     pub(crate) replayed_at: Option<u64>,
-    /// The keys whose collections this batch has changed or deleted. Blocked clients may wait for them.
+    /// The lists, sorted sets and streams that this batch has changed or deleted. Blocked clients may wait for them.
     pub changed_collections: Vec<Bytes>,
     /// The changes of this batch, for keyspace notifications and for the caches of clients.
     pub notices: Notices,
@@ -408,9 +408,9 @@ impl KeyLookup {
         Some(self.stored_bytes? + members)
     }
 
-    /// Returns `true` if the stored row holds a collection, even if it has expired.
-    pub(super) fn is_stored_collection(&self) -> bool {
-        self.stored_summary.is_some()
+    /// Returns the kind of the stored collection, even if it has expired.
+    pub(super) fn stored_kind(&self) -> Option<Kind> {
+        self.stored_summary.map(|summary| summary.kind)
     }
 
     /// Returns the generation of the stored row's member rows, or `None` if it has none.

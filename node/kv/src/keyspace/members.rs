@@ -13,7 +13,7 @@ use super::absence;
 use super::applier::{Applier, KeyLookup};
 use super::change::{Change, CollectionChange, Content};
 use super::escaped;
-use super::head::{Summary, body_of};
+use super::head::{Kind, Summary, body_of};
 use super::row_key::{RowKey, join};
 use super::span::Span;
 use super::state::State;
@@ -157,30 +157,48 @@ impl Sweep {
 impl<S: State + ?Sized> Applier<'_, S> {
     /// Installs valid `changes` in turn. The changes of one key must be adjacent.
     pub(crate) fn install_all(&mut self, changes: &[Change<'_>]) {
+        self.install_found(changes, Vec::new());
+    }
+
+    /// Installs `changes` as `install_all` does. `found` has the current heads of any keys, in ascending order, and saves
+    /// their lookups. A change of one key leaves the rows of the others as they are.
+    pub(crate) fn install_found(&mut self, changes: &[Change<'_>], found: Vec<KeyLookup>) {
+        let mut found = found.into_iter().peekable();
         for (at, change) in changes.iter().enumerate() {
+            while found.next_if(|found| found.key() < change.key.0).is_some() {}
+            let head = found.next_if(|found| found.key() == change.key.0);
             let is_earlier = changes.get(at + 1).is_some_and(|next| next.key == change.key);
             if is_earlier
                 && matches!(change.content, Content::Collection(_))
                 && self.is_too_late(change.key.0, change.deadline)
             {
                 // The next change may keep the members and extend their life, so they must not expire in between.
-                self.install(&Change {
-                    deadline: Some(self.counters.clock + 1),
-                    ..change.clone()
-                });
+                let deadline = Some(self.counters.clock + 1);
+                self.install_over(
+                    &Change {
+                        deadline,
+                        ..change.clone()
+                    },
+                    head,
+                );
             } else {
-                self.install(change);
+                self.install_over(change, head);
             }
         }
     }
 
     /// Gives a key its new state. The change must be valid.
     pub(crate) fn install(&mut self, change: &Change<'_>) {
+        self.install_over(change, None);
+    }
+
+    /// Installs `change`, and looks up its key unless its current `head` is known.
+    fn install_over(&mut self, change: &Change<'_>, head: Option<KeyLookup>) {
         // Only the whole value shows whether the change is `News::Rewritten`.
         let found = if self.notices.is_on && change.deadline.is_some() {
             self.find(change.key.0)
         } else {
-            self.find_head(change.key.0)
+            head.unwrap_or_else(|| self.find_head(change.key.0))
         };
         let ends_absent =
             change.content == Content::Deleted || self.is_too_late(change.key.0, change.deadline);
@@ -229,6 +247,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         self.write_head(
             found,
+            summary.kind,
             deadline,
             Record::encode_as(true, self.counters.version, deadline, &[head]),
         );
@@ -249,7 +268,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             let head = [&summary.encode()[..], body_of(change.head.0)];
             let record = Record::encode_as(true, self.counters.version, deadline, &head);
             self.record_collection(found.key(), deadline, change);
-            self.write_head(found, deadline, record);
+            self.write_head(found, summary.kind, deadline, record);
         }
     }
 
@@ -291,22 +310,23 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Some(summary)
     }
 
-    /// Finishes the write of a collection by storing `record`, which holds its head.
-    pub(crate) fn write_head(&mut self, found: &KeyLookup, deadline: Option<u64>, record: Bytes) {
-        self.note_changed_collection(found.key());
+    /// Finishes the write of a collection of this `kind` by storing `record`, which holds its head.
+    pub(crate) fn write_head(&mut self, found: &KeyLookup, kind: Kind, deadline: Option<u64>, record: Bytes) {
+        self.note_changed_collection(found.key(), kind);
         self.replace(found, deadline, record);
     }
 
-    fn note_changed_collection(&mut self, key: &[u8]) {
-        if self.changed_collections.last().is_none_or(|last| last != key) {
+    fn note_changed_collection(&mut self, key: &[u8], kind: Kind) {
+        let may_be_awaited = matches!(kind, Kind::List | Kind::SortedSet | Kind::Stream);
+        if may_be_awaited && self.changed_collections.last().is_none_or(|last| last != key) {
             self.changed_collections.push(Bytes::copy_from_slice(key));
         }
     }
 
     /// Leaves the member rows of a key that is deleted or replaced to the sweeper.
     pub(super) fn discard_members(&mut self, found: &KeyLookup) {
-        if found.is_stored_collection() {
-            self.note_changed_collection(found.key());
+        if let Some(kind) = found.stored_kind() {
+            self.note_changed_collection(found.key(), kind);
         }
         if let Some(generation) = found.generation() {
             self.discard_generation(found.key(), generation);

@@ -3,7 +3,7 @@
 use crate::answer;
 use crate::encoding::Slice;
 use crate::keyspace::absence;
-use crate::keyspace::applier::Applier;
+use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::state::State;
 use crate::limits::{ABSENCE_KEPT_MS, PARTICIPANT_KEYS_MAX};
 use crate::operands::{Mark, Watched};
@@ -42,8 +42,13 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
     /// Returns `true` if a watched key still has the version that its client has read.
     pub(crate) fn is_unchanged(&self, watched: &Watched<'_>) -> bool {
-        let key = watched.key.0;
-        watched.holds(self.version(key), || absence::version(self.state, key))
+        self.has_version(watched, &self.find_head(watched.key.0))
+    }
+
+    /// Returns `true` if a watched key, which was just `found`, has the version that its client has read.
+    pub(crate) fn has_version(&self, watched: &Watched<'_>, found: &KeyLookup) -> bool {
+        let version = found.live.as_ref().map(|live| live.version);
+        watched.holds(version, || absence::version(self.state, watched.key.0))
     }
 }
 
