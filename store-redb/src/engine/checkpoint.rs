@@ -19,9 +19,7 @@ use super::transaction::Publication;
 use crate::database::tables::{COLD, GROUPS, StorageFailure, TOMBSTONES, cold_key, group_key, seal};
 use crate::format::codec::put_varint;
 use crate::format::span::Places;
-use crate::limits::{
-    CUT_MARGIN_BYTES, CUT_SHARE, PAGE_BYTES, REPLAY_CUT_INTERVAL, REPLAY_READS_MAX, SPACE_INTERVAL,
-};
+use crate::limits::{CUT_MARGIN_BYTES, CUT_SHARE, PAGE_BYTES, REPLAY_READS_MAX, SPACE_INTERVAL};
 use crate::log::index::LogIndex;
 use crate::log::index::plan::CheckpointPlan;
 use crate::runs::NewExtent;
@@ -105,28 +103,6 @@ impl Engine {
         let margin = CUT_MARGIN_BYTES.max(2 * self.state.allocator_bytes());
         log_bytes >= self.options.ring_bytes / CUT_SHARE
             || entry_memory >= margin + self.options.entry_memory_max(held_bytes)
-    }
-
-    /// Requests a checkpoint if a start after a crash could need `reads_max` reads of the disk.
-    ///
-    /// Such a start applies the entries since the last checkpoint again, and finds nothing in any cache. So
-    /// the blocks and hot rows that were cached count as well. Queries read blocks too, but are not repeated,
-    /// so the estimate is limited to one read for each write. An entry counts as a write even if it changes
-    /// no row.
-    pub(crate) fn limit_replay(&self, reads_max: u64, now: Instant) {
-        let cut = *self.checkpoints.last_cut.lock();
-        let block_reads = self.block_reads().saturating_sub(cut.block_reads);
-        let entries = self.checkpoints.entries_since_cut.load(Ordering::Relaxed);
-        let writes = entries.max(self.active_size().entries);
-        let stored_pages = self.runs.shape().bytes / PAGE_BYTES;
-        let reads = block_reads.min(writes).min(stored_pages);
-        if reads >= reads_max && now >= cut.at + REPLAY_CUT_INTERVAL {
-            self.want_cut();
-        }
-    }
-
-    fn block_reads(&self) -> u64 {
-        self.cache_hits() + self.runs.misses.load(Ordering::Relaxed)
     }
 
     /// Records the group rows (applied index, descriptor and other metadata) that `worker` submits for the

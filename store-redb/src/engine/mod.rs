@@ -7,7 +7,7 @@
 //! * `committer.rs` writes the log, and `fetcher.rs` reads old entries back.
 //! * `lifecycle.rs` prepares the log events that create replicas and install snapshots.
 //! * `checkpoint.rs` runs checkpoints, and `lazy_checkpoint.rs` decides which of them are durable.
-//!   `flush.rs` writes rows from memory as extents.
+//!   `replay_limit.rs` requests those that keep a start short, and `flush.rs` writes rows from memory as extents.
 //! * `merge_thread.rs` schedules background work: merges (`merge.rs`, `merge_batch.rs`), incoming snapshots
 //!   (`staging.rs`), and the return of free pages to the file system (`sweep.rs`).
 //! * `transaction.rs` serializes the write transactions on the state file.
@@ -37,6 +37,7 @@ mod merge_batch;
 mod merge_thread;
 mod read_pool;
 mod readers;
+mod replay_limit;
 pub(crate) mod scrubber;
 mod staging;
 pub(crate) mod statistics;

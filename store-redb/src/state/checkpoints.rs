@@ -31,12 +31,18 @@ pub(crate) struct Checkpoints {
 pub(crate) struct CutMoment {
     pub(crate) at: Instant,
     pub(crate) block_reads: u64,
+    /// The number of keys that had been written since then when they were last sampled (`engine/replay_limit.rs`).
+    pub(crate) sampled_writes: u64,
 }
 
 impl CutMoment {
     pub(crate) fn now(block_reads: u64) -> CutMoment {
         let at = Instant::now();
-        CutMoment { at, block_reads }
+        CutMoment {
+            at,
+            block_reads,
+            sampled_writes: 0,
+        }
     }
 }
 

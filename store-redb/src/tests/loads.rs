@@ -186,6 +186,27 @@ fn overwrites_of_cached_rows_start_a_checkpoint_because_a_replay_reads_them_from
 }
 
 #[test]
+fn writes_to_a_small_part_of_the_store_start_no_checkpoint() {
+    let mut node = Node::open_with(Options {
+        memtable_bytes: 16 << 20,
+        ..options(1)
+    });
+    let keys = || (0..2000_u16).map(u16::to_be_bytes);
+    for [high, low] in keys() {
+        let noise = (0..250).flat_map(|part| hash_of(&[high, low, part]).to_be_bytes());
+        node.state.put(GROUP, &[high, low], noise.collect());
+    }
+    store(&mut node, &[], "");
+    assert!(keys().all(|key| node.state.get(GROUP, &key).is_some()));
+    for [high, low] in keys() {
+        node.state.put(GROUP, &[0, 1, high, low], Bytes::new());
+    }
+    assert!(!starts_checkpoint(&node, 500, REPLAY_CUT_INTERVAL));
+    keys().for_each(|key| node.state.put(GROUP, &key, Bytes::new()));
+    assert!(starts_checkpoint(&node, 500, REPLAY_CUT_INTERVAL));
+}
+
+#[test]
 fn writes_that_read_nothing_start_no_checkpoint() {
     let mut node = with_cached_rows();
     overwrite_rows(&mut node, 32);

@@ -137,6 +137,16 @@ impl Arena {
         chunks.flat_map(|chunk| chunk.rows.iter().map(|row| (chunk.key(row), row)))
     }
 
+    /// Returns one key of each chunk, with the number of that chunk's rows.
+    pub(super) fn sample_keys(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.chunks.iter().enumerate().filter_map(|(number, chunk)| {
+            // The position varies, because commands write their kinds of rows in a fixed order.
+            let count = chunk.rows.len();
+            let row = &chunk.rows[(number + count / 2).checked_rem(count)?];
+            Some((chunk.key(row), count))
+        })
+    }
+
     pub(super) fn row(&self, id: RowId) -> &Row {
         &self.chunks[id.chunk()].rows[id.row()]
     }

@@ -143,6 +143,11 @@ impl Layer {
         written.map(|(key, row)| ((key, &row.value), row.uses.is_reused()))
     }
 
+    /// Returns about one in a hundred keys that the layer has ever held, each with the number that it stands for.
+    pub(crate) fn sample_keys(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.arena.sample_keys()
+    }
+
     /// Discards the writes in `[start, end)`, and frees their values. Their rows and keys stay allocated, so the
     /// work does not depend on the number of other keys in the slot.
     pub(crate) fn discard(&mut self, start: &[u8], end: Option<&[u8]>) {
