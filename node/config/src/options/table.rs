@@ -388,7 +388,7 @@ pub const TABLE: &[OptionSpec] = &[
         form: "N",
         default: "auto",
         doc: "The number of threads (1 to 64) that serve Redis clients and HTTP. `auto` means one for every \
-             three cores. A connection uses one thread at a time.",
+             three cores, and at least two if there are two cores. A connection uses one thread at a time.",
         scope: Scope::Any,
         set: |o, v| threads(v).map(|n| o.threads.gateway = n),
     },

@@ -48,7 +48,8 @@ pub(super) fn choose(options: &mut NodeOptions, resources: Resources) {
             *count = automatic.clamp(1, THREADS_MAX);
         }
     };
-    settle(&mut options.threads.gateway, cores / 3);
+    // The sockets of many clients saturate one thread while a second core has time left.
+    settle(&mut options.threads.gateway, (cores / 3).max(cores.min(2)));
     settle(&mut options.threads.network, cores / 4);
     settle(&mut options.threads.merge, (cores / 8).min(MERGE_THREADS_MAX));
     let wanted = (cores * 3 / 8..).find(|count| spreads_leaders(*count));
@@ -130,8 +131,9 @@ mod tests {
 
     #[test]
     fn the_numbers_follow_the_cores() {
-        for cores in 1..=5 {
-            assert_eq!(chosen("", cores, None), [1, 1, 1, 1]);
+        assert_eq!(chosen("", 1, None), [1, 1, 1, 1]);
+        for cores in 2..=5 {
+            assert_eq!(chosen("", cores, None), [1, 2, 1, 1]);
         }
         assert_eq!(chosen("", 8, None), [4, 2, 2, 1]);
         assert_eq!(chosen("", 16, None), [7, 5, 4, 2]);
