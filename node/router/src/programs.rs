@@ -99,15 +99,15 @@ pub struct Runner {
     /// The time at which this node has last delegated a batch.
     delegated_at: Mutex<Option<Instant>>,
     pool: Mutex<Pool>,
-    wake: Condvar,
 }
 
 #[derive(Default)]
 struct Pool {
     queue: Queue,
     threads: usize,
-    /// The number of threads that wait for `wake`.
-    idle: usize,
+    /// The signal of each idle thread. The last one is woken first, because its Lua state and its heap are the most likely to be
+    /// in the processor's cache, and so that the threads which a burst has started end again.
+    idle: Vec<Arc<Condvar>>,
     /// Whether a thread was woken or started, and has not looked at the queue yet.
     is_thread_coming: bool,
     /// Whether the end of a gateway's turn will run the inline programs.
@@ -154,7 +154,6 @@ impl Runner {
             feeds: FeedHint::default(),
             delegated_at: Mutex::default(),
             pool: Mutex::default(),
-            wake: Condvar::new(),
         })
     }
 
@@ -267,9 +266,9 @@ impl Runner {
         if pool.is_thread_coming || !pool.queue.has_waiting() {
             return;
         }
-        if pool.idle > 0 {
+        if let Some(wake) = pool.idle.pop() {
             pool.is_thread_coming = true;
-            self.wake.notify_one();
+            wake.notify_one();
         } else if admits(1, pool.threads + 1, PROGRAM_THREADS_MAX) {
             let runner = self.clone();
             let thread = std::thread::Builder::new().name("program".into());
@@ -300,6 +299,7 @@ impl Runner {
     }
 
     fn work(self: Arc<Self>) {
+        let wake = Arc::new(Condvar::new());
         let mut pool = self.pool.lock();
         pool.is_thread_coming = false;
         loop {
@@ -323,15 +323,15 @@ impl Runner {
                 pool.queue.return_thread(&user);
                 continue;
             }
-            pool.idle += 1;
-            let waited = self.wake.wait_for(&mut pool, IDLE_TIMEOUT);
-            pool.idle -= 1;
-            if pool.is_thread_coming {
-                pool.is_thread_coming = false;
-            } else if waited.timed_out() {
+            pool.idle.push(wake.clone());
+            wake.wait_for(&mut pool, IDLE_TIMEOUT);
+            // A thread that was called as its time ran out is no longer listed, and must look at the queue.
+            if let Some(at) = pool.idle.iter().position(|other| Arc::ptr_eq(other, &wake)) {
+                pool.idle.remove(at);
                 pool.threads -= 1;
                 return;
             }
+            pool.is_thread_coming = false;
         }
     }
 }
