@@ -243,8 +243,12 @@ impl Connection {
         let takes_input = self.session.takes_input();
         let writes = self.has_output() && !self.holds_replies() && gathers_until.is_none();
         tokio::select! {
-            () = self.arrived.client.wake.notified() => Ok(()),
+            () = self.arrived.client.wake.notified() => {
+                self.session.prefetch();
+                Ok(())
+            }
             ready = self.stream.readable(), if takes_input => {
+                self.session.prefetch();
                 ready?;
                 let now = Instant::now();
                 if self.node.pulse.follows_pause(now) {

@@ -49,6 +49,7 @@ use crate::protocol::refusal::{invite_retry, is_refusal};
 use bytes::{Bytes, BytesMut};
 use flotilla_kv::answer::{is_locked, is_wrong_range};
 use flotilla_router::service::{Request, Service};
+use multiraft::internal::layout::{prefetch, prefetch_end, prefetch_ends};
 use multiraft::{AnswerSink, Outcome, Refusal, Ticket};
 use rounds::Unanswered;
 use std::collections::{BTreeMap, VecDeque};
@@ -170,6 +171,15 @@ impl Pipeline {
             timed: VecDeque::new(),
             meter: ConnectionMeter::new(node.options.counters.meters.clone()),
         }
+    }
+
+    /// Loads the queues that the next command or answer will use into the processor's cache.
+    pub(crate) fn prefetch(&self) {
+        prefetch_ends(&self.slots);
+        prefetch_ends(&self.held);
+        prefetch_end(&self.outgoing);
+        prefetch(&*self.client);
+        prefetch(&*self.sink);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -40,6 +40,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use flotilla_access::{Certificate, CommandId, Refusal};
 use held_reads::{HELD_READS, HeldReads};
 use lease::LeaseState;
+use multiraft::internal::layout::{prefetch, prefetch_end};
 use multiraft::{AnswerSink, Outcome};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -421,6 +422,15 @@ impl Session {
     /// Stops executing commands. Pending replies are still sent.
     pub(crate) fn close(&mut self) {
         self.state.closing = true;
+    }
+
+    /// Loads the state that every command uses into the processor's cache. With hundreds of connections it has left that cache
+    /// since the last command, and the misses would otherwise follow each other.
+    pub(crate) fn prefetch(&self) {
+        prefetch(self);
+        prefetch_end(&self.input);
+        prefetch_end(&self.out);
+        self.pipeline.prefetch();
     }
 
     /// Makes space in the input buffer, and returns how many bytes may be read into it. Returns 0 if memory has
