@@ -44,10 +44,13 @@ pub(crate) const JOINED_SLOW_READS_MAX: usize = 32;
 pub(crate) const JOINED_PROGRAM_BYTES_MAX: usize = 128 << 10;
 /// The maximum number of connections of a node whose pipelined commands run as programs at the same time.
 pub(crate) const PROGRAM_ROUNDS_MAX: usize = 2;
+/// The number of connections that write one range after the other, from which no pipeline runs as programs. Those would
+/// then add little to the node's rate, and their locks would slow every entry.
+pub(crate) const SEQUENTIAL_PIPELINES_MANY: usize = 48;
 /// The maximum total size of the answers that the passes over several ranges keep, in bytes.
 pub(crate) const PASSES_ANSWER_BYTES_MAX: usize = 8 << 20;
 /// The longest time for which replies wait for the later ones of their pipeline.
-pub(crate) const GATHERED_REPLY_DELAY_MAX: Duration = Duration::from_millis(50);
+pub(crate) const GATHERED_REPLY_DELAY_MAX: Duration = Duration::from_millis(200);
 /// The size from which replies no longer wait for the later ones of their pipeline, in bytes.
 pub(crate) const GATHERED_REPLY_BYTES_MAX: usize = 8 << 10;
 /// The number of bytes of a value that count as another read before a connection yields its thread.

@@ -180,6 +180,8 @@ pub(crate) struct Node {
     pub(crate) workload: Arc<Workload>,
     /// The permits for running the commands of a pipeline as programs (`connection/round.rs`).
     pub(crate) program_rounds: Arc<tokio::sync::Semaphore>,
+    /// Each connection that has got no such permit holds a clone, until its waiting commands have started.
+    pub(crate) sequential_pipelines: Arc<()>,
     pub(crate) router: Arc<Router>,
     pub(crate) scripts: Arc<Scripts>,
     pub(crate) functions: Functions,
@@ -230,6 +232,7 @@ impl Node {
             cursors: Arc::default(),
             workload: Arc::default(),
             program_rounds: Arc::new(tokio::sync::Semaphore::new(crate::limits::PROGRAM_ROUNDS_MAX)),
+            sequential_pipelines: Arc::default(),
             directory: Arc::default(),
             key_counts: Arc::default(),
             lobby: Arc::default(),

@@ -81,6 +81,8 @@ pub(crate) struct Pipeline {
     held: VecDeque<HeldCommand>,
     /// The sequence numbers of the latest short commands that were waiting together. See [`Self::has_partial_replies`].
     gathered: Range<u64>,
+    /// A clone of `Node::sequential_pipelines`, if the commands in `held` were denied a round of programs.
+    sequential: Option<Arc<()>>,
     /// The version of the route table (`Service::layout`) by which the groups in `held` were last looked up.
     layout: u64,
     /// The class of the tasks in flight. It is `Class::Alone` for a round of requests.
@@ -148,6 +150,7 @@ impl Pipeline {
             first: 0,
             held: VecDeque::new(),
             gathered: 0..0,
+            sequential: None,
             layout: node.service.layout(),
             class: Class::Alone,
             bytes: 0,

@@ -16,6 +16,7 @@
 //! Programs lock their keys, so many such rounds at once would wait for each other until their timeout. Only a few
 //! connections of a node may therefore use them at a time. The others take one range after the other meanwhile. That needs
 //! no locks, and the rounds of all connections share their entries (`Router::combine`), so it has the higher total rate.
+//! While many connections do that, none uses programs.
 //!
 //! Short reads that find no earlier command need no round (`session/held_reads.rs`).
 

@@ -8,7 +8,7 @@ use crate::dispatch::task::{Class, Task};
 use crate::fairness::long_work::{self, SHORT_BYTES_MAX};
 use crate::fanout::part::payload_bytes;
 use crate::fanout::passes;
-use crate::limits::{JOINED_BYTES_MAX, PARTS_BITS};
+use crate::limits::{JOINED_BYTES_MAX, PARTS_BITS, SEQUENTIAL_PIPELINES_MANY};
 use crate::memory::{Account, Turn};
 use crate::protocol::shape::renderer;
 use flotilla_kv::cost::COST_MAX;
@@ -111,6 +111,7 @@ impl Pipeline {
     /// Starts the next commands unless they must wait for those in flight. Returns `true` if it has started any.
     fn start_round(&mut self) -> bool {
         let Some(first_class) = self.held.front().map(HeldCommand::class) else {
+            self.sequential = None;
             return false;
         };
         let is_running = self.under_way > 0 || !self.waiting.is_empty();
@@ -120,15 +121,7 @@ impl Pipeline {
         }
         self.follow_routes();
         self.gather();
-        let mut round = self.next_round(self.node.program_rounds.available_permits() > 0);
-        let mut permit = None;
-        if let Round::Programs(_) = round {
-            let permits = self.node.program_rounds.clone();
-            permit = permits.try_acquire_owned().ok().map(Arc::new);
-            if permit.is_none() {
-                round = self.next_round(false);
-            }
-        }
+        let (round, permit) = self.permitted_round();
         self.join_limit.on_round();
         self.class = first_class.unwrap_or(Class::Alone);
         match round {
@@ -148,6 +141,21 @@ impl Pipeline {
             Round::Programs(count) => self.start_programs(count, permit.as_ref()),
         }
         true
+    }
+
+    /// Returns the next round, with its permit if it is a round of programs.
+    fn permitted_round(&mut self) -> (Round, Option<Arc<OwnedSemaphorePermit>>) {
+        let is_crowded = Arc::strong_count(&self.node.sequential_pipelines) > SEQUENTIAL_PIPELINES_MANY;
+        let round = self.next_round(!is_crowded || self.sequential.is_none());
+        if !matches!(round, Round::Programs(_)) {
+            return (round, None);
+        }
+        if !is_crowded && let Ok(permit) = self.node.program_rounds.clone().try_acquire_owned() {
+            self.sequential = None;
+            return (round, Some(Arc::new(permit)));
+        }
+        self.sequential = Some(self.node.sequential_pipelines.clone());
+        (self.next_round(false), None)
     }
 
     /// Notes the short commands that wait now, unless the next command is among those that were noted last.
