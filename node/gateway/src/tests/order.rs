@@ -120,12 +120,12 @@ fn no_pipeline_locks_its_keys_while_many_write_one_range_after_the_other() {
     let counted = &rig.node.sequential_pipelines;
     let others = vec![counted.clone(); crate::limits::SEQUENTIAL_PIPELINES_MANY];
     rig.send(&"INCR a\nINCR h\nINCR z\n".repeat(2));
-    assert_eq!(std::sync::Arc::strong_count(&others[0]), others.len() + 2);
+    assert_eq!(Arc::strong_count(&others[0]), others.len() + 2);
     for reply in [":1\r\n", ":1\r\n", ":1\r\n", ":2\r\n", ":2\r\n", ":2\r\n"] {
         assert!(rig.node.router.programs.is_idle());
         assert_eq!(rig.release(0), reply);
     }
-    assert_eq!(std::sync::Arc::strong_count(&others[0]), others.len() + 1);
+    assert_eq!(Arc::strong_count(&others[0]), others.len() + 1);
 }
 
 #[test]
