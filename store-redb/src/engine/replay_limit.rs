@@ -4,8 +4,8 @@
 //! that were cached count as well. Queries read blocks too, but are not repeated, so the estimate is limited to one read for each
 //! write. An entry counts as a write even if it changes no row.
 //!
-//! A start reads each page only once. Many writes to a small part of a large store therefore need no checkpoint, which would
-//! halve their rate for a second.
+//! A start reads each page only once. Many writes to a small part of a large store therefore need fewer checkpoints, each of
+//! which halves their rate for a second.
 
 use super::Engine;
 use crate::limits::{PAGE_BYTES, REPLAY_CUT_INTERVAL};
@@ -13,10 +13,13 @@ use crate::runs::Version;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-/// The written keys are sampled again when their number has grown by one part in this many.
+/// The written keys are sampled again when their number has grown by one part in this many of the limit.
 const RESAMPLED_SHARE: u64 = 8;
+/// The time after which many writes cause a checkpoint wherever they lie. Their entries may also have read rows that they have
+/// not changed, which no sample shows.
+const POSTPONED_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A stored key, and the number of written keys that it stands for.
 type KeySample = (Vec<u8>, u64);
@@ -34,7 +37,10 @@ impl Engine {
             return self.want_cut();
         }
         let writes = self.active_size().entries;
-        if writes < reads_max || writes <= cut.sampled_writes + cut.sampled_writes / RESAMPLED_SHARE {
+        if writes >= reads_max && now >= cut.at + POSTPONED_TIME_MAX {
+            return self.want_cut();
+        }
+        if writes < reads_max || writes <= cut.sampled_writes + reads_max / RESAMPLED_SHARE {
             return;
         }
         // A cut that has begun meanwhile must keep its own count.

@@ -1,7 +1,7 @@
 //! Chooses the numbers of threads that are set to `auto`, from the cores that the process may use.
 //!
 //! The shares follow the CPU time that each kind of thread needs for a request (see
-//! docs/reference/performance.md). Together they take about all cores. Redis clients load the gateway threads and
+//! docs/reference/performance.md). Together they take about all cores, and a few more on a small machine. Redis clients load the gateway threads and
 //! native clients the network threads, so one kind usually leaves time for the log, checkpoints and the kernel.
 
 use super::disk;

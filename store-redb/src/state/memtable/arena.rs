@@ -142,7 +142,8 @@ impl Arena {
         self.chunks.iter().enumerate().filter_map(|(number, chunk)| {
             // The position varies, because commands write their kinds of rows in a fixed order.
             let count = chunk.rows.len();
-            let row = &chunk.rows[(number + count / 2).checked_rem(count)?];
+            let position = count / 2 + (number.wrapping_mul(0x9e37_79b9) >> 16);
+            let row = &chunk.rows[position.checked_rem(count)?];
             Some((chunk.key(row), count))
         })
     }
