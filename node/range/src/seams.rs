@@ -30,6 +30,8 @@ pub enum Check {
     HeldReads,
     /// An inline batch runs again if its `Install` has met a conflict.
     InlineConflict,
+    /// An inline batch runs again if its reads are not confirmed.
+    InlineConfirmation,
     /// A program that only reads several ranges notices a key that has come and gone.
     AbsentKeys,
 }

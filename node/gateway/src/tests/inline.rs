@@ -165,6 +165,40 @@ async fn an_inline_script_runs_again_after_a_conflict() {
 }
 
 #[tokio::test]
+async fn an_inline_script_runs_again_if_its_reads_are_not_confirmed() {
+    let script = "EVAL_RO \"return redis.call('get', KEYS[1])\" 1";
+    // Returns `true` if the reply is the value that a deposed leader has read.
+    let is_stale = async || {
+        let (mut rig, service) = Watched::start(&[script]).await;
+        service.memory.write("a", "old");
+        service
+            .memory
+            .failing_confirmations
+            .store(usize::MAX, Ordering::SeqCst);
+        let mut reads = 0;
+        *service.hook.lock() = Box::new(move |memory, _| {
+            reads += 1;
+            if reads == 2 {
+                memory.write("a", "new");
+            }
+        });
+        run(&mut rig, &format!("{script} a")).await == "$3 old"
+    };
+    // A busy machine can move the script to a thread, which has its own check.
+    let is_ever_stale = async || {
+        let mut was_stale = false;
+        for _ in 0..10 {
+            was_stale |= is_stale().await;
+        }
+        was_stale
+    };
+    assert_eq!(
+        with_and_without(Check::InlineConfirmation, is_ever_stale).await,
+        [false, true]
+    );
+}
+
+#[tokio::test]
 async fn reads_of_idle_keys_in_several_ranges_write_nothing() {
     let union = "EVAL \"return redis.call('sunion', KEYS[1], KEYS[2])\" 2";
     let (mut rig, service) = Watched::start(&[]).await;

@@ -119,6 +119,7 @@ impl InlineBatch {
         let service = self.runner.service.clone();
         let ticket = callback_ticket(move |outcome| match outcome {
             Outcome::Answered(_) => self.install(conclusion),
+            _ if seams::skips(Check::InlineConfirmation) => self.install(conclusion),
             Outcome::Refused(_) | Outcome::Unknown => self.end(Ending::Again),
         });
         unconfirmed.request_confirmation(&*service, ticket);
