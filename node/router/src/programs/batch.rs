@@ -547,26 +547,14 @@ impl<'b> Batch<'b> {
                 self.defer_from(at);
                 break;
             }
-            let job = &mut self.jobs[at].job;
             let is_first = at == 0 && has_first;
-            let latest_deadline = if is_first {
-                job.deadline + remote.overtime_max()
-            } else if self.inline_until.is_some() {
-                now + INLINE_PROGRAM_TIME_MAX
-            } else {
-                now + LATER_PROGRAM_TIME_MAX
-            };
-            workspace.checkpoint();
-            remote
-                .prefetch_run
-                .round_trips_left
-                .set(self.round_trips_max.filter(|_| is_first));
-            let mut result = job.program.run(&mut Environment::new(
-                workspace,
-                remote,
-                latest_deadline,
-                is_first,
-            ));
+            let mut result = self.run_program(at, is_first, workspace, remote);
+            // On a busy machine, a short program is usually late only because its thread was preempted.
+            if self.inline_until.is_some() && matches!(result, Err(Limit::Time)) && !remote.has_failed() {
+                workspace.roll_back();
+                result = self.run_program(at, is_first, workspace, remote);
+            }
+            let job = &mut self.jobs[at].job;
             self.pacer.end_turn();
             reply_bytes += job.program.reply_mut().map_or(0, |reply| reply.len());
             if self.delegation.is_some() && reply_bytes > DELEGATED_REPLIES_BYTES_MAX {
@@ -601,6 +589,33 @@ impl<'b> Batch<'b> {
             }
         }
         None
+    }
+
+    /// Runs the program at index `at` once. If it `is_first`, it may use all its time.
+    fn run_program<'s>(
+        &mut self,
+        at: usize,
+        is_first: bool,
+        workspace: &mut Workspace<'s>,
+        remote: &'s RemoteRows<'s>,
+    ) -> Result<(), Limit> {
+        let job = &mut self.jobs[at].job;
+        let latest_deadline = if is_first {
+            job.deadline + remote.overtime_max()
+        } else if self.inline_until.is_some() {
+            Instant::now() + INLINE_PROGRAM_TIME_MAX
+        } else {
+            Instant::now() + LATER_PROGRAM_TIME_MAX
+        };
+        workspace.checkpoint();
+        let round_trips = self.round_trips_max.filter(|_| is_first);
+        remote.prefetch_run.round_trips_left.set(round_trips);
+        job.program.run(&mut Environment::new(
+            workspace,
+            remote,
+            latest_deadline,
+            is_first,
+        ))
     }
 
     /// Installs the changes of the programs. If there are none, it checks that their keys had their versions at one moment.

@@ -24,7 +24,7 @@ pub(super) const BATCH_WAIT_SOFT: Duration = Duration::from_millis(200);
 pub(super) const BATCH_BYTES_SOFT: usize = 256 << 10;
 /// The time after which a script that is not the first of its batch is stopped, and is run again in the next batch.
 pub(super) const LATER_PROGRAM_TIME_MAX: Duration = Duration::from_millis(100);
-/// The time after which a program that runs inline is stopped, and is run again on a thread.
+/// The time after which a program that runs inline is stopped. After its second such run, it moves to a thread.
 pub(super) const INLINE_PROGRAM_TIME_MAX: Duration = Duration::from_millis(1);
 /// The time after which the end of a gateway's turn starts no further inline program.
 pub(super) const INLINE_TURN_TIME_SOFT: Duration = Duration::from_millis(10);
