@@ -112,6 +112,8 @@ struct Pool {
     is_thread_coming: bool,
     /// Whether the end of a gateway's turn will run the inline programs.
     is_turn_coming: bool,
+    /// The number of programs in inline batches that have not ended.
+    inline_in_flight: usize,
 }
 
 impl Fallback for Runner {
@@ -168,7 +170,9 @@ impl Runner {
                 Ok(()) => {
                     drop(pool);
                     let runner = self.clone();
-                    return crate::turn::at_end(move || runner.end_turn());
+                    let watched = self.clone();
+                    let delay = crate::turn::gather(move || watched.backlog());
+                    return crate::turn::at_end(delay, move || runner.end_turn());
                 }
                 Err(returned) => job = returned,
             }

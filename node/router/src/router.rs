@@ -94,7 +94,7 @@ impl Router {
             Offered::Full(combination) => self.send_combination(combination),
             Offered::BeginsTurn => {
                 let router = self.clone();
-                turn::at_end(move || {
+                turn::at_end(async {}, move || {
                     for combination in router.combiner.end_turn() {
                         router.send_combination(combination);
                     }

@@ -15,7 +15,7 @@ use super::queue::{Claim, Entry};
 use super::setbacks::{ScriptInRange, Tolerance};
 use super::{Job, Pool, Runner};
 use crate::service::{callback_ticket, withdrawable_ticket};
-use crate::turn;
+use crate::turn::{self, Backlog};
 use flotilla_kv::Answer;
 use flotilla_range::journal::Journal;
 use flotilla_range::seams::{self, Check};
@@ -82,11 +82,21 @@ impl Runner {
         }
     }
 
+    /// Returns the numbers of inline programs that wait and that are in flight.
+    pub(super) fn backlog(&self) -> Backlog {
+        let pool = self.pool.lock();
+        Backlog {
+            waiting: pool.queue.inline_count(),
+            in_flight: pool.inline_in_flight,
+        }
+    }
+
     /// Runs the inline programs of the turn that has ended.
     pub(super) fn end_turn(self: Arc<Self>) {
         let mut pool = self.pool.lock();
         pool.is_turn_coming = false;
         let batches = pool.queue.take_inline();
+        pool.inline_in_flight += batches.iter().map(|(jobs, _)| jobs.len()).sum::<usize>();
         self.call_thread_if_unblocked(&mut pool);
         drop(pool);
         let until = Instant::now() + INLINE_TURN_TIME_SOFT;
@@ -192,6 +202,7 @@ impl InlineBatch {
         }
         // The claim ends before the replies leave, so that the next program of a client can run inline too.
         let mut pool = runner.pool.lock();
+        pool.inline_in_flight -= jobs.len() + deferred.len();
         pool.queue.release(&self.claim, deferred);
         runner.call_thread_if_unblocked(&mut pool);
         drop(pool);

@@ -191,6 +191,11 @@ impl Queue {
         self.waiting.len() > self.inline && self.queued.by_name.keys().any(|name| self.has_thread(name))
     }
 
+    /// Returns the number of programs that wait for the end of a turn.
+    pub(super) fn inline_count(&self) -> usize {
+        self.inline
+    }
+
     /// Returns `true` if a program waits for a thread, and for no running batch. The time grows with the queue.
     pub(super) fn has_unblocked(&self) -> bool {
         let is_unblocked = |entry: &Entry| entry.inline.is_none() && !overlaps(&self.running, &entry.names);
