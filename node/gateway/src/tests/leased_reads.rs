@@ -6,6 +6,7 @@ use flotilla_kv::spans::protocol::{Action, Write};
 use flotilla_kv::{self as kv, Condition, Lifetime, Query, Slice, Span, StringCommand};
 use flotilla_range::apply::Machine;
 use flotilla_range::apply::testing::{GROUP, UncachedGroup, entries, name, put};
+use flotilla_range::seams::Check;
 use flotilla_router::requests::{Requests, Wiring};
 use flotilla_router::service::{
     DirectReads, Kind, Request, Service, Source, Target, callback_ticket, oneshot_ticket,
@@ -13,6 +14,8 @@ use flotilla_router::service::{
 use flotilla_telemetry::metrics::Api;
 use multiraft::internal::Event;
 use multiraft::{Instant, NodeId, Outcome, Payload, Queried, ReadPolicy, StateMachine, Timestamp};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
@@ -22,6 +25,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 const MS: u64 = 1_000_000;
 const LEASE_MS: u64 = 200;
+
+thread_local! {
+    /// The function that runs when a read on this thread next asks for the time.
+    static ON_CLOCK: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
+}
 
 /// A node that holds the lease of `GROUP` for `LEASE_MS`. The key `fresh` is in its memtable.
 struct Leader {
@@ -53,6 +61,7 @@ impl Leader {
         let now_ms = Arc::new(AtomicU64::new(0));
         let clock = now_ms.clone();
         requests.use_leases(watch.leases.clone(), move || {
+            ON_CLOCK.take().into_iter().for_each(|hook| hook());
             Instant(clock.load(Ordering::Relaxed) * MS)
         });
         watch.expiries.wall.ahead(Instant(0), Timestamp(1000));
@@ -313,6 +322,32 @@ fn uncached_large_and_expired_rows_are_left_to_the_worker() {
     };
     leader.apply(set.encode());
     assert!(leader.serves("brief", 49) && !leader.serves("brief", 50));
+}
+
+#[tokio::test]
+async fn a_write_between_the_keys_of_a_direct_read_discards_its_answers() {
+    let is_answered = async || {
+        let leader = Rc::new(RefCell::new(Leader::new()));
+        let set = StringCommand::Set {
+            key: Slice(b"brief"),
+            value: Slice(b"value"),
+            condition: Condition::Always,
+            lifetime: Lifetime::After(50),
+            get: false,
+        };
+        leader.borrow_mut().apply(set.encode());
+        let service = leader.borrow().service.clone();
+        let read = || service.try_gets(&[Slice(b"brief"), Slice(b"fresh")], &mut DirectReads::default());
+        assert!(read().is_some());
+        // The first key has a deadline, so its read asks for the time.
+        let writer = leader.clone();
+        ON_CLOCK.set(Some(Box::new(move || writer.borrow_mut().apply(put("fresh", 1)))));
+        read().is_some()
+    };
+    assert_eq!(
+        super::with_and_without(Check::Sequence, is_answered).await,
+        [false, true]
+    );
 }
 
 #[test]
