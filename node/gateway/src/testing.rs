@@ -646,6 +646,8 @@ impl Gateway {
         let address = listener.local_addr()?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(3)
+            .thread_stack_size(PROGRAM_STACK_BYTES)
+            .on_thread_start(flotilla_router::turn::enable_on_this_thread)
             .enable_all()
             .build()?;
         let (stop, stopped) = watch::channel(false);
