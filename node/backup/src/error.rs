@@ -47,6 +47,8 @@ pub struct Error {
     hint: Option<String>,
     /// Whether the cluster has rejected a write for lack of disk space.
     is_cluster_full: bool,
+    /// Whether a source has changed in a way that a follower can follow only by copying all keys again.
+    needs_new_copy: bool,
 }
 
 impl Error {
@@ -57,7 +59,21 @@ impl Error {
             message: message.into(),
             hint: None,
             is_cluster_full: false,
+            needs_new_copy: false,
         }
+    }
+
+    /// Creates a conflict from which a follower recovers by copying all keys of its source again.
+    pub(crate) fn outdated_copy(message: impl Into<String>) -> Error {
+        Error {
+            needs_new_copy: true,
+            ..Error::new(ErrorKind::Conflict, message)
+        }
+    }
+
+    /// Returns `true` if the error comes from [`Error::outdated_copy`].
+    pub(crate) fn needs_new_copy(&self) -> bool {
+        self.needs_new_copy
     }
 
     /// Returns this error with `hint` as its advice.

@@ -4,7 +4,8 @@
 //! copies the snapshot as any import does. It then follows the source in one of two ways: as a replica, whose
 //! commands also go into the spool (`replica.rs`), or as a subscriber to keyspace notifications, if the
 //! source has no PSYNC (`subscriber.rs`). Either way, it compares the two sides before it removes the fence
-//! (`finish.rs`).
+//! (`finish.rs`). After the few commands whose effect a stream does not describe, a replica copies a new snapshot
+//! (`recopy.rs`).
 //!
 //! **Exactly once.** Commands such as INCR must not be repeated, so the cluster never sees them. The follower
 //! runs a batch itself, with the code of the ranges (`replay.rs`). It then saves the resulting rows together
@@ -23,6 +24,7 @@ pub mod fuzzing;
 mod late;
 mod parser;
 mod receiver;
+mod recopy;
 mod replay;
 mod replica;
 mod restore;
@@ -45,8 +47,10 @@ use crate::source::{KeyReader, ObservedWrites, Source, Subscription};
 use crate::{Error, ErrorKind, Progress, Result};
 use batch::BatchRunner;
 use futures_util::future::LocalBoxFuture;
+use receiver::ReceiverCount;
+use recopy::Recopier;
 use replica::Replica;
-use spool::{BEGIN_AGAIN, CHECKPOINT, FINISH, FINISH_LOCK, FOLLOWER_LOCK, LINK, SNAPSHOT};
+use spool::{BEGIN_AGAIN, CHECKPOINT, FINISH, FINISH_LOCK, FOLLOWER_LOCK, LINK, Redo, SNAPSHOT};
 use std::fs::File;
 use std::time::Duration;
 use streams::Streams;
@@ -79,6 +83,8 @@ pub struct FollowerOptions {
 /// The way in which the source's writes reach a follower.
 enum Intake {
     Streams(Streams),
+    /// No writes arrive, because the streams wait for a new snapshot.
+    Stopped,
     /// A subscription that has seen all writes after those that the cluster has, if there is one.
     Notifications(Option<(Subscription, ObservedWrites)>),
 }
@@ -89,6 +95,7 @@ pub struct Follower {
     target: FencedTarget,
     source: Option<Source>,
     intake: Intake,
+    recopier: Recopier,
     progress: Progress,
     /// The snapshot, between its check and its copy.
     checked: Option<Import>,
@@ -118,27 +125,35 @@ impl Follower {
             if checkpoint.phase != Phase::Finishing {
                 options.spool.remove(FINISH)?;
             }
+            let recopier = Recopier::default();
+            let receivers = &recopier.receivers;
             let intake = match (&options.source, checkpoint.method) {
                 (Some(source), _) if checkpoint.phase == Phase::Preparing => {
-                    begin(&options, source, &mut checkpoint).await?
+                    begin(&options, source, receivers, &mut checkpoint).await?
                 }
                 (_, Method::Notifications) => Intake::Notifications(None),
-                (source, Method::Replication) => {
-                    Intake::Streams(Streams::resume(source.as_ref(), &options.spool, &checkpoint)?)
-                }
+                _ if checkpoint.needs_snapshot() => Intake::Stopped,
+                (source, Method::Replication) => Intake::Streams(Streams::resume(
+                    source.as_ref(),
+                    &options.spool,
+                    receivers,
+                    &checkpoint,
+                )?),
             };
             let settings = Settings {
                 databases: checkpoint.databases,
                 follows: true,
                 ..options.settings
             };
+            let mut runner = BatchRunner::new(settings, options.translate, options.source.is_some());
+            runner.is_sharded = checkpoint.streams.len() > 1;
             let target = FencedTarget {
                 mirror: Mirror::new(
                     &options.cluster,
                     checkpoint.fence.clone(),
                     settings.target_database(),
                 ),
-                runner: BatchRunner::new(settings, options.translate, checkpoint.streams.len() > 1),
+                runner,
                 cluster: options.cluster,
                 spool: options.spool,
                 settings,
@@ -149,6 +164,7 @@ impl Follower {
                 target,
                 source: options.source,
                 intake,
+                recopier,
                 progress: options.progress,
                 checked: None,
                 _lock: lock,
@@ -166,7 +182,8 @@ impl Follower {
             let FencedTarget {
                 spool, checkpoint, ..
             } = &self.target;
-            if self.checked.is_none() && matches!(checkpoint.phase, Phase::Preparing | Phase::Copying) {
+            let is_due = matches!(checkpoint.phase, Phase::Preparing | Phase::Copying);
+            if self.checked.is_none() && is_due && !checkpoint.needs_snapshot() {
                 let mut inputs = Vec::new();
                 for (index, end) in checkpoint.snapshot_ends.iter().enumerate() {
                     let spool = spool.shard(index);
@@ -181,7 +198,9 @@ impl Follower {
                         })
                     })?);
                 }
-                let settings = self.target.settings;
+                let mut settings = self.target.settings;
+                // Only the first snapshot replaces keys of the cluster, so a later one may be empty.
+                settings.replaces &= checkpoint.phase == Phase::Preparing;
                 let progress = self.progress.clone();
                 let check = spawn_blocking(move || Import::check(inputs, settings, &progress));
                 let checked = check.await.expect("the check runs to its end");
@@ -214,13 +233,15 @@ impl Follower {
         Box::pin(self.persist(Follower::try_follow))
     }
 
-    /// Repeats `stage` while it fails because the cluster or the source is unavailable.
+    /// Repeats `stage` while it fails because the cluster or the source is unavailable, or because the keys must be copied
+    /// again.
     async fn persist(&mut self, stage: impl AsyncFn(&mut Follower) -> Result<()>) -> Result<()> {
         loop {
             match stage(self).await {
                 Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::CannotConnect) => {
                     (self.target.warn)(&format!("{error}; trying again"))
                 }
+                Err(error) if error.needs_new_copy() => self.abandon_streams(&error)?,
                 outcome => return outcome,
             }
             // pace: Neither gives a signal when it is available again.
@@ -229,21 +250,59 @@ impl Follower {
         }
     }
 
+    /// Records that the streams cannot continue because of `cause`. A subscriber has none, and compares all keys when
+    /// it reconnects.
+    fn abandon_streams(&mut self, cause: &Error) -> Result<()> {
+        if !matches!(self.intake, Intake::Streams(_)) {
+            (self.target.warn)(&format!("{cause}; trying again"));
+            return Ok(());
+        }
+        (self.target.warn)(&format!("{cause}, so all keys are copied again"));
+        self.intake = Intake::Stopped;
+        self.target.checkpoint.redo = Redo::CopyAgain;
+        self.target.save(self.target.checkpoint.phase)
+    }
+
+    /// Receives and checks a new snapshot, if the checkpoint needs one and there is a source.
+    async fn renew_snapshot(&mut self) -> Result<()> {
+        let checkpoint = &self.target.checkpoint;
+        // A forced finish has accepted the keys as they are.
+        let is_due = checkpoint.needs_snapshot() && checkpoint.phase != Phase::Finishing;
+        let Some(source) = self.source.as_ref().filter(|_| is_due) else {
+            return Ok(());
+        };
+        let download = self.recopier.download(source, &mut self.target, &self.progress);
+        self.intake = Intake::Streams(Box::pin(download).await?);
+        let warn = self.target.warn;
+        if let Some(import) = self.check().await? {
+            for (kind, key) in import.skipped.iter() {
+                warn(&format!("left out {key}, because {kind} are not supported"));
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if a receiver has stopped for good.
     fn check_streams(&mut self) -> Result<()> {
         match &mut self.intake {
             Intake::Streams(streams) => streams.received(self.target.warn).map(drop),
-            Intake::Notifications(_) => Ok(()),
+            Intake::Notifications(_) | Intake::Stopped => Ok(()),
         }
     }
 
     async fn try_copy(&mut self) -> Result<()> {
+        self.renew_snapshot().await?;
         self.check().await?;
         let Some(import) = self.checked.take() else {
             return Ok(());
         };
         if self.target.checkpoint.phase == Phase::Copying {
             self.target.mirror.check(self.target.checkpoint.step).await?;
+            // The keys of an earlier snapshot remain until the first window is installed.
+            if self.target.checkpoint.windows == 0 {
+                self.target.save(Phase::Copying)?;
+                self.target.mirror.clear(self.target.checkpoint.step).await?;
+            }
         } else {
             self.fence().await?;
         }
@@ -298,6 +357,7 @@ impl Follower {
     }
 
     async fn try_follow(&mut self) -> Result<()> {
+        Box::pin(self.try_copy()).await?;
         let target = &mut self.target;
         if target.checkpoint.phase == Phase::Following {
             for index in 0..target.checkpoint.snapshot_ends.len() {
@@ -317,6 +377,9 @@ impl Follower {
                     *subscribed = Some(follow.await?);
                 }
                 (Intake::Notifications(_), None) => {}
+                (Intake::Stopped, _) => (target.warn)(
+                    "the keys were to be copied again, so they lack the source's writes since then",
+                ),
             }
             target.mirror.check(target.checkpoint.step).await?;
             target.save(Phase::Finishing)?;
@@ -342,7 +405,7 @@ impl Follower {
                 Intake::Notifications(Some((subscription, copied))) => {
                     subscriber::watch(subscription, copied.clone(), deadline, late, self.target.warn).await;
                 }
-                Intake::Notifications(None) => (self.target.warn)(
+                Intake::Notifications(None) | Intake::Stopped => (self.target.warn)(
                     "late writes are not reported, because the follower has restarted; \
                      make sure that no client still writes to the source",
                 ),
@@ -368,6 +431,10 @@ fn check_start(options: &FollowerOptions, checkpoint: &Checkpoint) -> Result<()>
         (Phase::Finished, _) => ("has finished", "delete that directory to begin another one"),
         (Phase::Preparing, None) => ("has no complete snapshot", "start the follower again"),
         (Phase::Finishing | Phase::Preparing, _) => return Ok(()),
+        (Phase::Copying, None) if checkpoint.needs_snapshot() => {
+            ("has no complete snapshot", "start the follower again")
+        }
+        (_, None) if checkpoint.needs_snapshot() => return Ok(()),
         (_, None) => return streams::check_stored_commands(&options.spool, checkpoint),
         _ if options.settings.replaces && !checkpoint.replaces => (
             "has already copied keys",
@@ -382,7 +449,12 @@ fn check_start(options: &FollowerOptions, checkpoint: &Checkpoint) -> Result<()>
 }
 
 /// Empties the spool and stores a new snapshot in it. Returns the way in which later writes arrive.
-async fn begin(options: &FollowerOptions, source: &Source, checkpoint: &mut Checkpoint) -> Result<Intake> {
+async fn begin(
+    options: &FollowerOptions,
+    source: &Source,
+    receivers: &ReceiverCount,
+    checkpoint: &mut Checkpoint,
+) -> Result<Intake> {
     let spool = options.spool.clone();
     let settings = options.settings;
     if !checkpoint.fence.is_empty() && !settings.replaces {
@@ -413,10 +485,11 @@ async fn begin(options: &FollowerOptions, source: &Source, checkpoint: &mut Chec
     spool.create(FINISH_LOCK)?;
     let source = source.clone();
     let progress = options.progress.clone();
+    let receivers = receivers.clone();
     let warn = options.warn;
     let mut begun = checkpoint.clone();
     let download = spawn_blocking(move || -> Result<(Intake, Checkpoint)> {
-        if let Some((streams, starts)) = Streams::begin(&source, &spool, &progress)? {
+        if let Some((streams, starts)) = Streams::begin(&source, &spool, &receivers, &progress)? {
             begun.streams = starts;
             return Ok((Intake::Streams(streams), begun));
         }

@@ -336,8 +336,9 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
     let follower = follow(&site, &arguments);
     ask::<()>(ours, "SET neighbour 1", b"");
     assert_fails(&resume(), 4, "has a running follower");
-    source.run("INCR a; SWAPDB 0 0");
-    assert_fails(&follower.wait(), 4, "`SWAPDB 0`");
+    source.run("INCR a");
+    ask::<()>(&mut connect(source.port), "SET KEY 1", &[b'k'; 5000]);
+    assert_fails(&follower.wait(), 4, "cannot apply the source's command `SET kkk");
     assert_fails(&site.run("import finish"), 4, "not running");
     assert!(ok(&site, "import --abort").contains("deleted the incomplete keys"));
     assert_fails(&resume(), 4, "was aborted");
@@ -358,6 +359,24 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
     assert_eq!(ask::<Vec<String>>(ours, "KEYS *", b""), ["neighbour"]);
     ask::<()>(ours, "SELECT 4", b"");
     assert_eq!(ask::<(u64, Option<u64>)>(ours, "MGET a lost", b""), (7, None));
+}
+
+#[test]
+fn a_follower_copies_all_keys_again_after_a_swap() {
+    let source = RedisServer::start(REDIS_7_0, "--repl-diskless-sync no", None);
+    let site = start(1);
+    source.run("MSET gone 1 count 1; SELECT 1; MSET count 5 moved 1");
+    let follower = follow(&site, &format!("{}/0", source.url()));
+    source.run("SWAPDB 0 1; INCR count");
+    follower.wait_for_remark("`SWAPDB 0`, so all keys are copied again");
+    wait_until("the follower has requested a second snapshot", || {
+        info(&source, "INFO stats").contains("sync_full:2")
+    });
+    source.run("INCR count; MOVE moved 2; COPY count copied DB 0");
+    assert!(ok(&site, "import finish").starts_with("finished"));
+    let ours = &mut connect(port(&site));
+    assert_eq!(ask::<u64>(ours, "DBSIZE", b""), 2);
+    assert_eq!(ask::<(u64, u64)>(ours, "MGET count copied", b""), (7, 7));
 }
 
 #[test]

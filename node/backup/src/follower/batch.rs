@@ -4,7 +4,7 @@ use super::dialect::{Meaning, may_differ, meaning};
 use super::parser::{CommandParser, SourceCommand};
 use super::replay::{self, TimedWrite};
 use super::segments::SegmentReader;
-use super::spool::{BEGIN_AGAIN, Redo, Spool};
+use super::spool::{Redo, Spool};
 use super::{functions, restore};
 use crate::import::Settings;
 use crate::rows::RowClient;
@@ -110,7 +110,9 @@ pub(super) struct BatchRunner {
     settings: Settings,
     translate: Translation,
     /// Whether the source has several shards, each of which has only some keys of a database.
-    is_sharded: bool,
+    pub(super) is_sharded: bool,
+    /// Whether the follower has a source, from which it can copy all keys again.
+    has_source: bool,
     /// The number of commands to take next. It shrinks while batches need too much memory.
     batch_commands: usize,
     /// The first keys since the start of this process whose writes may have had another effect in the source, each with its
@@ -119,11 +121,12 @@ pub(super) struct BatchRunner {
 }
 
 impl BatchRunner {
-    pub(super) fn new(settings: Settings, translate: Translation, is_sharded: bool) -> BatchRunner {
+    pub(super) fn new(settings: Settings, translate: Translation, has_source: bool) -> BatchRunner {
         BatchRunner {
             settings,
             translate,
-            is_sharded,
+            is_sharded: false,
+            has_source,
             batch_commands: BATCH_COMMANDS_MAX,
             conditional_keys: BTreeSet::new(),
         }
@@ -187,14 +190,23 @@ impl BatchRunner {
             ..Batch::default()
         };
         for (at, command) in commands.iter().take(self.batch_commands).enumerate() {
-            match meaning(&command.words, batch.selected, &self.settings) {
+            let meaning = match meaning(&command.words, batch.selected, &self.settings) {
+                Meaning::Clear(_) if self.is_sharded => Meaning::CopyAgain,
+                other => other,
+            };
+            match meaning {
                 _ if batch.clear.is_some() => break,
                 Meaning::Nothing => {}
                 Meaning::Select(database) => batch.selected = database,
-                Meaning::SlotMove => return Err(slot_move(command)),
-                Meaning::Clear(_) if self.is_sharded => {
-                    let reason = "the keys of one primary cannot be deleted alone";
-                    batch.failures.push((at, reason.to_owned()));
+                Meaning::CopyAgain if !self.has_source => {
+                    batch
+                        .failures
+                        .push((at, "its effect can only be copied from the source".to_owned()));
+                }
+                Meaning::CopyAgain if at > 0 => break,
+                Meaning::CopyAgain => {
+                    let message = format!("the source has run `{}`", describe(command));
+                    return Err(Error::outdated_copy(message));
                 }
                 Meaning::Clear(_) if !batch.writes.is_empty() => break,
                 Meaning::Clear(database) => batch.clear = Some(Redo::Clear(database)),
@@ -232,15 +244,4 @@ impl BatchRunner {
             Ok(vec![(self.translate)(database, words)?])
         }
     }
-}
-
-/// Returns the error for a `command` that moves a slot. It cannot be skipped, because the other primary
-/// deletes the same keys.
-fn slot_move(command: &SourceCommand) -> Error {
-    let message = format!(
-        "a slot of the source has moved, as its command `{}` shows",
-        describe(command)
-    );
-    Error::new(ErrorKind::Conflict, message)
-        .with_hint(format!("let the resharding finish, and {BEGIN_AGAIN}"))
 }

@@ -14,6 +14,17 @@ const CONDITIONS: [&str; 10] = [
     "ifeq", "ifne", "ifdeq", "ifdne", "nx", "xx", "fnx", "fxx", "idmp", "idmpauto",
 ];
 
+/// The writes to the array type of Redis 8.8.
+const ARRAY_WRITES: [&str; 7] = [
+    "arset",
+    "armset",
+    "arinsert",
+    "arring",
+    "arseek",
+    "ardel",
+    "ardelrange",
+];
+
 /// The options of commands, each with the number of its values.
 type Options = [(&'static str, usize)];
 
@@ -58,8 +69,8 @@ pub(super) enum Meaning<'c> {
     Clear(Option<u16>),
     /// The command has the effect of these words in this database of the cluster.
     Write(u16, Cow<'c, [Bytes]>),
-    /// The command belongs to the move of a slot between two primaries.
-    SlotMove,
+    /// The stream does not describe the effect of the command, so only a new snapshot has it.
+    CopyAgain,
     /// The command cannot be applied, for this reason.
     Unsupported(&'static str),
 }
@@ -101,18 +112,24 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
         // These change only the encoding of a HyperLogLog, or the IDs of XADD IDMP, which an import drops.
         (b"pfcount" | b"pfdebug" | b"xidmprecord", _) => Meaning::Nothing,
         // MIGRATE sends the first of these, and atomic migrations send the others.
-        (b"restore-asking" | b"cluster" | b"trimslots", _) => Meaning::SlotMove,
+        (b"restore-asking" | b"cluster" | b"trimslots", _) => Meaning::CopyAgain,
+        (b"sflush", _) => Meaning::CopyAgain,
         (b"function", _) if settings.target_database().is_some() => Meaning::Nothing,
         (b"function", _) => Meaning::Write(flotilla_kv::database::HIDDEN, Cow::Borrowed(words)),
         (b"flushall", _) => Meaning::Clear(None),
-        (b"swapdb", _) if !words[1..].iter().any(is_imported) => Meaning::Nothing,
-        (b"swapdb", _) => Meaning::Unsupported("databases cannot be swapped"),
+        (b"swapdb", _) if words.get(1) == words.get(2) || !words[1..].iter().any(is_imported) => {
+            Meaning::Nothing
+        }
+        (b"swapdb", _) => Meaning::CopyAgain,
         _ if settings.databases.is_some()
-            && destination.is_some_and(|to| target.is_some() || is_imported(to)) =>
+            && let Some(destination) = destination =>
         {
-            Meaning::Unsupported("it names a database, but only one database is imported")
+            transfer_meaning(words, target, is_imported(destination))
         }
         (_, None) => Meaning::Nothing,
+        _ if name.starts_with(b"ar") && is_any(&name, &ARRAY_WRITES) => {
+            Meaning::Unsupported("Flotilla lacks the array type of Redis")
+        }
         (b"eval" | b"evalsha", _) => {
             Meaning::Unsupported("the source must have `lua-replicate-commands yes`")
         }
@@ -133,6 +150,19 @@ pub(super) fn may_differ(words: &[Bytes], plain: &[Bytes]) -> bool {
     let may_skip_entries =
         is_any(&words[0], &["xadd", "xtrim"]) && words.iter().any(|word| is(word, "acked"));
     has_dropped_condition || may_skip_entries
+}
+
+/// Returns the meaning of a MOVE or a COPY that names a database, if only one database is imported. `target` is the
+/// cluster's database for the key that the command reads.
+fn transfer_meaning(words: &[Bytes], target: Option<u16>, is_destination_imported: bool) -> Meaning<'static> {
+    match (target, is_destination_imported) {
+        (None, true) => Meaning::CopyAgain,
+        (Some(target), true) => Meaning::Write(target, [&words[..3], &["REPLACE".into()]].concat().into()),
+        (Some(target), false) if is(&words[0], "move") => {
+            Meaning::Write(target, vec!["DEL".into(), words[1].clone()].into())
+        }
+        (_, false) => Meaning::Nothing,
+    }
 }
 
 /// Returns the meaning of an XADD or an XTRIM for the cluster's database `target`.
@@ -323,10 +353,23 @@ mod tests {
             assert_eq!(meaning(&words(text), 0, &settings), Meaning::Nothing, "{text}");
         }
         for text in ["MOVE a 1", "SWAPDB 1 2", "COPY a b DB 1 REPLACE"] {
-            assert!(
-                matches!(meaning(&words(text), 0, &settings), Meaning::Unsupported(_)),
-                "{text}"
-            );
+            assert_eq!(meaning(&words(text), 0, &settings), Meaning::CopyAgain, "{text}");
+        }
+        for (text, expected) in [
+            ("MOVE a 2", Meaning::Write(7, words("DEL a").into())),
+            (
+                "COPY a b DB 1",
+                Meaning::Write(7, words("COPY a b REPLACE").into()),
+            ),
+            ("COPY a b DB 2", Meaning::Nothing),
+            ("SWAPDB 1 1", Meaning::Nothing),
+            ("SFLUSH 0 99", Meaning::CopyAgain),
+            (
+                "ARSET a 0 v",
+                Meaning::Unsupported("Flotilla lacks the array type of Redis"),
+            ),
+        ] {
+            assert_eq!(meaning(&words(text), 1, &settings), expected, "{text}");
         }
         assert_eq!(meaning(&words("FLUSHDB"), 1, &settings), Meaning::Clear(Some(7)));
     }

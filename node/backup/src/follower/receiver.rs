@@ -6,6 +6,7 @@ use super::segments::SegmentWriter;
 use super::spool::{HISTORY, Spool};
 use crate::source::{SILENCE_MAX, Slots, Source, SourceConnection, StreamPosition};
 use crate::{Error, ErrorKind, Result};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -21,12 +22,24 @@ pub(super) struct Reception {
     pub(super) problem: Option<Error>,
 }
 
+/// A handle of which each receiver keeps a clone until its thread ends.
+#[derive(Clone, Default)]
+pub(super) struct ReceiverCount(Arc<()>);
+
+impl ReceiverCount {
+    /// Returns `true` if no other clone exists, so that no receiver can write to the spool any more.
+    pub(super) fn is_zero(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+}
+
 /// The shard that a receiver connects to, whichever server is its primary.
 pub(super) struct Origin {
     pub(super) source: Source,
     /// The slots that all shards must still have.
     pub(super) slots: Vec<Slots>,
     pub(super) index: usize,
+    pub(super) count: ReceiverCount,
 }
 
 /// Starts to receive from `origin` at the end of the shard's `spool`, or at the offset `applied` if that is
@@ -45,13 +58,17 @@ pub(super) fn start(
     };
     let (state, reception) = watch::channel(Reception { end, problem: None });
     if let Some(origin) = origin {
+        let count = origin.count.clone();
         let receiver = Receiver {
             origin,
             spool: spool.clone(),
             writer,
             state,
         };
-        std::thread::spawn(move || receiver.run(connection));
+        std::thread::spawn(move || {
+            receiver.run(connection);
+            drop(count);
+        });
     }
     Ok(reception)
 }
@@ -81,7 +98,9 @@ impl Receiver {
     }
 
     fn reconnect(&self) -> Result<SourceConnection> {
-        let Origin { source, slots, index } = &self.origin;
+        let Origin {
+            source, slots, index, ..
+        } = &self.origin;
         let mut connection = source.shards_with(slots)?[*index].connect()?;
         let end = self.state.borrow().end.clone();
         let history = connection.resume(&end)?;

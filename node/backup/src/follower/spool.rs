@@ -68,6 +68,8 @@ pub(super) enum Redo {
     Install(#[serde(serialize_with = "serialize_at_once")] Vec<u8>),
     /// The deletion of one database, or of all fenced keys.
     Clear(Option<u16>),
+    /// No change. The streams cannot continue, so a new snapshot must replace all keys (`recopy.rs`).
+    CopyAgain,
 }
 
 /// Serializes `bytes` with one copy instead of one call for each. Postcard encodes both forms alike.
@@ -136,7 +138,12 @@ impl Checkpoint {
         self.streams.iter().map(|stream| stream.offset).sum()
     }
 
-    /// Returns the slots that each shard had when the import began.
+    /// Returns `true` if the snapshot and the streams in the spool must not be used, because they are being replaced.
+    pub(super) fn needs_snapshot(&self) -> bool {
+        self.redo == Redo::CopyAgain
+    }
+
+    /// Returns the slots that each shard had at the time of its snapshot.
     pub(super) fn slots(&self) -> Vec<Slots> {
         self.streams.iter().map(|stream| stream.slots.clone()).collect()
     }

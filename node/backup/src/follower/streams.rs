@@ -1,7 +1,7 @@
 //! The receivers of all shards of a source that offers PSYNC.
 
 use super::batch::CommandQueue;
-use super::receiver::{self, Origin, Reception};
+use super::receiver::{self, Origin, ReceiverCount, Reception};
 use super::segments::{self, SegmentWriter};
 use super::spool::{Checkpoint, HISTORY, LINK, LinkReport, SNAPSHOT, Spool, StreamProgress};
 use crate::source::{Expirations, Shard, Slots, Source, StreamPosition};
@@ -29,6 +29,7 @@ impl Streams {
     pub(super) fn begin(
         source: &Source,
         spool: &Spool,
+        count: &ReceiverCount,
         progress: &Progress,
     ) -> Result<Option<(Streams, Vec<StreamProgress>)>> {
         let shards = source.shards()?;
@@ -49,6 +50,7 @@ impl Streams {
                 source: source.clone(),
                 slots: slots.clone(),
                 index,
+                count: count.clone(),
             };
             Ok((
                 receiver::start(Some(origin), Some(connection), &spool, start.offset)?,
@@ -62,13 +64,19 @@ impl Streams {
     }
 
     /// Continues the streams of `checkpoint`. Without a `source`, they end with the commands in the spool.
-    pub(super) fn resume(source: Option<&Source>, spool: &Spool, checkpoint: &Checkpoint) -> Result<Streams> {
+    pub(super) fn resume(
+        source: Option<&Source>,
+        spool: &Spool,
+        count: &ReceiverCount,
+        checkpoint: &Checkpoint,
+    ) -> Result<Streams> {
         let mut receptions = Vec::new();
         for (index, stream) in checkpoint.streams.iter().enumerate() {
             let origin = source.map(|source| Origin {
                 source: source.clone(),
                 slots: checkpoint.slots(),
                 index,
+                count: count.clone(),
             });
             receptions.push(receiver::start(origin, None, &spool.shard(index), stream.offset)?);
         }
@@ -126,7 +134,7 @@ fn watch_topology(source: &Source, slots: &[Slots], slot_move: &watch::Sender<Op
         // pace: The source does not announce changes of its topology.
         std::thread::sleep(TOPOLOGY_INTERVAL);
         if let Err(error) = source.shards_with(slots)
-            && error.kind() == ErrorKind::Conflict
+            && error.needs_new_copy()
         {
             slot_move.send_replace(Some(error));
             return;

@@ -44,6 +44,12 @@ impl SourceConnection {
         })
     }
 
+    /// Returns the server's replication ID, and the one that it has had before a failover.
+    pub(crate) fn histories(&mut self) -> Result<[String; 2]> {
+        let info = self.info("replication")?;
+        Ok(["master_replid", "master_replid2"].map(|name| info.text(name).to_owned()))
+    }
+
     /// Sends PSYNC, and returns the line of its reply. No port is announced, so Sentinel never promotes this
     /// replica.
     fn synchronize(&mut self, history: &str, first_byte: &str) -> Result<String> {

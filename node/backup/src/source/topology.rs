@@ -1,8 +1,8 @@
 //! Finds the shards of a source, and notices when they change.
 //!
 //! A shard of a Redis Cluster is identified by its slots, so it stays the same shard after a failover. A slot
-//! that moves is never followed, because the streams of two primaries have no common order: one deletes the
-//! key that the other restores.
+//! that moves outdates a copy, because the streams of two primaries have no common order: one deletes the key
+//! that the other restores.
 
 use super::address::Server;
 use super::connection::{InfoFields, SourceConnection, attribute};
@@ -24,6 +24,9 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The number of replicas that may lie between a source and its primary.
 const CHAIN_LENGTH_MAX: usize = 16;
+
+/// The advice for an operation that a moving slot has disturbed.
+const AFTER_RESHARDING: &str = "let the resharding finish, and repeat the command";
 
 /// The slots of a shard, as intervals with inclusive bounds. A server outside a Redis Cluster has none.
 pub(crate) type Slots = Vec<(u16, u16)>;
@@ -105,7 +108,7 @@ impl Source {
         Err(first_error.expect("one node is always known"))
     }
 
-    /// Returns the current shards, and fails for good unless they have the `expected` slots.
+    /// Returns the current shards, and fails unless they have the `expected` slots.
     pub(crate) fn shards_with(&self, expected: &[Slots]) -> Result<Vec<Shard>> {
         let shards = self.shards()?;
         if shards.iter().map(|shard| &shard.slots).eq(expected) {
@@ -115,8 +118,7 @@ impl Source {
             "the slots of the source {} have moved since the copy began",
             self.server
         );
-        Err(Error::new(ErrorKind::Conflict, message)
-            .with_hint("let the resharding finish, and begin again with --replace and a new --spool"))
+        Err(Error::outdated_copy(message).with_hint(AFTER_RESHARDING))
     }
 
     fn shards_according_to(&self, server: Server) -> Result<Vec<Shard>> {
@@ -271,14 +273,15 @@ impl Shard {
         if self.slots.is_empty() {
             return Ok(());
         }
-        let problem = |kind, text| Error::new(kind, format!("the node {} of the source {text}", self.server));
+        let problem = |text| format!("the node {} of the source {text}", self.server);
         match list_nodes(connection)?.iter().find(|node| node.is_myself) {
-            Some(node) if node.is_resharding => Err(problem(ErrorKind::Conflict, "is moving a slot")
-                .with_hint("let the resharding finish, and repeat the command")),
+            Some(node) if node.is_resharding => {
+                Err(Error::outdated_copy(problem("is moving a slot")).with_hint(AFTER_RESHARDING))
+            }
             Some(node) if node.slots == self.slots => Ok(()),
-            _ => Err(problem(
+            _ => Err(Error::new(
                 ErrorKind::CannotConnect,
-                "has failed over or has other slots now",
+                problem("has failed over or has other slots now"),
             )),
         }
     }

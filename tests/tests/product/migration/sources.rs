@@ -249,22 +249,21 @@ fn long_run_jobs_move_from_a_hosted_redis_by_the_manual() {
 }
 
 #[test]
-fn long_run_a_slot_that_moves_stops_the_follower() {
+fn long_run_a_follower_copies_again_after_a_slot_has_moved() {
     let nodes = start_redis_cluster(&["0 8191", "8192 16383"], 2);
     let [from, to] = [0, 1].map(|at| info(&nodes[at], "CLUSTER MYID"));
     let site = start(1);
     nodes[0].run("SET b 1");
     nodes[1].run("SET a 2");
     assert!(ok(&site, &format!("import {} --dry-run", nodes[1].url())).contains("would import 2 keys"));
-    let arguments = format!("{} --skip-unsupported", nodes[1].url());
-    let follower = follow(&site, &arguments);
+    let follower = follow(&site, &nodes[1].url());
 
     nodes[1].run(&format!("CLUSTER SETSLOT 3300 IMPORTING {from}"));
     nodes[0].run(&format!(
         "CLUSTER SETSLOT 3300 MIGRATING {to}; MIGRATE 127.0.0.1 {} b 0 60000",
         nodes[1].port
     ));
-    assert_fails(&follower.wait(), 4, "a slot of the source has moved");
+    follower.wait_for_remark("so all keys are copied again");
     assert_fails(
         &site.run(&format!("import {} --dry-run", nodes[1].url())),
         4,
@@ -273,7 +272,11 @@ fn long_run_a_slot_that_moves_stops_the_follower() {
     for node in nodes.iter().rev() {
         node.run(&format!("CLUSTER SETSLOT 3300 NODE {to}"));
     }
-    assert_fails(&site.run(&format!("import --follow {arguments}")), 4, "moved");
+    nodes[1].run("INCR b");
+    wait_until("the follower has finished", || {
+        site.run("import finish").code == Some(0)
+    });
+    assert_same_as_all(&[nodes[0].port, nodes[1].port], port(&site));
 }
 
 #[test]
