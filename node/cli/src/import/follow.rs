@@ -16,8 +16,10 @@ use flotilla_backup::source::Source;
 use flotilla_backup::target::Limits;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_gateway::{RespOptions, Translator};
+use flotilla_kv::feature_level::CURRENT_LEVEL;
 use flotilla_placement::words::{counted, size};
 use serde_json::json;
+use tokio::runtime::Handle;
 
 const HOW_TO_RESUME: &str = "repeat the command to resume, or add --abort to give up";
 
@@ -71,12 +73,13 @@ async fn import(
     }
     let has_source = source.is_some();
     let level = crate::upgrade::usable_level(&cluster.client()).await?;
+    let translate = translation(cluster.clone(), settings.limits, level);
     let options = FollowerOptions {
         cluster,
         source,
         spool,
         settings,
-        translate: translation(settings.limits, level),
+        translate,
         warn,
         progress: progress.clone(),
     };
@@ -114,15 +117,31 @@ fn warn(text: &str) {
     output::remark(&format!("warning: {text}"));
 }
 
-fn translation(limits: Limits, level: u16) -> Translation {
-    let options = RespOptions {
+/// Returns the translation for a cluster that has had this feature `level`. If a command fails, it asks for the level
+/// again, because an upgrade may have become final since.
+fn translation(cluster: Cluster, limits: Limits, mut level: u16) -> Translation {
+    let options = move || RespOptions {
         databases: limits.databases.try_into().unwrap_or(u16::MAX),
         key_bytes_max: limits.key_bytes as usize,
         value_bytes_max: limits.value_bytes as usize,
         ..RespOptions::default()
     };
-    let mut translator = Translator::new(options, level);
-    Box::new(move |database, words| translator.translate(database, words))
+    let mut translator = Translator::new(options(), level);
+    Box::new(move |database, words| {
+        let outcome = translator.translate(database, words);
+        if outcome.is_ok() || level >= CURRENT_LEVEL {
+            return outcome;
+        }
+        // The follower translates commands on a thread that may block.
+        match Handle::current().block_on(crate::upgrade::usable_level(&cluster.client())) {
+            Ok(reached) if reached > level => {
+                level = reached;
+                translator = Translator::new(options(), level);
+                translator.translate(database, words)
+            }
+            _ => outcome,
+        }
+    })
 }
 
 /// Returns the spool that the arguments name, or else the one that a fence names, or else the default one.
