@@ -42,6 +42,7 @@ use bytes::Bytes;
 use checked_reply::CheckedReply;
 use commands::CommandRun;
 use flotilla_client::internal::protocol::{Action, Envelope, Reason, Rejection, Response};
+use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_router::load::top::Top;
 use flotilla_router::service::{self, Kind, Service, Source, Target};
 use keys::{KeyLimits, KeyTranslator, Translation};
@@ -155,7 +156,9 @@ impl Native {
         need.check(principal, envelope)?;
         let limits = self.0.limits;
         if *need == Need::Keys {
-            return KeyTranslator::translate(principal, limits, payload, envelope).map(Handling::Translated);
+            let allows_pieces = self.0.service.allows(ATOMIC_LEVEL);
+            return KeyTranslator::translate(principal, limits, allows_pieces, payload, envelope)
+                .map(Handling::Translated);
         }
         let database = limits.database(envelope.database)?;
         if let Action::Commands(commands) = &envelope.action {

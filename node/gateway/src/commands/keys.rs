@@ -180,20 +180,7 @@ fn set_deadline(call: &Call<'_>, unit: Unit, lifetime: fn(i64) -> Lifetime) -> O
 }
 
 fn write_lifetime(call: &Call<'_>, lifetime: Lifetime, condition: ExpireCondition) -> Outcome {
-    let key = call.slice(1);
-    let command = if call.allows_pieces() {
-        KeyCommand::Renew {
-            key,
-            lifetime,
-            condition,
-        }
-    } else {
-        KeyCommand::Expire {
-            key,
-            lifetime,
-            condition,
-        }
-    };
+    let command = KeyCommand::set_lifetime(call.slice(1), lifetime, condition, call.allows_pieces());
     call.write(command, Shape::Plain)
 }
 

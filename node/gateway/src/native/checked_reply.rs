@@ -114,7 +114,7 @@ impl<R> CheckedReply<R> {
         }
         need.check(&current, &envelope)?;
         if need == Need::Keys {
-            KeyTranslator::translate(&current, KeyLimits::NONE, &self.request, &envelope)?;
+            KeyTranslator::translate(&current, KeyLimits::NONE, false, &self.request, &envelope)?;
         }
         // The earlier rules have selected the keys in these responses. If they have changed, the client must retry.
         let is_scan = matches!(envelope.action, Action::Request(Request::Scan { .. }));

@@ -4,8 +4,8 @@
 //! function applies the limits, the rights and the databases of the Redis port, so one set of rules holds on both
 //! ports. The commands themselves are built here, because no Redis command returns or compares a version.
 //!
-//! Only transactions need more than the base feature level. For all other requests, the range's leader and
-//! replicas may run any version.
+//! Only transactions need more than the base feature level. All other requests work while the range's leader and
+//! replicas run any version.
 
 use super::answers::RequestKind;
 use super::rejection::bad_request;
@@ -106,6 +106,8 @@ pub(super) struct KeyTranslator<'a> {
     /// The rules of the client's user, or `None` for an admin.
     rights: Option<&'a Rights>,
     limits: KeyLimits,
+    /// Whether all nodes can store a string in pieces.
+    allows_pieces: bool,
     database: Database,
     /// The steps that remain for matching the request's keys against the user's patterns.
     steps: Cell<usize>,
@@ -120,6 +122,7 @@ impl<'a> KeyTranslator<'a> {
     pub(super) fn translate(
         principal: &'a Principal,
         limits: KeyLimits,
+        allows_pieces: bool,
         payload: &'a Bytes,
         envelope: &'a Envelope<'a>,
     ) -> Checked<Translation> {
@@ -127,6 +130,7 @@ impl<'a> KeyTranslator<'a> {
             principal,
             rights: principal.limited_user("use keys")?.map(|user| &user.rights),
             limits,
+            allows_pieces,
             database: limits.database(envelope.database)?,
             steps: Cell::new(PATTERN_STEPS_MAX),
             payload,
@@ -193,12 +197,7 @@ impl<'a> KeyTranslator<'a> {
                 let condition = kv::ExpireCondition::default();
                 let command = if ttl_ms.is_some() { "pexpire" } else { "persist" };
                 self.single(command, key, RequestKind::Expire, |key| {
-                    KeyCommand::Expire {
-                        key,
-                        lifetime,
-                        condition,
-                    }
-                    .encode()
+                    KeyCommand::set_lifetime(key, lifetime, condition, self.allows_pieces).encode()
                 })
             }
             Request::Increment { key, by, ttl_ms } => {

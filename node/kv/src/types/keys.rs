@@ -154,7 +154,29 @@ pub struct ExpireCondition {
     pub earlier: bool,
 }
 
-impl KeyCommand<'_> {
+impl<'a> KeyCommand<'a> {
+    /// Returns the command that changes a deadline. It is `Renew` if the cluster `allows_pieces`, and otherwise `Expire`.
+    pub fn set_lifetime(
+        key: Slice<'a>,
+        lifetime: Lifetime,
+        condition: ExpireCondition,
+        allows_pieces: bool,
+    ) -> Self {
+        if allows_pieces {
+            Self::Renew {
+                key,
+                lifetime,
+                condition,
+            }
+        } else {
+            Self::Expire {
+                key,
+                lifetime,
+                condition,
+            }
+        }
+    }
+
     /// Applies the command, and returns its encoded answer.
     #[rustfmt::skip]
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
