@@ -15,6 +15,7 @@ pub mod fence;
 mod input;
 mod key_fence;
 mod large;
+mod libraries;
 mod open;
 mod payload;
 mod staging;
@@ -27,6 +28,7 @@ pub(crate) use check::key_hash;
 pub use check::{Import, Summary};
 pub(crate) use input::ambiguous_source;
 pub use input::{Input, Settings};
+pub(crate) use libraries::LibrarySizes;
 pub use unsupported::{UnsupportedKey, UnsupportedKeys};
 pub(crate) use window::Windows;
 

@@ -223,7 +223,8 @@ pub const CACHED_SCRIPT_BYTES_MAX: usize = 64 << 20;
 /// killed script is the first of its batch and is not run again.
 pub(crate) const SCRIPT_KILL_AGE_MIN: Duration = Duration::from_millis(150);
 /// The maximum size of all libraries of functions, in bytes. Every node keeps them in memory.
-pub const LIBRARIES_BYTES_MAX: usize = 8 << 20;
+pub const LIBRARIES_BYTES_MAX: usize = flotilla_kv::functions::LIBRARIES_BYTES_MAX;
+const _: () = assert!(CODE_BYTES_MAX == flotilla_kv::functions::LIBRARY_BYTES_MAX);
 /// The size with which a function counts against that limit, in addition to its name and its description.
 pub(crate) const FUNCTION_BYTES: usize = 256;
 /// The time in which a library must register its functions, as in Redis.

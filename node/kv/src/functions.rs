@@ -19,6 +19,11 @@ use flotilla_rdb::Element;
 use flotilla_rdb::functions::{DATABASE, KEY};
 use std::sync::LazyLock;
 
+/// The maximum size of the code of one library, in bytes.
+pub const LIBRARY_BYTES_MAX: usize = 1 << 20;
+/// The maximum size of all libraries, in bytes. Every node keeps them in memory.
+pub const LIBRARIES_BYTES_MAX: usize = 8 << 20;
+
 /// The stored key of the libraries.
 pub static STORED_KEY: LazyLock<Bytes> = LazyLock::new(|| database::key(DATABASE, KEY).into_owned().into());
 

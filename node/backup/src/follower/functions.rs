@@ -3,6 +3,7 @@
 //! A server replicates such a command only if it has succeeded, so its conditions need no check. In a Redis Cluster,
 //! each primary sends the same commands, and repeating one changes nothing.
 
+use crate::import::LibrarySizes;
 use bytes::Bytes;
 use flotilla_kv::functions::{self, StoredLibrary};
 use flotilla_rdb::functions::{name_in, read_payload};
@@ -11,7 +12,7 @@ use flotilla_rdb::functions::{name_in, read_payload};
 pub(super) fn translate(words: &[Bytes]) -> Result<Vec<Bytes>, String> {
     let subcommand = words.get(1).map(|word| word.to_ascii_lowercase());
     match (subcommand.as_deref(), words) {
-        (Some(b"load"), [_, _, .., source]) => Ok(Vec::from_iter(store(vec![source.clone()]))),
+        (Some(b"load"), [_, _, .., source]) => Ok(Vec::from_iter(store(vec![source.clone()])?)),
         (Some(b"delete"), [_, _, name]) => Ok(vec![functions::delete(name).encode()]),
         (Some(b"flush"), _) => Ok(vec![functions::delete_all().encode()]),
         (Some(b"restore"), [_, _, payload, policy @ ..]) => {
@@ -19,15 +20,21 @@ pub(super) fn translate(words: &[Bytes]) -> Result<Vec<Bytes>, String> {
                 read_payload(payload).map_err(|error| format!("cannot read the payload: {error}"))?;
             let flushes = policy.iter().any(|word| word.eq_ignore_ascii_case(b"flush"));
             let flush = flushes.then(|| functions::delete_all().encode());
-            Ok(flush.into_iter().chain(store(sources)).collect())
+            Ok(flush.into_iter().chain(store(sources)?).collect())
         }
         _ => Err("ERR unknown subcommand".to_owned()),
     }
 }
 
-/// Returns the write that stores the libraries with these `sources`, or `None` if there are none.
-fn store(sources: Vec<Bytes>) -> Option<Bytes> {
+/// Returns the write that stores the libraries with these `sources`, or `None` if there are none. Fails if they are
+/// too large.
+fn store(sources: Vec<Bytes>) -> Result<Option<Bytes>, String> {
+    let mut sizes = LibrarySizes::default();
+    sources.iter().for_each(|source| sizes.add(source));
+    if let Some(kind) = sizes.obstacle() {
+        return Err(format!("{kind} are not supported"));
+    }
     let named = sources.into_iter().map(|source| (name_in(&source), source));
     let libraries: Vec<StoredLibrary> = named.collect();
-    (!libraries.is_empty()).then(|| functions::store(&libraries).encode())
+    Ok((!libraries.is_empty()).then(|| functions::store(&libraries).encode()))
 }

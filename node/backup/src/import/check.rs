@@ -1,6 +1,7 @@
 //! The first pass of an import, which checks all entries and notes what the second pass must know in advance.
 
 use super::input::{Input, Settings, ambiguous_source};
+use super::libraries::LibrarySizes;
 use super::unsupported::{UnsupportedKey, UnsupportedKeys};
 use crate::lines::{Entry, Item, Place};
 use crate::target::Limits;
@@ -63,6 +64,7 @@ pub struct Import {
     open: Option<(u64, Summary)>,
     /// The totals of the pieces of the latest collection.
     totals: PieceTotals,
+    libraries: LibrarySizes,
 }
 
 impl Import {
@@ -162,6 +164,12 @@ impl Import {
         }
         if let Some(piece) = &entry.collection {
             self.totals.advance(piece);
+        }
+        if let Some(kind) = self.libraries.add_entry(entry) {
+            self.leave_out(name.clone(), kind);
+            // The second pass cannot see this obstacle in a single piece, so the last piece is cancelled too.
+            self.cancelled.insert(name, self.items + 1);
+            return;
         }
         let is_last = entry.collection.as_ref().is_none_or(|piece| piece.next.is_none());
         match (obstacle(&self.settings, entry), is_first, is_last) {

@@ -2,6 +2,7 @@
 
 use super::check::obstacle;
 use super::input::Settings;
+use super::libraries::LibrarySizes;
 use crate::lines::{Assembler, Entry, Item};
 use flotilla_rdb::{Event, Key};
 
@@ -47,6 +48,8 @@ impl Settings {
             piece.from.clear();
             piece.members = members;
         }
-        obstacle(self, &entry).map_or(Ok(entry), |kind| Err(unsupported(kind)))
+        obstacle(self, &entry)
+            .or_else(|| LibrarySizes::default().add_entry(&entry))
+            .map_or(Ok(entry), |kind| Err(unsupported(kind)))
     }
 }

@@ -62,6 +62,26 @@ fn other_databases_are_counted_and_an_empty_selection_replaces_nothing() {
 }
 
 #[test]
+fn libraries_above_their_total_limit_are_rejected() {
+    let file_with = |count: u64| {
+        let mut writer = Writer::of_file();
+        writer.begin(&flotilla_rdb::functions::key(), count, false);
+        for number in 0..count {
+            let source = format!("#!lua name=l{number}\n{}", " ".repeat(1_000_000));
+            writer.add(flotilla_rdb::functions::field_of(source.into()));
+        }
+        assert!(writer.end());
+        writer.finish()
+    };
+    assert_eq!(check(&file_with(1), None, false).unwrap().summary.entries, 1);
+    assert_rejected(
+        check(&file_with(9), None, false),
+        ErrorKind::Conflict,
+        "above 8 MiB in total",
+    );
+}
+
+#[test]
 fn a_line_without_a_database_belongs_to_the_chosen_one() {
     let lines = br#"{"key":"a","value":"1"}
         {"database":7,"key":"b","value":"2"}

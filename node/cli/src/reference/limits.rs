@@ -313,7 +313,7 @@ fn scripts() -> String {
         (
             "All libraries of functions together",
             bytes(resp::LIBRARIES_BYTES_MAX),
-            "`FUNCTION LOAD` or `FUNCTION RESTORE` fails.",
+            "`FUNCTION LOAD`, `FUNCTION RESTORE` or an import fails.",
         ),
         (
             "Lua memory of a script",
