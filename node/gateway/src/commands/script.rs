@@ -13,6 +13,7 @@ use super::security;
 use crate::database::user_key;
 use crate::dispatch::routine::{Body, Publications, Routine};
 use crate::dispatch::task::{self, Class, Task};
+use crate::functions::catalog::FUNCTION_NOT_FOUND;
 use crate::limits::{INLINE_LIBRARY_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_KILL_AGE_MIN};
 use crate::node::Node;
 use crate::protocol::reply::{Protocol, Refused};
@@ -34,7 +35,6 @@ use std::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 const NOTBUSY: &str = "NOTBUSY No scripts in execution right now.";
-const FUNCTION_NOT_FOUND: &str = "ERR Function not found";
 const NOSCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
 
 static ALL_RIGHTS: LazyLock<Rights> = LazyLock::new(Rights::all);
@@ -207,7 +207,7 @@ impl Invocation {
         if environment.is_inline() && found.as_ref().is_some_and(is_large) {
             environment.require_own_thread()?;
         }
-        self.script = Some(found.ok_or_else(|| FUNCTION_NOT_FOUND.into()));
+        self.script = Some(found.ok_or_else(|| catalog.not_found().into()));
         Ok(())
     }
 

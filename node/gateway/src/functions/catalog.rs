@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+/// The error for a call of a function that no library has registered.
+pub(crate) const FUNCTION_NOT_FOUND: &str = "ERR Function not found";
+
 /// The reason why a command about libraries has failed.
 pub(crate) enum LibraryError {
     /// The command replies with this error, and its transaction continues.
@@ -40,6 +43,8 @@ pub(crate) struct Library {
     pub(crate) name: Bytes,
     pub(crate) source: Bytes,
     pub(crate) functions: Vec<RegisteredFunction>,
+    /// The error of a stored library whose code has failed.
+    failure: Option<String>,
 }
 
 impl Library {
@@ -69,6 +74,7 @@ impl Library {
             name: Bytes::copy_from_slice(parsed.name().as_bytes()),
             source,
             functions: loaded.map_err(LibraryError::Reply)?,
+            failure: None,
         })
     }
 
@@ -123,6 +129,7 @@ fn load_stored(name: &[u8], source: &[u8], environment: &Environment<'_, '_>) ->
     let loaded = LibrarySource::new(&source)
         .map_err(LibraryError::Reply)
         .and_then(|parsed| Library::load(&parsed, source.clone(), environment.latest_deadline, environment));
+    let mut failure = None;
     let functions = match loaded {
         Ok(library) => library.functions,
         Err(LibraryError::Stopped(limit)) => return Err(limit),
@@ -130,6 +137,7 @@ fn load_stored(name: &[u8], source: &[u8], environment: &Environment<'_, '_>) ->
             let library = name.escape_ascii();
             let error = error.escape_ascii();
             tracing::warn!(%library, %error, "cannot load a library of functions; replace it with FUNCTION LOAD REPLACE");
+            failure = Some(error.to_string());
             Vec::new()
         }
     };
@@ -137,6 +145,7 @@ fn load_stored(name: &[u8], source: &[u8], environment: &Environment<'_, '_>) ->
         name,
         source,
         functions,
+        failure,
     })
 }
 
@@ -165,6 +174,22 @@ impl Catalog {
     pub(crate) fn function(&self, name: &[u8]) -> Option<Arc<Script>> {
         let name: SmallVec<u8, 64> = name.iter().map(u8::to_ascii_lowercase).collect();
         self.functions.get(&name[..]).cloned()
+    }
+
+    /// Returns the error for a call of a function that does not exist. It names a library that has failed to load,
+    /// because that one may define the function.
+    pub(crate) fn not_found(&self) -> String {
+        let failed = self
+            .libraries
+            .values()
+            .find_map(|library| Some((&library.name, library.failure.as_ref()?)));
+        match failed {
+            None => FUNCTION_NOT_FOUND.to_owned(),
+            Some((name, error)) => format!(
+                "{FUNCTION_NOT_FOUND}, and the library '{}' cannot load ({error:.500}): replace it with FUNCTION LOAD REPLACE",
+                name.escape_ascii()
+            ),
+        }
     }
 
     pub(crate) fn function_count(&self) -> usize {
