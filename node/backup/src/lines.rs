@@ -27,6 +27,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use flotilla_client::internal::protocol::collections::Piece;
 use flotilla_client::internal::protocol::spans::{Record, split_stored_key, stored_key};
+use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use std::io::Write;
 
 /// The content of one line: a key with its string, or with one piece of its collection.
@@ -95,11 +96,14 @@ impl From<Entry> for Record {
     }
 }
 
-/// Appends a comma and the field `name`. Bytes that are not UTF-8 go into the field with the suffix `Base64`.
+/// Appends a comma and the field `name`. Bytes that are not UTF-8 go into the field with the suffix `Base64`. So does a
+/// long string, because escapes could make its line six times as long.
 fn write_field(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     let written = match std::str::from_utf8(bytes) {
-        Ok(text) => write!(out, r#","{name}":"#).and_then(|()| Ok(serde_json::to_writer(out, text)?)),
-        Err(_) => write!(out, r#","{name}Base64":"{}""#, STANDARD.encode(bytes)),
+        Ok(text) if text.len() <= WHOLE_BYTES_MAX => {
+            write!(out, r#","{name}":"#).and_then(|()| Ok(serde_json::to_writer(out, text)?))
+        }
+        _ => write!(out, r#","{name}Base64":"{}""#, STANDARD.encode(bytes)),
     };
     written.expect("a vector accepts all bytes");
 }

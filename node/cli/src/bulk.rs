@@ -3,6 +3,7 @@
 use super::connect::{ConnectArguments, connect_with};
 use super::inquire;
 use super::output::KeyFormat;
+use super::upgrade::usable_level;
 use bytes::Bytes;
 use clap::Args;
 use flotilla_backup::cut::{Cluster, Scope};
@@ -12,6 +13,8 @@ use flotilla_backup::target::Limits;
 use flotilla_client::internal::protocol::DATABASE_PREFIX;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::{Setting, values};
+use flotilla_kv::feature_level::ATOMIC_LEVEL;
+use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use flotilla_server::admin::inquiry::Question;
 use flotilla_server::admin::stats::Stats;
 use std::time::Duration;
@@ -140,9 +143,14 @@ pub(super) async fn free_bytes(cluster: &Cluster) -> Result<Vec<u64>, Failure> {
 /// Returns the smallest limits among the nodes that respond.
 pub(super) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
     let least = least_options(cluster).await?;
+    let mut value_bytes = least("limits.value_bytes_max")?;
+    // A node of the previous release may be down, or may return until the upgrade is final. It cannot read longer values.
+    if value_bytes > WHOLE_BYTES_MAX as u64 && usable_level(&cluster.client()).await? < ATOMIC_LEVEL {
+        value_bytes = WHOLE_BYTES_MAX as u64;
+    }
     Ok(Limits {
         key_bytes: least("limits.key_bytes_max")?,
-        value_bytes: least("limits.value_bytes_max")?,
+        value_bytes,
         databases: least("resp.databases")?,
     })
 }

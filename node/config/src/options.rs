@@ -726,16 +726,20 @@ fn check_shared(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigEr
     check_storage(options, origins)
 }
 
+/// The length of the longest string that one log entry holds, in bytes. A longer one is written in pieces.
+const WHOLE_VALUE_BYTES_MAX: usize = 8 << 20;
+
 /// Checks that the log ring is large enough for the largest write and for the memtables.
 fn check_storage(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigError> {
-    let largest = (options.limits.value_bytes_max + options.limits.key_bytes_max) as u64;
+    let value_bytes = options.limits.value_bytes_max.min(WHOLE_VALUE_BYTES_MAX);
+    let largest = (value_bytes + options.limits.key_bytes_max) as u64;
     if options.storage.ring_bytes / RING_SHARE < largest + ENTRY_BYTES_OVERHEAD {
         let problem = format!(
             "{} is too small for values of up to {}, because one write may use only an eighth",
             size(options.storage.ring_bytes),
-            size(options.limits.value_bytes_max as u64)
+            size(value_bytes as u64)
         );
-        let hint = "use more than eight times limits.value_bytes_max";
+        let hint = "use more than eight times that size, or lower limits.value_bytes_max";
         return origins.reject("storage.ring_bytes", &problem, hint);
     }
     if options.storage.memtable_bytes * 2 > options.storage.ring_bytes {

@@ -135,7 +135,11 @@ impl Connection {
             }
             self.wait(gathers_until).await?;
             // Waiting for readiness never yields to other tasks while the client keeps sending.
-            tokio::task::coop::consume_budget().await;
+            if self.session.is_transferring_long_value() {
+                tokio::task::yield_now().await;
+            } else {
+                tokio::task::coop::consume_budget().await;
+            }
         }
     }
 
@@ -198,6 +202,9 @@ impl Connection {
                         .fetch_add(written as u64, Ordering::Relaxed);
                     if self.session.out.is_empty() {
                         self.advance();
+                    } else if self.session.is_transferring_long_value() {
+                        // The socket of a fast client may never be full, and the other connections need the thread.
+                        return Ok(());
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),

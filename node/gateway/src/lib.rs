@@ -57,6 +57,7 @@ mod pubsub;
 pub mod redis;
 pub mod runtime;
 mod scripts;
+mod value_limit;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -16,7 +16,9 @@ pub use flotilla_script::CODE_BYTES_MAX;
 
 /// The maximum length of an inline command or of a header line, in bytes.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
-/// The maximum length of an argument, in bytes. A longer argument closes the connection.
+/// The length of an argument above which the node closes the connection, in bytes.
+pub const LONG_BULK_BYTES_MAX: usize = flotilla_kv::limits::STRING_BYTES_MAX as usize;
+/// The length above which an argument is *long*, in bytes. The long arguments of a command share the limit of a string.
 pub const BULK_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
 /// The maximum length of an argument from an unauthenticated client, in bytes.
 pub const BULK_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
@@ -24,7 +26,7 @@ pub const BULK_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
 pub const ARGUMENTS_MAX: usize = 1 << 20;
 /// The maximum number of arguments of one command from an unauthenticated client.
 pub const ARGUMENTS_MAX_UNAUTHENTICATED: usize = 10;
-/// The maximum size of one command with all its arguments, in bytes.
+/// The maximum size of one command without its long arguments, in bytes.
 pub const COMMAND_BYTES_MAX: usize = 32 << 20;
 /// The maximum size of one request to a Raft group, in bytes.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = multiraft::parts::PAYLOAD_BYTES_MAX;

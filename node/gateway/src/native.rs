@@ -84,7 +84,7 @@ impl Native {
             redis: options.running.clone(),
             limits: KeyLimits {
                 key_bytes_max: options.key_bytes_max,
-                value_bytes_max: options.value_bytes_max,
+                value_bytes_max: options.value_bytes_max.min(flotilla_kv::limits::WHOLE_BYTES_MAX),
                 databases: options.databases,
             },
             top: options.top.clone(),

@@ -120,7 +120,9 @@ pub enum Failure {
     WrongType = 16,
     /// The request would access too many members for one log entry, or collections in several ranges. It changed
     /// nothing, and the Redis gateway runs it again as a program.
-    #[error("the request involves a collection that only the Redis port can change: nothing was changed")]
+    #[error(
+        "the request involves a collection or a string above 8 MiB, which only Redis commands can use: nothing was changed"
+    )]
     NeedsProgram = 17,
     /// A command of a program would access more than `limits::PROGRAM_BUDGET_PARTS` parts, or too many bytes.
     #[error("the command would access too many members at once: nothing was changed, use smaller steps")]
@@ -217,6 +219,11 @@ pub fn is_locked(answer: &[u8]) -> bool {
 /// Returns `true` if the encoded answer is `Failed(NeedsProgram)`.
 pub fn needs_program(answer: &[u8]) -> bool {
     *answer == [FAILED, Failure::NeedsProgram as u8]
+}
+
+/// Returns `true` if the encoded answer is one string, as `Record` or as `Value`.
+pub fn is_one_string(answer: &[u8]) -> bool {
+    matches!(answer.first(), Some(&(RECORD_FORMAT | VALUE)))
 }
 
 /// Encodes [`Answer::Tree`].

@@ -10,6 +10,8 @@ pub const STRING_BYTES_MAX: u64 = 512 << 20;
 /// The length up to which a request reads or writes a string at once, in bytes. A longer one needs a program, and is
 /// always stored in pieces.
 pub const WHOLE_BYTES_MAX: usize = 8 << 20;
+/// The maximum length of a value of a hash or a list, in bytes. One log entry and one page must hold it.
+pub const ELEMENT_BYTES_MAX: usize = 14 << 20;
 /// The length up to which a string stays whole when a part of it is written, in bytes.
 pub const EDITED_BYTES_MAX: usize = 16 << 10;
 /// The length up to which a string stays whole when its deadline is renewed, in bytes.

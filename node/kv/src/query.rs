@@ -23,8 +23,8 @@ use crate::keyspace::state::{Counters, ReadOnly, State, user_key, user_row};
 use crate::keyspace::{absence, glob, split};
 use crate::legacy;
 use crate::limits::{
-    GET_AT_ONCE_BYTES_MAX, GET_MANY_BYTES_MAX, KEYS_AT_ONCE_MAX, LOOKED_BYTES_MAX, SCAN_BYTES_MAX,
-    SCAN_EXAMINED_MAX,
+    EXEC_ROWS_BYTES_MAX, GET_AT_ONCE_BYTES_MAX, GET_MANY_BYTES_MAX, KEYS_AT_ONCE_MAX, LOOKED_BYTES_MAX,
+    SCAN_BYTES_MAX, SCAN_EXAMINED_MAX,
 };
 use crate::operands::Expect;
 use crate::record::Record;
@@ -667,6 +667,11 @@ impl<S: State + ?Sized> Reader<'_, S> {
     }
 
     fn get_many(&self, keys: &[Slice<'_>]) -> Result<Bytes, AdvanceClock> {
+        let bytes_max = if self.budget.is_program() {
+            EXEC_ROWS_BYTES_MAX
+        } else {
+            self.bounds.values
+        };
         let mut values = Vec::new();
         let mut bytes = 0;
         for key in keys {
@@ -679,7 +684,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
                 Err(failure) => return Ok(answer::failed(failure)),
             };
             bytes += value.as_ref().map_or(0, Bytes::len);
-            if bytes > self.bounds.values {
+            if bytes > bytes_max {
                 return Ok(answer::failed(Failure::AnswerTooLong));
             }
             values.push(value);

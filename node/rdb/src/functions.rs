@@ -5,7 +5,7 @@
 //! form, so the code that copies keys copies the libraries too.
 
 use crate::error::Error;
-use crate::input::{Input, STRING_BYTES_MAX};
+use crate::input::{EXPANDED_BYTES_MAX, Input};
 use crate::model::{Element, Key, Kind};
 use crate::numbers;
 use crate::reader::open_payload;
@@ -70,7 +70,7 @@ pub fn read_payload(payload: &[u8]) -> Result<Vec<Bytes>, Error> {
     let (mut records, _) = open_payload(payload)?;
     let length = records.len();
     let input = &mut Input::new(&mut records, length);
-    input.expansion_left = STRING_BYTES_MAX;
+    input.expansion_left = EXPANDED_BYTES_MAX;
     let mut sources = Vec::new();
     while input.offset() < length as u64 {
         let record = input.byte()?;

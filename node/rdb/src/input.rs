@@ -10,9 +10,10 @@ use std::io::{ErrorKind, Read};
 
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// The length of the longest string that is kept in memory. It is above the limit for a value, because one
-/// string can hold many elements.
-pub(crate) const STRING_BYTES_MAX: u64 = 64 << 20;
+/// The length of the longest string that is kept in memory, which is the limit of Redis.
+const STRING_BYTES_MAX: u64 = 512 << 20;
+/// The size to which a few bytes of untrusted input may expand in memory.
+pub(crate) const EXPANDED_BYTES_MAX: u64 = 64 << 20;
 
 /// The start of a string.
 enum Header {

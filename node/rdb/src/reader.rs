@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::functions;
-use crate::input::{Input, STRING_BYTES_MAX};
+use crate::input::{EXPANDED_BYTES_MAX, Input};
 use crate::model::{Event, Key, Kind, Visit};
 use crate::numbers::{self, CHECKSUM_VERSION, VALKEY_VERSION};
 use crate::value;
@@ -184,7 +184,7 @@ pub fn has_valid_footer(payload: &[u8]) -> bool {
 ///
 /// Fails if the payload is damaged or has an unknown version or type, or if `visit` returns `false`.
 pub fn read_payload(payload: &[u8], visit: Visit<'_>) -> Result<(), Error> {
-    read_expanding(payload, STRING_BYTES_MAX, visit)
+    read_expanding(payload, EXPANDED_BYTES_MAX, visit)
 }
 
 /// Reads a payload as [`read_payload`] does, but limits only single strings, as [`read_file`] does.

@@ -5,7 +5,7 @@
 //! encodings only add fields.
 
 use crate::error::Error;
-use crate::input::{Input, STRING_BYTES_MAX};
+use crate::input::{EXPANDED_BYTES_MAX, Input};
 use crate::model::{Consumer, Delivery, Element, EntryId, Group, StreamCounters};
 use crate::numbers::{
     HAS_COMMON_FIELDS, IS_DELETED, STREAM_WITH_ACTIVITY, STREAM_WITH_COUNTERS, STREAM_WITH_PRODUCERS,
@@ -124,9 +124,9 @@ fn read_group(input: &mut Input<'_>, encoding: u8) -> Result<Group, Error> {
     let mut name_bytes = 0;
     input.repeat(|input| {
         let mut name = input.string()?;
-        // A group is held whole, and compressed names expand 88 times, so they share the limit of one string.
+        // A group is held whole, and compressed names expand 88 times, so they share one limit.
         name_bytes += name.len() as u64;
-        if name_bytes > STRING_BYTES_MAX {
+        if name_bytes > EXPANDED_BYTES_MAX {
             input.has_skipped = true;
             name = Bytes::new();
         }

@@ -20,7 +20,7 @@ pub(crate) fn read(input: &mut Input<'_>, encoding: u8, key: Key, visit: Visit<'
     reader.read(input)?;
     let too_long = input
         .has_skipped
-        .then_some("keys with a string of more than 64 MiB");
+        .then_some("keys with a string of more than 512 MiB, or with data that expands too much");
     reader.emit(
         reader
             .unsupported

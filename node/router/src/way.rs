@@ -25,6 +25,9 @@ pub(crate) enum Way {
 /// Returns the way of a request under the routes `group_of`. `wants_events` says
 /// whether some client listens to the keyspace events of commands.
 pub(crate) fn choose(request: &mut Request, wants_events: bool, group_of: impl Fn(&[u8]) -> GroupId) -> Way {
+    if request.needs_program {
+        return Way::Program(request.list_keys().keys().cloned().collect());
+    }
     let cost = request.cost();
     let collections = request.description.collections;
     let is_write = request.kind == Kind::Write;

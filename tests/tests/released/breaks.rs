@@ -55,6 +55,10 @@ const BREAKS: &[(&str, Break)] = &[
         ),
     ),
     (
+        "`limits.value_bytes_max` is 512 MiB",
+        Help("", "--limits-value-bytes-max", "default: 8MiB", "default: 512MiB"),
+    ),
+    (
         "`--max-bytes` of a new feed",
         Help("", "--max-bytes", "default: 64MiB", "default: 256MiB"),
     ),

@@ -4,6 +4,7 @@ use super::Entry;
 use crate::pieces;
 use bytes::Bytes;
 use flotilla_client::internal::protocol::collections::{Member, Piece};
+use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use flotilla_kv::types::elements::{BuiltRows, build};
 use flotilla_rdb::{Element, Event, Key, Kind};
 use std::collections::HashSet;
@@ -13,8 +14,8 @@ use xxhash_rust::xxh3::xxh3_128;
 const STEP_ITEMS: usize = pieces::LOAD_MEMBERS_MAX / 2;
 const STEP_BYTES: usize = pieces::PIECE_BYTES_MAX * 3 / 4;
 
-/// The size of the largest element that fits into a request.
-const ELEMENT_BYTES_MAX: usize = 14 << 20;
+/// The size of the largest element that fits into a request. It leaves room for the name of a field.
+const ELEMENT_BYTES_MAX: usize = flotilla_kv::limits::ELEMENT_BYTES_MAX + (64 << 10);
 
 /// The size that the names in a stream's groups may have for each consumer and pending entry, and their
 /// further size in all. Each pending entry is stored with the name of its consumer, which a file has only
@@ -55,6 +56,11 @@ pub(crate) struct Assembler {
     unsupported: Option<&'static str>,
 }
 
+/// Returns `true` if `string` is imported in pieces. One above `value_bytes_max` stays whole, so that it is rejected.
+pub(super) fn needs_pieces(string: &[u8], value_bytes_max: u64) -> bool {
+    string.len() > WHOLE_BYTES_MAX && string.len() as u64 <= value_bytes_max
+}
+
 impl Assembler {
     /// Returns an assembler that rejects collections with a string of more than `value_bytes_max` bytes.
     pub(crate) fn new(value_bytes_max: u64) -> Assembler {
@@ -79,6 +85,14 @@ impl Assembler {
             }
             (Event::Element(Element::Item(string)), _) if self.key.kind == Kind::String => {
                 self.head = Some(string)
+            }
+            (Event::End, _)
+                if let Some(string) = self.head.take_if(|string| {
+                    self.key.kind == Kind::String && needs_pieces(string, self.value_bytes_max)
+                }) =>
+            {
+                self.elements.push(Element::Item(string));
+                self.step(true, out)?;
             }
             (Event::End, _) if self.key.kind == Kind::String => out.push(self.entry(None)),
             (Event::End, _) => self.step(true, out)?,

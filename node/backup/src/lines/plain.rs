@@ -120,6 +120,25 @@ impl CollectionReader {
         }
     }
 
+    /// Returns the items that hold the long string of `entry` in pieces.
+    pub(super) fn divide(&mut self, entry: super::Entry) -> Result<Vec<Item>, String> {
+        let key = Key {
+            database: entry.database,
+            name: entry.key,
+            deadline: entry.deadline,
+            kind: Kind::String,
+        };
+        let mut items = Vec::new();
+        for event in [
+            Event::Begin(key),
+            Event::Element(Element::Item(entry.value)),
+            Event::End,
+        ] {
+            self.assembler.take(event, &mut items)?;
+        }
+        Ok(items)
+    }
+
     /// Takes the next line, and returns the items that it completes. The error says what is wrong with the
     /// line.
     pub(super) fn take(&mut self, line: CollectionLine) -> Result<Vec<Item>, String> {

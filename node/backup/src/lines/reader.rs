@@ -2,12 +2,14 @@
 //!
 //! The input is streamed, so memory use depends only on the largest entry.
 
+use super::assembler::needs_pieces;
 use super::decode::{self, Line};
 use super::plain::{CollectionReader, incomplete};
 use super::{Entry, Item};
 use bytes::Bytes;
 use flotilla_client::internal::protocol::collections::Piece;
 use flotilla_files::text;
+use flotilla_kv::limits::STRING_BYTES_MAX;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
@@ -81,20 +83,34 @@ pub fn read<E>(
     let mut expected: Option<Entry> = None;
     let mut collections = CollectionReader::new(value_bytes_max);
     let mut last_place = Place(1);
-    read_lines(open(input)?, database, |place, line| {
-        last_place = place;
-        let items = match (line, &expected, &collections.open) {
-            (Line::Collection(_), Some(open), _) => Err(incomplete(&open.key)),
-            (Line::Entry(_), _, Some((open, _))) => Err(incomplete(&open.name)),
-            (Line::Collection(line), ..) => collections.take(line),
-            (Line::Entry(entry), ..) => check_piece(&mut expected, &entry).map(|()| vec![Item::Entry(entry)]),
-        };
-        let items = items.map_err(|problem| ReadError::Malformed(place, problem))?;
-        items
-            .into_iter()
-            .try_for_each(|item| take(place, item))
-            .map_err(ReadError::Caller)
-    })?;
+    // An export writes a long string in Base64.
+    let longest_string = value_bytes_max.min(STRING_BYTES_MAX) as usize / 3 * 4 + (1 << 20);
+    read_lines(
+        open(input)?,
+        database,
+        LINE_BYTES_MAX.max(longest_string),
+        |place, line| {
+            last_place = place;
+            let items = match (line, &expected, &collections.open) {
+                (Line::Collection(_), Some(open), _) => Err(incomplete(&open.key)),
+                (Line::Entry(_), _, Some((open, _))) => Err(incomplete(&open.name)),
+                (Line::Collection(line), ..) => collections.take(line),
+                (Line::Entry(entry), None, _)
+                    if entry.collection.is_none() && needs_pieces(&entry.value, value_bytes_max) =>
+                {
+                    collections.divide(entry)
+                }
+                (Line::Entry(entry), ..) => {
+                    check_piece(&mut expected, &entry).map(|()| vec![Item::Entry(entry)])
+                }
+            };
+            let items = items.map_err(|problem| ReadError::Malformed(place, problem))?;
+            items
+                .into_iter()
+                .try_for_each(|item| take(place, item))
+                .map_err(ReadError::Caller)
+        },
+    )?;
     let unfinished = expected
         .map(|entry| entry.key)
         .or(collections.open.map(|(key, _)| key.name));
@@ -158,17 +174,18 @@ fn peek<R: Read>(mut input: R) -> io::Result<(Vec<u8>, impl Read + use<R>)> {
 fn read_lines<E>(
     mut input: impl BufRead,
     database: u16,
+    line_bytes_max: usize,
     mut take: impl FnMut(Place, Line) -> Result<(), ReadError<E>>,
 ) -> Result<(), ReadError<E>> {
     let mut line = Vec::new();
     let mut number = 0;
-    while next_line(&mut input, &mut line)? {
+    while next_line(&mut input, &mut line, line_bytes_max)? {
         number += 1;
         let malformed = |problem| ReadError::Malformed(Place(number), problem);
-        if line.len() > LINE_BYTES_MAX {
+        if line.len() > line_bytes_max {
             return Err(malformed(format!(
                 "the line is longer than {} MiB",
-                LINE_BYTES_MAX >> 20
+                line_bytes_max >> 20
             )));
         }
         // Concatenated files have byte order marks in the middle.
@@ -182,12 +199,12 @@ fn read_lines<E>(
 }
 
 /// Replaces `line` with the next line, which ends with LF, CRLF, CR or the input. Returns `false` if there is none.
-/// Stops early once the line is longer than [`LINE_BYTES_MAX`].
-fn next_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
+/// Stops early once the line is longer than `line_bytes_max`.
+fn next_line(input: &mut impl BufRead, line: &mut Vec<u8>, line_bytes_max: usize) -> io::Result<bool> {
     line.clear();
     loop {
         let buffer = input.fill_buf()?;
-        if buffer.is_empty() || line.len() > LINE_BYTES_MAX {
+        if buffer.is_empty() || line.len() > line_bytes_max {
             return Ok(!line.is_empty());
         }
         let end = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r'));

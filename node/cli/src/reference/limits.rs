@@ -111,13 +111,26 @@ fn keys() -> String {
             "The request fails.",
         ),
         (
-            "String, or element of a collection",
-            option("limits.value_bytes_max"),
+            "String",
+            format!(
+                "{}, or a quarter of `limits.client_bytes` if that is less",
+                option("limits.value_bytes_max")
+            ),
+            "The request fails.",
+        ),
+        (
+            "Value of a hash or a list",
+            bytes(kv::ELEMENT_BYTES_MAX),
+            "The request fails.",
+        ),
+        (
+            "Other argument or element, or string in a typed native request",
+            bytes(kv::WHOLE_BYTES_MAX),
             "The request fails.",
         ),
         ("Databases", option("resp.databases"), "`SELECT` fails."),
         (
-            "One write, with its keys and values",
+            "One write, with its keys and values, unless it has a string above 8 MiB",
             log_entry(),
             "The write fails.",
         ),
@@ -127,7 +140,7 @@ fn keys() -> String {
             "The command fails, and a write whose outcome is open returns `-UNKNOWN`.",
         ),
     ];
-    let introduction = "The default for values is lower if `storage.ring_bytes` is small.";
+    let introduction = "`limits.value_bytes_max` also limits all other values. Its default is lower if `storage.ring_bytes` is small.";
     section("Keys and values", introduction, &limits)
 }
 
@@ -135,11 +148,11 @@ fn commands() -> String {
     let limits = [
         (
             "Argument",
-            bytes(resp::BULK_BYTES_MAX),
+            bytes(resp::LONG_BULK_BYTES_MAX),
             "The node closes the connection.",
         ),
         (
-            "Command with all its arguments",
+            "Command without its arguments above 16 MiB",
             bytes(resp::COMMAND_BYTES_MAX),
             "The node closes the connection.",
         ),
@@ -434,7 +447,7 @@ fn pipelines() -> String {
 
 fn messages() -> String {
     let limits = [
-        ("Message", option("limits.value_bytes_max"), "`PUBLISH` fails."),
+        ("Message", bytes(kv::WHOLE_BYTES_MAX), "`PUBLISH` fails."),
         (
             "Unread messages of a subscriber",
             bytes(resp::SUBSCRIBER_BYTES_MAX),

@@ -19,7 +19,7 @@ const BAD_TYPE: &str =
 fn bitfield(call: &mut Call<'_>) -> Outcome {
     let operation = BitfieldOperation {
         accesses: accesses(call.arguments)?,
-        bytes_max: call.node.options.value_bytes_max as u64,
+        bytes_max: call.string_bytes_max(),
     };
     if call.spec.name == "bitfield_ro" && operation.written_length().is_some() {
         return Err("ERR BITFIELD_RO only supports the GET subcommand".into());

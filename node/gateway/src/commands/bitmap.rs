@@ -46,7 +46,7 @@ fn setbit(call: &mut Call<'_>) -> Outcome {
         b"1" => true,
         _ => return Err("ERR bit is not an integer or out of range".into()),
     };
-    let bytes_max = call.node.options.value_bytes_max as u64;
+    let bytes_max = call.string_bytes_max();
     if call.allows_pieces() {
         return call.operate(SubstringOperation::SetBit {
             offset,

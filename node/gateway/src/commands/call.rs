@@ -24,12 +24,14 @@ use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::shape::Shape;
 use crate::protocol::spec::{Spec, takes};
+use crate::value_limit::ValueLimit;
 use bytes::{Bytes, BytesMut};
 use flotilla_access::{Applied, EditError};
 use flotilla_kv::cost;
 use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::growth::growth_of;
 use flotilla_kv::info::CommandInfo;
+use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use flotilla_kv::program::DecodedStep;
 use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
 use flotilla_router::service::{Estimate, Kind, Request, Target};
@@ -174,31 +176,46 @@ impl<'a> Call<'a> {
         check_length("key", key.len(), self.node.options.key_bytes_max)
     }
 
-    /// Returns an error if an argument exceeds the configured maximum length. RESTORE checks the strings
-    /// inside its payload instead.
+    /// Returns an error if an argument is too long for its command. RESTORE checks the strings inside its payload instead.
     pub(crate) fn check_values(&self) -> Result<(), Refused> {
-        let longest = self.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
-        if longest <= self.node.options.value_bytes_max || self.spec.name == "restore" {
-            Ok(())
+        let longest = self.longest_argument();
+        if longest <= self.whole_bytes_max() || self.spec.name == "restore" {
+            return Ok(());
+        }
+        self.check_value(self.spec.group, "argument", longest)
+    }
+
+    fn longest_argument(&self) -> usize {
+        self.arguments.iter().map(<[u8]>::len).max().unwrap_or(0)
+    }
+
+    /// Returns the length that every value may have, and that a whole string may reach.
+    pub(crate) fn whole_bytes_max(&self) -> usize {
+        self.node.options.value_bytes_max.min(WHOLE_BYTES_MAX)
+    }
+
+    /// Returns the length to which a command may extend a string.
+    pub(crate) fn string_bytes_max(&self) -> u64 {
+        if self.allows_pieces() {
+            self.node.options.value_bytes_max as u64
         } else {
-            Err(self.refuse_value("argument", longest))
+            self.whole_bytes_max() as u64
         }
     }
 
-    /// Returns the error for a value of `length` bytes, which is too long. It also logs a warning, because
-    /// the libraries of caches hide such errors.
-    #[cold]
-    pub(crate) fn refuse_value(&self, what: &str, length: usize) -> Refused {
-        let limit = self.node.options.value_bytes_max;
-        let command = self.spec.name;
-        let client = self.session.client.address;
-        if self.node.long_value_log.admits() {
-            tracing::warn!(%client, command, length, limit, "refused a value that is too long for limits.value_bytes_max");
+    /// Returns an error if `length` exceeds the limit for the values of the commands in `group`. `what` is the word for the
+    /// value in the error.
+    pub(crate) fn check_value(&self, group: &str, what: &str, length: usize) -> Result<(), Refused> {
+        let limit = ValueLimit::of(self.node, group);
+        if length <= limit.bytes {
+            return Ok(());
         }
-        format!(
-            "ERR {what} too long: {length} bytes, but the limit is {limit} bytes (limits.value_bytes_max)"
-        )
-        .into()
+        Err(limit.refuse(
+            self.node,
+            (self.session.client.address, self.spec.name),
+            what,
+            length,
+        ))
     }
 
     pub(crate) fn reply(&mut self) -> Reply<'_> {
@@ -295,14 +312,21 @@ impl<'a> Call<'a> {
         let key = info.keys.routing_key().expect("the command names a key");
         let mut part = self.encoded_part(key, kind, payload)?;
         part.estimate = Some(estimate);
-        Ok(part.with_answer_bytes(answer_bytes(info.answer, self.node.options.value_bytes_max)))
+        Ok(part.with_answer_bytes(answer_bytes(info.answer, self.whole_bytes_max())))
     }
 
     /// Returns a request that is routed by `key`, and reserves no memory for its answer.
     pub(crate) fn encoded_part(&self, key: &[u8], kind: Kind, payload: Bytes) -> Result<Request, Refused> {
-        check_size(payload.len(), PAYLOAD_BYTES_MAX)?;
+        let has_long_string = payload.len() > WHOLE_BYTES_MAX
+            && self.spec.group == "string"
+            && self.longest_argument() > WHOLE_BYTES_MAX;
+        if !has_long_string {
+            check_size(payload.len(), PAYLOAD_BYTES_MAX)?;
+        }
         let target = Target::Key(key_in(&payload, key));
-        Ok(Request::in_group(self.group_of(key), target, kind, payload))
+        let mut part = Request::in_group(self.group_of(key), target, kind, payload);
+        part.needs_program = has_long_string;
+        Ok(part)
     }
 
     /// Returns the group by which the connection orders a request for `key`. A script's requests run in its

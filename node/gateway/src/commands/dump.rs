@@ -10,7 +10,9 @@ use crate::limits::PROGRAM_CHANGED_BYTES_MAX;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, write_outcome};
 use bytes::Bytes;
-use flotilla_kv::limits::{PROGRAM_BUDGET_BYTES, PROGRAM_BUDGET_PARTS, PROGRAM_CHANGED_ROWS_MAX};
+use flotilla_kv::limits::{
+    PROGRAM_BUDGET_BYTES, PROGRAM_BUDGET_PARTS, PROGRAM_CHANGED_ROWS_MAX, WHOLE_BYTES_MAX,
+};
 use flotilla_kv::types::dump::DumpOperation;
 use flotilla_kv::types::elements::{BuiltRows, build};
 use flotilla_kv::{CollectionChange, Command, Content, Lifetime, Slice, Step, Typed};
@@ -221,13 +223,18 @@ struct CheckedPayload {
 impl CheckedPayload {
     /// Returns `true` if the value may fit into one request.
     fn is_small(&self) -> bool {
-        self.items <= PROGRAM_CHANGED_ROWS_MAX && self.bytes <= PROGRAM_CHANGED_BYTES_MAX
+        let bytes_max = if self.kind == Kind::String {
+            WHOLE_BYTES_MAX
+        } else {
+            PROGRAM_CHANGED_BYTES_MAX
+        };
+        self.items <= PROGRAM_CHANGED_ROWS_MAX && self.bytes <= bytes_max
     }
 
     fn add(&mut self, call: &Call<'_>, element: Element) -> Result<(), Refused> {
         let (total, longest) = element.sizes();
-        if longest > call.node.options.value_bytes_max {
-            return Err(call.refuse_value("value", longest));
+        if longest > call.whole_bytes_max() {
+            call.check_value(self.kind.name(), "value", longest)?;
         }
         self.items += element.items();
         self.bytes += total;

@@ -13,7 +13,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
 
 fn pfadd(call: &mut Call<'_>) -> Outcome {
     let elements = call.rest(2);
-    let bytes_max = call.node.options.value_bytes_max as u64;
+    let bytes_max = call.whole_bytes_max() as u64;
     if call.allows_pieces() {
         return call.operate(HyperLogLogOperation::AddToPieces { elements, bytes_max });
     }
@@ -21,6 +21,6 @@ fn pfadd(call: &mut Call<'_>) -> Outcome {
 }
 
 fn pfmerge(call: &mut Call<'_>) -> Outcome {
-    let bytes_max = call.node.options.value_bytes_max as u64;
+    let bytes_max = call.whole_bytes_max() as u64;
     call.operate(HyperLogLogOperation::Merge { bytes_max })
 }

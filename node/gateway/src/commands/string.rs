@@ -278,7 +278,7 @@ fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
 
 fn append(call: &mut Call<'_>) -> Outcome {
     let value = call.slice(2);
-    let bytes_max = call.node.options.value_bytes_max as u64;
+    let bytes_max = call.string_bytes_max();
     if call.allows_pieces() {
         return call.operate(SubstringOperation::Append { value, bytes_max });
     }
@@ -303,7 +303,7 @@ fn getrange(call: &mut Call<'_>) -> Outcome {
 fn setrange(call: &mut Call<'_>) -> Outcome {
     let offset = u64::try_from(call.integer(2)?).map_err(|_| "ERR offset is out of range")?;
     let value = call.slice(3);
-    let bytes_max = call.node.options.value_bytes_max as u64;
+    let bytes_max = call.string_bytes_max();
     if call.allows_pieces() {
         return call.operate(SubstringOperation::SetRange {
             offset,

@@ -239,6 +239,7 @@ fn exec_part(
     if parts.iter().any(|part| matches!(part.target, Target::Keys(_))) {
         exec.target = Target::Keys(exec.routing_key().clone());
     }
+    exec.needs_program = parts.iter().any(|part| part.needs_program);
     exec.may_span_ranges |= parts.iter().any(|part| part.may_span_ranges);
     Ok(exec)
 }
@@ -257,8 +258,12 @@ fn flush_part(
         bytes_max: bytes_max as u64,
         is_pipeline: false,
     };
+    let has_long_string = actions
+        .iter()
+        .filter_map(Action::as_request)
+        .any(|part| part.needs_program);
     // A range installs these changes on its worker, because no other thread can apply a flush.
-    if cost::of_command(&exec) > COST_MAX {
+    if cost::of_command(&exec) > COST_MAX || has_long_string {
         return Err(
             "EXECABORT too many writes follow FLUSHDB or FLUSHALL: nothing was changed; send them after EXEC"
                 .into(),

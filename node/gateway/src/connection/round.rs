@@ -74,7 +74,7 @@ impl Role {
     /// Returns the role of the command `spec`, which needs `work`.
     pub(super) fn of(spec: &Spec, work: &Work) -> Role {
         match work {
-            Work::One(part, _) if part.estimate.is_some() => Role::Step {
+            Work::One(part, _) if part.estimate.is_some() && !part.needs_program => Role::Step {
                 is_slow: part.kind == Kind::Read && !spec.flags.contains(&"fast"),
                 is_partial: spec.group == "bitmap"
                     || matches!(

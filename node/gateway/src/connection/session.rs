@@ -23,16 +23,17 @@ use crate::diagnostics::meters::TimedCall;
 use crate::fairness::large_values::{SMALL_BYTES_MAX, ValueTurn};
 use crate::fairness::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
 use crate::limits::{
-    ALLOWANCE_BYTES, ANNOUNCED_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES,
-    KEPT_OUTPUT_BYTES, MODERATE_COMMAND_BYTES, OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
-    STALL_TIMEOUT,
+    ALLOWANCE_BYTES, ANNOUNCED_BYTES_MAX, BULK_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX,
+    KEPT_BUFFER_BYTES, KEPT_OUTPUT_BYTES, MODERATE_COMMAND_BYTES, OUTPUT_BYTES_SOFT,
+    OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES, STALL_TIMEOUT,
 };
 use crate::login::Login;
 use crate::node::Node;
-use crate::protocol::codec::{Decoder, INVALID_BULK_LENGTH, ProtocolError};
-use crate::protocol::refusal::{CLOSING, is_refusal};
+use crate::protocol::codec::{Decoder, DiscardReason, INVALID_BULK_LENGTH, ProtocolError};
+use crate::protocol::refusal::{CLOSING, OVERLOADED, is_refusal};
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::spec::Spec;
+use crate::value_limit::ValueLimit;
 use flotilla_router::sharing::UserLink;
 
 use crate::memory::{Turn, UPLOAD_STALLED_AFTER};
@@ -159,9 +160,9 @@ impl Session {
             held: HeldReads::default(),
             sink,
             user_link: UserLink::new(node.options.memory.sharing.clone(), state.client.id),
+            decoder: Decoder::new(ValueLimit::of_received(&node).bytes),
             node,
             state,
-            decoder: Decoder::default(),
             last_command: None,
             last_id: None,
             input: BytesMut::new(),
@@ -269,6 +270,11 @@ impl Session {
             // Buffered commands may have been waiting for the turn.
             self.state.client.wake.notify_one();
         }
+    }
+
+    /// Returns `true` if the connection receives or sends a long value, each step of which can take milliseconds.
+    pub(crate) fn is_transferring_long_value(&self) -> bool {
+        self.decoder.awaits_long_argument() || self.decoder.is_discarded() || self.out_sent > BULK_BYTES_MAX
     }
 
     /// Returns `true` if the connection has stopped reading although the client may send more. A client that
@@ -434,7 +440,7 @@ impl Session {
     }
 
     /// Makes space in the input buffer, and returns how many bytes may be read into it. Returns 0 if memory has
-    /// become tight while the connection waited for input, so that the connection must not be read now.
+    /// become short while the connection waited for input, so that the connection must not be read now.
     pub(crate) fn prepare_read(&mut self) -> usize {
         let is_tight = self.node.options.memory.is_tight();
         if is_tight {
@@ -451,7 +457,16 @@ impl Session {
             READ_BYTES + self.decoder.wanted(length).min(ANNOUNCED_BYTES_MAX)
         };
         if !self.input.try_reclaim(READ_BYTES) {
-            self.move_input(length + wanted.max(length / 2));
+            let growth = wanted.max(length / 2);
+            // Turns do not bound the memory of long arguments, so a few concurrent ones could fill the budget, and
+            // connections would then be closed.
+            if self.decoder.awaits_long_argument()
+                && !self.node.options.memory.admits(self.input_allocated, growth)
+            {
+                self.decoder.abandon_long_argument();
+                return 0;
+            }
+            self.move_input(length + growth);
         }
         let space = self.input.capacity() - length;
         // While memory is tight, a connection must not read far beyond its current command.
@@ -467,9 +482,12 @@ impl Session {
 
     /// Moves the buffered input into a new allocation of `capacity` bytes.
     fn move_input(&mut self, capacity: usize) {
-        let mut input = BytesMut::with_capacity(capacity);
-        input.extend_from_slice(&self.input);
-        self.input = input;
+        // Freeing a long buffer takes milliseconds too.
+        long_work::run(self.input_allocated > BULK_BYTES_MAX, || {
+            let mut input = BytesMut::with_capacity(capacity);
+            input.extend_from_slice(&self.input);
+            self.input = input;
+        });
         self.input_allocated = capacity;
     }
 
@@ -530,10 +548,12 @@ impl Session {
             let decoded = self.decoder.decode(&input, self.state.login.is_authenticated());
             self.lacks_input = matches!(decoded, Ok(None));
             match decoded {
+                Ok(None) if self.decoder.is_discarded() && self.discard(&mut input) => {}
                 Ok(None) => {
                     self.state.closing |= self.has_ended;
                     break;
                 }
+                Ok(Some(length)) if self.decoder.is_discarded() => self.remove_command(&mut input, length),
                 Ok(Some(length)) if self.is_large(&input, length) && !self.use_value_turn() => {
                     self.decoder.next()
                 }
@@ -551,6 +571,11 @@ impl Session {
         if left < buffered && self.input_allocated > KEPT_BUFFER_BYTES.max(4 * left) {
             self.move_input(left);
         }
+        self.finish_turn();
+    }
+
+    /// Writes the replies that are ready, sends the queued requests, and counts the connection's memory.
+    fn finish_turn(&mut self) {
         self.drain();
         if self.input.is_empty() {
             self.pipeline.note_input_empty();
@@ -569,12 +594,49 @@ impl Session {
         let items = self.decoder.arguments(input).len() + self.state.subscriptions.len();
         let is_long = items > SHORT_ITEMS_MAX || length > SHORT_BYTES_MAX;
         long_work::run(is_long, || self.execute(input));
-        if !self.has_postponed() {
-            input.advance(length);
-            self.overdue_bytes = self.overdue_bytes.saturating_sub(length);
-        }
-        self.decoder.next();
+        let removed = if self.has_postponed() { 0 } else { length };
+        self.remove_command(input, removed);
         self.pipeline.note_unsent(self.out.len());
+    }
+
+    /// Removes `length` bytes of the decoded command from `input`, and resets the decoder.
+    #[inline]
+    fn remove_command(&mut self, input: &mut BytesMut, length: usize) {
+        input.advance(length);
+        self.overdue_bytes = self.overdue_bytes.saturating_sub(length);
+        self.decoder.next();
+    }
+
+    /// Refuses a discarded command at once, and removes the received bytes of its long argument from `input`. Returns `true`
+    /// if there were any.
+    #[cold]
+    fn discard(&mut self, input: &mut BytesMut) -> bool {
+        if let Some(reason) = self.decoder.take_discard_reason() {
+            let error = match reason {
+                DiscardReason::TooLong(bytes) => self.length_error(input, bytes),
+                DiscardReason::NoMemory => OVERLOADED.into(),
+            };
+            self.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
+            self.state.replies = self.state.replies.of_next();
+            self.state.fail_transaction();
+            self.reply_error(&error.0);
+        }
+        let discarded = self.decoder.discard(input);
+        self.overdue_bytes = self.overdue_bytes.saturating_sub(discarded);
+        discarded > 0
+    }
+
+    /// Returns the error for the command at the front of `input`, whose long arguments have `bytes` bytes.
+    fn length_error(&self, input: &[u8], bytes: usize) -> Refused {
+        let arguments = self.decoder.arguments(input);
+        let found = arguments.iter().next().and_then(table::find);
+        let spec = &found.map_or(&UNKNOWN_COMMAND, |at| COMMANDS[at]).spec;
+        let limit = if spec.name == "restore" {
+            ValueLimit::of_received(&self.node)
+        } else {
+            ValueLimit::of(&self.node, spec.group)
+        };
+        limit.refuse(&self.node, (self.address(), spec.name), "argument", bytes)
     }
 
     /// Returns `true` if the command that was parsed last must stay in the input buffer.
@@ -695,7 +757,9 @@ impl Session {
         self.out_sent += bytes;
         self.pipeline.note_read(bytes);
         if !self.may_keep_output(self.out_sent + self.out.capacity()) && self.out.len() <= self.out_sent / 4 {
-            self.out = BytesMut::from(&self.out[..]);
+            long_work::run(self.out_sent > BULK_BYTES_MAX, || {
+                self.out = BytesMut::from(&self.out[..]);
+            });
             self.out_sent = 0;
         } else if self.out.is_empty() {
             self.out_sent = 0;
@@ -721,7 +785,7 @@ impl Session {
             .fetch_add(1, Ordering::Relaxed);
         if *error.0 == *INVALID_BULK_LENGTH.as_bytes() && self.node.long_value_log.admits() {
             let client = self.address();
-            tracing::warn!(%client, "refused a value whose length is invalid or far above limits.value_bytes_max");
+            tracing::warn!(%client, "refused a value whose length is invalid or above 512 MiB");
         }
         self.close_with(&[b"ERR Protocol error: ", &error.0[..]].concat());
     }

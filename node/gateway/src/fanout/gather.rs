@@ -9,7 +9,7 @@ use super::draw::Draw;
 use super::flush::Flush;
 use super::keyspace::Info;
 use super::listing::{KeyList, Walk, row_bytes};
-use super::reading::{DISTURBED, MultiKeyRead, TOO_LONG};
+use super::reading::{BEYOND_PROGRAM, DISTURBED, MultiKeyRead, TOO_LONG};
 use super::watch::Watch;
 use crate::database::visibility::Visibility;
 use crate::limits::GATHERED_BYTES_MAX;
@@ -193,6 +193,7 @@ impl Gather {
                 let next = reading.take(part, values, service);
                 next.unwrap_or_else(|text| self.fail(Problem::Other(text)))
             }
+            (Join::Reading(_), Answer::Tree(_)) => self.fail(Problem::Other(BEYOND_PROGRAM)),
             (Join::Count(tallies), answer) => tallies[part].take(answer),
             (Join::Keys(list), Answer::Page(page)) => list.take(part, page),
             (Join::Flush(flush), answer) => flush.take(part, answer),

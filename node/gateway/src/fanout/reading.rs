@@ -10,6 +10,8 @@
 //! If a key has changed meanwhile, the command reads all keys again in one transaction, which locks them. It fails if it
 //! exceeds the limits of a transaction.
 //!
+//! If a string is too long for the answer of a range, a program reads all keys again.
+//!
 //! A key that the command names several times is read once. Inside a transaction or a script, all keys are read in one step.
 
 use crate::limits::{GATHERED_BYTES_MAX, LOOK_NAMES_BYTES_MAX, PAYLOAD_BYTES_MAX};
@@ -17,6 +19,7 @@ use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_kv::limits::{LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_RANGES_MAX};
+use flotilla_kv::point_read::is_in_pieces;
 use flotilla_kv::record::Record;
 use flotilla_kv::{MultiGet, Query, Slice};
 use flotilla_router::service::{Estimate, Kind, Request, Service, Target};
@@ -47,6 +50,8 @@ pub(crate) struct MultiKeyRead {
     stage: Stage,
     /// Whether a key of a long command had no version, so that it may have come and gone unnoticed.
     lacks_version: bool,
+    /// Whether a range has returned only the head of a string.
+    has_long_string: bool,
 }
 
 /// The requests that a `MultiKeyRead` has in flight.
@@ -64,6 +69,8 @@ enum Stage {
     After,
     /// One transaction reads all keys.
     Locking,
+    /// One program reads all keys.
+    Program,
 }
 
 /// The progress of reading the command's keys from one range.
@@ -100,6 +107,9 @@ pub(crate) const TOO_LONG: &str =
 /// The error for a command whose keys have changed while it read them, and that is too large to lock them.
 pub(super) const DISTURBED: &str = "REFUSED TRYAGAIN the keys may have changed while they were read, and the command has too \
      many keys or ranges to lock them: nothing was changed; try again, or request fewer keys";
+/// The error for a command whose program has exceeded a limit.
+pub(super) const BEYOND_PROGRAM: &str =
+    "ERR the values exceed 64 MiB, limits.client_bytes or the request timeout: read long strings with GET";
 const NO_ANSWER: &str =
     "ERR this node cannot decode the range's answer: check that all nodes run the same version";
 
@@ -122,6 +132,7 @@ impl MultiKeyRead {
             state_bytes: arguments.len() * size_of::<(u32, u32)>(),
             stage: Stage::Step,
             lacks_version: false,
+            has_long_string: false,
         };
         for (group, mut places) in groups {
             places.sort_unstable_by_key(|at| arguments.get(*at));
@@ -180,7 +191,9 @@ impl MultiKeyRead {
         let is_read = |range: &RangeRead| range.done == range.keys.len();
         let is_unchanged = |range: &RangeRead| range.digests[0] == range.digests[1];
         let stage = match self.stage {
-            Stage::Step | Stage::Locking => return Ok(Vec::new()),
+            Stage::Step | Stage::Program => return Ok(Vec::new()),
+            _ if self.has_long_string => Stage::Program,
+            Stage::Locking => return Ok(Vec::new()),
             Stage::Short if self.ranges.iter().all(is_read) => return Ok(Vec::new()),
             Stage::Short => Stage::Before,
             Stage::Before if !self.lacks_version => Stage::Values,
@@ -199,6 +212,9 @@ impl MultiKeyRead {
         self.ranges.iter_mut().for_each(|range| range.done = 0);
         if stage == Stage::Locking {
             return vec![self.locking_part()];
+        }
+        if stage == Stage::Program {
+            return vec![self.program_part()];
         }
         self.ranges
             .iter()
@@ -232,7 +248,7 @@ impl MultiKeyRead {
         answers: Vec<Option<Bytes>>,
         service: &dyn Service,
     ) -> Result<Option<Request>, &'static str> {
-        if self.stage == Stage::Locking {
+        if matches!(self.stage, Stage::Locking | Stage::Program) {
             return self.take_locked(answers).map(|()| None);
         }
         let range = &mut self.ranges[at];
@@ -271,7 +287,17 @@ impl MultiKeyRead {
         part.with_answer_bytes(if values { answer_bytes } else { 0 })
     }
 
-    /// Replaces the values of all ranges with the answer of the transaction.
+    /// Returns the request that reads all keys in one program.
+    fn program_part(&self) -> Request {
+        let keys = self.ranges.iter().flat_map(RangeRead::names).collect();
+        let first = &self.ranges[0];
+        let target = Target::Keys(Bytes::copy_from_slice(first.name(0)));
+        let mut part = Request::in_group(first.group, target, Kind::Read, Query::GetMany { keys }.encode());
+        part.needs_program = true;
+        part.with_answer_bytes(GATHERED_BYTES_MAX)
+    }
+
+    /// Replaces the values of all ranges with the answer of the transaction or the program.
     fn take_locked(&mut self, answers: Vec<Option<Bytes>>) -> Result<(), &'static str> {
         if answers.len() != self.key_count() {
             return Err(NO_ANSWER);
@@ -287,7 +313,9 @@ impl MultiKeyRead {
     /// Records `answers` for the next keys of the range with index `at`.
     fn store(&mut self, at: usize, answers: Vec<Option<Bytes>>) -> Result<(), &'static str> {
         let range = &mut self.ranges[at];
+        let has_rows = self.values && !matches!(self.stage, Stage::Step | Stage::Program);
         for answer in answers {
+            self.has_long_string |= has_rows && answer.as_deref().is_some_and(is_in_pieces);
             let found = answer.map(|bytes| FoundValue::read(bytes, self.stage, self.values));
             let found = found.map(|found| found.ok_or(NO_ANSWER)).transpose()?;
             let key = &mut range.keys[range.done];
@@ -422,7 +450,7 @@ impl FoundValue {
     fn read(bytes: Bytes, stage: Stage, values: bool) -> Option<FoundValue> {
         let value = if !values {
             None
-        } else if stage == Stage::Step {
+        } else if matches!(stage, Stage::Step | Stage::Program) {
             Some(bytes)
         } else {
             let record = Record::decode(bytes)?;

@@ -6,8 +6,9 @@
 
 use crate::limits::{
     ARGUMENTS_MAX, ARGUMENTS_MAX_UNAUTHENTICATED, BULK_BYTES_MAX, BULK_BYTES_MAX_UNAUTHENTICATED,
-    COMMAND_BYTES_MAX, LINE_BYTES_MAX,
+    COMMAND_BYTES_MAX, LINE_BYTES_MAX, LONG_BULK_BYTES_MAX,
 };
+use bytes::BytesMut;
 use flotilla_kv::number;
 use std::borrow::Cow;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use std::ops::Range;
 /// The maximum size of one command from an unauthenticated client, in bytes.
 const COMMAND_BYTES_MAX_UNAUTHENTICATED: usize = BULK_BYTES_MAX_UNAUTHENTICATED + (4 << 10);
 
-/// The error for an argument whose length is malformed, or exceeds `BULK_BYTES_MAX`.
+/// The error for an argument whose length is malformed, or exceeds `LONG_BULK_BYTES_MAX`.
 pub(crate) const INVALID_BULK_LENGTH: &str = "invalid bulk length";
 
 /// An error after which the rest of the input cannot be parsed. The gateway sends the error and closes the
@@ -61,7 +62,19 @@ impl<'a> Arguments<'a> {
     }
 }
 
+/// The reason why a command is discarded as it arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DiscardReason {
+    /// The long arguments have at least this many bytes, which exceeds their limit.
+    TooLong(usize),
+    /// The node has no memory for the rest of a long argument.
+    NoMemory,
+}
+
 /// An incremental parser that decodes one command at a time.
+///
+/// A command whose long arguments cannot be kept is parsed to its end without them. Most clients read no reply before they
+/// have sent the whole command, so they would see only a broken connection if the node closed it.
 #[derive(Default)]
 pub(crate) struct Decoder {
     /// The positions of the arguments parsed so far.
@@ -75,9 +88,79 @@ pub(crate) struct Decoder {
     at: usize,
     /// The unquoted arguments of an inline command.
     inline: Option<Vec<u8>>,
+    /// The total length that the long arguments of a command may have.
+    long_bytes_max: usize,
+    /// The total length of the long arguments that are kept.
+    long_bytes: usize,
+    /// Whether the command has lost an argument, so that it must not be executed.
+    is_discarded: bool,
+    /// The reason for that, until [`Self::take_discard_reason`] has returned it.
+    discard_reason: Option<DiscardReason>,
+    /// The number of bytes at `at` that [`Self::discard`] must still remove.
+    unwanted: usize,
 }
 
 impl Decoder {
+    /// Returns a decoder that keeps up to `long_bytes_max` bytes of long arguments for each command.
+    pub(crate) fn new(long_bytes_max: usize) -> Decoder {
+        Decoder {
+            long_bytes_max,
+            ..Decoder::default()
+        }
+    }
+
+    /// Removes the bytes of a discarded argument from `buffer`, and returns their number. Unless that is 0, call `decode`
+    /// again.
+    #[inline]
+    pub(crate) fn discard(&mut self, buffer: &mut BytesMut) -> usize {
+        if self.unwanted == 0 {
+            return 0;
+        }
+        let count = self.unwanted.min(buffer.len() - self.at);
+        buffer.copy_within(self.at + count.., self.at);
+        buffer.truncate(buffer.len() - count);
+        self.unwanted -= count;
+        count
+    }
+
+    /// Returns `true` if the current command has lost an argument, so that it must not be executed.
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.is_discarded
+    }
+
+    /// Returns the reason why the current command is discarded, once for each such command. It is available before
+    /// `decode` completes that command.
+    pub(crate) fn take_discard_reason(&mut self) -> Option<DiscardReason> {
+        self.discard_reason.take()
+    }
+
+    /// Returns `true` if a long argument is being received.
+    pub(crate) fn awaits_long_argument(&self) -> bool {
+        self.bulk.is_some_and(|length| length > BULK_BYTES_MAX)
+    }
+
+    /// Discards the long argument that is being received, because there is no memory for it.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless [`Self::awaits_long_argument`] returns `true`.
+    pub(crate) fn abandon_long_argument(&mut self) {
+        assert!(self.awaits_long_argument());
+        let length = self.bulk.take().expect("an argument is being received");
+        self.long_bytes -= length;
+        self.skip_argument(length, DiscardReason::NoMemory);
+    }
+
+    /// Leaves out the argument of `length` bytes that begins at `at`.
+    fn skip_argument(&mut self, length: usize, reason: DiscardReason) {
+        if !self.is_discarded {
+            self.discard_reason = Some(reason);
+        }
+        self.is_discarded = true;
+        self.unwanted = length + 2;
+        self.missing = self.missing.map(|missing| missing - 1);
+    }
+
     /// Continues to parse `buffer`, which must start with the current command. Returns the command's length
     /// in bytes once it is complete, and `None` if more input is needed. Stricter limits apply unless the
     /// client is `trusted`, that is, authenticated.
@@ -117,7 +200,7 @@ impl Decoder {
                 return Ok(None);
             }
         }
-        Ok(Some(self.at))
+        Ok((self.unwanted == 0).then_some(self.at))
     }
 
     /// Returns the arguments of the command that `decode` has completed.
@@ -136,12 +219,15 @@ impl Decoder {
         self.bulk = None;
         self.at = 0;
         self.inline = None;
+        self.long_bytes = 0;
+        self.is_discarded = false;
     }
 
     /// Returns how many bytes of the current argument are still missing if the buffer holds `buffered` bytes.
     pub(crate) fn wanted(&self, buffered: usize) -> usize {
-        self.bulk
-            .map_or(0, |length| (self.at + length + 2).saturating_sub(buffered))
+        self.bulk.map_or(self.unwanted, |length| {
+            (self.at + length + 2).saturating_sub(buffered)
+        })
     }
 
     fn decode_header(&mut self, buffer: &[u8], trusted: bool) -> Result<bool, ProtocolError> {
@@ -163,6 +249,7 @@ impl Decoder {
     fn decode_argument(&mut self, buffer: &[u8], trusted: bool) -> Result<bool, ProtocolError> {
         let length = match self.bulk {
             Some(length) => length,
+            None if self.unwanted > 0 => return Ok(false),
             None => match self.decode_length(buffer, trusted)? {
                 Some(length) => length,
                 None => return Ok(false),
@@ -189,13 +276,22 @@ impl Decoder {
             return Err(ProtocolError(error.into()));
         }
         let length = number::parse(&line[1..]).and_then(|length| usize::try_from(length).ok());
-        let Some(length) = length.filter(|length| *length <= BULK_BYTES_MAX) else {
+        let Some(length) = length.filter(|length| *length <= LONG_BULK_BYTES_MAX) else {
             return broken(INVALID_BULK_LENGTH);
         };
         if length > BULK_BYTES_MAX_UNAUTHENTICATED && !trusted {
             return broken("unauthenticated bulk length");
         }
-        if end + length > COMMAND_BYTES_MAX {
+        if length > BULK_BYTES_MAX {
+            let total = self.long_bytes + length;
+            if self.is_discarded || total > self.long_bytes_max {
+                self.at = end;
+                self.skip_argument(length, DiscardReason::TooLong(total));
+                return Ok(None);
+            }
+            self.long_bytes = total;
+        }
+        if end + length > COMMAND_BYTES_MAX + self.long_bytes {
             return broken("too big command");
         }
         self.at = end;
@@ -369,7 +465,7 @@ mod tests {
             (b"*99999999\r\n", true, "invalid multibulk length"),
             (b"*1\r\n:1\r\n", true, "expected '$', got ':'"),
             (b"*1\r\n$-1\r\n", true, "invalid bulk length"),
-            (b"*1\r\n$99999999\r\n", true, "invalid bulk length"),
+            (b"*1\r\n$999999999\r\n", true, "invalid bulk length"),
             (b"*1\r\n$1x\r\n", true, "invalid bulk length"),
             (b"*11\r\n", false, "unauthenticated multibulk length"),
             (b"*1\r\n$16385\r\n", false, "unauthenticated bulk length"),
@@ -394,6 +490,31 @@ mod tests {
         }
         input.extend_from_slice(b"$16\r\n");
         assert_eq!(feed(&[&input], true).1.as_deref(), Some("too big command"));
+    }
+
+    #[test]
+    fn a_discarded_argument_is_reported_once_and_the_next_command_is_intact() {
+        let length = BULK_BYTES_MAX + 1;
+        for (long_bytes_max, reason) in [
+            (0, DiscardReason::TooLong(length)),
+            (length, DiscardReason::NoMemory),
+        ] {
+            let mut decoder = Decoder::new(long_bytes_max);
+            let mut buffer = BytesMut::from(format!("*3\r\n$3\r\nSET\r\n${length}\r\nv").as_bytes());
+            assert_eq!(decoder.decode(&buffer, true).ok(), Some(None));
+            if decoder.awaits_long_argument() {
+                decoder.abandon_long_argument();
+            }
+            assert_eq!(decoder.take_discard_reason(), Some(reason));
+            assert_eq!(decoder.discard(&mut buffer), 1);
+            buffer.resize(buffer.len() + length - 1, b'v');
+            buffer.extend_from_slice(b"\r\n$2\r\nNX\r\nPING\r\n");
+            assert_eq!(decoder.decode(&buffer, true).ok(), Some(None));
+            assert_eq!(decoder.discard(&mut buffer), length + 1);
+            let end = decoder.decode(&buffer, true).ok().flatten().unwrap();
+            assert!(decoder.is_discarded() && decoder.take_discard_reason().is_none());
+            assert_eq!(&buffer[end..], b"PING\r\n");
+        }
     }
 
     #[test]

@@ -85,6 +85,8 @@ impl<'a> Reply<'a> {
     /// Writes a bulk string, which is `$length` followed by the bytes.
     pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         self.header(b'$', bytes.len());
+        // Without room for its end, a long string would be copied again into a buffer of twice its size.
+        self.out.reserve(bytes.len() + 2);
         self.out.put_slice(bytes);
         self.out.put_slice(b"\r\n");
     }

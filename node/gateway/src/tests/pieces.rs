@@ -99,3 +99,81 @@ fn commands_on_whole_values_assemble_the_pieces() {
         );
     }
 }
+
+/// Returns the command with these `words`, in which `@` stands for `value`.
+fn with_value(words: &str, value: &str) -> String {
+    let bulk = |word| {
+        if word == "@" {
+            format!("${}\r\n{value}\r\n", value.len())
+        } else {
+            format!("${}\r\n{word}\r\n", str::len(word))
+        }
+    };
+    format!(
+        "*{}\r\n{}",
+        words.split(' ').count(),
+        words.split(' ').map(bulk).collect::<String>()
+    )
+}
+
+fn with_long_strings(memory_bytes: usize) -> Rig {
+    Rig::new(RespOptions {
+        value_bytes_max: 512 << 20,
+        memory: crate::memory::ClientMemory::new(memory_bytes),
+        request_timeout: Duration::from_secs(60),
+        ..RespOptions::default()
+    })
+}
+
+#[test]
+fn a_string_beyond_one_entry_is_written_and_read_in_pieces() {
+    let mut rig = with_long_strings(256 << 20);
+    let value = "0123456789".repeat(1_700_000);
+    let bulk = format!("${}\r\n{value}\r\n", value.len());
+    assert_eq!(rig.send(&with_value("SET a @ EX 100", &value)), "+OK\r\n");
+    assert!(rig.send("MGET z a\n") == format!("*2\r\n$-1\r\n{bulk}"));
+    assert_eq!(rig.send(&with_value("APPEND a @", &value)), ":34000000\r\n");
+    assert!(rig.send("GETRANGE a 17000000 -1\nPERSIST a\n") == format!("{bulk}:1\r\n"));
+    let queued = with_value("SET z @", &value[..9 << 20]);
+    assert!(
+        rig.send(&format!("MULTI\n{queued}EXEC\n"))
+            .ends_with("*1\r\n+OK\r\n")
+    );
+    assert!(
+        rig.send("GETDEL z\nEXISTS z\n")
+            .ends_with(&format!("{}\r\n:0\r\n", &value[..9 << 20]))
+    );
+    assert!(rig.service.longest_answer() < 2 << 20);
+}
+
+#[test]
+fn an_argument_that_is_too_long_is_refused_before_it_arrives() {
+    let mut rig = with_long_strings(256 << 20);
+    let reply = rig.send("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$70000000\r\n");
+    let limit = "the limit is 67108864 bytes (a quarter of limits.client_bytes)";
+    assert_eq!(
+        reply,
+        format!("-ERR argument too long: 70000000 bytes, but {limit}\r\n")
+    );
+}
+
+#[test]
+fn an_argument_that_is_too_long_is_refused_and_the_connection_continues() {
+    let mut rig = with_long_strings(64 << 20);
+    let value = "v".repeat((16 << 20) + 1);
+    for (words, length, source) in [
+        ("SET a @ EX 9", value.len(), "a quarter of limits.client_bytes"),
+        ("RPUSH a @", value.len(), "for hashes and lists"),
+        ("HSET a f @", (14 << 20) + 1, "for hashes and lists"),
+        ("SADD a @", (8 << 20) + 1, "for this command"),
+    ] {
+        let reply = rig.send(&format!(
+            "MULTI\n{}EXEC\nEXISTS a\n",
+            with_value(words, &value[..length])
+        ));
+        assert!(
+            reply.contains(source) && reply.contains("EXECABORT") && reply.ends_with(":0\r\n"),
+            "{reply}"
+        );
+    }
+}

@@ -8,8 +8,9 @@
 //! The first byte of the head's own fields is the logarithm of the size of a piece. A *note* may follow it, in which a
 //! data type keeps a summary of the string's bytes. Every write of those bytes deletes the note.
 //!
-//! SET stores a whole string if one row can hold it, because that is the fastest form to write and to read at once. A
-//! long string is divided when a command first changes a part of it. Only commands of `ATOMIC_LEVEL` and programs
+//! SET stores a whole string up to `WHOLE_BYTES_MAX`, because that is the fastest form to write and to read at once. Such
+//! a string is divided when a command first changes a part of it. A longer one is written and read by a program, which
+//! stages and fetches its pieces, so no log entry or message grows with it. Only commands of `ATOMIC_LEVEL` and programs
 //! divide strings, so older log entries keep their effect. Every command can read both forms.
 
 use super::map::Collection;
@@ -199,19 +200,25 @@ impl<'c> OpenString<'c> {
     /// Fills `out`, which must have only zeros, with the bytes from `offset` on. Those beyond the end stay zero.
     pub(crate) fn read_into(&self, offset: usize, out: &mut [u8]) -> Result<(), Failure> {
         self.spend(out.len())?;
+        self.copy_into(offset, out);
+        Ok(())
+    }
+
+    fn copy_into(&self, offset: usize, out: &mut [u8]) {
         self.scan_uncharged(offset..offset + out.len(), &mut |at, bytes| {
             out[at - offset..][..bytes.len()].copy_from_slice(bytes);
             ControlFlow::Continue(())
         });
-        Ok(())
     }
 
     /// Returns `prefix`, followed by the bytes in `range`.
     pub(crate) fn read_after(&self, prefix: &[u8], range: Range<usize>) -> Result<Bytes, Failure> {
         self.admit(range.len())?;
+        // An inline program must fail before it clears a long buffer on a thread that serves connections.
+        self.spend(range.len())?;
         let mut out = vec![0; prefix.len() + range.len()];
         out[..prefix.len()].copy_from_slice(prefix);
-        self.read_into(range.start, &mut out[prefix.len()..])?;
+        self.copy_into(range.start, &mut out[prefix.len()..]);
         Ok(out.into())
     }
 

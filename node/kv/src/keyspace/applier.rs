@@ -15,7 +15,9 @@ use super::state::{
 };
 use crate::answer::Failure;
 use crate::keyspace::segments::Spans;
-use crate::limits::{DEADLINE_MAX, POSTPONED_EXPIRY_MS, VALUE_BYTES_MAX};
+use crate::limits::{
+    DEADLINE_MAX, PIECE_BYTES, POSTPONED_EXPIRY_MS, STRING_BYTES_MAX, VALUE_BYTES_MAX, WHOLE_BYTES_MAX,
+};
 use crate::operands::Lifetime;
 use crate::record::Record;
 use bytes::Bytes;
@@ -232,12 +234,33 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     pub(crate) fn write(&mut self, found: &KeyLookup, deadline: Option<u64>, parts: &[&[u8]]) {
         debug_assert!(deadline.is_none_or(|deadline| deadline <= DEADLINE_MAX));
+        if self.needs_pieces(parts.iter().map(|part| part.len()).sum()) {
+            return self.write_pieces(found, deadline, parts);
+        }
         self.record_expiry(found);
         self.counters.version += 1;
         self.discard_members(found);
         let record = Record::encode(self.counters.version, deadline, parts);
         self.record_put(found.key(), &record);
         self.replace(found, deadline, record);
+    }
+
+    /// Returns `true` if a string of `length` bytes is written in pieces. Gateways run the command for such a string as a
+    /// program, so no log entry changes its effect.
+    fn needs_pieces(&self, length: usize) -> bool {
+        length > WHOLE_BYTES_MAX && self.budget.is_program()
+    }
+
+    /// Fails if `value` is too long to be written as a key's string, or if a program has no memory for its pieces.
+    pub(crate) fn check_value(&self, value: &[u8]) -> Result<(), Failure> {
+        if !self.needs_pieces(value.len()) || value.len() as u64 > STRING_BYTES_MAX {
+            return check_length(value.len() as u64, VALUE_BYTES_MAX);
+        }
+        if self.state.reserve_rows(value.len() / PIECE_BYTES, value.len()) {
+            Ok(())
+        } else {
+            Err(self.budget.exhaust())
+        }
     }
 
     /// Records in the feeds that a key which is about to be written has expired, if it is not purged yet. It would
@@ -270,7 +293,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     /// Writes a value without a deadline, replacing any existing value.
     pub(crate) fn overwrite(&mut self, key: &[u8], value: &[u8]) {
-        if self.notices.is_on || self.is_in_feed(key) {
+        if self.notices.is_on || self.is_in_feed(key) || self.needs_pieces(value.len()) {
             return self.write(&self.find_charged(key, false), None, &[value]);
         }
         self.counters.version += 1;

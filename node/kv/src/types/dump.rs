@@ -9,8 +9,9 @@ use crate::collection::{Context, Effect, HasEffect, Interval, Operate, Outcome, 
 use crate::encoding::Slice;
 use crate::keyspace::change::{CollectionChange, Content};
 use crate::keyspace::event::Event;
-use crate::keyspace::head::{Kind, decode_head};
+use crate::keyspace::head::decode_head;
 use crate::keyspace::state::Direction;
+use crate::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::operands::Lifetime;
 use crate::tree::Tree;
 use bytes::Bytes;
@@ -63,6 +64,13 @@ impl Operate for DumpOperation<'_> {
             return Err("BUSYKEY Target key name already exists.".into());
         }
         match content {
+            // No log entry is long enough for such a string, and a program divides it into pieces.
+            Ok(Content::String(value))
+                if (VALUE_BYTES_MAX + 1..=STRING_BYTES_MAX).contains(&(value.0.len() as u64)) =>
+            {
+                context.require_program()?;
+                context.replace_string(key, Bytes::copy_from_slice(value.0));
+            }
             Ok(Content::String(value)) => {
                 context.save_string(key, Bytes::copy_from_slice(value.0), u64::MAX)?
             }
@@ -87,9 +95,6 @@ fn restore_collection(
     let (summary, body) = decode_head(change.head.0)
         .filter(|_| change.is_valid())
         .ok_or(Failure::Undecodable)?;
-    if summary.kind == Kind::String {
-        return Err(Failure::Undecodable);
-    }
     let mut collection = context.create(key, summary.kind);
     let members = change
         .members

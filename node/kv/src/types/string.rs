@@ -21,7 +21,6 @@ use crate::info::{CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::{Applier, check_length};
 use crate::keyspace::event::Event;
 use crate::keyspace::state::State;
-use crate::limits::VALUE_BYTES_MAX;
 use crate::operands::{Expect, Lifetime, Operation};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -350,7 +349,7 @@ impl StringCommand<'_> {
 
 impl<S: State + ?Sized> Applier<'_, S> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<Bytes, Failure> {
-        check_length(value.len() as u64, VALUE_BYTES_MAX)?;
+        self.check_value(value)?;
         self.overwrite(key, value);
         Ok(answer::done())
     }
@@ -368,7 +367,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         } else {
             found
         };
-        check_length(value.len() as u64, VALUE_BYTES_MAX)?;
+        self.check_value(value)?;
         let deadline = self.deadline(lifetime, found.deadline())?;
         let holds = condition.holds(found.live.is_some());
         if holds {
@@ -409,7 +408,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
     fn put_many(&mut self, pairs: &[(Slice<'_>, Slice<'_>)], absent: bool) -> Result<Bytes, Failure> {
         for (_, value) in pairs {
-            check_length(value.0.len() as u64, VALUE_BYTES_MAX)?;
+            self.check_value(value.0)?;
         }
         if absent
             && pairs
@@ -474,7 +473,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         value: Option<&[u8]>,
         lifetime: Lifetime,
     ) -> Result<Bytes, Failure> {
-        check_length(value.map_or(0, <[u8]>::len) as u64, VALUE_BYTES_MAX)?;
+        self.check_value(value.unwrap_or_default())?;
         let compares_value = matches!(expect, Expect::Value(_));
         let found = self.find_charged(key, compares_value);
         let found = if compares_value {
@@ -501,7 +500,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         for operation in operations {
             if let Operation::Put(_, value) = operation {
-                check_length(value.0.len() as u64, VALUE_BYTES_MAX)?;
+                self.check_value(value.0)?;
             }
         }
         for operation in operations {

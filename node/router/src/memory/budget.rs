@@ -17,7 +17,8 @@ pub const ALLOWANCE_BYTES: usize = 256 << 10;
 /// fill the budget with their buffers, and ordinary commands would all write to its counters.
 pub(super) const SMALL_BYTES: usize = 64 << 10;
 
-/// The part of the budget that permits one more turn at a time. Half of it exceeds the largest command or reply.
+/// The part of the budget that permits one more turn at a time. Half of it exceeds the largest command or reply,
+/// except for long strings, which are refused if they do not fit.
 const TURN_BYTES: usize = 160 << 20;
 
 /// The memory that the clients of one node hold, and its limit.

@@ -8,6 +8,7 @@ use super::wire::ScriptCall;
 use crate::memory::Charge;
 use crate::service::Target;
 use bytes::Bytes;
+use flotilla_kv::answer::is_one_string;
 use flotilla_kv::cost::{repetition_bytes, repetition_bytes_of};
 use flotilla_kv::limits::{PROGRAM_CHANGED_BYTES_MAX, PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::{Allowance, DecodedStep, Workspace};
@@ -171,8 +172,8 @@ impl Limit {
             }
             Limit::Lifetime => {
                 return error(
-                    "ERR copying the collection took more than half of a time to live: nothing was changed, \
-                     extend the time to live first, or set it after the copy has returned"
+                    "ERR writing the large value took more than half of a time to live: nothing was changed, \
+                     extend the time to live first, or set it after the command has returned"
                         .into(),
                 );
             }
@@ -403,7 +404,8 @@ impl<'e, 's> Environment<'e, 's> {
         let answer = self.workspace.run(request);
         self.check_allowance()?;
         self.poll()?;
-        self.check_sizes(answer.len())?;
+        // One string has a limit of its own.
+        self.check_sizes(if is_one_string(&answer) { 0 } else { answer.len() })?;
         Ok(answer)
     }
 

@@ -76,7 +76,9 @@ impl Program for RequestProgram {
             .request
             .estimate
             .is_some_and(|estimate| estimate.cost <= INLINE_COST_MAX);
-        (is_short && self.request.payload.len() <= INLINE_BYTES_MAX).then_some(0)
+        // The estimate cannot know that a short request reads a long string.
+        let is_small = self.request.payload.len() <= INLINE_BYTES_MAX && !self.request.needs_program;
+        (is_short && is_small).then_some(0)
     }
 
     fn is_wanted(&self) -> bool {

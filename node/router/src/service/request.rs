@@ -38,6 +38,8 @@ pub struct Request {
     pub group: GroupId,
     /// Whether the keys lay in several groups then, or are not known yet, as for a SORT with a pattern.
     pub may_span_ranges: bool,
+    /// Whether the request reads or writes a string that is too long for a range's answer or log entry.
+    pub needs_program: bool,
     pub(crate) description: Description,
     /// The extent of the keys, once they have been listed.
     pub(super) extent: Option<Arc<KeyExtent>>,
@@ -74,6 +76,7 @@ impl Request {
             answer_bytes: 0,
             group: GroupId::META,
             may_span_ranges: false,
+            needs_program: false,
             target,
             kind,
             payload,

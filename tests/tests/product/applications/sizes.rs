@@ -74,12 +74,14 @@ impl Twins {
 }
 
 #[test]
-fn values_of_eight_mebibytes_work_and_refusals_are_logged_once() {
+fn the_longest_elements_work_and_refusals_are_logged_once() {
     let mut twins = Twins::start();
     let value = "v".repeat(8 << 20);
     twins.run(&"SET a @; GET a; HSET h f @; HGET h f; RPUSH l @; LMOVE l b LEFT LEFT; LPOP b; SADD s @; SPOP s; XADD x 1 f @; XRANGE x - +".replace('@', &value));
-    let line = format!("SET a v{value}");
-    let option = "limits.value_bytes_max";
+    let longest = "v".repeat(14 << 20);
+    twins.run(&"HSET h f @; HGET h f; RPUSH l @; LMOVE l b LEFT LEFT; LPOP b".replace('@', &longest));
+    let line = format!("HSET h f v{longest}");
+    let option = "for hashes and lists";
     (0..3).for_each(|_| assert!(reply(&mut twins.links[1], &line).unwrap_err().contains(option)));
     let warnings = || {
         std::fs::read_to_string(&twins.node().log)

@@ -155,8 +155,8 @@ fn limits(client: &Client) -> TestResult {
     const MIB: usize = 1 << 20;
     assert_rejected(client.sadd(&[b'k'; 4097], &["m"]), "key too long");
     assert_rejected(
-        client.rpush(b"long", &[vec![0; 8 * MIB + 1]]),
-        "limits.value_bytes_max",
+        client.rpush(b"long", &[vec![0; 14 * MIB + 1]]),
+        "for hashes and lists",
     );
     let result = client.rpush(b"long", &[vec![0; 16 * MIB]]);
     assert!(matches!(result, Err(Error::ValueTooLarge(_))), "{result:?}");

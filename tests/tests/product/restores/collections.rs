@@ -371,3 +371,25 @@ fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
     );
     site.fails("import --abort", 3, "no import");
 }
+
+#[test]
+fn a_string_beyond_one_entry_survives_backups_exports_and_imports() {
+    let flags = ["--storage-ring-bytes=128MiB", "--limits-value-bytes-max=512MiB"];
+    let site = Site::start(1, &flags);
+    let redis = &mut site.redis();
+    let value = "0123456789".repeat(1_700_000);
+    wait_until("long strings are available", || {
+        redis::cmd("SET").arg("long").arg(&value).exec(redis).is_ok()
+    });
+    site.ok("backup create r");
+    site.ok("export --file all.jsonl");
+    site.ok("export --file all.rdb");
+    for step in ["restore r --replace --yes", "import all.jsonl", "import all.rdb"] {
+        run(redis, "DEL long");
+        site.ok(step);
+        assert!(
+            run(redis, "GET long") == Value::BulkString(value.clone().into()),
+            "{step}"
+        );
+    }
+}

@@ -8,9 +8,10 @@ use crate::dispatch::task::{Class, Task};
 use crate::fairness::long_work::{self, SHORT_BYTES_MAX};
 use crate::fanout::part::payload_bytes;
 use crate::fanout::passes;
-use crate::limits::{JOINED_BYTES_MAX, PARTS_BITS, SEQUENTIAL_PIPELINES_MANY};
+use crate::limits::{BULK_BYTES_MAX, JOINED_BYTES_MAX, PARTS_BITS, SEQUENTIAL_PIPELINES_MANY};
 use crate::memory::{Account, Turn};
 use crate::protocol::shape::renderer;
+use flotilla_kv::answer::needs_program;
 use flotilla_kv::cost::COST_MAX;
 use flotilla_router::programs::Job;
 use flotilla_router::service::{Connection, Origin, Request};
@@ -85,6 +86,14 @@ fn read_bytes(part: &Request) -> usize {
     } else {
         0
     }
+}
+
+/// Returns `true` if `part` has changed nothing, because only a program can read one of its strings. A program can run only
+/// a request that names its keys, and only those have an estimate.
+fn has_met_long_string(part: &Request, outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Answered(answer) if needs_program(answer))
+        && !part.needs_program
+        && part.estimate.is_some()
 }
 
 impl Pipeline {
@@ -388,8 +397,18 @@ impl Pipeline {
         self.has_usual |= answer_bytes > 0;
         match answered {
             Unanswered::Task { bytes, .. } => self.deliver(number, bytes, outcome),
+            // The router has no such fallback for the requests on strings, because it would slow all of them.
+            Unanswered::Single(mut part) | Unanswered::Combinable(mut part)
+                if has_met_long_string(&part, &outcome) =>
+            {
+                part.needs_program = true;
+                self.send(number, Unanswered::Single(part));
+            }
             Unanswered::Single(part) | Unanswered::Combinable(part) => {
-                self.deliver(number, part.payload.len(), outcome)
+                self.deliver(number, part.payload.len(), outcome);
+                if part.payload.len() > BULK_BYTES_MAX {
+                    long_work::run(true, || drop(part));
+                }
             }
             Unanswered::Joined(mut joined) if joined.has_met_lock(&outcome) => {
                 joined.way = JoinedWay::WaitingEntry;

@@ -3,9 +3,8 @@
 use super::Condition;
 use crate::answer::{self, Failure};
 use crate::encoding::Slice;
-use crate::keyspace::applier::{Applier, check_length};
+use crate::keyspace::applier::Applier;
 use crate::keyspace::state::State;
-use crate::limits::VALUE_BYTES_MAX;
 use crate::operands::Lifetime;
 use crate::tree::Tree;
 use bytes::Bytes;
@@ -66,7 +65,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         get: bool,
     ) -> Result<Bytes, Failure> {
         let found = self.find_string(key)?;
-        check_length(value.len() as u64, VALUE_BYTES_MAX)?;
+        self.check_value(value)?;
         let deadline = self.deadline(lifetime, found.deadline())?;
         let old = found.live.is_some().then(|| found.value());
         let passes = match &old {
@@ -109,7 +108,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         // A failed command must change nothing, so every check precedes the first write.
         self.deadline(lifetime, None)?;
         for (_, value) in pairs {
-            check_length(value.0.len() as u64, VALUE_BYTES_MAX)?;
+            self.check_value(value.0)?;
         }
         let holds = |key: &Slice<'_>| condition.holds(self.find_head(key.0).live.is_some());
         if condition != Condition::Always && !pairs.iter().all(|(key, _)| holds(key)) {
