@@ -253,13 +253,14 @@ impl Follower {
     /// Records that the streams cannot continue because of `cause`. A subscriber has none, and compares all keys when
     /// it reconnects.
     fn abandon_streams(&mut self, cause: &Error) -> Result<()> {
-        if !matches!(self.intake, Intake::Streams(_)) {
+        let Intake::Streams(streams) = &self.intake else {
             (self.target.warn)(&format!("{cause}; trying again"));
             return Ok(());
-        }
+        };
+        let (ends, _) = streams.state();
         (self.target.warn)(&format!("{cause}, so all keys are copied again"));
         self.intake = Intake::Stopped;
-        self.target.checkpoint.redo = Redo::CopyAgain;
+        self.target.checkpoint.redo = Redo::CopyAgain(ends);
         self.target.save(self.target.checkpoint.phase)
     }
 

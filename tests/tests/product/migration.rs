@@ -380,6 +380,25 @@ fn a_follower_copies_all_keys_again_after_a_swap() {
 }
 
 #[test]
+fn a_follower_does_not_copy_again_from_a_source_that_has_lost_writes() {
+    let source = RedisServer::start(REDIS_7_0, "", None);
+    let site = start(1);
+    source.run("SET a 1");
+    let follower = follow(&site, &source.url());
+    let stale = site.path("stale.rdb");
+    std::fs::write(&stale, source.save()).unwrap();
+    source.run("ACL SETUSER default -psync; SET a 2; SWAPDB 0 1");
+    assert_fails(&follower.wait(), 4, "refuses PSYNC");
+
+    // The snapshot gives this server the replication ID of the source, but not its last writes.
+    let restarted = RedisServer::start(REDIS_7_0, "", Some(stale.as_path()));
+    let resumed = site.run(&format!("import --follow {}", restarted.url()));
+    assert_fails(&resumed, 4, "has restarted or was replaced");
+    ok(&site, "import finish --force");
+    assert_eq!(ask::<u64>(&mut connect(port(&site)), "GET a", b""), 2);
+}
+
+#[test]
 fn a_forced_finish_reports_writes_that_the_spool_has_lost() {
     let source = RedisServer::start(REDIS_7_0, "", None);
     let site = start(1);

@@ -9,12 +9,11 @@
 //! Only then are the cluster's keys deleted, so they survive if the source is lost meanwhile.
 
 use super::receiver::ReceiverCount;
-use super::spool::{BEGIN_AGAIN, HISTORY, Phase, Redo, SNAPSHOT, Spool, StreamProgress};
+use super::spool::{BEGIN_AGAIN, Phase, Redo, SNAPSHOT, Spool, StreamProgress};
 use super::streams::Streams;
 use super::target::FencedTarget;
-use crate::source::{Slots, Source};
+use crate::source::{Slots, Source, StreamPosition};
 use crate::{Error, ErrorKind, Progress, Result};
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::time::Duration;
 use tokio::task::{block_in_place, spawn_blocking};
@@ -49,8 +48,11 @@ impl Recopier {
                 break;
             }
         }
-        let old_shards = target.checkpoint.streams.len();
-        block_in_place(|| check_continuity(source, &slots, &target.spool, old_shards))?;
+        let Redo::CopyAgain(old_ends) = target.checkpoint.redo.clone() else {
+            unreachable!("only abandoned streams are replaced");
+        };
+        let check_source = || block_in_place(|| check_continuity(source, &slots, &old_ends));
+        check_source()?;
 
         let started = Instant::now();
         progress.reset();
@@ -62,6 +64,8 @@ impl Recopier {
         let outcome = download.await.expect("the download runs to its end");
         self.download_time = started.elapsed();
         let (streams, starts) = outcome?;
+        // A primary may have restarted between the first check and the request for its snapshot.
+        check_source()?;
 
         let ends = (0..starts.len()).map(|index| target.spool.shard(index).snapshot_end());
         target.checkpoint.snapshot_ends = ends.collect::<Result<_>>()?;
@@ -102,19 +106,19 @@ fn store_snapshot(
     Ok((streams, starts))
 }
 
-/// Fails unless the source still has these `slots`, none of which is moving, and continues the histories of the spool's
-/// `old_shards`. The snapshot of a server that has restarted without its keys would delete their only copy.
-fn check_continuity(source: &Source, slots: &[Slots], spool: &Spool, old_shards: usize) -> Result<()> {
-    let mut histories = BTreeSet::new();
+/// Fails unless the source still has these `slots`, none of which is moving, and has all writes up to the `old_ends` of
+/// the abandoned streams. The snapshot of a server that has restarted without some keys would delete their only copy.
+fn check_continuity(source: &Source, slots: &[Slots], old_ends: &[StreamPosition]) -> Result<()> {
+    let mut ends: Vec<StreamPosition> = Vec::new();
     for shard in source.shards_with(slots)? {
-        histories.extend(shard.connect()?.histories()?);
+        ends.extend(shard.connect()?.history_ends()?);
     }
-    let mut continued = 0;
-    for index in 0..old_shards {
-        continued += usize::from(histories.contains(&spool.shard(index).load::<String>(HISTORY)?));
-    }
+    let is_continued = |old: &&StreamPosition| {
+        ends.iter()
+            .any(|end| end.history == old.history && end.offset >= old.offset)
+    };
     // A resharding may have removed primaries.
-    if continued >= old_shards.min(slots.len()) {
+    if old_ends.iter().filter(is_continued).count() >= old_ends.len().min(slots.len()) {
         return Ok(());
     }
     let message = format!(

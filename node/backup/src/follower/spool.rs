@@ -14,7 +14,7 @@
 
 mod legacy;
 
-use crate::source::{Slots, cannot};
+use crate::source::{Slots, StreamPosition, cannot};
 use crate::{Error, ErrorKind, Result};
 use legacy::{FIRST_FORMAT, FirstCheckpoint};
 use serde::de::DeserializeOwned;
@@ -68,8 +68,9 @@ pub(super) enum Redo {
     Install(#[serde(serialize_with = "serialize_at_once")] Vec<u8>),
     /// The deletion of one database, or of all fenced keys.
     Clear(Option<u16>),
-    /// No change. The streams cannot continue, so a new snapshot must replace all keys (`recopy.rs`).
-    CopyAgain,
+    /// No change. The streams cannot continue after these positions, so a new snapshot must replace all keys
+    /// (`recopy.rs`).
+    CopyAgain(Vec<StreamPosition>),
 }
 
 /// Serializes `bytes` with one copy instead of one call for each. Postcard encodes both forms alike.
@@ -140,7 +141,7 @@ impl Checkpoint {
 
     /// Returns `true` if the snapshot and the streams in the spool must not be used, because they are being replaced.
     pub(super) fn needs_snapshot(&self) -> bool {
-        self.redo == Redo::CopyAgain
+        matches!(self.redo, Redo::CopyAgain(_))
     }
 
     /// Returns the slots that each shard had at the time of its snapshot.

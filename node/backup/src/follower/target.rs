@@ -44,7 +44,7 @@ impl FencedTarget {
         self.save(Phase::Following)?;
         match &self.checkpoint.redo {
             Redo::Nothing => {}
-            Redo::CopyAgain => return Ok(()),
+            Redo::CopyAgain(_) => return Ok(()),
             Redo::Clear(database) => self.mirror.flush(self.checkpoint.step, *database).await?,
             Redo::Install(encoded) => {
                 let Ok(Command::Install(install)) = Command::decode(encoded) else {

@@ -3,6 +3,7 @@
 use super::cannot;
 use super::connection::{SILENCE_MAX, SourceConnection, is_transient};
 use crate::{Error, ErrorKind, Progress, Result};
+use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::Write;
 
@@ -11,7 +12,7 @@ const AFTER_A_GAP: &str = "if it still has its keys, begin again with --replace 
     `flotilla import finish --force`";
 
 /// A point in the stream of commands of one shard.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StreamPosition {
     /// The replication ID, which names the history that the offset belongs to.
     pub(crate) history: String,
@@ -44,10 +45,20 @@ impl SourceConnection {
         })
     }
 
-    /// Returns the server's replication ID, and the one that it has had before a failover.
-    pub(crate) fn histories(&mut self) -> Result<[String; 2]> {
+    /// Returns the last position that the server has of its present history, and of the one before a failover or a
+    /// restart. A server that has loaded an old snapshot has that history only up to the offset of the snapshot.
+    pub(crate) fn history_ends(&mut self) -> Result<[StreamPosition; 2]> {
         let info = self.info("replication")?;
-        Ok(["master_replid", "master_replid2"].map(|name| info.text(name).to_owned()))
+        let present = StreamPosition {
+            history: info.text("master_replid").to_owned(),
+            offset: info.number("master_repl_offset").unwrap_or(0),
+        };
+        let earlier = StreamPosition {
+            history: info.text("master_replid2").to_owned(),
+            // The field names the first byte that the server lacks.
+            offset: info.number("second_repl_offset").unwrap_or(0).saturating_sub(1),
+        };
+        Ok([present, earlier])
     }
 
     /// Sends PSYNC, and returns the line of its reply. No port is announced, so Sentinel never promotes this
