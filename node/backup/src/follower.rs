@@ -179,37 +179,41 @@ impl Follower {
     /// Fails as [`Import::check`] does.
     pub fn check(&mut self) -> LocalBoxFuture<'_, Result<Option<&Import>>> {
         Box::pin(async move {
-            let FencedTarget {
-                spool, checkpoint, ..
-            } = &self.target;
+            let checkpoint = &self.target.checkpoint;
             let is_due = matches!(checkpoint.phase, Phase::Preparing | Phase::Copying);
             if self.checked.is_none() && is_due && !checkpoint.needs_snapshot() {
-                let mut inputs = Vec::new();
-                for (index, end) in checkpoint.snapshot_ends.iter().enumerate() {
-                    let spool = spool.shard(index);
-                    // A newer snapshot would hold writes that the stored commands repeat.
-                    if spool.snapshot_end()? != *end {
-                        return Err(spool.damaged(SNAPSHOT));
-                    }
-                    inputs.push(spool.with(SNAPSHOT, |path| {
-                        Ok(Input {
-                            file: File::open(path)?,
-                            name: path.display().to_string(),
-                        })
-                    })?);
-                }
-                let mut settings = self.target.settings;
-                // Only the first snapshot replaces keys of the cluster, so a later one may be empty.
-                settings.replaces &= checkpoint.phase == Phase::Preparing;
-                let progress = self.progress.clone();
-                let check = spawn_blocking(move || Import::check(inputs, settings, &progress));
-                let checked = check.await.expect("the check runs to its end");
-                self.checked = Some(checked.map_err(|error| match error.kind() {
-                    ErrorKind::Damaged => error.with_hint(BEGIN_AGAIN),
-                    _ => error,
-                })?);
+                let import = self.check_files(&checkpoint.snapshot_ends).await?;
+                self.checked = Some(import);
             }
             Ok(self.checked.as_ref())
+        })
+    }
+
+    /// Checks the files of the snapshot, which must have these `ends`, and returns the result.
+    async fn check_files(&self, ends: &[(u64, [u8; 8])]) -> Result<Import> {
+        let mut inputs = Vec::new();
+        for (index, end) in ends.iter().enumerate() {
+            let spool = self.target.spool.shard(index);
+            // A newer snapshot would hold writes that the stored commands repeat.
+            if spool.snapshot_end()? != *end {
+                return Err(spool.damaged(SNAPSHOT));
+            }
+            inputs.push(spool.with(SNAPSHOT, |path| {
+                Ok(Input {
+                    file: File::open(path)?,
+                    name: path.display().to_string(),
+                })
+            })?);
+        }
+        let mut settings = self.target.settings;
+        // Only the first snapshot replaces keys of the cluster, so a later one may be empty.
+        settings.replaces &= self.target.checkpoint.phase == Phase::Preparing;
+        let progress = self.progress.clone();
+        let check = spawn_blocking(move || Import::check(inputs, settings, &progress));
+        let checked = check.await.expect("the check runs to its end");
+        checked.map_err(|error| match error.kind() {
+            ErrorKind::Damaged => error.with_hint(BEGIN_AGAIN),
+            _ => error,
         })
     }
 
@@ -272,14 +276,19 @@ impl Follower {
         let Some(source) = self.source.as_ref().filter(|_| is_due) else {
             return Ok(());
         };
-        let download = self.recopier.download(source, &mut self.target, &self.progress);
-        self.intake = Intake::Streams(Box::pin(download).await?);
-        let warn = self.target.warn;
-        if let Some(import) = self.check().await? {
-            for (kind, key) in import.skipped.iter() {
-                warn(&format!("left out {key}, because {kind} are not supported"));
-            }
+        let download = self.recopier.download(source, &self.target, &self.progress);
+        let snapshot = Box::pin(download).await?;
+        let checked = self.check_files(&snapshot.ends).await;
+        let import = checked.map_err(|error| match error.kind() {
+            // Valkey's snapshots are incomplete during an atomic migration of slots, which CLUSTER NODES does not show.
+            ErrorKind::Damaged => Error::outdated_copy(error.to_string()),
+            _ => error,
+        })?;
+        self.intake = Intake::Streams(snapshot.adopt(&mut self.target)?);
+        for (kind, key) in import.skipped.iter() {
+            (self.target.warn)(&format!("left out {key}, because {kind} are not supported"));
         }
+        self.checked = Some(import);
         Ok(())
     }
 

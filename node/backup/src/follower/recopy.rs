@@ -5,8 +5,8 @@
 //! only the affected keys would give values from no known offset, on which later commands could take effect twice.
 //! A snapshot has an offset.
 //!
-//! The checkpoint gets `Redo::CopyAgain` before the spool changes, and keeps it until the whole snapshot is durable.
-//! Only then are the cluster's keys deleted, so they survive if the source is lost meanwhile.
+//! The checkpoint gets `Redo::CopyAgain` before the spool changes, and keeps it until the whole snapshot is durable
+//! and checked. Only then are the cluster's keys deleted, so they survive if the source is lost meanwhile.
 
 use super::receiver::ReceiverCount;
 use super::spool::{BEGIN_AGAIN, Phase, Redo, SNAPSHOT, Spool, StreamProgress};
@@ -31,14 +31,13 @@ pub(super) struct Recopier {
 }
 
 impl Recopier {
-    /// Stores a new snapshot of `source`, and prepares the checkpoint for its copy. Returns the streams that follow
-    /// it. The caller must have dropped the earlier streams.
+    /// Stores a new snapshot of `source`, and returns it. The caller must have dropped the earlier streams.
     pub(super) async fn download(
         &mut self,
         source: &Source,
-        target: &mut FencedTarget,
+        target: &FencedTarget,
         progress: &Progress,
-    ) -> Result<Streams> {
+    ) -> Result<NewSnapshot> {
         let shards = block_in_place(|| source.shards())?;
         let slots: Vec<Slots> = shards.into_iter().map(|shard| shard.slots).collect();
         loop {
@@ -68,10 +67,30 @@ impl Recopier {
         check_source()?;
 
         let ends = (0..starts.len()).map(|index| target.spool.shard(index).snapshot_end());
-        target.checkpoint.snapshot_ends = ends.collect::<Result<_>>()?;
-        target.runner.is_sharded = starts.len() > 1;
+        let ends = ends.collect::<Result<_>>()?;
+        Ok(NewSnapshot {
+            streams,
+            starts,
+            ends,
+        })
+    }
+}
+
+/// A durable snapshot that the checkpoint does not describe yet.
+pub(super) struct NewSnapshot {
+    streams: Streams,
+    starts: Vec<StreamProgress>,
+    /// The `Spool::snapshot_end` of each file.
+    pub(super) ends: Vec<(u64, [u8; 8])>,
+}
+
+impl NewSnapshot {
+    /// Prepares the checkpoint for the copy of this snapshot, and returns the streams that follow it.
+    pub(super) fn adopt(self, target: &mut FencedTarget) -> Result<Streams> {
+        target.runner.is_sharded = self.starts.len() > 1;
         let checkpoint = &mut target.checkpoint;
-        checkpoint.streams = starts;
+        checkpoint.snapshot_ends = self.ends;
+        checkpoint.streams = self.starts;
         checkpoint.windows = 0;
         checkpoint.copied_keys = 0;
         checkpoint.skipped_writes = 0;
@@ -80,7 +99,7 @@ impl Recopier {
         if checkpoint.phase != Phase::Preparing {
             target.save(Phase::Copying)?;
         }
-        Ok(streams)
+        Ok(self.streams)
     }
 }
 
