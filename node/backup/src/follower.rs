@@ -294,9 +294,14 @@ impl Follower {
 
     /// Fails if a receiver has stopped for good.
     fn check_streams(&mut self) -> Result<()> {
-        match &mut self.intake {
-            Intake::Streams(streams) => streams.received(self.target.warn).map(drop),
-            Intake::Notifications(_) | Intake::Stopped => Ok(()),
+        let Intake::Streams(streams) = &mut self.intake else {
+            return Ok(());
+        };
+        let is_copying = self.target.checkpoint.phase == Phase::Copying;
+        match streams.received(self.target.warn) {
+            // A new download overwrites the snapshot, so the cluster must have all its keys first. The error persists.
+            Err(error) if is_copying && error.needs_new_copy() => Ok(()),
+            outcome => outcome.map(drop),
         }
     }
 
