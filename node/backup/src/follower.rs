@@ -306,7 +306,11 @@ impl Follower {
     }
 
     async fn try_copy(&mut self) -> Result<()> {
-        self.renew_snapshot().await?;
+        if let Err(error) = self.renew_snapshot().await {
+            // No receiver runs, so `import status` and `import finish` would otherwise see a working link.
+            self.target.spool.report_link(0, Some(&error));
+            return Err(error);
+        }
         self.check().await?;
         let Some(import) = self.checked.take() else {
             return Ok(());
