@@ -397,7 +397,8 @@ impl Follower {
                 }
                 (Intake::Notifications(_), None) => {}
                 (Intake::Stopped, _) => (target.warn)(
-                    "the keys were to be copied again, so they lack the source's writes since then",
+                    "the keys were to be copied again, so they lack the source's writes since then, \
+                     and may lack keys of slots that were moving",
                 ),
             }
             target.mirror.check(target.checkpoint.step).await?;
