@@ -13,9 +13,9 @@ pub(crate) struct LibrarySizes {
 impl LibrarySizes {
     /// Counts the library with this `source`.
     pub(crate) fn add(&mut self, source: &[u8]) {
-        // The first line names the library, and is no code.
-        let code = source.splitn(2, |byte| *byte == b'\n').nth(1).unwrap_or_default();
-        self.largest_code = self.largest_code.max(code.len());
+        // The first line names the library. The compiler gets only its line break.
+        let header_bytes = source.iter().take_while(|byte| **byte != b'\n').count();
+        self.largest_code = self.largest_code.max(source.len() - header_bytes);
         self.total += source.len();
     }
 
