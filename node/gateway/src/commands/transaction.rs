@@ -113,15 +113,16 @@ pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
     if users::is_edit(spec, &call.arguments) {
         return Err("ERR Command not allowed inside a transaction".into());
     }
-    let mut queued = QueuedCommand::new(handler, call.arguments.iter());
-    queued.bytes.shrink_to_fit();
     let transaction = call.session.transaction.as_mut().expect("a transaction is open");
-    transaction.bytes += queued.bytes.len() + QUEUED_BYTES;
+    // The size is checked before the command is copied, because no budget counts the copy of a rejected command.
+    transaction.bytes += call.arguments.iter().map(<[u8]>::len).sum::<usize>() + QUEUED_BYTES;
     if transaction.bytes > PAYLOAD_BYTES_MAX {
         return Err(
             format!("ERR the transaction exceeds the size limit of {PAYLOAD_BYTES_MAX} bytes").into(),
         );
     }
+    let mut queued = QueuedCommand::new(handler, call.arguments.iter());
+    queued.bytes.shrink_to_fit();
     // The list of commands may have twice the capacity that it needs.
     let memory =
         transaction.memory + queued.bytes.len() + 2 * QUEUED_BYTES + call.arguments.len() * ARGUMENT_BYTES;
