@@ -121,6 +121,9 @@ impl Assembler {
         }
         if longest as u64 > self.value_bytes_max {
             self.unsupported = Some("collections with an element above limits.value_bytes_max");
+        } else if longest > WHOLE_BYTES_MAX && !matches!(self.key.kind, Kind::Hash | Kind::List) {
+            // No command could name such a member, group or consumer.
+            self.unsupported = Some("sets, sorted sets and streams with a string of more than 8 MiB");
         } else if self.group_excess > GROUP_EXCESS_BYTES_MAX {
             self.unsupported = Some("streams whose pending entries have over 32 MiB of long consumer names");
         } else if bytes > ELEMENT_BYTES_MAX && !self.has_group {
@@ -172,5 +175,36 @@ impl Assembler {
             out.push(self.entry(Some(Piece { from, next, members })));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_may_have_a_longer_element_than_a_set() {
+        let long = Bytes::from(vec![b'v'; WHOLE_BYTES_MAX + 1]);
+        for (kind, is_supported) in [(Kind::List, true), (Kind::Set, false)] {
+            let key = Key {
+                name: Bytes::from_static(b"k"),
+                kind,
+                ..Key::default()
+            };
+            let mut assembler = Assembler::new(512 << 20);
+            let mut items = Vec::new();
+            for event in [
+                Event::Begin(key),
+                Event::Element(Element::Item(long.clone())),
+                Event::End,
+            ] {
+                assembler.take(event, &mut items).unwrap();
+            }
+            assert_eq!(
+                matches!(items.last(), Some(Item::Entry(_))),
+                is_supported,
+                "{kind:?}"
+            );
+        }
     }
 }
