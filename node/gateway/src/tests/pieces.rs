@@ -133,16 +133,16 @@ fn a_string_beyond_one_entry_is_written_and_read_in_pieces() {
     assert_eq!(rig.send(&with_value("SET a @ EX 100", &value)), "+OK\r\n");
     assert!(rig.send("MGET z a\n") == format!("*2\r\n$-1\r\n{bulk}"));
     assert_eq!(rig.send(&with_value("APPEND a @", &value)), ":34000000\r\n");
-    assert!(rig.send("GETRANGE a 17000000 -1\nPERSIST a\n") == format!("{bulk}:1\r\n"));
+    // A long reply fills the output buffer, so the next reply needs another turn.
+    let replies = rig.send("GETRANGE a 17000000 -1\nPERSIST a\n") + &rig.turn();
+    assert!(replies == format!("{bulk}:1\r\n"));
     let queued = with_value("SET z @", &value[..9 << 20]);
     assert!(
         rig.send(&format!("MULTI\n{queued}EXEC\n"))
             .ends_with("*1\r\n+OK\r\n")
     );
-    assert!(
-        rig.send("GETDEL z\nEXISTS z\n")
-            .ends_with(&format!("{}\r\n:0\r\n", &value[..9 << 20]))
-    );
+    let replies = rig.send("GETDEL z\nEXISTS z\n") + &rig.turn();
+    assert!(replies.ends_with(&format!("{}\r\n:0\r\n", &value[..9 << 20])));
     assert!(rig.service.longest_answer() < 2 << 20);
 }
 
