@@ -132,16 +132,16 @@ fn check_continuity(source: &Source, slots: &[Slots], old_ends: &[StreamPosition
     for shard in source.shards_with(slots)? {
         ends.extend(shard.connect()?.history_ends()?);
     }
-    let is_continued = |old: &&StreamPosition| {
+    let is_continued = |old: &StreamPosition| {
         ends.iter()
             .any(|end| end.history == old.history && end.offset >= old.offset)
     };
-    // A resharding may have removed primaries.
-    if old_ends.iter().filter(is_continued).count() >= old_ends.len().min(slots.len()) {
+    // A primary that a resharding has emptied looks like one that was lost with its keys, so neither may be missing.
+    if old_ends.iter().all(is_continued) {
         return Ok(());
     }
     let message = format!(
-        "cannot copy the keys again, because a primary of the source {} has restarted or was replaced",
+        "cannot copy the keys again, because a primary of the source {} has restarted or was replaced, or has no slots left",
         source.name()
     );
     Err(Error::new(ErrorKind::Conflict, message).with_hint(format!(
