@@ -1,6 +1,7 @@
 //! Encodes replies in RESP2 or RESP3.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use flotilla_kv::number::Text;
 use std::borrow::Cow;
 use std::time::Duration;
@@ -86,7 +87,9 @@ impl<'a> Reply<'a> {
     pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         self.header(b'$', bytes.len());
         // Without room for its end, a long string would be copied again into a buffer of twice its size.
-        self.out.reserve(bytes.len() + 2);
+        if bytes.len() > WHOLE_BYTES_MAX {
+            self.out.reserve(bytes.len() + 2);
+        }
         self.out.put_slice(bytes);
         self.out.put_slice(b"\r\n");
     }
