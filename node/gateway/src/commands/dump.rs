@@ -32,6 +32,8 @@ const BAD_FORMAT: &str = "ERR Bad data format";
 const SHORT_PAYLOAD_BYTES: usize = 1024;
 /// The memory that a row takes while it is built from an element, in addition to its strings, in bytes.
 const BUILT_ROW_BYTES: usize = 320;
+/// An upper bound for the bytes that a payload needs for each row, apart from its strings.
+const ENCODED_ROW_BYTES_MAX: usize = 32;
 /// The number of copies of a string while rows are built: in its element, in two rows, and in the request.
 const BUILT_COPIES: usize = 4;
 
@@ -244,11 +246,7 @@ impl CheckedPayload {
             _ => element.items(),
         };
         if self.rows > PROGRAM_BUDGET_PARTS || self.bytes > PROGRAM_BUDGET_BYTES {
-            let limits = format!(
-                "{PROGRAM_BUDGET_PARTS} rows or {} MiB",
-                PROGRAM_BUDGET_BYTES >> 20
-            );
-            return Err(format!("ERR the value has more than {limits}: use `flotilla import`").into());
+            return Err(too_large());
         }
         if self.is_small() {
             self.elements.push(element);
@@ -257,9 +255,22 @@ impl CheckedPayload {
     }
 }
 
+/// Returns the error for a value that a program cannot write.
+fn too_large() -> Refused {
+    let limits = format!(
+        "{PROGRAM_BUDGET_PARTS} rows or {} MiB",
+        PROGRAM_BUDGET_BYTES >> 20
+    );
+    format!("ERR the value has more than {limits}: use `flotilla import`").into()
+}
+
 fn check(call: &Call<'_>, payload: &[u8]) -> Result<CheckedPayload, Refused> {
     if !flotilla_rdb::has_valid_footer(payload) {
         return Err("ERR DUMP payload version or checksum are wrong".into());
+    }
+    // Reading the payload copies each string before it is counted, outside the memory budget.
+    if payload.len() > PROGRAM_BUDGET_BYTES + PROGRAM_BUDGET_PARTS * ENCODED_ROW_BYTES_MAX {
+        return Err(too_large());
     }
     let mut checked = CheckedPayload::default();
     let mut outcome: Result<(), Refused> = Ok(());
