@@ -342,6 +342,7 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
     assert_fails(&site.run("import finish"), 4, "not running");
     assert!(ok(&site, "import --abort").contains("deleted the incomplete keys"));
     assert_fails(&resume(), 4, "was aborted");
+    ask::<()>(&mut connect(source.port), "DEL KEY", &[b'k'; 5000]);
 
     let arguments = format!("{arguments} --replace --yes --spool second");
     let follower = follow(&site, &arguments);
