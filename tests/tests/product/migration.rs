@@ -390,6 +390,9 @@ fn a_follower_does_not_copy_again_from_a_source_that_has_lost_writes() {
     std::fs::write(&stale, source.save()).unwrap();
     source.run("ACL SETUSER default -psync; SET a 2; SWAPDB 0 1");
     assert_fails(&follower.wait(), 4, "refuses PSYNC");
+    assert!(
+        ok(&site, "import status").starts_with("interrupted while copying: all keys will be copied again")
+    );
 
     // The snapshot gives this server the replication ID of the source, but not its last writes.
     let restarted = RedisServer::start(REDIS_7_0, "", Some(stale.as_path()));

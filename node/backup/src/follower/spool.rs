@@ -140,7 +140,7 @@ impl Checkpoint {
     }
 
     /// Returns `true` if the snapshot and the streams in the spool must not be used, because they are being replaced.
-    pub(super) fn needs_snapshot(&self) -> bool {
+    pub fn needs_snapshot(&self) -> bool {
         matches!(self.redo, Redo::CopyAgain(_))
     }
 

@@ -180,7 +180,13 @@ pub(super) async fn finish(arguments: &FinishArguments, format: Format) -> Resul
 fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
     let status = spool.status().map_err(backup_failure)?;
     let checkpoint = &status.checkpoint;
-    let phase = format!("{:?}", checkpoint.phase).to_lowercase();
+    // Operators stop their applications when they see a follower without a lag, and would then wait for a whole copy.
+    let phase = if awaits_snapshot(&status) {
+        Phase::Copying
+    } else {
+        checkpoint.phase
+    };
+    let phase = format!("{phase:?}").to_lowercase();
     if format != Format::Json {
         return Ok(describe(&status, phase));
     }
@@ -205,6 +211,12 @@ fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
     Ok(json_list("ImportStatus", vec![item]))
 }
 
+/// Returns `true` if the follower has stopped following, because it must copy all keys again.
+fn awaits_snapshot(status: &FollowerStatus) -> bool {
+    let checkpoint = &status.checkpoint;
+    checkpoint.needs_snapshot() && matches!(checkpoint.phase, Phase::Copying | Phase::Following)
+}
+
 /// Returns the text for a follower that has reached `phase`.
 fn describe(status: &FollowerStatus, phase: String) -> String {
     let checkpoint = &status.checkpoint;
@@ -223,6 +235,7 @@ fn describe(status: &FollowerStatus, phase: String) -> String {
         Method::Notifications => counted(checkpoint.waiting_keys as usize, "key"),
     };
     let mut lines = vec![match checkpoint.phase {
+        _ if awaits_snapshot(status) => format!("{phase}: all keys will be copied again from a new snapshot"),
         Phase::Preparing => format!("{phase}: no key is copied yet"),
         Phase::Finished => format!("{phase}: copied {keys} and applied {writes}"),
         _ => format!(
