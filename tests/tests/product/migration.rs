@@ -369,7 +369,7 @@ fn a_follower_copies_all_keys_again_after_a_swap() {
     source.run("MSET gone 1 count 1; SELECT 1; MSET count 5 moved 1");
     let follower = follow(&site, &format!("{}/0", source.url()));
     source.run("SWAPDB 0 1; INCR count");
-    follower.wait_for_remark("`SWAPDB 0`, so all keys are copied again");
+    follower.wait_for_remark("`SWAPDB 0 1`, so all keys are copied again");
     wait_until("the follower has requested a second snapshot", || {
         info(&source, "INFO stats").contains("sync_full:2")
     });

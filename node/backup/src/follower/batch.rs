@@ -25,8 +25,9 @@ pub type Translation = Box<dyn FnMut(u16, &[Bytes]) -> Result<Bytes, String>>;
 
 /// Returns the name and the first argument of a command, which is usually its key.
 pub(super) fn describe(command: &SourceCommand) -> String {
-    // The first argument of MSETEX is the number of its keys, each of which precedes a value.
-    let last = if command.words[0].eq_ignore_ascii_case(b"msetex") {
+    // The first argument of MSETEX is the number of its keys, each of which precedes a value. SWAPDB has two databases.
+    let name = &command.words[0];
+    let last = if name.eq_ignore_ascii_case(b"msetex") || name.eq_ignore_ascii_case(b"swapdb") {
         3
     } else {
         2
