@@ -29,6 +29,7 @@ impl ValueLimit {
                 ELEMENT_BYTES_MAX,
                 "for hashes and lists; store a longer value as a string",
             ),
+            "scripting" => (WHOLE_BYTES_MAX, "for scripts; write a longer string with SET"),
             _ => (
                 WHOLE_BYTES_MAX,
                 "for this command; store a longer value as a string",
