@@ -39,7 +39,8 @@ fn add(redis: &mut Connection, kind: &str, key: &str, numbers: Range<usize>) {
             "list" => run(redis, &format!("RPUSH {key} {}", words(|n| format!("e{n}")))),
             "zset" => run(redis, &format!("ZADD {key} {}", words(|n| format!("{n}.5 m{n}")))),
             "string" => {
-                let offset = 20_000 + 37 * chunk[0];
+                // The string must stay below 1 MiB, which is the limit with the small log of these nodes.
+                let offset = 20_000 + 33 * chunk[0];
                 run(
                     redis,
                     &format!("SETRANGE {key} {offset} {}", "s".repeat(30 * chunk.len())),
