@@ -27,3 +27,5 @@ pub(crate) mod string;
 pub mod substring;
 pub mod text;
 pub(crate) mod typed;
+
+pub use ranks::index::is_indexed;

@@ -97,7 +97,7 @@ fn position(entries: &[Entry<'_>], part: &[u8]) -> usize {
 }
 
 /// Returns `true` if the collection with this `head` at `key` has a complete index.
-pub(crate) fn is_indexed(key: &[u8], head: &[u8]) -> bool {
+pub fn is_indexed(key: &[u8], head: &[u8]) -> bool {
     let index = decode_head(head).and_then(|(summary, body)| {
         Index::decode(body.meta.0, &members::prefix_key(key, summary.generation))
     });

@@ -8,8 +8,11 @@ use flotilla_kv::head::{Kind, decode_head};
 use flotilla_kv::record::Record;
 use flotilla_kv::state::user_key;
 use flotilla_kv::types::hyperloglog::HyperLogLogOperation;
+use flotilla_kv::types::is_indexed;
 use flotilla_kv::types::sorted_set::SortedSetOperation;
-use flotilla_kv::{self as kv, Answer, Direction, Query, Slice, Tree, Typed, TypedOperation, members};
+use flotilla_kv::{
+    self as kv, Answer, Direction, Failure, Query, Slice, Tree, Typed, TypedOperation, members,
+};
 use multiraft::{Queried, Timestamp};
 
 const NAME: &str = "indexes_exact";
@@ -72,9 +75,14 @@ pub(super) fn check(state: &State, totals: &mut Totals) -> Verdict {
             totals.states_with_ranks += u64::from(!body.meta.0.is_empty());
             for (rank, part) in family(1).enumerate().step_by(97) {
                 let found = rank_of(state, key, &part[PREFIX_BYTES..]);
-                require(found == Some(Answer::Tree(Tree::count(rank))), NAME, || {
-                    format!("{} gives {found:?} for the member at rank {rank}", place())
-                })?;
+                // Without an index, a read leaves a long walk to a program.
+                let is_deferred =
+                    !is_indexed(key, &record.value) && found == Some(Answer::Failed(Failure::NeedsProgram));
+                require(
+                    is_deferred || found == Some(Answer::Tree(Tree::count(rank))),
+                    NAME,
+                    || format!("{} gives {found:?} for the member at rank {rank}", place()),
+                )?;
             }
         }
     }
