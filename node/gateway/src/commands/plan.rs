@@ -96,6 +96,8 @@ pub(crate) struct Plan {
     after: Vec<(Stage, &'static Spec, Access)>,
     /// The accesses of the atomic part and of the commands after it.
     accesses: BTreeSet<Access>,
+    /// The number of commands that ask all nodes, such as CLIENT KILL.
+    node_commands: usize,
     pub(crate) isolation: Isolation,
     /// The request of the atomic flush that precedes `actions`, if there is one.
     pub(crate) flush: Option<Request>,
@@ -149,6 +151,7 @@ impl Plan {
             }
             Ok(Some(Work::Exec(..))) => unreachable!("EXEC is never queued"),
             Ok(Some(Work::Routine(routine))) => {
+                self.count_node_command(spec)?;
                 self.actions.push(Action::Routine(self.replies.len(), routine));
                 StepReply::Awaited
             }
@@ -171,6 +174,20 @@ impl Plan {
             return Err(failure_text(Failure::AnswerTooLong, call.spec));
         }
         self.replies.push(reply);
+        Ok(())
+    }
+
+    /// Fails if too many commands ask all nodes. Each waits for them in turn, so the transaction would time out after
+    /// some have taken effect.
+    fn count_node_command(&mut self, spec: &Spec) -> Result<(), Refused> {
+        self.node_commands += usize::from(spec.name == "client");
+        if self.node_commands > EXEC_SEPARATE_MAX {
+            return Err(format!(
+                "EXECABORT a transaction may have at most {EXEC_SEPARATE_MAX} commands that involve all nodes: \
+                 nothing was changed"
+            )
+            .into());
+        }
         Ok(())
     }
 

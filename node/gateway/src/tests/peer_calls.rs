@@ -111,6 +111,12 @@ fn a_transaction_lists_the_clients_of_all_nodes() {
     let client = Arc::new(Client::new(42, address, address));
     let _registration = other.node.register(&client);
     assert!(rig.exec("CLIENT LIST").contains("id=42 "));
+    let reply = rig.exec(&["CLIENT KILL ID 42"; crate::limits::EXEC_SEPARATE_MAX + 1].join("\n"));
+    assert!(
+        reply.starts_with("-EXECABORT a transaction may have at most 256"),
+        "{reply}"
+    );
+    assert!(!client.is_dismissed());
     assert_eq!(rig.exec("CLIENT KILL ID 42"), "*1 :1");
     assert!(client.is_dismissed());
 }
