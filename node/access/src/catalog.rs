@@ -9,9 +9,9 @@ use std::sync::LazyLock;
 
 /// The names of all ACL categories, in the order of `ACL CAT`.
 #[rustfmt::skip]
-const CATEGORIES: [&str; 21] = [
-    "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo",
-    "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction",
+const CATEGORIES: [&str; 22] = [
+    "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "array", "bitmap", "hyperloglog",
+    "geo", "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction",
     "scripting",
 ];
 
@@ -40,6 +40,8 @@ const ROWS: &[(&str, &str)] = &[
     ("read hash slow", "hgetall hkeys hrandfield hscan hvals"),
     ("read string fast", "digest get mget strlen"),
     ("read string slow", "getrange lcs substr"),
+    ("read array fast", "arcount arget arlen armget arnext"),
+    ("read array slow", "argetrange argrep arinfo arlastitems arop arscan"),
     ("read bitmap fast", "bitfield_ro getbit"),
     ("read bitmap slow", "bitcount bitpos"),
     ("read hyperloglog slow", "pfcount"),
@@ -67,6 +69,8 @@ const ROWS: &[(&str, &str)] = &[
     ("write string fast",
         "append decr decrby delex delifeq getdel getex getset incr incrby incrbyfloat increx setnx"),
     ("write string slow", "mset msetex msetnx psetex set setex setrange"),
+    ("write array fast", "ardel arinsert armset arseek arset"),
+    ("write array slow", "ardelrange arring"),
     ("write bitmap slow", "bitfield bitop setbit"),
     ("write hyperloglog admin slow dangerous", "pfdebug"),
     ("write hyperloglog fast", "pfadd"),
@@ -122,9 +126,20 @@ const ROWS: &[(&str, &str)] = &[
         script|load"),
 ];
 
-/// The commands that the catalog of `BASE_LEVEL` lacks. Add each new name here too, because a node cannot decode a
-/// table of users in which a rule names a command that it does not know.
-const ATOMIC_LEVEL_NAMES: &str = "delex delifeq digest increx msetex xackdel xcfgset xdelex xnack";
+/// The commands and the categories that the catalog of `BASE_LEVEL` lacks. Add each new name here too, because a node
+/// cannot decode a table of users in which a rule has a name that it does not know.
+const ATOMIC_LEVEL_NAMES: &str = "array arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems \
+    arlen armget armset arnext arop arring arscan arseek arset \
+    delex delifeq digest increx msetex xackdel xcfgset xdelex xnack";
+
+/// Returns the feature level from which a stored rule may have `name`, which is that of a command or a category.
+pub fn level_of(name: &str) -> u16 {
+    if ATOMIC_LEVEL_NAMES.split(' ').any(|newer| newer == name) {
+        ATOMIC_LEVEL
+    } else {
+        BASE_LEVEL
+    }
+}
 
 /// The number of commands that a `CommandSet` can hold.
 const CAPACITY: usize = 512;
@@ -187,15 +202,6 @@ impl CommandId {
     /// Returns the command's name in lower case.
     pub fn name(self) -> &'static str {
         COMMANDS[usize::from(self.0)].0
-    }
-
-    /// Returns the feature level from which a stored rule may name the command.
-    pub fn level(self) -> u16 {
-        if ATOMIC_LEVEL_NAMES.split(' ').any(|name| name == self.name()) {
-            ATOMIC_LEVEL
-        } else {
-            BASE_LEVEL
-        }
     }
 
     /// Returns `true` if the command belongs to `category`.

@@ -181,11 +181,11 @@ impl Rights {
         Ok(())
     }
 
-    /// Returns the commands that the rules name themselves, instead of through a category.
-    pub fn named_commands(&self) -> impl Iterator<Item = CommandId> {
-        self.command_rules.iter().filter_map(|(target, _)| match target {
-            Target::Command(command) => Some(*command),
-            Target::Category(_) => None,
+    /// Returns the names of the commands and the categories in the rules.
+    pub fn rule_names(&self) -> impl Iterator<Item = &'static str> {
+        self.command_rules.iter().map(|(target, _)| match target {
+            Target::Command(command) => command.name(),
+            Target::Category(category) => category.name(),
         })
     }
 

@@ -84,7 +84,7 @@ impl RowClient {
     pub(crate) async fn write(&self, step: MirrorStep<'_>, changes: &[Change<'_>]) -> Result<(), SpanError> {
         let routes = self.routes().await?;
         let batches = batches(changes, &routes, |change| match &change.content {
-            Content::Deleted | Content::Staged { .. } => (change.key.0, 0, 0),
+            Content::Deleted | Content::Staged { .. } | Content::StagedValues { .. } => (change.key.0, 0, 0),
             Content::String(value) => (change.key.0, value.0.len(), 0),
             Content::Collection(rows) => (
                 change.key.0,

@@ -6,6 +6,7 @@
 //!
 //! `translator.rs` runs the handlers outside a node.
 
+mod array;
 pub(crate) mod bitfield;
 pub(crate) mod bitmap;
 pub(crate) mod call;

@@ -88,7 +88,7 @@ pub(crate) const EXEC_BYTES: usize = 4 << 20;
 /// effect.
 pub const EXEC_BYTES_MAX: usize = GET_MANY_BYTES_MAX;
 /// The maximum number of commands in one transaction that involve all ranges, such as KEYS. Each holds one
-/// request for every range until it runs.
+/// request for every range until it runs. The commands that involve all nodes have the same limit.
 pub const EXEC_SEPARATE_MAX: usize = 256;
 /// The maximum size of a reply that combines several answers (MGET, KEYS), or that the gateway builds itself, in bytes.
 /// The error text `reading::TOO_LONG` repeats this value.

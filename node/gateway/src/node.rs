@@ -60,7 +60,7 @@ pub struct RespOptions {
     pub exactly_once: bool,
     /// The maximum length of a key, in bytes.
     pub key_bytes_max: usize,
-    /// The maximum length of a value, in bytes. Only strings may reach it if it is large (`value_limit.rs`).
+    /// The maximum length of a value, in bytes. Only strings and the values of hashes and lists may reach it if it is large (`value_limit.rs`).
     pub value_bytes_max: usize,
     /// The maximum number of open connections.
     pub clients_max: usize,

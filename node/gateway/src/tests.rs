@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 mod access;
+mod arrays;
 mod batches;
 mod bitfield;
 mod blocking;

@@ -3,12 +3,17 @@
 use crate::node::Node;
 use crate::protocol::reply::Refused;
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
-use flotilla_kv::limits::{ELEMENT_BYTES_MAX, WHOLE_BYTES_MAX};
+use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use std::net::SocketAddr;
 
-/// The number of times that a string must fit into the memory for clients. It is held twice while it is written or
+/// The number of times that a value must fit into the memory for clients. It is held twice while it is written or
 /// read, and programs may take only five eighths of that memory.
-const BUDGET_PER_STRING: usize = 4;
+const BUDGET_PER_VALUE: usize = 4;
+
+/// Returns `true` if the commands in `group` store a value above `WHOLE_BYTES_MAX` in pieces.
+pub(crate) fn has_long_values(group: &str) -> bool {
+    matches!(group, "string" | "hash" | "list")
+}
 
 /// The maximum length of a value, and the origin of that limit as an error names it.
 #[derive(Clone, Copy)]
@@ -21,14 +26,10 @@ impl ValueLimit {
     /// Returns the limit for the arguments of the commands in `group`, such as `string` or `hash`.
     pub(crate) fn of(node: &Node, group: &str) -> ValueLimit {
         let (bytes, source) = match group {
-            "string" | "hash" | "list" if !node.service.allows(ATOMIC_LEVEL) => {
-                (WHOLE_BYTES_MAX, "until all nodes are upgraded")
+            _ if has_long_values(group) && node.service.allows(ATOMIC_LEVEL) => {
+                return ValueLimit::of_received(node);
             }
-            "string" => return ValueLimit::of_received(node),
-            "hash" | "list" => (
-                ELEMENT_BYTES_MAX,
-                "for hashes and lists; store a longer value as a string",
-            ),
+            _ if has_long_values(group) => (WHOLE_BYTES_MAX, "until all nodes are upgraded"),
             "scripting" => (WHOLE_BYTES_MAX, "for scripts; write a longer string with SET"),
             _ => (
                 WHOLE_BYTES_MAX,
@@ -38,9 +39,9 @@ impl ValueLimit {
         ValueLimit::within_option(node, bytes, source)
     }
 
-    /// Returns the limit for the long arguments that a connection keeps of one command, which is that of a string.
+    /// Returns the limit for the long arguments that a connection keeps of one command, which is that of a long value.
     pub(crate) fn of_received(node: &Node) -> ValueLimit {
-        let bytes = WHOLE_BYTES_MAX.max(node.options.memory.limit() / BUDGET_PER_STRING);
+        let bytes = WHOLE_BYTES_MAX.max(node.options.memory.limit() / BUDGET_PER_VALUE);
         ValueLimit::within_option(node, bytes, "a quarter of limits.client_bytes")
     }
 

@@ -221,9 +221,13 @@ pub fn needs_program(answer: &[u8]) -> bool {
     *answer == [FAILED, Failure::NeedsProgram as u8]
 }
 
-/// Returns `true` if the encoded answer is one string, as `Record` or as `Value`.
-pub fn is_one_string(answer: &[u8]) -> bool {
-    matches!(answer.first(), Some(&(RECORD_FORMAT | VALUE)))
+/// Returns the size of an encoded answer without its long values, for which only the memory of clients is a limit.
+pub fn bytes_without_long_values(answer: &Bytes) -> usize {
+    match Answer::decode(answer.clone()) {
+        Some(Answer::Record(_) | Answer::Value(_)) => 0,
+        Some(Answer::Tree(tree)) => answer.len() - tree.long_bytes(),
+        _ => answer.len(),
+    }
 }
 
 /// Encodes [`Answer::Tree`].

@@ -1,4 +1,4 @@
-//! Collections: the storage that hashes, sets, lists, sorted sets and streams share.
+//! Collections: the storage that hashes, sets, lists, sorted sets, streams and arrays share.
 //!
 //! A collection is an ordered map from *parts* to values. Each data type decides what its parts mean, and begins
 //! each part with a *family* byte. The key's own row holds the collection's *head* (`keyspace/head.rs`). A small
@@ -15,6 +15,7 @@
 
 mod context;
 mod hiding;
+mod long_values;
 mod map;
 pub(crate) mod named;
 mod neighbours;

@@ -7,7 +7,7 @@
 //! **The effect of a command never changes**, because replicas of different versions must reach the same
 //! state. New behaviour needs a new command with a new feature level (`feature_level.rs`).
 
-use crate::encoding::{Slice, Undecodable, body, decode, decode_with_flag, encode};
+use crate::encoding::{Slice, Trailer, Undecodable, body, decode, decode_with_flag, encode};
 use crate::feature_level::{ATOMIC_LEVEL, BASE_LEVEL};
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::install::{INSTALL, Install};
@@ -156,7 +156,7 @@ impl<'a> Command<'a> {
             Command::Watch { keys } => encode(&(WATCH, keys)),
             Command::Install(install) => install.encode(),
             Command::Delegate { key, programs } => encode(&(DELEGATE, key, programs)),
-            Command::Stage(stage) => encode(&(STAGE, stage)),
+            Command::Stage(stage) => encode(&(STAGE, stage, Trailer(stage.value))),
             Command::CleanUp => encode(&CLEAN_UP),
             Command::FindDue => encode(&FIND_DUE),
             Command::Transaction { watched, steps } => encode(&(TRANSACTION, watched, steps)),
@@ -214,7 +214,7 @@ impl<'a> Command<'a> {
             WATCH => decode(fields).map(|keys| Command::Watch { keys }),
             INSTALL => Install::decode(fields).map(Command::Install),
             DELEGATE => decode(fields).map(|(key, programs)| Command::Delegate { key, programs }),
-            STAGE => decode(fields).map(Command::Stage),
+            STAGE => Stage::decode(fields).map(Command::Stage),
             CLEAN_UP => decode(fields).map(|()| Command::CleanUp),
             FIND_DUE => decode(fields).map(|()| Command::FindDue),
             _ => Err(Undecodable),
@@ -247,7 +247,9 @@ impl<'a> Command<'a> {
             Command::Watch { keys } => {
                 (Keys::list(&keys[..keys.len().min(1)], Metadata), Payload, Short, ATOMIC_LEVEL)
             }
-            Command::Stage(stage) => (Keys::one(stage.key, Write), Payload, Short, BASE_LEVEL),
+            Command::Stage(stage) => {
+                (Keys::one(stage.key, Write), Payload, Short, stage.value.map_or(BASE_LEVEL, |_| ATOMIC_LEVEL))
+            }
             // The command names no key, so neither a lock nor a fence delays it.
             Command::CleanUp | Command::FindDue => (Keys::list(&[], Write), Growth::None, Short, BASE_LEVEL),
             Command::Once { command, .. } | Command::Windowed { command, .. } => {

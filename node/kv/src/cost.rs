@@ -229,7 +229,9 @@ fn of_keys(keys: Keys<'_, '_>, limit: u64) -> u64 {
 /// Returns the cost of writing the member rows of `changes`.
 fn of_members(changes: &[Change<'_>]) -> u64 {
     let rows = changes.iter().map(|change| match &change.content {
-        Content::Collection(collection) => collection.members.len() as u64,
+        Content::Collection(collection) | Content::StagedValues { collection, .. } => {
+            collection.members.len() as u64
+        }
         Content::Deleted | Content::String(_) | Content::Staged { .. } => 0,
     });
     rows.sum::<u64>() * KEY

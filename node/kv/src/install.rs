@@ -150,11 +150,13 @@ impl<'a> Install<'a> {
             Some(Receipt::Replies { routing_check, .. }) => (*routing_check, AnswerSize::Values),
             Some(Receipt::Versions) | None => (0, AnswerSize::Short),
         };
+        let has_staged_values =
+            (self.changes.iter()).any(|change| matches!(change.content, Content::StagedValues { .. }));
         CommandInfo {
             keys: Keys::Named(NamedKeys::Checked(&self.checks, routing_check as usize)),
             growth: growth(self.grows),
             answer,
-            level: if self.field_deadlines.is_empty() && !self.omits_changes {
+            level: if self.field_deadlines.is_empty() && !self.omits_changes && !has_staged_values {
                 BASE_LEVEL
             } else {
                 ATOMIC_LEVEL
@@ -180,11 +182,10 @@ impl<'a> Install<'a> {
                 .changes
                 .iter()
                 .all(|change| change.is_valid() && is_checked(change));
-        let is_late = |change: &Change<'_>| match change.content {
-            Content::Staged { until, .. } => {
+        let is_late = |change: &Change<'_>| {
+            change.content.staged_until().is_some_and(|until| {
                 !(1..=STAGED_KEPT_MS.into()).contains(&until.saturating_sub(clock(change.key.0)))
-            }
-            _ => false,
+            })
         };
         let has_passed = |(key, deadline): &(Slice<'_>, u64)| *deadline <= clock(key.0);
         if is_valid {

@@ -17,6 +17,7 @@ pub mod head;
 pub(crate) mod hidden;
 pub(crate) mod history;
 pub mod inheritance;
+pub mod long_value;
 pub mod members;
 pub mod notices;
 pub(crate) mod overlay;

@@ -110,11 +110,13 @@ pub use keyspace::change::{Change, CollectionChange, Content};
 pub use keyspace::segments::range_stats;
 pub use keyspace::span::Span;
 pub use keyspace::split::InheritedState;
-pub use keyspace::staged::Stage;
+pub use keyspace::staged::{Stage, StagedValue};
 pub use keyspace::state::Direction;
 pub use keyspace::state::{FeedUsage, RangeStats, State, clock, next_expiry};
 pub use keyspace::tag::tag;
-pub use keyspace::{database, due, glob, head, members, notices, span, split, state, tag, window_rows};
+pub use keyspace::{
+    database, due, glob, head, long_value, members, notices, span, split, state, tag, window_rows,
+};
 pub use operands::{Expect, Lifetime, Mark, Operation, Step, Watched, WindowMark};
 pub use query::census::{Census, CensusTask};
 pub use query::expiring::Expiring;

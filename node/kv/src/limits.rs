@@ -5,13 +5,14 @@
 
 /// The maximum size of a value in one row, in bytes, even if a command specifies a higher limit.
 pub const VALUE_BYTES_MAX: u64 = 16 << 20;
-/// The maximum length of a string in pieces, in bytes. It is the limit of Redis.
+/// The maximum length of a string, and of a value of a hash or a list, in bytes. It is the limit of Redis.
 pub const STRING_BYTES_MAX: u64 = 512 << 20;
-/// The length up to which a request reads or writes a string at once, in bytes. A longer one needs a program, and is
+/// The length up to which a request reads or writes a value at once, in bytes. A longer one needs a program, and is
 /// always stored in pieces.
 pub const WHOLE_BYTES_MAX: usize = 8 << 20;
-/// The maximum length of a value of a hash or a list, in bytes. One log entry and one page must hold it.
-pub const ELEMENT_BYTES_MAX: usize = 14 << 20;
+/// The usual size of a piece of a long value of a hash or a list, in bytes. No command changes a part of such a value, and
+/// one entry must delete all its pieces, so they are larger than those of a string.
+pub const VALUE_PIECE_BYTES: usize = 64 << 10;
 /// The length up to which a string stays whole when a part of it is written, in bytes.
 pub const EDITED_BYTES_MAX: usize = 16 << 10;
 /// The length up to which a string stays whole when its deadline is renewed, in bytes.

@@ -24,7 +24,6 @@ use crate::keyspace::members::{self, Sweep};
 use crate::keyspace::rows::{continue_if, count_down, heads};
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
-use crate::keyspace::staged::Stage;
 use crate::keyspace::state::{
     Counters, State, announce, deadline_row, deadline_rows, read_deadline_row, user_row_key,
 };
@@ -196,13 +195,10 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         if let Command::Typed(typed) = command {
             return self.typed(typed);
         }
-        if let Command::Stage(Stage {
-            key,
-            generation: Some(generation),
-            ..
-        }) = command
+        if let Command::Stage(stage) = command
+            && let Some(generation) = stage.generation
         {
-            self.state.get(&members::garbage_row(key.0, *generation));
+            self.state.get(&stage.mark_row(generation));
         }
         if let Command::Watch { keys } = command {
             let own_keys = keys.iter().filter(|key| self.span.contains(key.0));

@@ -2,6 +2,7 @@
 //!
 //! The kinds of nodes carry enough meaning for a gateway to write the answer in any version of its protocol.
 
+use crate::limits::WHOLE_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes};
 
 /// The deepest nesting that a tree may have.
@@ -38,12 +39,19 @@ pub enum Tree {
     Pairs(Vec<(Tree, Tree)>),
     /// A map, which is an array of pairs in RESP2.
     Table(Vec<(Tree, Tree)>),
+    /// An integer that is too large for `Integer`. Only the indexes of arrays can be.
+    Unsigned(u64),
 }
 
 impl Tree {
     /// Returns an integer for a count or a length.
     pub fn count(count: impl TryInto<i64>) -> Tree {
         Tree::Integer(count.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// Returns an integer that may need all 64 bits.
+    pub(crate) fn unsigned(number: u64) -> Tree {
+        number.try_into().map_or(Tree::Unsigned(number), Tree::Integer)
     }
 
     /// Returns a string, or `Nil` for `None`.
@@ -55,7 +63,12 @@ impl Tree {
     pub fn encoded_bytes(&self) -> usize {
         let of_pair = |(name, value): &(Tree, Tree)| name.encoded_bytes() + value.encoded_bytes();
         let contents = match self {
-            Tree::Done | Tree::Nil | Tree::NilArray | Tree::Integer(_) | Tree::Double(_) => 0,
+            Tree::Done
+            | Tree::Nil
+            | Tree::NilArray
+            | Tree::Integer(_)
+            | Tree::Double(_)
+            | Tree::Unsigned(_) => 0,
             Tree::Bulk(bytes) | Tree::Key(bytes) | Tree::Error(bytes) => bytes.len(),
             Tree::Array(items) | Tree::Set(items) => items.iter().map(Tree::encoded_bytes).sum(),
             Tree::Map(pairs) | Tree::Pairs(pairs) | Tree::Table(pairs) => pairs.iter().map(of_pair).sum(),
@@ -63,6 +76,18 @@ impl Tree {
         let (_, number) = self.header();
         let varint_bytes = (number | 1).ilog2() as usize / 7 + 1;
         1 + varint_bytes + contents
+    }
+
+    /// Returns the total length of the strings that exceed `WHOLE_BYTES_MAX`.
+    pub(crate) fn long_bytes(&self) -> usize {
+        match self {
+            Tree::Bulk(bytes) if bytes.len() > WHOLE_BYTES_MAX => bytes.len(),
+            Tree::Array(items) | Tree::Set(items) => items.iter().map(Tree::long_bytes).sum(),
+            Tree::Map(pairs) | Tree::Pairs(pairs) | Tree::Table(pairs) => {
+                pairs.iter().map(|(_, value)| value.long_bytes()).sum()
+            }
+            _ => 0,
+        }
     }
 
     /// Returns the tag and the number with which the tree's encoding begins.
@@ -82,6 +107,7 @@ impl Tree {
             Tree::Map(pairs) => (10, pairs.len() as u64),
             Tree::Pairs(pairs) => (11, pairs.len() as u64),
             Tree::Table(pairs) => (12, pairs.len() as u64),
+            Tree::Unsigned(number) => (13, *number),
         }
     }
 
@@ -91,7 +117,12 @@ impl Tree {
         out.put_u8(tag);
         put_varint(out, number);
         match self {
-            Tree::Done | Tree::Nil | Tree::NilArray | Tree::Integer(_) | Tree::Double(_) => {}
+            Tree::Done
+            | Tree::Nil
+            | Tree::NilArray
+            | Tree::Integer(_)
+            | Tree::Double(_)
+            | Tree::Unsigned(_) => {}
             Tree::Bulk(bytes) | Tree::Key(bytes) | Tree::Error(bytes) => out.put_slice(bytes),
             Tree::Array(items) | Tree::Set(items) => items.iter().for_each(|item| item.encode(out)),
             Tree::Map(pairs) | Tree::Pairs(pairs) | Tree::Table(pairs) => {
@@ -128,6 +159,7 @@ impl Tree {
             (10, _) => Tree::Map(pairs(bytes)?),
             (11, _) => Tree::Pairs(pairs(bytes)?),
             (12, _) => Tree::Table(pairs(bytes)?),
+            (13, _) => Tree::Unsigned(number),
             _ => return None,
         })
     }

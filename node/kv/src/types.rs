@@ -6,6 +6,7 @@
 //! key space. A new command does not compile until it has a description, a keyspace event and an implementation.
 //! CONTRIBUTING.md shows how to add one.
 
+pub mod array;
 pub mod bitfield;
 pub mod bitmap;
 pub mod draw;

@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 64 << 20;
 const PAGE_BYTES_SOFT: usize = 512 << 10;
 
 /// The letters of the classes of keyspace events.
-const CLASSES: &str = "g$lshzxtn";
+const CLASSES: &str = "g$lshzxtna";
 
 /// A set of kinds of notices: the changes of keys, and each class of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -75,10 +75,14 @@ pub fn samples(length: u64) -> Vec<(Key, Vec<Element>)> {
                 (at % 2 == 1).then_some((1 << 42) + (at << 30)),
             ),
             Kind::Stream => Element::Entry((at << 31, 9 - at % 10), vec![text(at % 2), text(at)]),
+            Kind::Array => Element::Indexed(at << 40, text(at)),
         };
         let mut elements: Vec<_> = (1..=if kind == Kind::String { 1 } else { length })
             .map(element)
             .collect();
+        if kind == Kind::Array {
+            elements.insert(0, Element::Cursor(length));
+        }
         if kind == Kind::Stream {
             let pending = (1..=length)
                 .map(|at| Delivery {

@@ -17,6 +17,7 @@
 //! * `functions.rs` presents the libraries of functions as one key.
 //! * `slots.rs` hashes keys as Redis Cluster does.
 
+mod array;
 mod error;
 pub mod functions;
 #[cfg(any(test, feature = "fuzzing"))]

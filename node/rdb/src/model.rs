@@ -15,7 +15,7 @@ pub enum Event {
     /// The current key is complete.
     End,
     /// The current key cannot be represented, so its elements must be discarded. The text names the kind of
-    /// key in the plural, such as `arrays`.
+    /// key in the plural, such as `keys of modules`.
     Unsupported(&'static str),
 }
 
@@ -48,22 +48,25 @@ pub enum Kind {
     Hash,
     /// A sequence of `Element::Entry`, then one `Element::Counters`, and then each `Element::Group`.
     Stream,
+    /// One `Element::Cursor`, and then each `Element::Indexed`.
+    Array,
 }
 
 impl Kind {
     /// All data types.
-    pub const ALL: [Kind; 6] = [
+    pub const ALL: [Kind; 7] = [
         Kind::String,
         Kind::List,
         Kind::Set,
         Kind::SortedSet,
         Kind::Hash,
         Kind::Stream,
+        Kind::Array,
     ];
 
     /// Returns the name that the command TYPE uses.
     pub fn name(self) -> &'static str {
-        ["string", "list", "set", "zset", "hash", "stream"][self as usize]
+        ["string", "list", "set", "zset", "hash", "stream", "array"][self as usize]
     }
 }
 
@@ -85,6 +88,10 @@ pub enum Element {
     Counters(StreamCounters),
     /// A consumer group of a stream.
     Group(Group),
+    /// An element of an array with its index.
+    Indexed(u64, Bytes),
+    /// The index at which an array inserts next.
+    Cursor(u64),
 }
 
 impl Element {
@@ -94,10 +101,12 @@ impl Element {
             (total + string.len(), longest.max(string.len()))
         };
         match self {
-            Element::Item(string) | Element::Scored(string, _) => add((0, 0), string),
+            Element::Item(string) | Element::Scored(string, _) | Element::Indexed(_, string) => {
+                add((0, 0), string)
+            }
             Element::Field(name, value, _) => add(add((0, 0), name), value),
             Element::Entry(_, fields) => fields.iter().fold((0, 0), add),
-            Element::Counters(_) => (0, 0),
+            Element::Counters(_) | Element::Cursor(_) => (0, 0),
             // Each pending entry is stored with the name of its consumer.
             Element::Group(group) => {
                 group

@@ -53,7 +53,9 @@ fn compact_encodings_are_expanded_and_other_types_are_reported() {
         .filter(|seed| seed.starts_with(b"REDIS"))
         .flat_map(|seed| events(&seed).expect("a valid file"));
     let shown = all.filter_map(|event| match event {
-        Event::Element(Element::Item(item)) => Some(item.escape_ascii().to_string()),
+        Event::Element(Element::Item(item) | Element::Indexed(_, item)) => {
+            Some(item.escape_ascii().to_string())
+        }
         Event::Element(Element::Scored(_, score)) => Some(score.to_string()),
         Event::Element(Element::Field(_, _, deadline)) => {
             deadline.map(|deadline| format!("until {deadline}"))
@@ -63,7 +65,7 @@ fn compact_encodings_are_expanded_and_other_types_are_reported() {
     });
     assert_eq!(
         shown.collect::<Vec<_>>().join(", "),
-        "aaaaaaaaaaaaaaaaaaaa, -1, 7, 2, a, b, -1, until 1, keys of modules, arrays"
+        "aaaaaaaaaaaaaaaaaaaa, -1, 7, 2, a, b, -1, until 1, keys of modules, a"
     );
 }
 

@@ -5,7 +5,7 @@ use crate::input::Input;
 use crate::model::{Element, Event, Key, Kind, Visit};
 use crate::numbers::{self as n, VALKEY_VERSION};
 use crate::packed::{PackedList, Packing};
-use crate::stream;
+use crate::{array, stream};
 
 /// Reads the value of `key`, which has this `encoding`, and passes both to `visit`.
 pub(crate) fn read(input: &mut Input<'_>, encoding: u8, key: Key, visit: Visit<'_>) -> Result<(), Error> {
@@ -34,7 +34,8 @@ pub(crate) fn kind_of(version: u16, encoding: u8) -> Option<Kind> {
     Some(match encoding {
         n::VALKEY_HASH_EXPIRING if version == VALKEY_VERSION => Kind::Hash,
         n::VALKEY_HASH_EXPIRING.. if version == VALKEY_VERSION => return None,
-        n::STRING | n::MODULE | n::ARRAY => Kind::String,
+        n::STRING | n::MODULE => Kind::String,
+        n::ARRAY => Kind::Array,
         n::LIST | n::LIST_ZIPLIST | n::LIST_ZIPLISTS | n::LIST_LISTPACKS => Kind::List,
         n::SET | n::SET_INTEGERS | n::SET_LISTPACK => Kind::Set,
         n::SORTED_SET | n::SORTED_SET_TEXT | n::SORTED_SET_ZIPLIST | n::SORTED_SET_LISTPACK => {
@@ -96,10 +97,7 @@ impl ValueReader<'_> {
                 self.unsupported = Some("keys of modules");
                 input.skip_numbers(1).and_then(|()| input.skip_module_values())
             }
-            n::ARRAY => {
-                self.unsupported = Some("arrays");
-                skip_array(input)
-            }
+            n::ARRAY => array::read(input, &mut |element| self.emit(Event::Element(element))),
             _ => input.repeat(|input| self.plain(input)),
         }
     }
@@ -179,16 +177,4 @@ fn parse_score(text: &[u8]) -> Option<f64> {
         .parse()
         .ok()
         .filter(|score: &f64| !score.is_nan())
-}
-
-/// Skips a sparse array of Redis 8.8, each of whose elements has an index, a type and a value.
-fn skip_array(input: &mut Input<'_>) -> Result<(), Error> {
-    let count = input.number()?;
-    let has_cursor = input.number()?;
-    input.skip_numbers(has_cursor)?;
-    (0..count).try_for_each(|_| match (input.number()?, input.number()?) {
-        (_, 0 | 3) => input.string().map(drop),
-        (_, 1 | 2) => input.skip(8),
-        _ => Err(input.damaged("an element of an array has an unknown type")),
-    })
 }

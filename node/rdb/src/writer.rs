@@ -3,12 +3,13 @@
 //! Version 9 has no room for the counters from which a consumer group's lag is computed, so Redis estimates
 //! them. A hash whose fields have deadlines gets the encoding of Redis 7.4, which that version and later ones
 //! accept in a file of any version. A transaction stores its answers on all replicas, so the payload for a
-//! given value must never change. A file with libraries of functions needs Redis 7.0 or later.
+//! given value must never change. A file with libraries of functions needs Redis 7.0 or later, and an array
+//! needs Redis 8.8.
 
-use crate::functions;
 use crate::model::{Element, EntryId, Group, Key, Kind};
 use crate::numbers;
 use crate::packed::ListpackWriter;
+use crate::{array, functions};
 use bytes::{BufMut, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -62,7 +63,7 @@ impl Writer {
         }
     }
 
-    /// Begins a key that has `length` elements, apart from a stream's counters and groups. `has_deadlines`
+    /// Begins a key that has `length` elements, apart from a stream's counters and groups and an array's cursor. `has_deadlines`
     /// must be set for a hash whose fields have any.
     pub fn begin(&mut self, key: &Key, length: u64, has_deadlines: bool) {
         self.kind = key.kind;
@@ -89,6 +90,7 @@ impl Writer {
             Kind::SortedSet => (numbers::SORTED_SET, Some(length)),
             Kind::Hash if has_deadlines => (numbers::HASH_EXPIRING, Some(length)),
             Kind::Hash => (numbers::HASH, Some(length)),
+            Kind::Array => (numbers::ARRAY, Some(length)),
             Kind::Stream => (numbers::STREAM, Some(length.div_ceil(LISTPACK_ENTRIES as u64))),
         };
         self.out.put_u8(encoding);
@@ -106,7 +108,10 @@ impl Writer {
 
     /// Adds the next element of the current key.
     pub fn add(&mut self, element: Element) {
-        self.counts.1 += u64::from(!matches!(element, Element::Counters(_) | Element::Group(_)));
+        self.counts.1 += u64::from(!matches!(
+            element,
+            Element::Counters(_) | Element::Group(_) | Element::Cursor(_)
+        ));
         match element {
             Element::Item(string) => self.string(&string),
             Element::Scored(name, score) => {
@@ -132,6 +137,16 @@ impl Writer {
                 self.id(counters.last);
             }
             Element::Group(group) => self.groups.push(group),
+            Element::Cursor(0) => self.number(0),
+            Element::Cursor(cursor) => {
+                self.number(1);
+                self.number(cursor - 1);
+            }
+            Element::Indexed(index, value) => {
+                self.number(index);
+                self.number(array::STRING);
+                self.string(&value);
+            }
         }
     }
 

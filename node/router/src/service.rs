@@ -148,6 +148,8 @@ pub struct Connection {
     pub id: u64,
     /// The function that the program's thread applies to the answer, if that answer is the whole reply.
     pub render: Option<Render>,
+    /// Whether the client uses the native protocol, whose responses cannot hold every answer.
+    pub is_native: bool,
 }
 
 /// The command and the connection to which a client's request belongs.

@@ -199,6 +199,8 @@ pub enum Bug {
     DueTimesAreLost,
     /// A write to a string in pieces changes its head, but not a piece that exists.
     PieceIsNotRewritten,
+    /// The installation of a long value leaves the garbage row of its staged pieces.
+    InstalledValueKeepsMark,
     /// A transaction across ranges locks keys that a program has reserved.
     LocksPassReservations,
     /// A reservation ends after a second although its program renews it.
@@ -293,7 +295,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 136] = [
+    pub const ALL: [Bug; 137] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -385,6 +387,7 @@ impl Bug {
         Bug::RanksMissWrites,
         Bug::DueTimesAreLost,
         Bug::PieceIsNotRewritten,
+        Bug::InstalledValueKeepsMark,
         Bug::LocksPassReservations,
         Bug::RenewalsAreIgnored,
         Bug::ProgramSkipsSettling,
@@ -562,6 +565,7 @@ impl Bug {
                 | Bug::RanksMissWrites
                 | Bug::DueTimesAreLost
                 | Bug::PieceIsNotRewritten
+                | Bug::InstalledValueKeepsMark
                 | Bug::LocksPassReservations
                 | Bug::RenewalsAreIgnored
                 | Bug::ProgramSkipsSettling

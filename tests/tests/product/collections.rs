@@ -3,6 +3,7 @@
 //! The rounds run on the in-memory service, and on three real nodes in two layouts. `FLOTILLA_THOROUGH=1` runs
 //! more rounds, and `FLOTILLA_SEED=n` selects other commands.
 
+mod array;
 mod bitfield;
 mod draw;
 mod hash;

@@ -94,7 +94,11 @@ const REDIS_WRITES: &str = "SET d 1 IFNE 2; SET d 2 IFDEQ 65cd25028f98f158; DELE
     XGROUP CREATE s g 0 MKSTREAM; XCFGSET s IDMP-MAXSIZE 5; XADD s 1 f v; XADD s 2 f v; XADD s 3 f v; XADD s 4 f v; XADD s 5 f v; \
     XADD s 6 f v; XADD s IDMP p 1 * f v; XADD s IDMP p 1 * f v; XADD s IDMPAUTO p * f v; XIDMPRECORD s p 2 1-0; \
     XREADGROUP GROUP g c COUNT 7 STREAMS s >; XNACK s g SILENT IDS 2 6 5; XREADGROUP GROUP g d COUNT 1 CLAIM 0 STREAMS s >; \
-    XACKDEL s g ACKED IDS 1 2; XDELEX s DELREF IDS 1 3; XACK s g 4; XTRIM s MAXLEN ~ 1 ACKED; XADD s DELREF MINID 2 * f v";
+    XACKDEL s g ACKED IDS 1 2; XDELEX s DELREF IDS 1 3; XACK s g 4; XTRIM s MAXLEN ~ 1 ACKED; XADD s DELREF MINID 2 * f v; \
+    ARSET r 5 a b c; ARMSET r 9000000000 d 0 e; ARINSERT r f g; ARDEL r 6; ARSEEK r 3; ARRING ring 3 1 2 3 4; ARRING ring 5 5; \
+    ARDELRANGE copied 0 1; ARINSERT copied last";
+/// The array that a follower of Redis finds in its snapshot. Redis stores each kind of these values in another way.
+const COPIED_ARRAY: &str = "ARINSERT copied a b -7 2.5 1.0 -0.0 4000000000000000512.0 1e3 short much-longer";
 const VALKEY_WRITES: &str = "DELIFEQ c 1; HSETEX h XX FIELDS 1 n 1; HSETEX i NX PXAT 4102444800000 FIELDS 1 n 1; \
     GEOADD g 1 1 in 5 5 out; GEOSEARCHSTORE near g BYPOLYGON 3 0 0 3 0 0 3";
 
@@ -103,6 +107,9 @@ fn a_follower_applies_the_newer_writes_of_redis_and_valkey() {
     for (program, writes) in [(REFERENCE, REDIS_WRITES), (VALKEY, VALKEY_WRITES)] {
         let source = RedisServer::start(program, "", None);
         let site = start(1);
+        if program == REFERENCE {
+            source.run(COPIED_ARRAY);
+        }
         let _follower = follow(&site, &source.url());
         source.run(SHARED_WRITES);
         source.run(writes);

@@ -92,6 +92,10 @@ impl KeyDigest {
                     .fold(start, |seed, field| xxh3_64_with_seed(field, seed))
             }
             Element::Counters(counters) => hash(&[b"last", &id_bytes(counters.last)]),
+            Element::Indexed(index, value) => hash(&[&index.to_be_bytes(), value]),
+            // A file may leave out this cursor.
+            Element::Cursor(0) => return,
+            Element::Cursor(cursor) => hash(&[&cursor.to_be_bytes()]),
             Element::Group(group) => return self.add_group(group),
         };
         self.elements += 1;

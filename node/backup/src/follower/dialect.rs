@@ -14,17 +14,6 @@ const CONDITIONS: [&str; 10] = [
     "ifeq", "ifne", "ifdeq", "ifdne", "nx", "xx", "fnx", "fxx", "idmp", "idmpauto",
 ];
 
-/// The writes to the array type of Redis 8.8.
-const ARRAY_WRITES: [&str; 7] = [
-    "arset",
-    "armset",
-    "arinsert",
-    "arring",
-    "arseek",
-    "ardel",
-    "ardelrange",
-];
-
 /// The options of commands, each with the number of its values.
 type Options = [(&'static str, usize)];
 
@@ -127,9 +116,6 @@ pub(super) fn meaning<'c>(words: &'c [Bytes], selected: u16, settings: &Settings
             transfer_meaning(words, target, is_imported(destination))
         }
         (_, None) => Meaning::Nothing,
-        _ if name.starts_with(b"ar") && is_any(&name, &ARRAY_WRITES) => {
-            Meaning::Unsupported("Flotilla lacks the array type of Redis")
-        }
         (b"eval" | b"evalsha", _) => {
             Meaning::Unsupported("the source must have `lua-replicate-commands yes`")
         }
@@ -364,10 +350,6 @@ mod tests {
             ("COPY a b DB 2", Meaning::Nothing),
             ("SWAPDB 1 1", Meaning::Nothing),
             ("SFLUSH 0 99", Meaning::CopyAgain),
-            (
-                "ARSET a 0 v",
-                Meaning::Unsupported("Flotilla lacks the array type of Redis"),
-            ),
         ] {
             assert_eq!(meaning(&words(text), 1, &settings), expected, "{text}");
         }

@@ -357,6 +357,10 @@ impl Source for FetchedRows<'_> {
         Some(self.get(key, TRIALS_MAX, |known| known.member(part).map_err(Some)))
     }
 
+    fn random_for_value(&self) -> Option<u64> {
+        Some(0)
+    }
+
     fn time(&self) -> u64 {
         0
     }

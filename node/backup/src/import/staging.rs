@@ -100,6 +100,7 @@ fn stage(key: &Bytes, generation: Option<u64>, keep_ms: u32, members: &[Member])
         generation,
         keep_ms,
         members: members.collect(),
+        value: None,
     });
     request(&pieces::span_of(key, key), action)
 }

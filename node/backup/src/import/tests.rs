@@ -51,12 +51,12 @@ fn file_of(kind: Kind, length: u64, elements: impl IntoIterator<Item = Element>)
 fn other_databases_are_counted_and_an_empty_selection_replaces_nothing() {
     let import = check(&sample_file(1), Some((1, 5)), true).unwrap();
     assert_eq!(import.summary.entries, 2);
-    assert_eq!(Vec::from_iter(import.left_behind), [(0, 2), (2, 2)]);
-    assert!(check(&sample_file(1), Some((3, 3)), false).is_ok());
+    assert_eq!(Vec::from_iter(import.left_behind), [(0, 2), (2, 2), (3, 1)]);
+    assert!(check(&sample_file(1), Some((4, 4)), false).is_ok());
     assert_rejected(
-        check(&sample_file(1), Some((3, 3)), true),
+        check(&sample_file(1), Some((4, 4)), true),
         ErrorKind::Conflict,
-        "0, 1, 2",
+        "0, 1, 2, 3",
     );
     assert_rejected(check(b"", None, true), ErrorKind::Conflict, "no key to import");
 }

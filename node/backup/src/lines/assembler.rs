@@ -7,6 +7,7 @@ use flotilla_client::internal::protocol::collections::{Member, Piece};
 use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use flotilla_kv::types::elements::{BuiltRows, build};
 use flotilla_rdb::{Element, Event, Key, Kind};
+use std::borrow::Cow;
 use std::collections::HashSet;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -14,8 +15,8 @@ use xxhash_rust::xxh3::xxh3_128;
 const STEP_ITEMS: usize = pieces::LOAD_MEMBERS_MAX / 2;
 const STEP_BYTES: usize = pieces::PIECE_BYTES_MAX * 3 / 4;
 
-/// The size of the largest element that fits into a request. It leaves room for the name of a field.
-const ELEMENT_BYTES_MAX: usize = flotilla_kv::limits::ELEMENT_BYTES_MAX + (64 << 10);
+/// The size of the largest entry of a stream, or undivided field of a hash, that fits into a request.
+const ENTRY_BYTES_MAX: usize = 14 << 20;
 
 /// The size that the names in a stream's groups may have for each consumer and pending entry, and their
 /// further size in all. Each pending entry is stored with the name of its consumer, which a file has only
@@ -104,9 +105,16 @@ impl Assembler {
 
     fn add(&mut self, element: Element, out: &mut Vec<Item>) -> Result<(), String> {
         let (bytes, longest) = element.sizes();
-        if let Element::Item(name) | Element::Scored(name, _) | Element::Field(name, ..) = &element
-            && self.key.kind != Kind::List
-            && !self.names.insert(xxh3_128(name))
+        let name = match &element {
+            Element::Item(_) if self.key.kind == Kind::List => None,
+            Element::Item(name) | Element::Scored(name, _) | Element::Field(name, ..) => {
+                Some(Cow::from(&name[..]))
+            }
+            Element::Indexed(index, _) => Some(index.to_string().into_bytes().into()),
+            _ => None,
+        };
+        if let Some(name) = name
+            && !self.names.insert(xxh3_128(&name))
         {
             return Err(format!(
                 "`{:.40}` occurs twice in the {} `{:.200}`",
@@ -123,11 +131,15 @@ impl Assembler {
             self.unsupported = Some("collections with an element above limits.value_bytes_max");
         } else if longest > WHOLE_BYTES_MAX && !matches!(self.key.kind, Kind::Hash | Kind::List) {
             // No command could name such a member, group or consumer.
-            self.unsupported = Some("sets, sorted sets and streams with a string of more than 8 MiB");
+            self.unsupported = Some("sets, sorted sets, streams and arrays with a string of more than 8 MiB");
+        } else if matches!(&element, Element::Field(name, ..) if name.len() > WHOLE_BYTES_MAX) {
+            self.unsupported = Some("hashes with a field name of more than 8 MiB");
         } else if self.group_excess > GROUP_EXCESS_BYTES_MAX {
             self.unsupported = Some("streams whose pending entries have over 32 MiB of long consumer names");
-        } else if bytes > ELEMENT_BYTES_MAX && !self.has_group {
-            self.unsupported = Some("collections with an entry of more than 14 MiB");
+        } else if bytes > ENTRY_BYTES_MAX && matches!(element, Element::Entry(..)) {
+            self.unsupported = Some("streams with an entry of more than 14 MiB");
+        } else if bytes > ENTRY_BYTES_MAX && longest <= WHOLE_BYTES_MAX && self.key.kind == Kind::Hash {
+            self.unsupported = Some("hashes with a field whose name and short value exceed 14 MiB together");
         } else if !self.has_group && (self.weight.0 >= STEP_ITEMS || self.weight.1 >= STEP_BYTES) {
             self.step(false, out)?;
         }

@@ -98,7 +98,8 @@ impl Fields {
             return self.into_entry(database).map(Line::Entry);
         };
         let kind = Kind::ALL.into_iter().find(|kind| name == kind.name());
-        let kind = kind.ok_or_else(|| wrong("type", "string, list, set, zset, hash or stream", &name))?;
+        let kind =
+            kind.ok_or_else(|| wrong("type", "string, list, set, zset, hash, stream or array", &name))?;
         let earlier_of = |piece: Value| {
             integer_of(&piece)
                 .and_then(|number| number.checked_sub(1))

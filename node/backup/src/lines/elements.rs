@@ -3,6 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use flotilla_kv::limits::WHOLE_BYTES_MAX;
+use flotilla_kv::types::array::INDEX_MAX;
 use flotilla_rdb::{Consumer, Delivery, Element, EntryId, Group, Kind, StreamCounters};
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -20,6 +22,10 @@ pub(super) fn write(kind: Kind, elements: Vec<Element>, out: &mut Vec<u8>) {
     let mut scores = Vec::new();
     let mut fields = Vec::new();
     let mut stream = StreamJson::default();
+    let mut array = ArrayJson {
+        elements: Pairs(Vec::new()),
+        next_index: None,
+    };
     for element in elements {
         match element {
             Element::Item(item) => items.push(Text(item)),
@@ -37,6 +43,11 @@ pub(super) fn write(kind: Kind, elements: Vec<Element>, out: &mut Vec<u8>) {
                 stream.entries_added = Some(Count(counters.added));
             }
             Element::Group(group) => stream.groups.push(group.into()),
+            Element::Indexed(index, value) => array
+                .elements
+                .0
+                .push((Text(index.to_string().into()), Text(value))),
+            Element::Cursor(cursor) => array.next_index = Some(Count(cursor)),
         }
     }
     let written = match kind {
@@ -44,6 +55,7 @@ pub(super) fn write(kind: Kind, elements: Vec<Element>, out: &mut Vec<u8>) {
         Kind::SortedSet => serde_json::to_writer(out, &Pairs(scores)),
         Kind::Hash => serde_json::to_writer(out, &Pairs(fields)),
         Kind::Stream => serde_json::to_writer(out, &stream),
+        Kind::Array => serde_json::to_writer(out, &array),
     };
     written.expect("a vector accepts all bytes");
 }
@@ -73,17 +85,19 @@ pub(super) fn read(kind: Kind, line: &str) -> serde_json::Result<Vec<Element>> {
             .map(|(name, FieldValue(value, deadline))| Element::Field(name.0, value.0, deadline))
             .collect(),
         Kind::Stream => value::<StreamJson>(line)?.into_elements(),
+        Kind::Array => value::<ArrayJson>(line)?.into_elements()?,
     })
 }
 
-/// Bytes, which are a string if they are UTF-8, and otherwise `{"base64":TEXT}`.
+/// Bytes, which are a string if they are UTF-8, and otherwise `{"base64":TEXT}`. A long value is never a string,
+/// because its escapes could exceed the limit of a line.
 struct Text(Bytes);
 
 impl Serialize for Text {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match str::from_utf8(&self.0) {
-            Ok(text) => serializer.serialize_str(text),
-            Err(_) => serializer.collect_map([("base64", STANDARD.encode(&self.0))]),
+            Ok(text) if text.len() <= WHOLE_BYTES_MAX => serializer.serialize_str(text),
+            _ => serializer.collect_map([("base64", STANDARD.encode(&self.0))]),
         }
     }
 }
@@ -233,6 +247,37 @@ impl<'de, V: Deserialize<'de>> Visitor<'de> for PairsVisitor<V> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut pairs: A) -> Result<Self::Value, A::Error> {
         std::iter::from_fn(|| pairs.next_element().transpose()).collect()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    rename_all = "camelCase",
+    expecting = "an object with `elements`"
+)]
+struct ArrayJson {
+    /// The values by their indexes, which are text because many readers of JSON would round a large number.
+    elements: Pairs<Text>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    next_index: Option<Count>,
+}
+
+impl ArrayJson {
+    fn into_elements(self) -> serde_json::Result<Vec<Element>> {
+        let element = |(Text(name), Text(value))| {
+            let text = String::from_utf8_lossy(&name);
+            let index = text.parse().ok().filter(|index| *index <= INDEX_MAX);
+            let problem = || Error::custom(format!("`{text:.40}` is not an index from 0 to {INDEX_MAX}"));
+            index
+                .map(|index| Element::Indexed(index, value))
+                .ok_or_else(problem)
+        };
+        let cursor = self.next_index.map(|Count(cursor)| Ok(Element::Cursor(cursor)));
+        cursor
+            .into_iter()
+            .chain(self.elements.0.into_iter().map(element))
+            .collect()
     }
 }
 

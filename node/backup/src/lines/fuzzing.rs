@@ -74,6 +74,7 @@ pub fn lines_seeds() -> Vec<Vec<u8>> {
         r#"{"key":"z","type":"zset","value":{"b":"inf"},"piece":2}"#,
         r#"{"key":"x","type":"stream","value":{"entries":[{"id":"1-1","fields":["a","b"]}]}}"#,
         r#"{"key":"y","type":"stream","value":{"groups":[{"name":"g","lastDeliveredId":"0-0"}]}}"#,
+        r#"{"key":"r","type":"array","value":{"elements":{"7":"a"},"nextIndex":8}}"#,
     ];
     let table = r#"{"key":"a","keyBase64":null,"value":"","database":null}"#;
     vec![

@@ -149,9 +149,13 @@ impl CollectionReader {
             has_more,
         } = line;
         let mut items = Vec::new();
+        let is_empty = matches!(elements[..], [] | [Element::Cursor(_)]);
         match self.open.take() {
-            None if earlier == 0 && !has_more && elements.is_empty() && key.kind != Kind::Stream => {
-                return Err(format!("a {} cannot be empty: remove the line", key.kind.name()));
+            None if earlier == 0 && !has_more && is_empty && key.kind != Kind::Stream => {
+                return Err(format!(
+                    "a key of the type {} cannot be empty: remove the line",
+                    key.kind.name()
+                ));
             }
             None if earlier == 0 => self.assembler.take(Event::Begin(key.clone()), &mut items)?,
             Some((open, lines)) if open == key && lines == earlier => {}

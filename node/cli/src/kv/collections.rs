@@ -34,6 +34,7 @@ pub(super) fn unreadable(kind: Option<&str>, key: &[u8], database: u16) -> Failu
         Some("list") => ("read it", format!("LRANGE {key} 0 -1")),
         Some("zset") => ("read it", format!("ZRANGE {key} 0 -1 WITHSCORES")),
         Some("stream") => ("read it", format!("XRANGE {key} - +")),
+        Some("array") => ("read it", format!("ARGREP {key} - + GLOB \\* WITHVALUES")),
         _ => ("find its type", format!("TYPE {key}")),
     };
     let select = match database {

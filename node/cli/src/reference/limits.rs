@@ -111,16 +111,11 @@ fn keys() -> String {
             "The request fails.",
         ),
         (
-            "String",
+            "String, or value of a hash or a list",
             format!(
                 "{}, or a quarter of `limits.client_bytes` if that is less",
                 option("limits.value_bytes_max")
             ),
-            "The request fails.",
-        ),
-        (
-            "Value of a hash or a list",
-            bytes(kv::ELEMENT_BYTES_MAX),
             "The request fails.",
         ),
         (
@@ -130,7 +125,7 @@ fn keys() -> String {
         ),
         ("Databases", option("resp.databases"), "`SELECT` fails."),
         (
-            "One write, with its keys and values, unless it has a string above 8 MiB",
+            "One write, with its keys and values, unless it has a value above 8 MiB",
             log_entry(),
             "The write fails.",
         ),
@@ -243,7 +238,7 @@ fn transactions() -> String {
             "`EXEC` fails with `-EXECABORT`.",
         ),
         (
-            "Commands on all keys in a transaction, such as `KEYS`",
+            "Commands in a transaction that involve all keys (`KEYS`), and those that involve all nodes (`CLIENT KILL`)",
             number(resp::EXEC_SEPARATE_MAX),
             "The transaction fails.",
         ),

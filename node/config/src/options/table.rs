@@ -651,8 +651,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "limits.value_bytes_max",
         form: SIZE,
         default: "512MiB",
-        doc: "The maximum size of a string or an element, up to 512MiB. Elements and typed native requests have lower \
-             limits of their own. The default is 1MiB if `storage.ring_bytes` is less than 128MiB.",
+        doc: "The maximum size of a string or an element, up to 512MiB. Some elements and typed native requests have \
+             lower limits of their own. The default is 1MiB if `storage.ring_bytes` is less than 128MiB.",
         scope: Scope::Any,
         set: |o, v| size(v, 16, 512 * MIB).map(|n| o.limits.value_bytes_max = n as usize),
     },

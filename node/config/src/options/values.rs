@@ -130,7 +130,7 @@ pub fn members(text: &str) -> Result<Vec<(NodeId, String)>, String> {
 
 /// Parses the letters that select keyspace notifications.
 pub fn event_classes(text: &str) -> Result<String, String> {
-    const LETTERS: &str = "KEAg$lshzxetdn";
+    const LETTERS: &str = "KEAg$lshzxetdan";
     match text.chars().find(|letter| !LETTERS.contains(*letter)) {
         Some(other) => Err(format!(
             "`{other}` is not a class of events: use some of `{LETTERS}`"

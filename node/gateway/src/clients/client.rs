@@ -16,6 +16,9 @@ use tokio::sync::Notify;
 /// The number of writes that a client with NOLOOP remembers. An older one invalidates its keys for that client too.
 const OWN_WRITES_MAX: usize = 1024;
 
+/// The ID of the first request of a native client. The IDs of Redis connections are lower.
+pub(crate) const FIRST_NATIVE_ID: u64 = 1 << 63;
+
 /// Returns the ID of a node's connection with this `number`. Its last nine digits are those of the node's ID,
 /// so it is unique in the cluster.
 pub(crate) fn id_of(node: NodeId, number: u64) -> u64 {

@@ -24,7 +24,7 @@ use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::shape::Shape;
 use crate::protocol::spec::{Spec, takes};
-use crate::value_limit::ValueLimit;
+use crate::value_limit::{ValueLimit, has_long_values};
 use bytes::{Bytes, BytesMut};
 use flotilla_access::{Applied, EditError};
 use flotilla_kv::cost;
@@ -317,15 +317,15 @@ impl<'a> Call<'a> {
 
     /// Returns a request that is routed by `key`, and reserves no memory for its answer.
     pub(crate) fn encoded_part(&self, key: &[u8], kind: Kind, payload: Bytes) -> Result<Request, Refused> {
-        let has_long_string = payload.len() > WHOLE_BYTES_MAX
-            && self.spec.group == "string"
+        let has_long_value = payload.len() > WHOLE_BYTES_MAX
+            && has_long_values(self.spec.group)
             && self.longest_argument() > WHOLE_BYTES_MAX;
-        if !has_long_string {
+        if !has_long_value {
             check_size(payload.len(), PAYLOAD_BYTES_MAX)?;
         }
         let target = Target::Key(key_in(&payload, key));
         let mut part = Request::in_group(self.group_of(key), target, kind, payload);
-        part.needs_program = has_long_string;
+        part.needs_program = has_long_value;
         Ok(part)
     }
 

@@ -10,6 +10,7 @@ use crate::limits::PROGRAM_CHANGED_BYTES_MAX;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, write_outcome};
 use bytes::Bytes;
+use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_kv::limits::{
     PROGRAM_BUDGET_BYTES, PROGRAM_BUDGET_PARTS, PROGRAM_CHANGED_ROWS_MAX, WHOLE_BYTES_MAX,
 };
@@ -56,6 +57,9 @@ fn restore_payload(call: &Call<'_>, options: RestoreOptions) -> Outcome {
         Ok(checked) => checked,
         Err(error) => return call.operate(options.operation(&Err(error))),
     };
+    if checked.kind == Kind::Array {
+        call.check_level(ATOMIC_LEVEL)?;
+    }
     if checked.is_small() {
         let value = ParsedValue::build(call.argument(1), checked.kind, &checked.elements);
         // Rows are larger than their elements, so the request may still exceed its limit.

@@ -17,6 +17,7 @@ use crate::limits::{
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit};
 use bytes::Bytes;
+use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_kv::glob;
 use flotilla_kv::head::Kind;
 use flotilla_kv::limits::{LOOKED_KEYS_MAX, SCAN_EXAMINED_MAX};
@@ -288,6 +289,8 @@ fn scan(call: &mut Call<'_>) -> Outcome {
     let kind = match type_at.map(|at| (at, Kind::ALL.into_iter().find(|kind| call.is(at, kind.name())))) {
         None => None,
         Some((at, None)) if !call.is(at, "string") => return empty_scan(call),
+        // An older node cannot decode this type, and no array exists while the cluster has such a node.
+        Some((_, Some(Kind::Array))) if call.check_level(ATOMIC_LEVEL).is_err() => return empty_scan(call),
         Some((_, kind)) => Some(kind),
     };
     let filter = Filter { pattern, kind };

@@ -135,7 +135,7 @@ fn check_config_set(call: &Call<'_>, settings: &[(&str, String)]) -> Result<Opti
                 .ok()
                 .filter(|letters| letters.len() < 100)
                 .and_then(Setting::normalize);
-            let invalid = "Invalid event class character. Use 'Ag$lshzxeKEtdn'.";
+            let invalid = "Invalid event class character. Use 'Ag$lshzxeKEtdan'.";
             events = Some(letters.ok_or_else(|| failed(name, invalid))?);
         } else if !call.is(at + 1, value) {
             return Err(failed(name, "can't set immutable config"));

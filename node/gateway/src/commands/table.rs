@@ -7,8 +7,8 @@
 use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
 use super::listed::{check_count, descriptions};
 use super::{
-    bitfield, bitmap, connection, dump, geo, hash, hyperloglog, keys, list, permission, script, sentinel,
-    server, set, sort, sorted_set, stream, string, tools, transaction, users,
+    array, bitfield, bitmap, connection, dump, geo, hash, hyperloglog, keys, list, permission, script,
+    sentinel, server, set, sort, sorted_set, stream, string, tools, transaction, users,
 };
 use crate::diagnostics::meters::Meters;
 use crate::limits::LISTED_NAMES_MAX;
@@ -108,6 +108,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<&Handler>> = LazyLock::new(|| {
     let families = [
         INTROSPECTION,
         SCRIPTING,
+        array::COMMANDS,
         bitfield::COMMANDS,
         bitmap::COMMANDS,
         super::cluster::COMMANDS,

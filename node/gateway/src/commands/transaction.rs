@@ -259,12 +259,12 @@ fn flush_part(
         bytes_max: bytes_max as u64,
         is_pipeline: false,
     };
-    let has_long_string = actions
+    let has_long_value = actions
         .iter()
         .filter_map(Action::as_request)
         .any(|part| part.needs_program);
     // A range installs these changes on its worker, because no other thread can apply a flush.
-    if cost::of_command(&exec) > COST_MAX || has_long_string {
+    if cost::of_command(&exec) > COST_MAX || has_long_value {
         return Err(
             "EXECABORT too many writes follow FLUSHDB or FLUSHALL: nothing was changed; send them after EXEC"
                 .into(),

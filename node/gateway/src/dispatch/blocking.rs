@@ -207,6 +207,7 @@ impl Run {
             connection: Connection {
                 id: self.command.client.id,
                 render: None,
+                is_native: false,
             },
         };
         // The attempt is withdrawn if its client has gone.

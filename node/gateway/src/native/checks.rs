@@ -159,7 +159,7 @@ impl Checks<'_> {
                     ..
                 },
             ) => changes.iter().try_for_each(|change| match &change.content {
-                kv::Content::Collection(new) => {
+                kv::Content::Collection(new) | kv::Content::StagedValues { collection: new, .. } => {
                     self.stored_pair(change.key.0, None).and(self.head(new.head.0))
                 }
                 kv::Content::Staged { head, .. } => self.head(head.0),
@@ -171,9 +171,9 @@ impl Checks<'_> {
 
     /// Checks that all nodes can store the collection with this `head`.
     fn head(&self, head: &[u8]) -> CheckResult {
-        if kv::head::is_of_string(head) && !self.service.allows(ATOMIC_LEVEL) {
+        if !self.service.allows(ATOMIC_LEVEL) && kv::head::needs_atomic_level(head) {
             return Err(bad_request(
-                "a string in pieces cannot be stored until all nodes are upgraded: finish the upgrade, and try again",
+                "a value in pieces or an array cannot be stored until all nodes are upgraded: finish the upgrade, and try again",
             ));
         }
         Ok(())

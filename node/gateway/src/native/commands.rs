@@ -5,7 +5,7 @@
 
 use super::rejection::bad_request;
 use super::session::Principal;
-use crate::clients::client::Client;
+use crate::clients::client::{Client, FIRST_NATIVE_ID};
 use crate::commands::call::{SessionState, Transaction};
 use crate::commands::table;
 use crate::connection::detached;
@@ -24,8 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::Instant;
 
 /// The client ID of the next request. Each request has its own, because the programs of one client run in order.
-/// The IDs of Redis connections are lower.
-static NEXT_CLIENT: AtomicU64 = AtomicU64::new(1 << 63);
+static NEXT_CLIENT: AtomicU64 = AtomicU64::new(FIRST_NATIVE_ID);
 
 /// The commands of one request, with the session in which they run.
 pub(super) struct CommandRun {
@@ -191,7 +190,10 @@ fn take_element<'a>(rest: &mut &'a [u8]) -> Option<ReplyElement<'a>> {
     let text = str::from_utf8(line).unwrap_or_default();
     Some(match kind {
         b'_' => ReplyElement::Nil,
-        b':' => ReplyElement::Integer(text.parse().ok()?),
+        // An index of an array may need all 64 bits.
+        b':' => text
+            .parse()
+            .map_or(ReplyElement::Bytes(Slice(line)), ReplyElement::Integer),
         b'+' => ReplyElement::Status(Slice(line)),
         b'-' => ReplyElement::Error(Slice(line)),
         b',' => ReplyElement::Double(text.parse::<f64>().ok()?.to_bits()),

@@ -166,6 +166,7 @@ fn write_typed(reply: &mut impl ReplySink, shape: &Shape, tree: &Tree) {
                 (b"string", _) => b"raw",
                 (b"list", _) => b"quicklist",
                 (b"stream", _) => b"stream",
+                (b"array", _) => b"sliced-array",
                 (b"zset", true) => b"skiplist",
                 (b"set", _) | (_, true) => b"hashtable",
                 (_, false) => b"listpack",

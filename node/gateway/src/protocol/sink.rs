@@ -23,6 +23,9 @@ pub(crate) trait ReplySink {
     /// Writes an integer.
     fn integer(&mut self, number: i64);
 
+    /// Writes an integer that does not fit into an `i64`. It is a bulk string in RESP2, and a big number in RESP3.
+    fn unsigned(&mut self, number: u64);
+
     /// Writes a floating-point number, which is a bulk string in RESP2.
     fn float(&mut self, number: f64);
 
@@ -64,6 +67,14 @@ impl ReplySink for Reply<'_> {
 
     fn integer(&mut self, number: i64) {
         Reply::integer(self, number);
+    }
+
+    fn unsigned(&mut self, number: u64) {
+        let digits = number.to_string();
+        match ReplySink::protocol(self) {
+            Protocol::Two => Reply::bulk(self, digits.as_bytes()),
+            Protocol::Three => self.text_line(b'(', digits.as_bytes()),
+        }
     }
 
     fn float(&mut self, number: f64) {

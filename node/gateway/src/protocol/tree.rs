@@ -12,6 +12,7 @@ pub(crate) fn write_tree(reply: &mut impl ReplySink, tree: &Tree) {
         Tree::Nil => reply.null(),
         Tree::NilArray => reply.null_array(),
         Tree::Integer(number) => reply.integer(*number),
+        Tree::Unsigned(number) => reply.unsigned(*number),
         Tree::Double(number) => reply.float(*number),
         Tree::Bulk(bytes) => reply.bulk(bytes),
         Tree::Key(stored) => reply.bulk(database::split(stored).1),

@@ -81,6 +81,14 @@ impl ReplySink for ValueBuilder {
         self.add(Value::Integer(number));
     }
 
+    fn unsigned(&mut self, number: u64) {
+        let digits = number.to_string().into_bytes();
+        match self.protocol {
+            Protocol::Two => self.add(Value::Bulk(digits)),
+            Protocol::Three => self.add(Value::BigNumber(digits)),
+        }
+    }
+
     fn float(&mut self, number: f64) {
         match self.protocol {
             Protocol::Two => self.add(Value::Bulk(format_double(number).into_bytes())),
@@ -181,6 +189,7 @@ pub(crate) fn read_value(rest: &mut &[u8]) -> Option<Value> {
         b'+' => Value::Status(line.to_vec()),
         b'-' => Value::Error(line.to_vec()),
         b':' => Value::Integer(text()?.parse().ok()?),
+        b'(' => Value::BigNumber(line.to_vec()),
         b',' => Value::Double(text()?.parse().ok()?),
         b'_' => Value::Null,
         b'$' if line == b"-1" => Value::Null,
@@ -223,6 +232,7 @@ mod tests {
             Tree::Nil,
             Tree::NilArray,
             Tree::Integer(i64::MIN),
+            Tree::Unsigned(u64::MAX),
             Tree::Double(0.1),
             Tree::Double(f64::NEG_INFINITY),
             Tree::Bulk("a\r\nb".into()),

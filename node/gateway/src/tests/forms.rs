@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 /// The forms of all commands, separated by semicolons. The keys `a` and `z` are in different ranges. A form that starts
 /// with `!` is not expected to succeed for any type.
 const FORMS: &str = "
+    arcount a; ardel a 0; ardelrange a 0 9; arget a 0; argetrange a 0 3; argrep a - + match f withvalues; arinfo a;
+    arinsert a x; arlastitems a 3; arlen a; armget a 0 9; armset a 5 x; arnext a; arop a 0 9 sum; arring a 1 x;
+    arscan a 0 9; arseek a 1; arset a 0 x y;
     bitcount a; bitfield a get u8 0 overflow fail incrby u2 0 9; bitfield_ro a get u8 0; bitop or a a z; bitpos a 1;
     getbit a 1; setbit a 1 1; asking; readonly; readwrite; cluster help; cluster info; cluster keyslot a; cluster myid;
     cluster myshardid; cluster nodes; cluster shards; cluster slots; auth default p; client getname;
@@ -73,12 +76,13 @@ const FORMS: &str = "
     setnx a x; setrange a 0 x; strlen a; substr a 0 -1; !discard; !exec; multi; unwatch; watch a z";
 
 /// The commands that give the key `K` each type. The first entry leaves it absent.
-const TYPES: [&[&str]; 8] = [
+const TYPES: [&[&str]; 9] = [
     &[],
     &["set K 10"],
     &["pfadd K f"],
     &["hset K f 1 g 2"],
     &["rpush K f g"],
+    &["arinsert K f 2"],
     &["sadd K f g"],
     &["zadd K 1 f 2 g"],
     &[

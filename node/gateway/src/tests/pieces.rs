@@ -147,6 +147,31 @@ fn a_string_beyond_one_entry_is_written_and_read_in_pieces() {
 }
 
 #[test]
+fn a_value_of_a_hash_or_a_list_beyond_one_entry_is_written_and_read_in_pieces() {
+    let mut rig = with_long_strings(512 << 20);
+    let value = "0123456789".repeat(1_700_000);
+    let bulk = format!("${}\r\n{value}\r\n", value.len());
+    // The first value of each key creates its collection, and the second is staged inside that collection.
+    for (write, reply) in [
+        ("HSET h a @", 1),
+        ("HSET h b @", 1),
+        ("RPUSH l @", 1),
+        ("LPUSH l @", 2),
+    ] {
+        assert_eq!(rig.send(&with_value(write, &value)), format!(":{reply}\r\n"));
+    }
+    assert_eq!(rig.send("HSTRLEN h b\nHDEL h a\n"), ":17000000\r\n:1\r\n");
+    for read in ["HGET h b\n", "LINDEX l 0\n", "LMOVE l m RIGHT LEFT\n", "LPOP m\n"] {
+        assert!(rig.send(read) == bulk, "{read}");
+    }
+    assert!(
+        rig.send(&with_value("HSET h @ v", &value))
+            .starts_with("-ERR string exceeds")
+    );
+    assert!(rig.service.longest_answer() < 2 << 20);
+}
+
+#[test]
 fn an_argument_that_is_too_long_is_refused_before_it_arrives() {
     let mut rig = with_long_strings(256 << 20);
     let reply = rig.send("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$70000000\r\n");
@@ -163,8 +188,8 @@ fn an_argument_that_is_too_long_is_refused_and_the_connection_continues() {
     let value = "v".repeat((16 << 20) + 1);
     for (words, length, source) in [
         ("SET a @ EX 9", value.len(), "a quarter of limits.client_bytes"),
-        ("RPUSH a @", value.len(), "for hashes and lists"),
-        ("HSET a f @", (14 << 20) + 1, "for hashes and lists"),
+        ("RPUSH a @", value.len(), "a quarter of limits.client_bytes"),
+        ("ARSET a 0 @", (8 << 20) + 1, "for this command"),
         ("SADD a @", (8 << 20) + 1, "for this command"),
     ] {
         let reply = rig.send(&format!(

@@ -175,6 +175,11 @@ impl<'c> Context<'c> {
         self.budget.spend(parts, bytes)
     }
 
+    /// Returns `true` if `text` matches the glob `pattern`, and charges for the comparisons.
+    pub(crate) fn matches(&self, pattern: &[u8], text: &[u8]) -> Result<bool, Failure> {
+        self.budget.matches(pattern, text)
+    }
+
     /// Charges for filling `bytes` of scratch memory. A program's share counts against the memory of clients.
     pub(crate) fn allocate(&self, bytes: usize) -> Result<(), Failure> {
         self.budget.spend(0, bytes)?;

@@ -37,6 +37,7 @@ impl Collection<'_> {
         let Some(Interval { start, end }) = self.within_extent(interval) else {
             return Ok(());
         };
+        self.release_values(interval)?;
         // The shadows in the interval become hidden rows. Each takes the place of any older row of its part.
         let mut shadows = Vec::new();
         for (start, end, _) in self

@@ -80,7 +80,7 @@ pub(crate) struct Collection<'c> {
     pub(crate) is_changed: bool,
     /// See `Typed::orders_whole_names`.
     pub(crate) orders_whole_names: bool,
-    state: &'c dyn State,
+    pub(super) state: &'c dyn State,
     pub(super) budget: &'c Budget,
     pub(crate) kind: Kind,
     exists: bool,
@@ -288,6 +288,11 @@ impl<'c> Collection<'c> {
 
     /// Changes a row as [`Self::set`] does, but ignores the extents and the hidden intervals.
     pub(super) fn set_stored(&mut self, part: &[u8], old: Option<&Bytes>, new: Option<Bytes>) {
+        self.set_sized(part, old.map(Bytes::len), new);
+    }
+
+    /// Changes a row as [`Self::set_stored`] does, given only the length of its old value.
+    pub(super) fn set_sized(&mut self, part: &[u8], old_bytes: Option<usize>, new: Option<Bytes>) {
         self.is_changed = true;
         if self.is_packed() && new.is_none() {
             self.changes.remove(part);
@@ -295,9 +300,9 @@ impl<'c> Collection<'c> {
         }
         if let Some(prefix) = &self.prefix {
             let size =
-                |value: Option<&Bytes>| value.map_or(0, |value| prefix.len() + part.len() + value.len());
+                |bytes: Option<usize>| bytes.map_or(0, |bytes| prefix.len() + part.len() + bytes) as u64;
             self.member_bytes =
-                (self.member_bytes + size(new.as_ref()) as u64).saturating_sub(size(old) as u64);
+                (self.member_bytes + size(new.as_ref().map(Bytes::len))).saturating_sub(size(old_bytes));
         }
         self.changes.insert(Part::from(part), new);
     }
@@ -482,6 +487,11 @@ impl<'c> Collection<'c> {
         self.budget.is_outside_log
     }
 
+    /// Returns `true` if the operation belongs to a program.
+    pub(crate) fn is_in_program(&self) -> bool {
+        self.budget.is_program()
+    }
+
     /// Visits the parts between an inclusive and an exclusive bound. `is_passing` selects [`State::pass`].
     pub(super) fn scan(
         &self,
@@ -630,6 +640,7 @@ impl<'c> Collection<'c> {
             return None;
         }
         let is_new = self.is_packed();
+        let has_long_values = self.has_long_values();
         let parts = || {
             self.changes
                 .iter()
@@ -656,6 +667,7 @@ impl<'c> Collection<'c> {
         Some(StoredCollection {
             summary,
             is_new,
+            has_long_values,
             meta: self.meta,
             hidden: self.hidden,
             extents: self.extents.into_inner(),

@@ -86,7 +86,8 @@ fn position(hash: u64) -> RowKey {
     join(&[FAMILY], &hash.to_be_bytes()[8 - HASH_BYTES..])
 }
 
-fn part_of(name: &[u8]) -> RowKey {
+/// Returns the part of the member `name`.
+pub(crate) fn part_of(name: &[u8]) -> RowKey {
     part_with(&position(xxh3_64(name)), name)
 }
 
@@ -237,19 +238,20 @@ impl Collection<'_> {
         })
     }
 
-    /// Deletes the row of the member `name` if `is_due` accepts its value, and returns the size of that row.
+    /// Deletes the row of the member `name` if `is_due` accepts its value, and returns the size that this frees.
     /// It charges nothing, and leaves `length` alone.
     pub(crate) fn reap_named(&mut self, name: &[u8], is_due: impl FnOnce(&[u8]) -> bool) -> usize {
         let part = part_of(name);
         let stored = self
             .peek(&part)
             .filter(|stored| is_due(&value_in(name, stored.clone())));
-        stored
-            .inspect(|stored| self.remove_seen(&part, stored))
-            .map_or(0, |stored| part.len() + stored.len())
+        let Some(stored) = stored else { return 0 };
+        self.remove_seen(&part, &stored);
+        let long = self.reap_value(&part, &value_in(name, stored.clone()));
+        part.len() + stored.len() + long.map_or(0, |long| long.length as usize)
     }
 
-    /// Returns the value of the member `name`.
+    /// Returns the value of the member `name`, which is empty if it is long (`long_values.rs`).
     pub(crate) fn get_named(&self, name: &[u8]) -> Result<Option<Bytes>, Failure> {
         let part = self.part_of(name)?;
         Ok(self

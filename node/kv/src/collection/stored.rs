@@ -26,6 +26,7 @@ pub(super) struct StoredCollection {
     pub(super) summary: Summary,
     /// See [`CollectionChange::is_new`].
     pub(super) is_new: bool,
+    pub(super) has_long_values: bool,
     pub(super) meta: Bytes,
     pub(super) extents: Extents,
     pub(super) hidden: HiddenIntervals,
@@ -90,6 +91,7 @@ impl StoredCollection {
             Sequence(extents),
             Sequence(packed),
             Trailer(self.summary.due.map(|_| &self.hidden)),
+            Trailer(self.has_long_values.then_some(head::HAS_LONG_VALUES)),
         )
     }
 

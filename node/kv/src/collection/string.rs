@@ -42,7 +42,6 @@ enum Form {
 
 /// The handle of one string. It is empty if the key does not exist.
 pub(crate) struct OpenString<'c> {
-    state: &'c dyn State,
     /// The key, the deadline and the pieces. It has no parts while the string is whole.
     map: Collection<'c>,
     form: Form,
@@ -102,7 +101,6 @@ impl<'c> OpenString<'c> {
 
     fn absent(state: &'c dyn State, budget: &'c Budget, key: &[u8]) -> Self {
         OpenString {
-            state,
             map: Collection::empty(state, budget, key, Kind::String),
             form: Form::Whole(Bytes::new()),
             exists: false,
@@ -139,16 +137,6 @@ impl<'c> OpenString<'c> {
     fn spend(&self, bytes: usize) -> Result<(), Failure> {
         let parts = usize::from(matches!(self.form, Form::Pieces(_)));
         self.map.budget.spend(parts, bytes / SKIMMED_PER_BYTE)
-    }
-
-    /// Charges a program for a buffer of `bytes`. Any other request may not have one that exceeds a row.
-    fn admit(&self, bytes: usize) -> Result<(), Failure> {
-        let is_admitted = if self.map.budget.is_program() {
-            self.state.admit_row(bytes)
-        } else {
-            bytes <= WHOLE_BYTES_MAX
-        };
-        is_admitted.then_some(()).ok_or_else(|| self.map.budget.exhaust())
     }
 
     /// Visits the stored bytes within `range` in ascending order. All bytes that it skips are zero.
@@ -213,7 +201,7 @@ impl<'c> OpenString<'c> {
 
     /// Returns `prefix`, followed by the bytes in `range`.
     pub(crate) fn read_after(&self, prefix: &[u8], range: Range<usize>) -> Result<Bytes, Failure> {
-        self.admit(range.len())?;
+        self.map.admit_buffer(range.len())?;
         // An inline program must fail before it clears a long buffer on a thread that serves connections.
         self.spend(range.len())?;
         let mut out = vec![0; prefix.len() + range.len()];
@@ -281,10 +269,10 @@ impl<'c> OpenString<'c> {
         if bytes.len() > WHOLE_BYTES_MAX && !self.map.is_packed() {
             // One log entry cannot change so many pieces, and only those of a new string can be staged.
             let old = self.value()?;
-            self.admit(old.len())?;
+            self.map.admit_buffer(old.len())?;
             self.replace(&[&old], piece_bytes);
         }
-        self.admit(bytes.len())?;
+        self.map.admit_buffer(bytes.len())?;
         while !bytes.is_empty() {
             self.spend(piece_bytes)?;
             let start = offset % piece_bytes;

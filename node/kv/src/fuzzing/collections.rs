@@ -3,11 +3,15 @@
 //! An import or a restore may store any collection that `CollectionChange::is_valid` accepts, even if its head and its
 //! members contradict each other. No request may panic on such a collection.
 
+use crate::collection::Context;
 use crate::head::{self, Kind, Summary};
+use crate::keyspace::budget::Budget;
 use crate::limits::PACKED_BYTES_MAX;
+use crate::long_value::{LongValue, ValueId};
 use crate::query::fetch::Members;
 use crate::record::Record;
-use crate::state::user_row;
+use crate::state::{Counters, user_row};
+use crate::types::array::{Aggregate, ArrayOperation, Grep, Indexes, Predicate};
 use crate::types::bitfield::{BitfieldOperation, Field, FieldAccess, Overflow};
 use crate::types::bitmap::{BitOperation, BitQuery, Section};
 use crate::types::draw::{DrawOperation, DrawPurpose};
@@ -25,7 +29,7 @@ use crate::types::substring::SubstringOperation;
 use crate::types::text::{SubsequenceOutput, TextOperation};
 use crate::{
     Answer, Applier, Change, CollectionChange, Command, Content, Direction, Effect, Install, KeyCommand,
-    Lifetime, Query, Slice, Stage, Typed, TypedOperation, Watched, evaluate, members,
+    Lifetime, Query, Slice, Stage, StagedValue, Typed, TypedOperation, Watched, evaluate, members,
 };
 use bytes::Bytes;
 use multiraft::{Queried, Timestamp};
@@ -148,6 +152,10 @@ fn add_and_remove(kind: Kind, name: Slice<'_>, number: u32) -> [TypedOperation<'
         Kind::SortedSet => [
             SortedSetOperation::Add(AddOptions::default(), vec![(f64::from(number).into(), name)]).into(),
             SortedSetOperation::Remove(names).into(),
+        ],
+        Kind::Array => [
+            ArrayOperation::Set(number.into(), names).into(),
+            ArrayOperation::Delete(vec![number.into()]).into(),
         ],
         Kind::String => [1, 0].map(|bit| {
             let offset = u64::from(number) << 17;
@@ -325,16 +333,7 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
             .concat(),
         );
     }
-    let stage = Command::Stage(Stage {
-        key,
-        generation: None,
-        keep_ms: 1,
-        members: vec![(to, to)],
-    });
-    seeds.extend(
-        [stage, Command::FindDue]
-            .map(|command| [&sample(Kind::Hash, true, true)[..], &command.encode()].concat()),
-    );
+    seeds.extend(upkeep_seeds());
     // The operations of level 10 come last, so that the earlier seeds keep their files in the corpus.
     let streams = (0..15).map(|variant| (Kind::Stream, [12, variant]));
     for (kind, numbers) in streams.chain([(Kind::Hash, [0, 17]), (Kind::SortedSet, [2, 18])]) {
@@ -346,9 +345,100 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
         TextOperation::CommonSubsequence(SubsequenceOutput::Bytes),
     ];
     seeds.extend(texts.map(|text| [&list[..], &encode(&[Slice(b"missing"); 2], text)].concat()));
-    seeds.extend(newer_stream_seeds());
-    seeds.extend(string_seeds());
-    seeds
+    [
+        seeds,
+        newer_stream_seeds(),
+        string_seeds(),
+        array_seeds(),
+        long_value_seeds(),
+    ]
+    .concat()
+}
+
+/// Returns seed inputs with the commands that stage rows and that find due collections.
+fn upkeep_seeds() -> [Vec<u8>; 2] {
+    let [key, to] = KEYS;
+    let stage = Command::Stage(Stage {
+        key,
+        generation: None,
+        keep_ms: 1,
+        members: vec![(to, to)],
+        value: None,
+    });
+    [stage, Command::FindDue].map(|command| [&sample(Kind::Hash, true, true)[..], &command.encode()].concat())
+}
+
+/// Returns seed inputs with the operations on arrays.
+fn array_seeds() -> Vec<Vec<u8>> {
+    let all = Indexes(9, 0);
+    let grep = Grep {
+        bounds: [None, Some(0)],
+        predicates: vec![(Predicate::Contains, NAMES[1]), (Predicate::Glob, NAMES[2])],
+        needs_all: false,
+        ignores_case: true,
+        with_values: true,
+        count: 2,
+    };
+    let operations = [
+        ArrayOperation::Insert(NAMES.into()),
+        ArrayOperation::InsertIntoRing(2, NAMES.into()),
+        ArrayOperation::DeleteRanges(vec![Indexes(1, 2)]),
+        ArrayOperation::GetRange(all),
+        ArrayOperation::Grep(grep),
+        ArrayOperation::Aggregate(all, Aggregate::Sum),
+        ArrayOperation::Latest(3, Direction::Forward),
+    ];
+    let samples = [true, false].map(|is_large| sample(Kind::Array, is_large, false));
+    let pairs = operations.into_iter().zip(samples.iter().cycle());
+    pairs
+        .map(|(operation, sample)| [&sample[..], &encode(&KEYS[..1], operation)].concat())
+        .collect()
+}
+
+/// Returns seed inputs with the requests that read, remove and stage the long value of a list.
+fn long_value_seeds() -> Vec<Vec<u8>> {
+    let [key, to] = KEYS;
+    let mut rows = sample_rows(Kind::List, true, false);
+    let id = ValueId::after(None, 7);
+    let counters = Counters::of_copies(NOW.0, 0);
+    let budget = Budget::unlimited();
+    let context = Context::new(&rows, &budget, &KEYS, (&counters, NOW.0), 0);
+    let mut list = context.open(key.0, Kind::List).expect("the sample is a list");
+    let (first, _) = list.extent(0).expect("the list has elements");
+    let long = LongValue {
+        id,
+        length: 1,
+        piece_bytes: 1,
+    };
+    for (part, value) in [(&first[..], &b""[..]), (&id.piece(0), b"v")] {
+        list.put(part, value).expect("the budget has no limit");
+    }
+    list.attach_value(&first, long);
+    context.save(list);
+    let saved = context.finish();
+    let mut applier = Applier::begin(&mut rows);
+    saved.install(&mut applier);
+    applier.finish();
+    let piece = id.piece(0);
+    let stage = Stage {
+        key,
+        generation: Some(1),
+        keep_ms: 1,
+        members: vec![(Slice(&piece), to)],
+        value: Some(StagedValue {
+            id,
+            version: 1,
+            is_first: true,
+        }),
+    };
+    let requests = [
+        encode(&KEYS[..1], ListOperation::Range(0, -1)),
+        encode(&KEYS, ListOperation::Move(End::Left, End::Right)),
+        encode(&KEYS[..1], ListOperation::Remove(End::Left, 1, Slice(b"v"))),
+        Command::Stage(stage).encode(),
+    ];
+    let sample = encoded_sample(&rows);
+    requests.map(|request| [&sample[..], &request].concat()).into()
 }
 
 /// Returns a seed input for each stream operation of `ATOMIC_LEVEL`, on a stream that has the rows of all of them.

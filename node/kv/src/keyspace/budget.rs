@@ -4,7 +4,7 @@ use super::glob;
 use crate::answer::Failure;
 use crate::limits::{
     BUDGET_BYTES, BUDGET_PARTS, BUDGET_PARTS_MAX, HIDDEN_ELEMENTS_MIN, PROGRAM_BUDGET_BYTES,
-    PROGRAM_BUDGET_PARTS, STAGED_ROWS_MIN,
+    PROGRAM_BUDGET_PARTS, STAGED_ROWS_MIN, WHOLE_BYTES_MAX,
 };
 use std::cell::Cell;
 
@@ -13,8 +13,10 @@ use std::cell::Cell;
 pub struct BulkSizes {
     /// The number of elements from which a clean-up hides them (`hidden.rs`).
     pub hidden_elements: u64,
-    /// The number of rows from which a copy is staged (`staged.rs`).
+    /// The number of rows from which a copy or a long value is staged (`staged.rs`).
     pub staged_rows: u64,
+    /// The length up to which a value of a hash or a list stays in one row (`long_value.rs`).
+    pub whole_bytes: usize,
 }
 
 impl BulkSizes {
@@ -32,6 +34,7 @@ impl Default for BulkSizes {
         BulkSizes {
             hidden_elements: HIDDEN_ELEMENTS_MIN,
             staged_rows: STAGED_ROWS_MIN,
+            whole_bytes: WHOLE_BYTES_MAX,
         }
     }
 }
@@ -107,6 +110,15 @@ impl Budget {
 
     pub(crate) fn is_program(&self) -> bool {
         self.is_program
+    }
+
+    /// Returns the length up to which the request writes a value of a hash or a list into one row.
+    pub(crate) fn whole_bytes_max(&self) -> usize {
+        match self.bulk {
+            Some(sizes) => sizes.whole_bytes,
+            None if self.is_program => WHOLE_BYTES_MAX,
+            None => usize::MAX,
+        }
     }
 
     /// Returns `true` if the request is a log entry. Its charges decide its effect, so they must never change.

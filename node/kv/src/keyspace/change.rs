@@ -3,6 +3,7 @@
 //! A change has no version and no generation, because the range assigns both when it installs the change.
 
 use super::head::{Kind, decode_head};
+use super::long_value::ValueId;
 use crate::encoding::{Slice, decode};
 use crate::limits::{DEADLINE_MAX, MEMBER_BYTES_MAX, PART_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
@@ -35,14 +36,31 @@ pub enum Content<'a> {
         /// The time until which the range keeps them.
         until: u64,
     },
+    /// The key keeps its collection, which gains long values whose pieces are staged. It needs `ATOMIC_LEVEL`.
+    StagedValues {
+        /// The changes apart from those pieces.
+        collection: CollectionChange<'a>,
+        /// The IDs of the values.
+        values: Vec<ValueId>,
+        /// The time until which the range keeps all their pieces.
+        until: u64,
+    },
 }
 
 impl Content<'_> {
+    /// Returns the time until which the content's staged rows are kept, or `None` if it has none.
+    pub fn staged_until(&self) -> Option<u64> {
+        match self {
+            Content::Staged { until, .. } | Content::StagedValues { until, .. } => Some(*until),
+            Content::Deleted | Content::String(_) | Content::Collection(_) => None,
+        }
+    }
+
     /// Returns `true` if installing the content writes more than a head: a string or a member.
     pub(crate) fn writes_values(&self) -> bool {
         match self {
             Content::Deleted | Content::Staged { .. } => false,
-            Content::String(_) => true,
+            Content::String(_) | Content::StagedValues { .. } => true,
             Content::Collection(change) => change.members.iter().any(|(_, value)| value.is_some()),
         }
     }
@@ -67,6 +85,7 @@ impl Change<'_> {
             Content::Deleted => true,
             Content::String(value) => value.0.len() as u64 <= VALUE_BYTES_MAX,
             Content::Collection(change) => change.is_valid(),
+            Content::StagedValues { collection, .. } => collection.is_valid() && !collection.is_new,
             Content::Staged { head, .. } => CollectionChange {
                 head: *head,
                 is_new: false,

@@ -229,6 +229,10 @@ impl State for Draft<'_> {
         self.below.reserve_rows(rows, bytes)
     }
 
+    fn random_for_value(&self) -> Option<u64> {
+        self.below.random_for_value()
+    }
+
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         if let Some((_, row)) = self.last_read.take().filter(|(read, _)| read[..] == *key) {
             return row.map(whole);
@@ -305,6 +309,10 @@ impl<S: State + ?Sized> State for &mut S {
 
     fn reserve_rows(&self, rows: usize, bytes: usize) -> bool {
         (**self).reserve_rows(rows, bytes)
+    }
+
+    fn random_for_value(&self) -> Option<u64> {
+        (**self).random_for_value()
     }
 
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {

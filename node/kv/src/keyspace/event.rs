@@ -80,6 +80,10 @@ impl Event {
         Event::new('t', name, Style::Edit)
     }
 
+    pub(crate) const fn array(name: &'static str) -> Event {
+        Event::new('a', name, Style::Edit)
+    }
+
     /// Returns the event of a write that only gives a key this `lifetime`.
     pub(crate) const fn of_lifetime(lifetime: Lifetime) -> Event {
         match lifetime {

@@ -152,12 +152,14 @@ pub(crate) fn few_keys<S: State + ?Sized>(
 }
 
 /// Returns the garbage rows of `span` that mark staged rows. Those must survive a flush, because a program or
-/// an import relies on them until the time in the mark.
+/// an import relies on them until the time in the mark. The pieces of a long value need not, because their
+/// `Install` fails once their collection is gone.
 pub(crate) fn staged_marks<S: State + ?Sized>(state: &S, span: Span<'_>) -> Vec<(Bytes, Bytes)> {
     let (start, end) = garbage_rows(span);
     let mut marks = Vec::new();
     let mut visit = |row: &[u8], value: &Bytes| {
-        if members::staged_until(value).is_some() {
+        let is_of_generation = || members::split(row).is_some_and(|(.., rest)| rest.is_empty());
+        if members::staged_until(value).is_some() && is_of_generation() {
             marks.push((Bytes::copy_from_slice(row), value.clone()));
         }
         ControlFlow::Continue(())

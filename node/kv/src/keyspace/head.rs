@@ -3,15 +3,20 @@
 //! A head begins with a short [`Summary`], so that deleting or counting a key reads only the start of its
 //! row. A [`Body`] in postcard follows. If the collection has a due time, a flag in the summary says so, that
 //! time ends the summary, and the hidden intervals follow the body. Release 0.1.2 rejects such a head.
+//! If the collection has long values, one more byte ends the head. Release 0.1.4 rejects that byte, because it would
+//! take those values as empty.
 
 use super::hidden::HiddenIntervals;
 use crate::buffer;
-use crate::encoding::{Slice, decode};
+use crate::encoding::Slice;
 use crate::limits::PIECE_BYTES;
 use crate::record::Record;
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
+
+/// The byte that stands for [`Body::has_long_values`].
+pub(crate) const HAS_LONG_VALUES: u8 = 1;
 
 /// The data type of a collection. The numbers are stored, so they must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,11 +33,20 @@ pub enum Kind {
     Stream = 5,
     /// A string in pieces (`collection/string.rs`). It needs `ATOMIC_LEVEL`.
     String = 6,
+    /// A map from indexes to values. It needs `ATOMIC_LEVEL`.
+    Array = 7,
 }
 
 impl Kind {
     /// All data types that users know as collections.
-    pub const ALL: [Kind; 5] = [Kind::Hash, Kind::Set, Kind::List, Kind::SortedSet, Kind::Stream];
+    pub const ALL: [Kind; 6] = [
+        Kind::Hash,
+        Kind::Set,
+        Kind::List,
+        Kind::SortedSet,
+        Kind::Stream,
+        Kind::Array,
+    ];
 
     /// Returns the name by which users know the data type.
     pub fn name(self) -> &'static str {
@@ -43,6 +57,7 @@ impl Kind {
             Kind::SortedSet => "zset",
             Kind::Stream => "stream",
             Kind::String => "string",
+            Kind::Array => "array",
         }
     }
 }
@@ -147,6 +162,9 @@ pub struct Body<'a> {
     /// The intervals whose rows a clean-up has left behind.
     #[serde(skip)]
     pub hidden: HiddenIntervals,
+    /// Whether an element may have its value in pieces (`long_value.rs`). It needs `ATOMIC_LEVEL`.
+    #[serde(skip)]
+    pub has_long_values: bool,
 }
 
 /// Reads the fields of a stored [`Body`] in their order, without allocating. It panics if they are malformed.
@@ -191,11 +209,19 @@ pub(crate) fn encode_row(
 /// Decodes a whole head. Returns `None` if it is malformed.
 pub fn decode_head(head: &[u8]) -> Option<(Summary, Body<'_>)> {
     let summary = Summary::decode(head)?;
-    let body = match summary.due {
-        None => decode(body_of(head)),
-        Some(_) => decode(body_of(head)).map(|(body, hidden)| Body { hidden, ..body }),
-    };
-    Some((summary, body.ok()?))
+    let (mut body, mut rest) = postcard::take_from_bytes::<Body<'_>>(body_of(head)).ok()?;
+    if summary.due.is_some() {
+        (body.hidden, rest) = postcard::take_from_bytes(rest).ok()?;
+    }
+    body.has_long_values = rest == [HAS_LONG_VALUES];
+    (rest.is_empty() || body.has_long_values).then_some((summary, body))
+}
+
+/// Returns `true` if only nodes of `ATOMIC_LEVEL` can store the collection with this `head`.
+pub fn needs_atomic_level(head: &[u8]) -> bool {
+    decode_head(head).is_some_and(|(summary, body)| {
+        matches!(summary.kind, Kind::String | Kind::Array) || body.has_long_values
+    })
 }
 
 /// Returns a copy of a valid `head` in which `change` has changed the summary.
@@ -221,8 +247,9 @@ pub fn with_shifted_fields(head: &[u8], by_ms: i64) -> Option<Bytes> {
 /// Returns the hidden intervals of `head` whose rows a copy may omit. A sorted set needs its hidden rows,
 /// because reaping finds the rows of their names through them.
 pub(crate) fn omissible_intervals(head: &[u8]) -> HiddenIntervals {
-    let is_omissible = Summary::decode(head)
-        .is_some_and(|summary| summary.due.is_some() && matches!(summary.kind, Kind::List | Kind::Stream));
+    let is_omissible = Summary::decode(head).is_some_and(|summary| {
+        summary.due.is_some() && matches!(summary.kind, Kind::List | Kind::Stream | Kind::Array)
+    });
     if is_omissible && let Some((_, body)) = decode_head(head) {
         return body.hidden;
     }

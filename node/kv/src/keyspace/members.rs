@@ -5,6 +5,7 @@
 //! | `13 key* generation part` | A *member row* holds the value of one part. |
 //! | `14 key* generation` | A *garbage row* names a deleted collection, and holds the part at which its sweep
 //! continues. For staged rows, it holds `ff` and a time (`staged.rs`). |
+//! | `14 key* generation 11 id` | This garbage row covers only the staged pieces of one long value. |
 //!
 //! Both kinds sort by key, so they follow their keys in a split or a merge. Deleting a collection only writes a
 //! garbage row, so it takes the same time at any size. Upkeep entries then delete the member rows in steps.
@@ -14,6 +15,7 @@ use super::applier::{Applier, KeyLookup};
 use super::change::{Change, CollectionChange, Content};
 use super::escaped;
 use super::head::{Kind, Summary, body_of};
+use super::long_value::ValueId;
 use super::row_key::{RowKey, join};
 use super::span::Span;
 use super::state::State;
@@ -60,6 +62,11 @@ pub(crate) fn prefix_key(key: &[u8], generation: u64) -> RowKey {
 /// Returns the key of the garbage row for one generation of `key`.
 pub(crate) fn garbage_row(key: &[u8], generation: u64) -> RowKey {
     escaped::row(GARBAGE, key, &generation.to_be_bytes())
+}
+
+/// Returns the key of the garbage row for the staged pieces of the long value `id`.
+pub(super) fn value_mark_row(key: &[u8], generation: u64, id: ValueId) -> RowKey {
+    join(&garbage_row(key, generation), &id.prefix())
 }
 
 /// Returns the value of the garbage row for staged rows that are kept `until` that time.
@@ -211,6 +218,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
             Content::String(value) => self.write_until(&found, change.deadline, value.0),
             Content::Collection(collection) => self.write_collection(&found, change.deadline, collection),
             Content::Staged { head, .. } => self.adopt(&found, change.deadline, head.0, None),
+            Content::StagedValues {
+                collection, values, ..
+            } => self.write_with_values(&found, change.deadline, collection, values),
         }
     }
 
@@ -260,6 +270,17 @@ impl<S: State + ?Sized> Applier<'_, S> {
         deadline: Option<u64>,
         change: &CollectionChange<'_>,
     ) {
+        self.write_with_values(found, deadline, change, &[]);
+    }
+
+    /// Writes a collection as [`Self::write_collection`] does, which also gains the pieces of the `staged` values.
+    fn write_with_values(
+        &mut self,
+        found: &KeyLookup,
+        deadline: Option<u64>,
+        change: &CollectionChange<'_>,
+        staged: &[ValueId],
+    ) {
         let summary = Summary::decode(change.head.0).expect("changes are checked before they are installed");
         let members = change.members.iter();
         let members =
@@ -267,7 +288,15 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if let Some(summary) = self.write_members(found, deadline, summary, change.is_new, members) {
             let head = [&summary.encode()[..], body_of(change.head.0)];
             let record = Record::encode_as(true, self.counters.version, deadline, &head);
-            self.record_collection(found.key(), deadline, change);
+            for id in staged {
+                self.state
+                    .delete(&value_mark_row(found.key(), summary.generation, *id));
+            }
+            if staged.is_empty() {
+                self.record_collection(found.key(), deadline, change);
+            } else {
+                self.record_gap(found.key());
+            }
             self.write_head(found, summary.kind, deadline, record);
         }
     }

@@ -130,6 +130,12 @@ pub trait State {
         true
     }
 
+    /// Returns the random part of the ID of a program's new long value, or `None` if some node cannot read such a
+    /// value yet. The default suits a state whose rows are never staged in an existing collection.
+    fn random_for_value(&self) -> Option<u64> {
+        Some(0)
+    }
+
     /// Returns the head of the row at `key`, which is a prefix of the row, and the row's full length.
     ///
     /// This avoids loading a large value that the caller does not need. For a user key, the head contains
@@ -236,6 +242,10 @@ impl<S: State + ?Sized> State for ReadOnly<'_, S> {
 
     fn reserve_rows(&self, rows: usize, bytes: usize) -> bool {
         self.0.reserve_rows(rows, bytes)
+    }
+
+    fn random_for_value(&self) -> Option<u64> {
+        self.0.random_for_value()
     }
 
     fn put(&mut self, _key: Bytes, _value: Bytes) {

@@ -60,6 +60,12 @@ pub trait Source {
         None
     }
 
+    /// Returns a random number for the ID of a new long value, or `None` if such a value may not be stored yet. A source
+    /// that stages nothing may return a constant.
+    fn random_for_value(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the value of one part of the collection at `key`. The outer `None` means that the workspace
     /// should fetch a page with [`Self::members`] instead.
     fn member(&self, key: &[u8], part: &[u8]) -> Option<Option<Bytes>> {

@@ -2,6 +2,7 @@
 
 use super::cache::{Cache, Source};
 use super::gaps::Gaps;
+use crate::keyspace::long_value::ValueId;
 use crate::keyspace::overlay::{self, Changes};
 use crate::keyspace::row_key::join;
 use crate::keyspace::state::{Direction, State, Visit, user_key, user_row_key};
@@ -54,8 +55,11 @@ pub(super) struct Rows<'s> {
     gaps: RefCell<Gaps>,
     /// The size of all `changes`.
     pub(super) changed: ChangeSize,
-    /// The size of `changes` without the member rows of new collections, which can be staged.
+    /// The size of `changes` without the rows that can be staged, which are the member rows of new collections and
+    /// the new pieces of long values.
     pub(super) unstageable: ChangeSize,
+    /// The number of new pieces of long values in fetched collections.
+    pub(super) new_pieces: usize,
     /// For each row that was changed since the last checkpoint, its entry in `changes` at that time. It is
     /// `None` if there were no changes then, which halves the memory for a large result.
     undo: Option<BTreeMap<Bytes, Option<Option<Bytes>>>>,
@@ -78,6 +82,7 @@ impl<'s> Rows<'s> {
             gaps: RefCell::default(),
             changed: ChangeSize::default(),
             unstageable: ChangeSize::default(),
+            new_pieces: 0,
             undo: None,
             unrecorded: None,
             shared: BTreeMap::new(),
@@ -104,8 +109,14 @@ impl<'s> Rows<'s> {
 
     /// Sets or removes the entry of `row` in `changes`, and returns the old one.
     fn set_entry(&mut self, row: Bytes, entry: Option<Option<Bytes>>) -> Option<Option<Bytes>> {
-        let is_stageable = members::is_member(&row)
-            && members::split(&row).is_some_and(|(_, generation, _)| generation > FIRST_VERSION);
+        let member = members::is_member(&row).then(|| members::split(&row)).flatten();
+        let is_new = member
+            .as_ref()
+            .is_some_and(|(_, generation, _)| *generation > FIRST_VERSION);
+        let is_piece = member.is_some_and(|(.., part)| ValueId::of_piece(part).is_some());
+        // No command changes a piece, so one that has a value is new. The deletion of a piece cannot be staged.
+        let is_new_piece = |entry: &Option<Option<Bytes>>| is_piece && matches!(entry, Some(Some(_)));
+        let gains_piece = is_new_piece(&entry);
         let key_bytes = row.len();
         let new_size = ChangeSize::of(key_bytes, entry.as_ref());
         let old = match entry {
@@ -114,8 +125,12 @@ impl<'s> Rows<'s> {
         };
         let old_size = ChangeSize::of(key_bytes, old.as_ref());
         self.changed.replace(old_size, new_size);
-        if !is_stageable {
-            self.unstageable.replace(old_size, new_size);
+        if !is_new {
+            let loses_piece = is_new_piece(&old);
+            let unless = |is_staged: bool, size| if is_staged { ChangeSize::default() } else { size };
+            self.unstageable
+                .replace(unless(loses_piece, old_size), unless(gains_piece, new_size));
+            self.new_pieces = self.new_pieces + usize::from(gains_piece) - usize::from(loses_piece);
         }
         old
     }
@@ -136,6 +151,7 @@ impl<'s> Rows<'s> {
             self.changes.clear();
             self.changed = ChangeSize::default();
             self.unstageable = ChangeSize::default();
+            self.new_pieces = 0;
         }
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.clear();
@@ -279,5 +295,9 @@ impl State for Rows<'_> {
 
     fn reserve_rows(&self, rows: usize, bytes: usize) -> bool {
         self.charge_with(rows * CHANGED_ROW_BYTES + bytes)
+    }
+
+    fn random_for_value(&self) -> Option<u64> {
+        self.source.random_for_value()
     }
 }

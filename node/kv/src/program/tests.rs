@@ -2,6 +2,7 @@
 
 mod costs;
 mod feeds;
+mod long_values;
 mod order;
 
 use super::{BulkSizes, DecodedStep, FetchedHead, Source, Workspace};
@@ -41,6 +42,8 @@ struct TestRange {
     /// The memory above which changes are refused.
     memory_max: Option<usize>,
     has_extended: Cell<bool>,
+    /// The number of random numbers that were drawn.
+    draws: Cell<u64>,
     is_near: bool,
     requested_parts: Cell<u32>,
     fetched_parts: Cell<usize>,
@@ -89,6 +92,10 @@ impl Source for TestRange {
         Stage::receipt(&self.apply(&Command::Stage(piece).encode()))
     }
 
+    fn random_for_value(&self) -> Option<u64> {
+        Some(self.draws.replace(self.draws.get() + 1))
+    }
+
     fn time(&self) -> u64 {
         1
     }
@@ -100,6 +107,7 @@ impl TestRange {
             bulk: Some(BulkSizes {
                 hidden_elements: 20,
                 staged_rows: 50,
+                ..BulkSizes::default()
             }),
             ..TestRange::default()
         }

@@ -3,8 +3,8 @@
 //! Only the rows of keys and member rows exist here. Writes to all other rows are ignored, because each range
 //! maintains its own counters, index of deadlines, garbage rows and history when it installs the changes.
 //!
-//! If the changes exceed one log entry, the rows of all new collections are staged, whichever commands have
-//! written them. A large copy is always staged, because the workspace never holds its rows. Smaller results
+//! If the changes exceed one log entry, the rows of all new collections and long values are staged, whichever commands
+//! have written them. A large copy is always staged, because the workspace never holds its rows. Smaller results
 //! stay in the `Install`, which saves round trips and lets feeds record them.
 
 use super::cache::{Cache, FetchedKey, Source, shift_fields};
@@ -12,7 +12,7 @@ use super::field_expiry::first_replaced_deadline;
 use super::history::{EarlierChanges, History};
 use super::listing;
 use super::rows::{FIRST_VERSION, Rows};
-use super::staging;
+use super::staging::{self, StagedValues};
 use crate::answer::{self, Answer, Failure, Page};
 use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
@@ -24,6 +24,7 @@ use crate::keyspace::applier::Applier;
 use crate::keyspace::budget::{Budget, BulkSizes};
 use crate::keyspace::change::{Change, CollectionChange, Content};
 use crate::keyspace::head::{Summary, weight};
+use crate::keyspace::long_value::{PIECE_FAMILY, ValueId};
 use crate::keyspace::members;
 use crate::keyspace::notices::{Notices, NoticesMark};
 use crate::keyspace::state::{Counters, user_key, user_row_key, user_rows};
@@ -86,6 +87,8 @@ pub struct Workspace<'s> {
     first_field_deadline: Option<u64>,
     /// The result of `staging::stage` for each key that was staged.
     staged: BTreeMap<Bytes, (Bytes, u64)>,
+    /// The long values that were staged in each fetched collection.
+    staged_values: BTreeMap<Bytes, StagedValues>,
     earlier_changes: EarlierChanges,
     /// The changes of the earlier programs, if they are kept.
     history: History,
@@ -113,6 +116,7 @@ impl<'s> Workspace<'s> {
             stream_requests: 0,
             first_field_deadline: None,
             staged: BTreeMap::new(),
+            staged_values: BTreeMap::new(),
             earlier_changes: EarlierChanges::Lost,
             history: History::default(),
             may_have_overwritten: false,
@@ -351,13 +355,34 @@ impl<'s> Workspace<'s> {
         })
     }
 
+    /// Returns `true` if the new pieces of long values in fetched collections are staged.
+    fn stages_values(&self) -> bool {
+        let pieces = self.rows.new_pieces as u64;
+        pieces > 0 && (self.stages_all() || self.bulk.is_some_and(|sizes| pieces >= sizes.staged_rows))
+    }
+
+    /// Returns the new pieces of long values in the collection that was `fetched` from `key`, if the key still holds it.
+    fn new_pieces(&self, key: &[u8], fetched: &FetchedKey) -> Option<Vec<(Slice<'_>, Slice<'_>)>> {
+        let generation = fetched.summary()?.generation;
+        let row = self.rows.changes.get(&user_row_key(key)[..])?.as_ref()?;
+        Summary::in_row(row).filter(|summary| summary.generation == generation)?;
+        let prefix = members::prefix(key, generation);
+        let [start, end] =
+            [PIECE_FAMILY, PIECE_FAMILY + 1].map(|family| Bytes::from([&prefix[..], &[family]].concat()));
+        let rows = self.rows.changes.range(start..end);
+        let pieces =
+            rows.filter_map(|(row, value)| Some((Slice(&row[prefix.len()..]), Slice(value.as_ref()?))));
+        Some(Vec::from_iter(pieces)).filter(|pieces| !pieces.is_empty())
+    }
+
     /// Returns `true` if [`Self::stage`] has work to do, which can take long.
     pub fn needs_staging(&self) -> bool {
         // A batch calls this for each program, so the usual case must not visit the changed keys.
-        (self.stages_all() || !self.rows.shared.is_empty()) && self.staged_heads().next().is_some()
+        self.stages_values()
+            || ((self.stages_all() || !self.rows.shared.is_empty()) && self.staged_heads().next().is_some())
     }
 
-    /// Returns `true` if some changes are member rows of new collections.
+    /// Returns `true` if some changes are member rows of new collections, or pieces of new long values.
     pub fn has_stageable_rows(&self) -> bool {
         self.rows.changed.rows > self.rows.unstageable.rows
     }
@@ -384,6 +409,20 @@ impl<'s> Workspace<'s> {
             return false;
         };
         self.staged = staged;
+        let mut staged_values = BTreeMap::new();
+        if self.stages_values() {
+            for (key, fetched) in &self.rows.cache.borrow().keys {
+                let Some(pieces) = self.new_pieces(key, fetched) else {
+                    continue;
+                };
+                let Some(values) = staging::stage_values(self.source, (key, fetched), &pieces, is_wanted)
+                else {
+                    return false;
+                };
+                staged_values.insert(key.clone(), values);
+            }
+        }
+        self.staged_values = staged_values;
         true
     }
 
@@ -634,14 +673,26 @@ impl<'s> Workspace<'s> {
                         .collect(),
                     None => self.rows.changes.range(bounds).collect(),
                 };
-                let rows = rows.into_iter().filter(|(_, value)| !is_new || value.is_some());
+                let staged = self.staged_values.get(key);
+                let rows = rows.into_iter().filter(|(row, value)| match value {
+                    Some(_) => staged.is_none() || ValueId::of_piece(&row[prefix.len()..]).is_none(),
+                    None => !is_new,
+                });
                 let members =
                     rows.map(|(row, value)| (Slice(&row[prefix.len()..]), value.as_deref().map(Slice)));
-                Content::Collection(CollectionChange {
+                let collection = CollectionChange {
                     head,
                     is_new,
                     members: members.collect(),
-                })
+                };
+                match staged {
+                    Some(StagedValues { ids, until }) => Content::StagedValues {
+                        collection,
+                        values: ids.clone(),
+                        until: *until,
+                    },
+                    None => Content::Collection(collection),
+                }
             }
         };
         Change {

@@ -38,9 +38,7 @@ pub(super) fn are_valid(changes: &[Change<'_>], span: Span<'_>) -> bool {
     changes.len() <= LOADED_KEYS_MAX
         && changes.is_sorted_by(|one, next| one.key < next.key)
         && changes.iter().all(|change| {
-            span.contains(change.key.0)
-                && change.is_valid()
-                && !matches!(change.content, Content::Staged { .. })
+            span.contains(change.key.0) && change.is_valid() && change.content.staged_until().is_none()
         })
         && members().count() <= LOADED_MEMBERS_MAX
         && members().all(|(part, _)| !part.0.starts_with(&[0xff]))

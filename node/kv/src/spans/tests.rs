@@ -932,6 +932,7 @@ fn stage(number: usize, generation: Option<u64>) -> Bytes {
             .iter()
             .map(|(part, value)| (*part, value.unwrap()))
             .collect(),
+        value: None,
     });
     Write {
         span: span("h", "h\0"),

@@ -69,7 +69,7 @@ impl Operate for DrawOperation {
         let members = collection.draw(count, &mut Random(self.seed))?.into_iter();
         let mut names: Vec<Tree> = match self.purpose {
             DrawPurpose::Fields(true) => {
-                let pairs = members.map(|(field, value)| (field.into(), value.into()));
+                let pairs = hash::values::pairs(&collection, members.collect())?;
                 return Ok(Tree::Pairs(pairs.collect()));
             }
             DrawPurpose::ScoredMembers(true) => {

@@ -75,7 +75,9 @@ impl Operate for DumpOperation<'_> {
                 context.save_string(key, Bytes::copy_from_slice(value.0), u64::MAX)?
             }
             Ok(Content::Collection(change)) => restore_collection(context, key, change)?,
-            Ok(Content::Deleted | Content::Staged { .. }) => return Err(Failure::Undecodable.into()),
+            Ok(Content::Deleted | Content::Staged { .. } | Content::StagedValues { .. }) => {
+                return Err(Failure::Undecodable.into());
+            }
             Err(error) => return Err(Stop::Error(Bytes::copy_from_slice(error.0))),
         }
         context.set_saved_deadline(

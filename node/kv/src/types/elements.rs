@@ -3,6 +3,7 @@
 //! Imports, exports, DUMP and RESTORE use this module. Both directions work in steps, so that a collection
 //! need not fit into memory.
 
+use super::array;
 use super::hash::{self, deadlines};
 use super::list::{self, End};
 use super::sorted_set::order;
@@ -12,11 +13,14 @@ use crate::collection::{Collection, Context, Stop, TIMED_FAMILY, string};
 use crate::keyspace::budget::Budget;
 use crate::keyspace::head::{Kind, Summary, decode_head};
 use crate::keyspace::hidden::HiddenIntervals;
+use crate::keyspace::long_value;
 use crate::keyspace::state::Counters;
 use crate::limits::{FIELD_DEADLINE_MAX, STRING_BYTES_MAX};
 use bytes::Bytes;
-use flotilla_rdb::{self as rdb, Element};
+use flotilla_rdb as rdb;
 use std::collections::BTreeMap;
+
+pub use flotilla_rdb::Element;
 
 /// The result of one step of building a collection.
 #[derive(Clone, Debug, Default)]
@@ -72,9 +76,11 @@ pub fn build(
 
 fn add(collection: &mut Collection<'_>, kind: Kind, element: &Element) -> Result<(), Stop> {
     match (kind, element) {
-        (Kind::List, Element::Item(item)) => list::push(collection, End::Right, item.clone())?,
+        (Kind::List, Element::Item(item)) => list::push(collection, End::Right, item)?,
         (Kind::Set, Element::Item(member)) => drop(collection.put_named(member, b"")?),
         (Kind::SortedSet, Element::Scored(name, score)) => order::put(collection, name, *score)?,
+        (Kind::Array, Element::Indexed(index, value)) => array::put(collection, *index, value.clone())?,
+        (Kind::Array, Element::Cursor(cursor)) => array::set_cursor(collection, *cursor),
         (Kind::Hash, Element::Field(name, value, deadline)) => {
             hash::put(collection, name, value)?;
             deadlines::set(
@@ -94,12 +100,16 @@ pub struct ElementReader {
     summary: Summary,
     meta: Bytes,
     hidden: HiddenIntervals,
-    /// The parts in the head, or all parts if they are pieces, or if the order of the member rows is not theirs.
+    /// Whether the elements must wait for the pieces of long values, which follow all of them.
+    has_long_values: bool,
+    /// The parts in the head, or all parts if there are pieces, or if the order of the member rows is not theirs.
     packed: Vec<(Bytes, Bytes)>,
     /// The fields of a hash that must wait for their order or their deadlines.
     fields: Vec<Member>,
     deadlines: BTreeMap<Bytes, u64>,
     groups: Groups,
+    /// The next element of an array. Each row releases the previous one, because the cursor must come first.
+    delayed: Option<Element>,
 }
 
 impl ElementReader {
@@ -121,7 +131,9 @@ impl ElementReader {
             fields: Vec::new(),
             deadlines: BTreeMap::new(),
             hidden: body.hidden,
+            has_long_values: body.has_long_values,
             groups: Groups::default(),
+            delayed: (summary.kind == Kind::Array).then(|| Element::Cursor(array::cursor_in(body.meta.0))),
         })
     }
 
@@ -158,8 +170,15 @@ impl ElementReader {
     /// Takes the next part as [`Self::take`] takes a row.
     pub(super) fn take_part(&mut self, part: Bytes, value: Bytes) -> Option<Element> {
         match (self.summary.kind, *part.first()?) {
+            _ if self.has_long_values => {
+                self.packed.push((part, value));
+                None
+            }
             (Kind::Stream, _) => self.groups.take(part, value),
             (Kind::List, 0) => Some(Element::Item(value)),
+            (Kind::Array, 0) => self
+                .delayed
+                .replace(Element::Indexed(array::index_of(&part), value)),
             (Kind::Set, 0) => Some(Element::Item(named::member((part, value)).0)),
             (Kind::SortedSet, order::FAMILY) => {
                 let (name, score) = order::scored((part, value));
@@ -186,10 +205,14 @@ impl ElementReader {
             return Vec::from_iter(string::join(&self.head, self.packed).map(Element::Item));
         }
         self.packed.sort();
+        if std::mem::take(&mut self.has_long_values) {
+            long_value::join_pieces(&mut self.packed);
+        }
         let packed = std::mem::take(&mut self.packed).into_iter();
         let mut elements: Vec<_> = packed
             .filter_map(|(part, value)| self.take_part(part, value))
             .collect();
+        elements.extend(self.delayed);
         let first = self.deadlines.values().min().copied().zip(self.summary.due);
         hash::sort_fields(&self.meta, &mut self.fields);
         elements.extend(self.fields.into_iter().map(|(name, value)| {

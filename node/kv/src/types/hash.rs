@@ -1,10 +1,11 @@
 //! Hashes, which map fields to values.
 //!
-//! Each field is a named member (`collection/named.rs`) that holds the field's value.
+//! Each field is a named member (`collection/named.rs`) that holds the field's value, unless that is long (`hash/values.rs`).
 
 pub(crate) mod deadlines;
 mod expiry;
 mod order;
+pub(super) mod values;
 
 pub use expiry::{FieldAction, FieldOperation};
 pub(super) use order::{put, sort_fields};
@@ -135,37 +136,39 @@ impl Operate for HashOperation<'_> {
             }
             Self::Increment(field, increment) => add_integer(&mut hash, field.0, *increment)?,
             Self::IncrementFloat(field, increment) => add_float(&mut hash, field.0, increment.0)?,
-            Self::Get(field) => Tree::optional(hash.get_named(field.0)?),
+            Self::Get(field) => Tree::optional(values::get(&hash, field.0)?),
             Self::GetMany(fields) => {
                 let values = fields
                     .iter()
-                    .map(|field| hash.get_named(field.0).map(Tree::optional));
+                    .map(|field| values::get(&hash, field.0).map(Tree::optional));
                 Tree::Array(values.collect::<Result<_, _>>()?)
             }
             Self::Exists(field) => hash.get_named(field.0)?.is_some().into(),
-            Self::ValueLength(field) => Tree::count(hash.get_named(field.0)?.map_or(0, |value| value.len())),
+            Self::ValueLength(field) => Tree::count(values::length(&hash, field.0)?),
             Self::Length => Tree::count(
                 hash.length
                     .saturating_sub(deadlines::expired(context, &hash)?.len() as u64),
             ),
-            Self::GetAll => Tree::Map(all(context, &hash)?.collect()),
-            Self::Fields => Tree::Array(all(context, &hash)?.map(|(field, _)| field).collect()),
-            Self::Values => Tree::Array(all(context, &hash)?.map(|(_, value)| value).collect()),
+            Self::GetAll => Tree::Map(values::pairs(&hash, all(context, &hash)?)?.collect()),
+            Self::Fields => Tree::Array(names(all(context, &hash)?)),
+            Self::Values => {
+                let pairs = values::pairs(&hash, all(context, &hash)?)?;
+                Tree::Array(pairs.map(|(_, value)| value).collect())
+            }
             Self::RandomField => Tree::optional(context.sample(&hash, 1)?.pop().map(|(field, _)| field)),
             Self::RandomFields { count, with_values } => {
-                let pairs = context.sample(&hash, *count)?.into_iter().map(trees);
+                let fields = context.sample(&hash, *count)?;
                 if *with_values {
-                    Tree::Pairs(pairs.collect())
+                    Tree::Pairs(values::pairs(&hash, fields)?.collect())
                 } else {
-                    Tree::Array(pairs.map(|(field, _)| field).collect())
+                    Tree::Array(names(fields))
                 }
             }
             Self::Scan(scan) => scan.run(&hash, |page| {
-                Ok(live(context, &hash, page)?.flat_map(<[Tree; 2]>::from).collect())
+                let pairs = values::pairs(&hash, live(context, &hash, page)?)?;
+                Ok(pairs.flat_map(<[Tree; 2]>::from).collect())
             })?,
-            Self::ScanFields(scan) => scan.run(&hash, |page| {
-                Ok(live(context, &hash, page)?.map(|(field, _)| field).collect())
-            })?,
+            Self::ScanFields(scan) => scan.run(&hash, |page| Ok(names(live(context, &hash, page)?)))?,
         };
         deadlines::update_due(&hash);
         context.save(hash);
@@ -183,39 +186,29 @@ fn put_all(hash: &mut Collection<'_>, pairs: &[(Slice<'_>, Slice<'_>)]) -> Resul
     Ok(hash.length - before)
 }
 
-fn trees((field, value): Member) -> (Tree, Tree) {
-    (field.into(), value.into())
+fn names(fields: Vec<Member>) -> Vec<Tree> {
+    fields.into_iter().map(|(field, _)| field.into()).collect()
 }
 
-/// Returns `pairs` in the order of their insertion, if the hash keeps that order.
-fn ordered(hash: &Collection<'_>, mut pairs: Vec<Member>) -> impl Iterator<Item = (Tree, Tree)> + use<> {
-    sort_fields(hash.meta(), &mut pairs);
-    pairs.into_iter().map(trees)
-}
-
-/// Returns the fields of `page` that have not expired, with their values and in the order of `ordered`.
-fn live(
-    context: &Context<'_>,
-    hash: &Collection<'_>,
-    page: Vec<Member>,
-) -> Result<impl Iterator<Item = (Tree, Tree)> + use<>, Stop> {
+/// Returns the fields of `page` that have not expired, in the order of their insertion if the hash keeps that order.
+fn live(context: &Context<'_>, hash: &Collection<'_>, page: Vec<Member>) -> Result<Vec<Member>, Stop> {
     let mut kept = Vec::new();
     for member in page {
         if !deadlines::has_expired(context, hash, &member.0)? {
             kept.push(member);
         }
     }
-    Ok(ordered(hash, kept))
+    sort_fields(hash.meta(), &mut kept);
+    Ok(kept)
 }
 
-fn all(
-    context: &Context<'_>,
-    hash: &Collection<'_>,
-) -> Result<impl Iterator<Item = (Tree, Tree)> + use<>, Stop> {
+/// Returns all fields as [`live`] returns those of a page.
+fn all(context: &Context<'_>, hash: &Collection<'_>) -> Result<Vec<Member>, Stop> {
     let expired = deadlines::expired(context, hash)?;
     let mut fields = hash.read_named()?;
     fields.retain(|(field, _)| !expired.contains(field));
-    Ok(ordered(hash, fields))
+    sort_fields(hash.meta(), &mut fields);
+    Ok(fields)
 }
 
 fn add_integer(hash: &mut Collection<'_>, field: &[u8], increment: i64) -> Outcome {

@@ -12,6 +12,7 @@ use crate::keyspace::database;
 use crate::keyspace::event::Event;
 use crate::keyspace::head::{Summary, body_of, omissible_intervals};
 use crate::keyspace::hidden::HiddenIntervals;
+use crate::keyspace::long_value::StagedPieces;
 use crate::keyspace::members;
 use crate::keyspace::rows::{continue_if, key_rows};
 use crate::keyspace::span::Span;
@@ -333,19 +334,24 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(Some(rows))
     }
 
-    /// Visits the stored part and the value of each member row of a key, except in the `omitted` intervals.
+    /// Visits the stored part and the value of each member row of a key, except in the `omitted` intervals and
+    /// except staged pieces.
     fn scan_parts(&self, found: &KeyLookup, omitted: &HiddenIntervals, visit: Visit<'_>) {
         let Some(generation) = found.generation() else {
             return;
         };
         let prefix = members::prefix_key(found.key(), generation);
         let mut flow = ControlFlow::Continue(());
+        let mut staged = StagedPieces::default();
         for (start, end) in omitted.rows_outside(&prefix) {
             self.state.scan(
                 Bound::Included(&start[..]),
                 Bound::Excluded(&end[..]),
                 &mut |row, value| {
-                    flow = visit(&row[prefix.len()..], value);
+                    let part = &row[prefix.len()..];
+                    if !staged.contains(part, value) {
+                        flow = visit(part, value);
+                    }
                     flow
                 },
             );

@@ -13,6 +13,7 @@ use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome,
 use crate::encoding::Slice;
 use crate::keyspace::event::Event;
 use crate::keyspace::head::Kind;
+use crate::keyspace::long_value::LongValue;
 use crate::keyspace::rows::continue_if;
 use crate::keyspace::state::Direction;
 use crate::limits::LEAF_MEMBERS;
@@ -151,7 +152,7 @@ impl Operate for ListOperation<'_> {
             Self::Set(..) if !list.exists() => return Err("ERR no such key".into()),
             Self::Push(end, elements) | Self::PushExisting(end, elements) => {
                 for element in elements {
-                    push(&mut list, *end, Bytes::copy_from_slice(element.0))?;
+                    push(&mut list, *end, element.0)?;
                 }
                 Tree::count(list.length)
             }
@@ -172,17 +173,20 @@ impl Operate for ListOperation<'_> {
             }
             Self::Move(from, to) => move_element(context, &mut list, *from, *to)?,
             Self::Length => Tree::count(list.length),
-            Self::Get(index) => Tree::optional(at_index(&list, *index)?.map(|(_, element)| element)),
+            Self::Get(index) => match at_index(&list, *index)? {
+                Some((part, stored)) => list.whole_value(&part, stored)?.into(),
+                None => Tree::Nil,
+            },
             Self::Set(index, element) => {
-                let (part, _) = at_index(&list, *index)?.ok_or("ERR index out of range")?;
-                list.put(&part, Bytes::copy_from_slice(element.0))?;
+                let (part, stored) = at_index(&list, *index)?.ok_or("ERR index out of range")?;
+                list.release_value(&part, &stored)?;
+                Element::new(&mut list, element.0)?.put(&mut list, &part)?;
                 Tree::Done
             }
-            Self::Range(start, stop) => elements(list.at_ranks(
-                FAMILY,
-                ranks_between(*start, *stop, list.length),
-                Direction::Forward,
-            )?),
+            Self::Range(start, stop) => {
+                let ranks = ranks_between(*start, *stop, list.length);
+                array(values(&list, list.at_ranks(FAMILY, ranks, Direction::Forward)?)?)
+            }
             Self::Trim(start, stop) => {
                 match ranks_between(*start, *stop, list.length) {
                     kept if kept.is_empty() && list.exists() => list = context.create(key, Kind::List),
@@ -221,8 +225,42 @@ fn position_of(part: &[u8]) -> u64 {
         .map_or(MIDDLE, |bytes| u64::from_be_bytes(*bytes))
 }
 
-fn elements(rows: Vec<Row>) -> Tree {
-    Tree::Array(rows.into_iter().map(|(_, element)| element.into()).collect())
+/// An element that is about to get a position.
+enum Element {
+    Whole(Bytes),
+    /// The list already has the pieces of the element (`collection/long_values.rs`).
+    Long(LongValue),
+}
+
+impl Element {
+    fn new(list: &mut Collection<'_>, value: &[u8]) -> Result<Element, Failure> {
+        let long = list.divide_value(value)?;
+        Ok(long.map_or_else(|| Element::Whole(Bytes::copy_from_slice(value)), Element::Long))
+    }
+
+    fn put(self, list: &mut Collection<'_>, part: &[u8]) -> Result<(), Failure> {
+        let stored = match self {
+            Element::Whole(value) => value,
+            Element::Long(long) => {
+                list.attach_value(part, long);
+                Bytes::new()
+            }
+        };
+        list.put(part, stored).map(drop)
+    }
+}
+
+/// Returns the values of the elements in `rows`.
+pub(super) fn values(list: &Collection<'_>, rows: Vec<Row>) -> Result<Vec<Bytes>, Failure> {
+    let mut values = Vec::with_capacity(rows.len());
+    for (part, stored) in rows {
+        values.push(list.whole_value(&part, stored)?);
+    }
+    Ok(values)
+}
+
+fn array(values: Vec<Bytes>) -> Tree {
+    Tree::Array(values.into_iter().map(Tree::Bulk).collect())
 }
 
 fn at_index(list: &Collection<'_>, index: Option<i64>) -> Result<Option<Row>, Stop> {
@@ -244,20 +282,21 @@ fn position_beyond(list: &Collection<'_>, end: End) -> u64 {
     })
 }
 
-/// Adds `element` at `end`.
-pub(super) fn push(list: &mut Collection<'_>, end: End, element: Bytes) -> Result<(), Failure> {
+/// Adds an element with this `value` at `end`.
+pub(super) fn push(list: &mut Collection<'_>, end: End, value: &[u8]) -> Result<(), Failure> {
     if position_beyond(list, end).abs_diff(MIDDLE) > DRIFT_MAX {
         let rows = list.take(&all(), Direction::Forward, usize::MAX)?;
         renumber(list, rows, MIDDLE, GAP)?;
         // The scan shrinks the extent to the new positions.
         list.first(&all(), end.inwards())?;
     }
+    let element = Element::new(list, value)?;
     add(list, position_beyond(list, end), element)
 }
 
-fn add(list: &mut Collection<'_>, position: u64, element: Bytes) -> Result<(), Failure> {
+fn add(list: &mut Collection<'_>, position: u64, element: Element) -> Result<(), Failure> {
     let part = part_at(position);
-    list.put(&part, element)?;
+    element.put(list, &part)?;
     index::note(list, &part, 1);
     list.length += 1;
     Ok(())
@@ -265,34 +304,46 @@ fn add(list: &mut Collection<'_>, position: u64, element: Bytes) -> Result<(), F
 
 /// Moves `rows` to the positions that follow `base` at distances of `step`.
 fn renumber(list: &mut Collection<'_>, rows: Vec<Row>, base: u64, step: u64) -> Result<(), Failure> {
-    discard(list, &rows);
+    let detach = |(part, stored): &Row| {
+        let long = list.detach_value(part, stored);
+        long.map_or_else(|| Element::Whole(stored.clone()), Element::Long)
+    };
+    let elements: Vec<_> = rows.iter().map(detach).collect();
+    discard(list, &rows)?;
     let mut position = base;
-    for (_, element) in rows {
+    for element in elements {
         position = position.saturating_add(step);
         add(list, position, element)?;
     }
     Ok(())
 }
 
-fn discard(list: &mut Collection<'_>, rows: &[Row]) {
-    for (part, element) in rows {
-        list.remove_seen(part, element);
+fn discard(list: &mut Collection<'_>, rows: &[Row]) -> Result<(), Failure> {
+    for (part, stored) in rows {
+        list.remove_seen(part, stored);
+        list.release_value(part, stored)?;
         index::note(list, part, -1);
     }
     list.length = list.length.saturating_sub(rows.len() as u64);
+    Ok(())
 }
 
-fn pop(list: &mut Collection<'_>, end: End, count: u64) -> Result<Vec<Row>, Failure> {
+fn pop(list: &mut Collection<'_>, end: End, count: u64) -> Result<Vec<Bytes>, Failure> {
     let rows = list.page(all(), end.inwards(), 0, count)?;
-    discard(list, &rows);
-    Ok(rows)
+    let mut values = Vec::with_capacity(rows.len());
+    for row in rows {
+        values.push(list.whole_value(&row.0, row.1.clone())?);
+        discard(list, &[row])?;
+    }
+    Ok(values)
 }
 
 /// Removes the elements whose indexes are not among `kept`.
 fn trim(list: &mut Collection<'_>, kept: Range<u64>) -> Result<(), Failure> {
     for (end, count) in [(End::Left, kept.start), (End::Right, list.length - kept.end)] {
         if !list.should_hide(count) {
-            pop(list, end, count)?;
+            let rows = list.page(all(), end.inwards(), 0, count)?;
+            discard(list, &rows)?;
             continue;
         }
         // The index must count the changes at the other end before it is read.
@@ -310,38 +361,56 @@ fn trim(list: &mut Collection<'_>, kept: Range<u64>) -> Result<(), Failure> {
 
 fn pop_answer(list: &mut Collection<'_>, end: End, count: Option<u64>) -> Result<Tree, Failure> {
     Ok(match count {
-        None => Tree::optional(pop(list, end, 1)?.pop().map(|(_, element)| element)),
+        None => Tree::optional(pop(list, end, 1)?.pop()),
         Some(_) if !list.exists() => Tree::NilArray,
-        Some(count) => elements(pop(list, end, count)?),
+        Some(count) => array(pop(list, end, count)?),
     })
 }
 
 fn move_element(context: &Context<'_>, source: &mut Collection<'_>, from: End, to: End) -> Outcome {
-    let Some((_, element)) = pop(source, from, 1)?.pop() else {
+    let Some(element) = pop(source, from, 1)?.pop() else {
         return Ok(Tree::Nil);
     };
     if context.key(0)? == context.key(1)? {
-        push(source, to, element.clone())?;
+        push(source, to, &element)?;
     } else {
         let mut destination = context.open(context.key(1)?, Kind::List)?;
-        push(&mut destination, to, element.clone())?;
+        push(&mut destination, to, &element)?;
         save(context, destination)?;
     }
     Ok(element.into())
 }
 
+/// Visits the rows of the elements from one end on, until `visit` breaks. That function also gets whether the element equals
+/// `wanted`.
+fn compare(
+    list: &Collection<'_>,
+    from: End,
+    wanted: &[u8],
+    mut visit: impl FnMut(&[u8], &Bytes, bool) -> ControlFlow<()>,
+) -> Result<(), Failure> {
+    // A scan cannot read other rows, so the long values are compared first.
+    let long = list.compare_long_values(wanted)?;
+    list.search(&all(), from.inwards(), |part, stored| {
+        visit(
+            part,
+            stored,
+            long.get(part).copied().unwrap_or_else(|| stored == wanted),
+        )
+    })
+}
+
 fn insert(list: &mut Collection<'_>, side: End, pivot: &[u8], element: &[u8]) -> Result<Tree, Failure> {
     let mut previous = None;
     let mut found = None;
-    list.search(&all(), Direction::Forward, |part, value| {
-        if value == pivot {
+    compare(list, End::Left, pivot, |part, _, is_equal| {
+        if is_equal {
             found = Some(position_of(part));
             return ControlFlow::Break(());
         }
         previous = Some(position_of(part));
         ControlFlow::Continue(())
     })?;
-    let element = Bytes::copy_from_slice(element);
     match (side, previous, found) {
         (_, _, None) => return Ok(Tree::Integer(-1)),
         (End::Left, None, _) => push(list, End::Left, element)?,
@@ -350,11 +419,11 @@ fn insert(list: &mut Collection<'_>, side: End, pivot: &[u8], element: &[u8]) ->
     Ok(Tree::count(list.length))
 }
 
-/// Inserts `element` directly after the position `base`.
+/// Inserts an element with this `value` directly after the position `base`.
 ///
 /// If no position is free there, the following elements are spread out evenly. Their number doubles until their new
 /// distance is at least that number, so moving many elements makes room for many further insertions.
-fn insert_after(list: &mut Collection<'_>, base: u64, element: Bytes) -> Result<(), Failure> {
+fn insert_after(list: &mut Collection<'_>, base: u64, value: &[u8]) -> Result<(), Failure> {
     let mut following = all();
     let mut moved = 0;
     following.pass(&part_at(base), Direction::Forward);
@@ -368,6 +437,7 @@ fn insert_after(list: &mut Collection<'_>, base: u64, element: Bytes) -> Result<
             rows.truncate(moved);
             let position = base.saturating_add(step);
             renumber(list, rows, position, step)?;
+            let element = Element::new(list, value)?;
             return add(list, position, element);
         }
         moved = MOVED_MIN.max(2 * moved);
@@ -377,14 +447,14 @@ fn insert_after(list: &mut Collection<'_>, base: u64, element: Bytes) -> Result<
 fn remove(list: &mut Collection<'_>, from: End, count: u64, element: &[u8]) -> Result<Tree, Failure> {
     let mut rows = Vec::new();
     if count > 0 {
-        list.search(&all(), from.inwards(), |part, value| {
-            if value == element {
-                rows.push((Bytes::copy_from_slice(part), value.clone()));
+        compare(list, from, element, |part, stored, is_equal| {
+            if is_equal {
+                rows.push((Bytes::copy_from_slice(part), stored.clone()));
             }
             continue_if((rows.len() as u64) < count)
         })?;
     }
-    discard(list, &rows);
+    discard(list, &rows)?;
     Ok(Tree::count(rows.len()))
 }
 
@@ -393,9 +463,9 @@ fn find(list: &Collection<'_>, search: &Search<'_>) -> Result<Tree, Failure> {
     let mut matches = 0;
     let mut walked = 0;
     if search.compared_max > 0 {
-        list.search(&all(), search.from.inwards(), |_, value| {
+        compare(list, search.from, search.element.0, |_, _, is_equal| {
             walked += 1;
-            if value == search.element.0 {
+            if is_equal {
                 matches += 1;
                 if matches > search.skipped {
                     indexes.push(Tree::count(match search.from {

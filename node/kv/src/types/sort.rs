@@ -4,6 +4,7 @@
 //! an operation always runs as a program. They belong to the database of the sorted key.
 
 use super::hash::deadlines::has_expired;
+use super::hash::values;
 use super::list::{self, End};
 use super::sorted_set::{names_at_ranks, parse_lenient};
 use crate::answer::Failure;
@@ -85,7 +86,7 @@ impl Operate for SortOperation<'_> {
         let length = values.len();
         stored.reserve_parts(values.iter().map(|value| value.as_ref().map_or(0, Bytes::len)))?;
         for value in values {
-            list::push(&mut stored, End::Right, value.unwrap_or_default())?;
+            list::push(&mut stored, End::Right, &value.unwrap_or_default())?;
         }
         context.save(stored);
         Ok(Tree::count(length))
@@ -147,14 +148,10 @@ fn elements(
     direction: Direction,
 ) -> Result<Vec<Bytes>, Failure> {
     match kind {
-        Kind::List => Ok(source
-            .at_ranks(list::FAMILY, ranks, direction)?
-            .into_iter()
-            .map(|row| row.1)
-            .collect()),
+        Kind::List => list::values(source, source.at_ranks(list::FAMILY, ranks, direction)?),
         Kind::SortedSet => names_at_ranks(source, ranks, direction),
         Kind::Set => Ok(source.read_named()?.into_iter().map(|member| member.0).collect()),
-        Kind::Hash | Kind::Stream | Kind::String => Err(Failure::WrongType),
+        Kind::Hash | Kind::Stream | Kind::String | Kind::Array => Err(Failure::WrongType),
     }
 }
 
@@ -198,7 +195,7 @@ fn look_up(
             if has_expired(context, &hash, field)? {
                 Ok(None)
             } else {
-                Ok(hash.get_named(field)?)
+                Ok(values::get(&hash, field)?)
             }
         }),
     };

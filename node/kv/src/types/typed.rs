@@ -5,6 +5,7 @@
 
 mod noted;
 
+use super::array::ArrayOperation;
 use super::bitfield::BitfieldOperation;
 use super::draw::{DrawOperation, DrawPurpose};
 use super::dump::DumpOperation;
@@ -114,6 +115,8 @@ data_types! {
     Text(TextOperation),
     /// An operation on a part of a string.
     Substring(SubstringOperation<'a>),
+    /// An operation on an array.
+    Array(ArrayOperation<'a>),
 }
 
 impl<'a> TypedOperation<'a> {

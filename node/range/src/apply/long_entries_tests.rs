@@ -300,6 +300,7 @@ fn stage_hash(machine: &mut Machine) -> Vec<Entry> {
         generation: None,
         keep_ms: 1000,
         members: vec![(part, Slice(&value))],
+        value: None,
     }));
     let mut answers = Vec::new();
     machine.apply(GROUP, &entries(FIRST, [stage]), &mut answers);

@@ -8,6 +8,7 @@ use flotilla_client::internal::protocol::collections::{Member, Piece};
 use flotilla_client::internal::protocol::spans::{Cut, CutId, Effect, Listing, Record};
 use flotilla_kv::head::Summary;
 use flotilla_kv::limits::SCAN_BYTES_MAX;
+use flotilla_kv::long_value::{StagedPieces, ValueId};
 use flotilla_kv::spans::{KeySpan, portable_head};
 use flotilla_kv::split::rows_of;
 use flotilla_kv::state::user_key;
@@ -209,22 +210,56 @@ impl PinnedRange {
             from: Bytes::copy_from_slice(from),
             ..Piece::default()
         };
-        let start = [prefix, from].concat();
+        let mut start = Some([prefix, from].concat());
         let end = members::end_of(prefix);
-        let scanned = self.members.scan(&start, Some(&end), &mut |row, value| {
-            let part = Bytes::copy_from_slice(&row[prefix.len()..]);
-            *bytes += RECORD_BYTES + part.len() + value.len();
-            if *bytes > SCAN_BYTES_MAX && !piece.members.is_empty() {
-                piece.next = Some(part);
-                return ControlFlow::Break(());
-            }
-            piece.members.push(Member {
-                part,
-                value: Some(value),
+        let mut staged: Option<StagedPieces> = None;
+        while let Some(next) = start.take() {
+            let mut needs_descriptions = false;
+            let scanned = self.members.scan(&next, Some(&end), &mut |row, value| {
+                let part = Bytes::copy_from_slice(&row[prefix.len()..]);
+                // Nothing would delete the pieces of an unfinished write from a restored collection.
+                if let Some(id) = ValueId::of_piece(&part)
+                    && staged
+                        .as_mut()
+                        .is_none_or(|staged| staged.contains(&part, &value))
+                {
+                    needs_descriptions = staged.is_none();
+                    let resume = if needs_descriptions {
+                        part.to_vec()
+                    } else {
+                        id.end()
+                    };
+                    start = Some([prefix, &resume].concat());
+                    return ControlFlow::Break(());
+                }
+                *bytes += RECORD_BYTES + part.len() + value.len();
+                if *bytes > SCAN_BYTES_MAX && !piece.members.is_empty() {
+                    piece.next = Some(part);
+                    return ControlFlow::Break(());
+                }
+                piece.members.push(Member {
+                    part,
+                    value: Some(value),
+                });
+                ControlFlow::Continue(())
             });
+            scanned.map_err(|_| PinLost::Aborted)?;
+            if needs_descriptions {
+                staged = Some(self.staged_pieces(prefix)?);
+            }
+        }
+        Ok(piece)
+    }
+
+    /// Reads the descriptions of the long values among the member rows that begin with `prefix`.
+    fn staged_pieces(&self, prefix: &[u8]) -> Result<StagedPieces, PinLost> {
+        let mut staged = StagedPieces::default();
+        let [start, end] = StagedPieces::DESCRIPTIONS.map(|part| [prefix, part].concat());
+        let scanned = self.members.scan(&start, Some(&end), &mut |row, value| {
+            staged.contains(&row[prefix.len()..], &value);
             ControlFlow::Continue(())
         });
-        scanned.map(|()| piece).map_err(|_| PinLost::Aborted)
+        scanned.map(|()| staged).map_err(|_| PinLost::Aborted)
     }
 }
 

@@ -8,7 +8,7 @@ use super::wire::ScriptCall;
 use crate::memory::Charge;
 use crate::service::Target;
 use bytes::Bytes;
-use flotilla_kv::answer::is_one_string;
+use flotilla_kv::answer::bytes_without_long_values;
 use flotilla_kv::cost::{repetition_bytes, repetition_bytes_of};
 use flotilla_kv::limits::{PROGRAM_CHANGED_BYTES_MAX, PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::{Allowance, DecodedStep, Workspace};
@@ -149,6 +149,8 @@ pub enum Limit {
     Budget,
     /// The reply is too long.
     Reply,
+    /// The reply is too long for a response to a native client.
+    NativeReply,
     /// The program has published too much.
     Messages,
     /// Staging a large collection has used up much of a time to live.
@@ -174,6 +176,13 @@ impl Limit {
                 return error(
                     "ERR writing the large value took more than half of a time to live: nothing was changed, \
                      extend the time to live first, or set it after the command has returned"
+                        .into(),
+                );
+            }
+            Limit::NativeReply => {
+                return error(
+                    "ERR the reply would exceed the 16 MiB of a native response: nothing was changed, send the \
+                     command to the Redis port"
                         .into(),
                 );
             }
@@ -404,8 +413,13 @@ impl<'e, 's> Environment<'e, 's> {
         let answer = self.workspace.run(request);
         self.check_allowance()?;
         self.poll()?;
-        // One string has a limit of its own.
-        self.check_sizes(if is_one_string(&answer) { 0 } else { answer.len() })?;
+        // Decoding an answer takes time, so a short one is not measured.
+        let is_short = answer.len() <= REPLY_BYTES_MAX;
+        self.check_sizes(if is_short {
+            0
+        } else {
+            bytes_without_long_values(&answer)
+        })?;
         Ok(answer)
     }
 

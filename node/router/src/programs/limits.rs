@@ -52,3 +52,5 @@ pub const SCRIPT_BYTES_MAX: usize = 64 << 20;
 pub const PUBLISHED_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of the reply of a program, in bytes.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of the answer to a native client's write, in bytes. It leaves room in the response for its header.
+pub const NATIVE_ANSWER_BYTES_MAX: usize = (16 << 20) - 1024;

@@ -853,6 +853,10 @@ impl Source for RemoteRows<'_> {
         self.fail(Fault::Failed(Outcome::Refused(Refusal::Overloaded)))
     }
 
+    fn random_for_value(&self) -> Option<u64> {
+        self.service.allows(ATOMIC_LEVEL).then(rand::random)
+    }
+
     fn is_near(&self, key: &[u8]) -> bool {
         // Only an optimistic attempt defers the confirmation of its reads, which takes a round trip.
         self.is_optimistic.get() && !self.service.is_led_elsewhere(self.service.group_of(key))

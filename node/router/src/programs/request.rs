@@ -1,7 +1,7 @@
 //! The program that consists of one request.
 
 use super::job::{Environment, Job, Limit, Program};
-use super::limits::{INLINE_BYTES_MAX, INLINE_COST_MAX};
+use super::limits::{INLINE_BYTES_MAX, INLINE_COST_MAX, NATIVE_ANSWER_BYTES_MAX};
 use crate::memory::Charge;
 use crate::service::{Connection, Kind, Request, is_wanted};
 use bytes::Bytes;
@@ -63,6 +63,13 @@ impl Program for RequestProgram {
         self.answer = Bytes::new();
         self.charge = Charge::default();
         let mut answer = environment.run(self.request.step())?;
+        // A write such as LPOP must not remove a value that its client cannot receive.
+        if self.connection.is_native
+            && self.request.kind == Kind::Write
+            && answer.len() > NATIVE_ANSWER_BYTES_MAX
+        {
+            return Err(Limit::NativeReply);
+        }
         if let Some(render) = self.connection.render {
             answer = render(answer);
         }

@@ -38,7 +38,7 @@ pub struct Request {
     pub group: GroupId,
     /// Whether the keys lay in several groups then, or are not known yet, as for a SORT with a pattern.
     pub may_span_ranges: bool,
-    /// Whether the request reads or writes a string that is too long for a range's answer or log entry.
+    /// Whether the request reads or writes a value that is too long for a range's answer or log entry.
     pub needs_program: bool,
     pub(crate) description: Description,
     /// The extent of the keys, once they have been listed.

@@ -2,6 +2,7 @@
 
 use super::Synchronizer;
 use super::exchange::ExchangeResult;
+use flotilla_access::catalog::level_of;
 use flotilla_access::{
     Actor, Applied, CommandId, Edit, EditDone, EditError, EditErrorKind, Editor, Judgement, LEASE, Policy,
     Port, Right, Table, User,
@@ -126,17 +127,14 @@ impl Synchronizer {
         }
     }
 
-    /// Fails if a rule in `table` names a command that some node does not know. That node could not decode the table,
+    /// Fails if a rule in `table` names a command or a category that some node does not know. That node could not decode the table,
     /// so it would lose its lease, and would stop serving keys.
     fn check_level(&self, table: &Table) -> Result<(), EditError> {
-        let named = table.users.values().flat_map(|user| user.rights.named_commands());
-        match named.max_by_key(|command| command.level()) {
-            Some(command) if !self.meta.allows(command.level()) => Err(EditError::new(
+        let named = table.users.values().flat_map(|user| user.rights.rule_names());
+        match named.max_by_key(|name| level_of(name)) {
+            Some(name) if !self.meta.allows(level_of(name)) => Err(EditError::new(
                 EditErrorKind::Invalid,
-                format!(
-                    "a rule cannot name the command {} until all nodes are upgraded: nothing was changed",
-                    command.name()
-                ),
+                format!("a rule cannot name {name} until all nodes are upgraded: nothing was changed"),
             )),
             _ => Ok(()),
         }

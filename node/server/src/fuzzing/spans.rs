@@ -267,6 +267,7 @@ fn staging_seeds() -> [Bytes; 3] {
         generation: None,
         keep_ms: 5000,
         members: vec![(KEY, KEY)],
+        value: None,
     });
     let adopt = Action::Adopt(spans::protocol::Adoption {
         key: KEY,

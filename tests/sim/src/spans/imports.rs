@@ -94,6 +94,7 @@ impl Importer {
                     generation,
                     keep_ms,
                     members: piece.to_vec(),
+                    value: None,
                 })
             };
             let mut response = self.send(stage(generation)).await;

@@ -61,6 +61,7 @@ impl FaultyRange<'_> {
                 | Bug::RanksMissWrites
                 | Bug::DueTimesAreLost
                 | Bug::PieceIsNotRewritten
+                | Bug::InstalledValueKeepsMark
         )
         .then(|| self.copy());
         let answer = self.apply_all(&payloads.into_iter().map(with_payload).collect::<Vec<_>>());
@@ -111,6 +112,14 @@ impl FaultyRange<'_> {
     /// Changes the rows that an entry has written, given the rows `before` it.
     fn spoil_collections(&mut self, before: &BTreeMap<Bytes, Bytes>) {
         let after = self.copy();
+        if self.bug == Bug::InstalledValueKeepsMark {
+            let (start, end) = kv::members::garbage_rows(kv::Span::ALL);
+            let is_of_value =
+                |row: &[u8]| kv::members::split(row).is_some_and(|(.., prefix)| !prefix.is_empty());
+            for (row, mark) in before.range(start..end).filter(|(row, _)| is_of_value(row)) {
+                self.rows.put(self.group, row, mark.clone());
+            }
+        }
         let is_moved = |value: &Bytes| {
             before.iter().any(|(row, old)| {
                 old == value

@@ -116,9 +116,10 @@ impl Options {
     /// Sets the faults and the load that expose `bug`, if it concerns programs or collections.
     fn provoke_programs(&mut self, bug: Bug, workload: &mut Workload) {
         match bug {
-            Bug::InstallIgnoresVersions | Bug::ReapDropsShadows | Bug::SweepTakesStagedRows => {
-                workload.queueing = 900
-            }
+            Bug::InstallIgnoresVersions
+            | Bug::ReapDropsShadows
+            | Bug::SweepTakesStagedRows
+            | Bug::InstalledValueKeepsMark => workload.queueing = 900,
             Bug::DeleteOrphansMembers
             | Bug::RanksMissWrites
             | Bug::DueTimesAreLost

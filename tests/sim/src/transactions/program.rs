@@ -17,6 +17,9 @@ use std::collections::BTreeMap;
 /// The number of parts in a page of members. It is small, so that a short queue needs several pages.
 const PAGE_PARTS: u32 = 4;
 
+/// The length above which a program that stages rows stores a value in pieces. The padded elements of queues exceed it.
+const WHOLE_BYTES: usize = 400;
+
 /// A command, and the rows that were fetched for it so far.
 #[derive(Clone, Debug)]
 pub(super) struct Program {
@@ -29,6 +32,8 @@ pub(super) struct Program {
     pub(super) computing: Nanos,
     /// The time for which staged rows are kept, if the program stages and hides rows at any size.
     keep_ms: Option<u32>,
+    /// The random part of the IDs of the program's long values.
+    random: u64,
     /// The answer to each encoded query or piece.
     fetched: BTreeMap<Bytes, Answer>,
     /// The next step.
@@ -63,7 +68,7 @@ impl Program {
         declared: Vec<Bytes>,
         holder: Option<u64>,
         computing: Nanos,
-        keep_ms: Option<u32>,
+        (keep_ms, random): (Option<u32>, u64),
     ) -> Program {
         let mut program = Program {
             command,
@@ -71,6 +76,7 @@ impl Program {
             holder,
             computing,
             keep_ms,
+            random,
             fetched: BTreeMap::new(),
             next: ProgramStep::End,
         };
@@ -113,6 +119,7 @@ impl Program {
         workspace.bulk = self.keep_ms.map(|_| BulkSizes {
             hidden_elements: 1,
             staged_rows: 1,
+            whole_bytes: WHOLE_BYTES,
         });
         let answer = workspace.run(Step::Write(Slice(&self.command)));
         let answer = Answer::decode(answer).expect("a workspace answers with an answer");
@@ -199,6 +206,10 @@ impl Source for Run<'_> {
             ..piece
         });
         Stage::receipt(self.answer(piece.encode(), ProgramStep::Stage)?)
+    }
+
+    fn random_for_value(&self) -> Option<u64> {
+        Some(self.program.random)
     }
 
     /// Returns 0, because no queue has a deadline.

@@ -183,7 +183,10 @@ impl Workload {
             declared,
             holder,
             computing,
-            rng.pick(&[None, Some(10), Some(300), Some(300)]),
+            (
+                rng.pick(&[None, Some(10), Some(300), Some(300)]),
+                rng.clone().next(),
+            ),
         )
     }
 

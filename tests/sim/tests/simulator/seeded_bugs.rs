@@ -175,6 +175,7 @@ finds! {
     ranks_that_miss_writes_break_indexes_exact: RanksMissWrites, "indexes_exact", 5;
     lost_due_times_break_indexes_exact: DueTimesAreLost, "indexes_exact", 5;
     a_piece_that_is_not_rewritten_breaks_indexes_exact: PieceIsNotRewritten, "indexes_exact", 10;
+    an_installed_value_with_a_garbage_row_breaks_no_orphans: InstalledValueKeepsMark, "no_orphans", 20;
     a_lock_that_passes_a_reservation_breaks_reservations_hold: LocksPassReservations, "reservations_hold", 5;
     an_ignored_renewal_breaks_reservations_hold: RenewalsAreIgnored, "reservations_hold", 5;
     a_program_that_settles_no_write_breaks_cleanup_is_final: ProgramSkipsSettling, "cleanup_is_final", 10;

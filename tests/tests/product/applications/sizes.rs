@@ -78,10 +78,10 @@ fn the_longest_elements_work_and_refusals_are_logged_once() {
     let mut twins = Twins::start();
     let value = "v".repeat(8 << 20);
     twins.run(&"SET a @; GET a; HSET h f @; HGET h f; RPUSH l @; LMOVE l b LEFT LEFT; LPOP b; SADD s @; SPOP s; XADD x 1 f @; XRANGE x - +".replace('@', &value));
-    let longest = "v".repeat(14 << 20);
-    twins.run(&"HSET h f @; HGET h f; RPUSH l @; LMOVE l b LEFT LEFT; LPOP b".replace('@', &longest));
-    let line = format!("HSET h f v{longest}");
-    let option = "for hashes and lists";
+    let longest = "0123456789".repeat(1_700_000);
+    twins.run(&"HSET h f @; HGET h f; RPUSH l @; LMOVE l b LEFT LEFT; BLPOP b 1".replace('@', &longest));
+    let line = format!("SADD s v{value}");
+    let option = "for this command";
     (0..3).for_each(|_| assert!(reply(&mut twins.links[1], &line).unwrap_err().contains(option)));
     let warnings = || {
         std::fs::read_to_string(&twins.node().log)
@@ -100,6 +100,8 @@ fn clean_ups_and_renames_change_more_rows_than_one_entry_holds() {
     twins.fill(140_000, "'zadd', 'z', i, i");
     twins.fill(270_000, "'rpush', 'l', i");
     twins.fill(270_000, "'xadd', 'x', i + 1, 'f', i");
+    twins.fill(20_000, "'arinsert', 'r', i");
+    twins.run("ARDELRANGE r 19000 50; ARSET r 70 new; ARLEN r; ARRING r 3000 a b; ARDELRANGE r 7 8");
     twins.run("XGROUP CREATE x g 0; XREADGROUP GROUP g c COUNT 300 STREAMS x >; EXPIREAT z 4102444800; EXPIREAT l 4102444800; EXPIREAT x 4102444800");
     let script = "redis.call('rename','l','a')redis.call('pexpire','a',5)";
     let refusal = reply(&mut twins.links[1], &format!("EVAL {script} 0")).unwrap_err();

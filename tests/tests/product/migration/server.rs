@@ -202,6 +202,11 @@ fn value(link: &mut Connection, key: &[u8]) -> String {
     let score = |text: &str| text.parse::<f64>().expect("a score") + 0.0;
     let mut unordered = match &kind[..] {
         "stream" => return stream(link, key),
+        "array" => {
+            let [elements, cursor] =
+                ["ARGREP KEY - + GLOB * WITHVALUES", "ARNEXT KEY"].map(|line| ask::<Value>(link, line, key));
+            return format!("array {elements:?} {cursor:?}");
+        }
         "list" => vec![format!("{:?}", items("LRANGE KEY 0 -1"))],
         "set" => items("SMEMBERS KEY"),
         "hash" => items("HGETALL KEY")

@@ -154,10 +154,12 @@ fn errors(client: &Client) -> TestResult {
 fn limits(client: &Client) -> TestResult {
     const MIB: usize = 1 << 20;
     assert_rejected(client.sadd(&[b'k'; 4097], &["m"]), "key too long");
-    assert_rejected(
-        client.rpush(b"long", &[vec![0; 14 * MIB + 1]]),
-        "for hashes and lists",
-    );
+    assert_rejected(client.sadd(b"long", &[vec![0; 8 * MIB + 1]]), "for this command");
+    for length in 1..=2 {
+        assert_eq!(client.rpush(b"long", &[vec![0; 9 * MIB]])?, length);
+    }
+    assert_rejected(client.command(&["LPOP", "long", "2"]), "nothing was changed");
+    assert_eq!(client.command(&["LLEN", "long"])?, Value::Integer(2));
     let result = client.rpush(b"long", &[vec![0; 16 * MIB]]);
     assert!(matches!(result, Err(Error::ValueTooLarge(_))), "{result:?}");
 

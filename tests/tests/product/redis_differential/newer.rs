@@ -52,6 +52,19 @@ fn string_commands_and_aggregates_answer_as_in_redis() {
 }
 
 #[test]
+fn array_commands_answer_as_in_redis_at_their_limits() {
+    compare(
+        REFERENCE,
+        "ARINFO a / ARSEEK a 1 / ARSET a 18446744073709551614 x y / ARSET a 18446744073709551614 x / ARLEN a / OBJECT ENCODING a
+        ARSEEK a 18446744073709551614 / ARINSERT a x y / ARINSERT a x / ARNEXT a / ARINSERT a x / ARRING a 4 y / ARLASTITEMS a 9
+        ARGETRANGE a 1000000 0 / ARGREP a - + RE '' / ARGREP a - + NOCASE OR / ARGREP a - + EXACT y LIMIT / ARINFO a all
+        SET s 1 / ARGET s x / ARMGET s x / ARLASTITEMS s 0 / ARSET s 18446744073709551614 x y / SCAN 0 COUNT 99 TYPE array
+        ARSET n 0 0.00012345 123456789012345678 99999999999999999.9 -0 0x10 1e-5 / AROP n 0 0 SUM / AROP n 1 1 MAX
+        AROP n 2 2 MIN / AROP n 3 3 SUM / AROP n 4 4 OR / AROP n 5 5 SUM",
+    );
+}
+
+#[test]
 fn the_commands_of_valkey_answer_as_there() {
     compare(
         VALKEY,

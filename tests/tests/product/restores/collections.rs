@@ -8,7 +8,7 @@ use flotilla_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use redis::{Connection, Value};
 use std::ops::Range;
 
-const TYPES: [&str; 6] = ["hash", "set", "list", "zset", "stream", "string"];
+const TYPES: [&str; 7] = ["hash", "set", "list", "zset", "stream", "string", "array"];
 /// The keys of each type, each with its first number of members.
 const KEYS: [(&str, usize); 6] = [
     ("large", 20_000),
@@ -37,6 +37,7 @@ fn add(redis: &mut Connection, kind: &str, key: &str, numbers: Range<usize>) {
             "hash" => run(redis, &format!("HSET {key} {}", words(|n| format!("f{n} v{n}")))),
             "set" => run(redis, &format!("SADD {key} {}", words(|n| format!("m{n}")))),
             "list" => run(redis, &format!("RPUSH {key} {}", words(|n| format!("e{n}")))),
+            "array" => run(redis, &format!("ARINSERT {key} {}", words(|n| format!("e{n}")))),
             "zset" => run(redis, &format!("ZADD {key} {}", words(|n| format!("{n}.5 m{n}")))),
             "string" => {
                 // The string must stay below 1 MiB, which is the limit with the small log of these nodes.
@@ -67,6 +68,7 @@ fn remove_two(redis: &mut Connection, kind: &str, key: &str) {
         "hash" => format!("HDEL {key} f1 f3"),
         "set" => format!("SREM {key} m1 m3"),
         "list" => format!("LPOP {key} 2"),
+        "array" => format!("ARDEL {key} 1 3"),
         "zset" => format!("ZREM {key} m1 m3"),
         "string" => format!("BITFIELD {key} SET u8 #20001 0 SET u8 #3 7"),
         _ => format!("XDEL {key} 1-1 3-1"),
@@ -82,6 +84,7 @@ fn contents(redis: &mut Connection, kind: &str, key: &str) -> Vec<Value> {
         "list" => &["LLEN _", "LRANGE _ 0 -1"],
         "zset" => &["ZCARD _", "ZRANGE _ 0 -1 WITHSCORES", "ZSCORE _ m4"],
         "string" => &["GET _"],
+        "array" => &["ARCOUNT _", "ARNEXT _", "ARSCAN _ 0 99999"],
         _ if key.ends_with("large") => &["XLEN _", "XRANGE _ - +", "XINFO GROUPS _", "XPENDING _ group"],
         _ => &["XLEN _", "XRANGE _ - +"],
     };
@@ -194,7 +197,7 @@ fn check_native_port(source: &Site) {
             .ok("kv scan --prefix k: --keys-only --all")
             .contains("k:hash:large")
     );
-    source.fails("kv scan --prefix k: --all", 1, "lacks 25 collections");
+    source.fails("kv scan --prefix k: --all", 1, "lacks 30 collections");
     assert_eq!(
         source.ok("kv watch k:hash:large --list --limit 1"),
         "collection\tk:hash:large\thash 20001\n"
@@ -239,7 +242,7 @@ fn collections_survive_backups_restores_exports_and_imports() {
     std::fs::write(target.path("all"), &export).unwrap();
     add(redis, "set", "k:hash:large", 0..300);
     target.fails("import all", 4, "for 1 of the keys, such as `k:hash:large`");
-    assert_eq!(target.json("import all --overwrite")["keys"], 31);
+    assert_eq!(target.json("import all --overwrite")["keys"], 36);
     target.ok("export --prefix k: --file all.rdb");
     target.ok("import all all.rdb");
     assert_same(&source, &target, "k:");
@@ -374,7 +377,7 @@ fn an_import_shows_no_part_of_a_collection_and_clears_the_fences_of_0_1_3() {
 }
 
 #[test]
-fn a_string_beyond_one_entry_survives_backups_exports_and_imports() {
+fn values_beyond_one_entry_survive_backups_exports_and_imports() {
     let flags = ["--storage-ring-bytes=128MiB", "--limits-value-bytes-max=512MiB"];
     let site = Site::start(1, &flags);
     let redis = &mut site.redis();
@@ -382,15 +385,19 @@ fn a_string_beyond_one_entry_survives_backups_exports_and_imports() {
     wait_until("long strings are available", || {
         redis::cmd("SET").arg("long").arg(&value).exec(redis).is_ok()
     });
+    run(redis, &format!("HSET hash short v long {value}"));
+    run(redis, &format!("RPUSH list first {} last", &value[..9 << 20]));
+    let read = |redis: &mut Connection| {
+        ["GET long", "HGETALL hash", "LRANGE list 0 -1"].map(|line| run(redis, line))
+    };
+    let expected = read(redis);
+    assert!(expected[0] == Value::BulkString(value.into()));
     site.ok("backup create r");
     site.ok("export --file all.jsonl");
     site.ok("export --file all.rdb");
     for step in ["restore r --replace --yes", "import all.jsonl", "import all.rdb"] {
-        run(redis, "DEL long");
+        run(redis, "DEL long hash list");
         site.ok(step);
-        assert!(
-            run(redis, "GET long") == Value::BulkString(value.clone().into()),
-            "{step}"
-        );
+        assert!(read(redis) == expected, "{step}");
     }
 }

@@ -23,7 +23,7 @@ pub struct Head {
 impl Head {
     /// Decodes the start of a head. Returns `None` if it is truncated, or if its data type is unknown.
     pub fn read(mut head: &[u8]) -> Option<Head> {
-        let kinds = ["hash", "set", "list", "zset", "stream", "string"];
+        let kinds = ["hash", "set", "list", "zset", "stream", "string", "array"];
         let kind = *kinds.get(usize::from(head.try_get_u8().ok()?).checked_sub(1)?)?;
         let is_packed = head.try_get_u64().ok()? == 0;
         let _reserved = head.try_get_u64().ok()?;

@@ -1,6 +1,7 @@
 //! Starts the rounds of a pipeline, passes their requests to the service, and hands the outcomes to the commands.
 
 use super::Pipeline;
+use crate::clients::client::FIRST_NATIVE_ID;
 use crate::connection::joined::Joined;
 use crate::connection::round::{self, HeldCommand, JoinedWay, Role, Round};
 use crate::connection::slot::Start;
@@ -378,6 +379,7 @@ impl Pipeline {
             connection: Connection {
                 id: self.client.id,
                 render: is_whole.then(|| renderer(format.protocol)),
+                is_native: self.client.id >= FIRST_NATIVE_ID,
             },
         }
     }

@@ -5,7 +5,7 @@ use flotilla_range::journal::{Cursor, Notice, Topics};
 use serde::{Deserialize, Serialize};
 
 /// The classes for which the letter `A` stands.
-const ALL_CLASSES: &str = "g$lshzxetd";
+const ALL_CLASSES: &str = "g$lshzxetda";
 
 /// The value of `notify-keyspace-events`. Each node adopts the greatest one that it sees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -212,6 +212,7 @@ fn staged_rows_survive_a_flush() {
         generation: None,
         keep_ms: STAGED_KEPT_MS,
         members: vec![(Slice(b"\x01part"), Slice(b"value"))],
+        value: None,
     };
     range.apply(Command::Stage(stage).encode());
     range.flush(None);

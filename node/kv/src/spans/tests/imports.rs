@@ -33,6 +33,7 @@ fn stage(range: &mut Range, generation: Option<u64>, part: &[u8], value: &[u8]) 
             generation,
             keep_ms: STAGED_KEPT_MS,
             members: vec![(Slice(part), Slice(value))],
+            value: None,
         }),
     };
     let answer = range.apply(write.encode());

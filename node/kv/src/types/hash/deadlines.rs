@@ -4,7 +4,7 @@
 //! in family 2 orders the fields by their deadlines. The extent of that family shows the first deadline, so
 //! an operation reads neither family until a field has expired. A hash without deadlines pays nothing.
 
-use super::order;
+use super::{order, values};
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Interval, Stop, TIMED_FAMILY, named, time_in};
 use crate::keyspace::notices::News;
@@ -77,9 +77,10 @@ fn forget(hash: &mut Collection<'_>, field: &[u8], deadline: u64) {
 
 /// Removes `field` together with its deadline, if it exists.
 pub(super) fn remove(hash: &mut Collection<'_>, field: &[u8]) -> Result<(), Failure> {
-    if hash.remove_named(field)?.is_none() {
+    let Some(stored) = hash.remove_named(field)? else {
         return Ok(());
-    }
+    };
+    values::release(hash, field, &stored)?;
     order::forget(hash, field);
     set(hash, field, None)
 }

@@ -1,6 +1,6 @@
 //! The operations that read and change the deadlines of a hash's fields.
 
-use super::{deadlines, order};
+use super::{deadlines, order, values};
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Effect, HasEffect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
@@ -148,7 +148,9 @@ impl FieldOperation<'_> {
                 }
             }
             FieldAction::Get | FieldAction::Set(..) => {
-                self.expire(context, hash, field, new).map(|_| value.into())?
+                let value = values::whole(hash, field, value)?;
+                self.expire(context, hash, field, new)?;
+                value.into()
             }
         })
     }

@@ -5,6 +5,7 @@
 //! `ORDERED_FIELDS_MAX` drops the fingerprints for good. If two names have the same fingerprint, only their
 //! order is affected.
 
+use super::values;
 use crate::answer::Failure;
 use crate::collection::Collection;
 use crate::collection::named::Member;
@@ -27,7 +28,7 @@ fn order<'h>(hash: &'h Collection<'_>) -> &'h [Fingerprint] {
 /// Sets the value of `field`, which keeps its deadline.
 pub(in crate::types) fn put(hash: &mut Collection<'_>, field: &[u8], value: &[u8]) -> Result<(), Failure> {
     let is_ordered = order(hash).len() as u64 == hash.length;
-    if hash.put_named(field, value)?.is_none() && is_ordered {
+    if values::put(hash, field, value)? && is_ordered {
         if order(hash).len() < ORDERED_FIELDS_MAX {
             hash.set_meta([&hash.meta()[..], &fingerprint(field)].concat());
         } else {

@@ -6,6 +6,7 @@
 //! `limits::FLOAT_TEXT_MAX` bytes, which also limits its magnitude.
 
 mod natural;
+mod short_text;
 
 use crate::limits::FLOAT_TEXT_MAX;
 use natural::Natural;
@@ -59,6 +60,23 @@ impl Number {
         }
     }
 
+    /// Returns the whole part of the number, or `None` if that does not fit into 64 bits.
+    pub(crate) fn truncated(self) -> Option<i64> {
+        let ParsedFloat::Finite(float) = self.0 else {
+            return None;
+        };
+        let mantissa = i128::from(float.mantissa);
+        let magnitude = match float.exponent {
+            ..-64 => 0,
+            shift @ -64..0 => mantissa >> -shift,
+            shift @ 0..64 => mantissa << shift,
+            _ => return None,
+        };
+        (if float.negative { -magnitude } else { magnitude })
+            .try_into()
+            .ok()
+    }
+
     pub(super) fn negated(mut self) -> Number {
         let (ParsedFloat::Finite(Float { negative, .. }) | ParsedFloat::Infinite { negative }) = &mut self.0;
         *negative = !*negative;
@@ -66,7 +84,7 @@ impl Number {
     }
 
     /// Returns the rounded sum, or `NotFinite` if an operand is infinite.
-    pub(super) fn plus(self, other: Number) -> Result<Number, Error> {
+    pub(crate) fn plus(self, other: Number) -> Result<Number, Error> {
         match (self.0, other.0) {
             (ParsedFloat::Finite(own), ParsedFloat::Finite(other)) => {
                 Ok(Number(ParsedFloat::Finite(own.plus(&other))))

@@ -153,7 +153,7 @@ fn event_of(change: &Change<'_>, time_ms: u64) -> Option<KeyEvent> {
             },
             Content::Collection(collection) => collection_effect(collection, change.deadline),
             Content::Deleted => Effect::Deleted,
-            Content::Staged { .. } => return None,
+            Content::Staged { .. } | Content::StagedValues { .. } => return None,
         },
     })
 }

@@ -249,7 +249,7 @@ impl Transactions {
                 participant
                     .changes
                     .iter()
-                    .any(|change| matches!(change.content, flotilla_kv::Content::Staged { .. })),
+                    .any(|change| change.content.staged_until().is_some()),
             );
         }
         if let Some((once, answer)) = commit.kept.filter(|(once, _)| self.queues.has(once.mark.number)) {

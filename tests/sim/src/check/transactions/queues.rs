@@ -9,9 +9,11 @@ use crate::machine::State;
 use crate::report::Totals;
 use crate::transactions::queues::{QueueChange, QueueOperation, is_queue, number_of};
 use bytes::Bytes;
-use flotilla_kv::head::decode_head;
+use flotilla_kv::head::Summary;
+use flotilla_kv::long_value::StagedPieces;
 use flotilla_kv::record::Record;
 use flotilla_kv::state::user_key;
+use flotilla_kv::types::elements::{Element, ElementReader};
 use flotilla_kv::types::list::End;
 use flotilla_kv::{self as kv, Answer, members};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -138,6 +140,16 @@ impl Queues {
             .retain(|seen| !span.contains(&seen.0) || large.contains_key(seen));
         self.totals.large_queues_swept += (before - self.large.len()) as u64;
         self.large.extend(large.keys().cloned());
+        let garbage = generations(state, members::garbage_rows(span));
+        for (collection, rows) in &large {
+            let marks = garbage.get(collection).map_or(&[][..], Vec::as_slice);
+            let misplaced = misplaced_piece(rows, marks, &mut self.totals);
+            require(misplaced.is_none(), NO_ORPHANS, || {
+                format!(
+                    "{group} {id}: the piece {misplaced:?} of {collection:?} needs either an element or a garbage row"
+                )
+            })?;
+        }
         let mut stored = BTreeMap::new();
         for (row, value) in &state.rows {
             if let Some(key) = user_key(row).filter(|key| is_queue(key) && span.contains(key)) {
@@ -154,8 +166,9 @@ impl Queues {
                 format!("{group} {id}: {key:?} is {found:?}, but the committed changes give {expected:?}")
             })?;
         }
-        let garbage = generations(state, members::garbage_rows(span));
-        let orphan = large.keys().find(|left| !garbage.contains_key(left));
+        let orphan = large
+            .keys()
+            .find(|left| !garbage.get(left).is_some_and(|marks| covers_all(marks)));
         require(orphan.is_none(), NO_ORPHANS, || {
             format!("{group} {id}: neither a key nor a garbage row names the member rows of {orphan:?}")
         })?;
@@ -182,17 +195,40 @@ fn generations(state: &State, (start, end): (Bytes, Bytes)) -> Generations {
     found
 }
 
+/// Returns `true` if one of a collection's garbage rows covers all its member rows.
+fn covers_all(marks: &[(Bytes, Bytes)]) -> bool {
+    marks.iter().any(|(prefix, _)| prefix.is_empty())
+}
+
+/// Returns the part of a piece among the `rows` of a collection that nothing will delete, or that the sweeper will
+/// delete although an element uses it. `marks` are the collection's garbage rows.
+fn misplaced_piece(rows: &[(Bytes, Bytes)], marks: &[(Bytes, Bytes)], totals: &mut Totals) -> Option<Bytes> {
+    let mut staged = StagedPieces::default();
+    let mut is_misplaced = |(part, value): &&(Bytes, Bytes)| {
+        let is_staged = staged.contains(part, value);
+        totals.staged_pieces += u64::from(is_staged);
+        is_staged != marks.iter().any(|(prefix, _)| part.starts_with(prefix))
+    };
+    let found = rows.iter().find(&mut is_misplaced);
+    found.filter(|_| !covers_all(marks)).map(|(part, _)| part.clone())
+}
+
 /// Returns the elements of the queue with this row, and removes its members from `large`. Returns `None` if the
 /// queue is damaged, or if its head states another length.
 fn elements(key: Bytes, row: &Bytes, large: &mut Generations) -> Option<VecDeque<u64>> {
     let record = Record::decode(row.clone())?;
-    let (summary, body) = decode_head(&record.value)?;
+    let summary = Summary::of(&record)?;
     let rows = large.remove(&(key, summary.generation)).unwrap_or_default();
-    let rows: BTreeMap<_, _> = rows
-        .iter()
-        .filter_map(|(part, value)| Some((body.hidden.visible(part)?, value)))
-        .collect();
-    let values = (body.packed.iter().map(|(_, value)| value.0)).chain(rows.values().map(|value| &value[..]));
-    let numbers: VecDeque<u64> = values.map(number_of).collect::<Option<_>>()?;
+    let mut reader = ElementReader::new(&record.value)?;
+    let mut elements = Vec::from_iter(
+        rows.into_iter()
+            .filter_map(|(part, value)| reader.take(part, value)),
+    );
+    elements.extend(reader.finish());
+    let number = |element: &Element| match element {
+        Element::Item(value) => number_of(value),
+        _ => None,
+    };
+    let numbers: VecDeque<u64> = elements.iter().map(number).collect::<Option<_>>()?;
     (summary.length > 0 && summary.length == numbers.len() as u64).then_some(numbers)
 }
