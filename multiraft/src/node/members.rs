@@ -63,6 +63,24 @@ fn replica_on(membership: &Membership, node: NodeId) -> Option<ReplicaId> {
         .map(|(replica, _)| *replica)
 }
 
+/// Returns the nodes that vote once `before` meets `goals`, or `None` if the voters stay the same.
+fn changed_voters(before: &Membership, goals: &[(NodeId, Goal)]) -> Option<BTreeSet<NodeId>> {
+    let old: BTreeSet<NodeId> = before
+        .voters
+        .iter()
+        .map(|replica| before.nodes[replica])
+        .collect();
+    let mut new = old.clone();
+    for &(node, goal) in goals {
+        match goal {
+            Goal::Member => false,
+            Goal::Voter => new.insert(node),
+            Goal::Learner | Goal::Gone => new.remove(&node),
+        };
+    }
+    (new != old).then_some(new)
+}
+
 impl Shared {
     /// Returns the status of the local replica after a majority has confirmed that it is the leader.
     pub(super) async fn leading(&self, group: GroupId) -> Result<Status, Miss> {
@@ -130,7 +148,6 @@ impl Shared {
             self.reach(group, before, index, &[(new, Goal::Member)]).await?;
             return Err(Miss::Later(format!("{new} has not caught up")));
         }
-        self.confirm_majority(group, voters, index).await?;
         let old = before.voters.iter().map(|replica| before.nodes[replica]);
         let leaving = old
             .filter(|node| !voters.contains(node))
@@ -144,7 +161,8 @@ impl Shared {
     }
 
     /// Waits briefly until a majority of `voters` has acknowledged the entry at `index`. A joint membership
-    /// needs that majority for every entry, so a change that starts without it would stop the group.
+    /// needs that majority for every entry, so a change that starts without it would stop the group. Recent
+    /// contact is no proof, because a voter may have died since.
     async fn confirm_majority(
         &self,
         group: GroupId,
@@ -168,7 +186,8 @@ impl Shared {
         }
     }
 
-    /// Changes the membership `before` so that it meets `goals`. A new replica's ID is derived from `index`.
+    /// Changes the membership `before` so that it meets `goals`. `index` is that of an entry that this call has
+    /// written, from which a new replica's ID is derived.
     async fn reach(
         &self,
         group: GroupId,
@@ -197,6 +216,10 @@ impl Shared {
         }
         if changes.is_empty() {
             return Ok(());
+        }
+        // Raft itself refuses a change that leaves no voter.
+        if let Some(voters) = changed_voters(before, goals).filter(|voters| !voters.is_empty()) {
+            self.confirm_majority(group, &voters, index).await?;
         }
         self.rafts
             .of(group)
