@@ -13,6 +13,10 @@ pub struct Options {
     pub election_timeout_max: Duration,
     /// The longest interval between a leader's heartbeats to each peer.
     pub heartbeat_interval: Duration,
+    /// The time from the commit of a leader's last entry until it sends the commit index, unless an append
+    /// has carried it. This costs a round of heartbeats after each burst of writes. With `None`, followers
+    /// wait for the next regular heartbeat.
+    pub commit_delay: Option<Duration>,
     /// Enables leader leases. With each heartbeat response, a follower promises to support no other candidate
     /// for `election_timeout_min`. The leader serves lease reads while it holds such promises from a quorum.
     /// The host's clock must keep counting while the machine is suspended.
@@ -55,6 +59,7 @@ impl Default for Options {
             election_timeout_min: Duration::from_millis(300),
             election_timeout_max: Duration::from_millis(600),
             heartbeat_interval: Duration::from_millis(100),
+            commit_delay: None,
             leases: false,
             pledge_max: None,
             clock_drift_percent: 10,

@@ -2,8 +2,8 @@
 //! index, and sending heartbeats.
 //!
 //! Appends are built once per `ready`, so that all proposals of one turn share one append per peer. The
-//! commit index travels with the next append or heartbeat, and causes no message of its own. A follower may
-//! therefore apply an entry up to one heartbeat interval late.
+//! commit index travels with the next append or heartbeat, so a follower may apply an entry up to one heartbeat
+//! interval late. [`Options::commit_delay`] brings that heartbeat forward.
 //!
 //! All peers get their appends at once. Delaying those to each group's third replica by 5 to 20 ms does not
 //! improve performance with 64 clients.
@@ -39,6 +39,13 @@ impl Replica {
             return Err(Refused::Transferring);
         }
         leader.sends_due = true;
+        // The append carries the commit index, so a heartbeat that was brought forward for it can wait again.
+        if self.options.commit_delay.is_some()
+            && leader.heartbeat_at > self.now
+            && let Some(last) = leader.rounds.left_at(leader.round)
+        {
+            leader.heartbeat_at = leader.heartbeat_at.max(last + self.options.heartbeat_interval);
+        }
         let first = self.log.last().index.next();
         let committed = self.cost_committed();
         let most = self.options.uncommitted_bytes_max as u64;
@@ -242,6 +249,14 @@ impl Replica {
             self.commit_to(agreed);
             self.leave_joint();
             self.leave_if_removed();
+        }
+        // This also runs for a late acknowledgement, because a heartbeat commits only what its receiver is known
+        // to have.
+        if let Some(delay) = self.options.commit_delay
+            && self.is_committed()
+            && let Role::Leader(leader) = &mut self.role
+        {
+            leader.heartbeat_at = leader.heartbeat_at.min(self.now + delay);
         }
     }
 

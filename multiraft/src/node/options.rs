@@ -16,7 +16,7 @@ pub struct Options {
     /// The time for which a request is retried before it times out. The default is 10 s.
     pub timeout: Duration,
     /// The Raft timeouts, leases and flow-control windows of every group. They must be equal on all nodes. By
-    /// default, 64 MiB of log are kept for a member that is down.
+    /// default, 64 MiB of log are kept for a member that is down, and followers learn of a commit after 2 ms.
     pub raft: raft_core::Options,
 }
 
@@ -24,6 +24,7 @@ impl Default for Options {
     fn default() -> Options {
         let mut raft = raft_core::Options::default();
         raft.kept_bytes_max = 64 << 20;
+        raft.commit_delay = Some(Duration::from_millis(2));
         Options {
             workers: 1,
             timeout: Duration::from_secs(10),
