@@ -351,7 +351,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub fn status(&self, group: GroupId) -> Option<Status> {
         let running = self.groups.get(&group).map(Box::as_ref);
         let found = running.or_else(|| self.strays.released(group));
-        found.map(|group| group.replica().status())
+        found.map(|group| group.replica().status_at(self.moment.now))
     }
 
     /// Returns the IDs of the groups whose status may have changed in the last turn. With node leases, these are more

@@ -332,8 +332,8 @@ pub struct PeerStatus {
     pub next: Index,
     /// The mode in which the leader sends entries to the peer.
     pub sending: Sending,
-    /// The time between the peer's last response in this term and the leader's latest input. If the peer has
-    /// not responded, it is counted from when the leader began to track the peer.
+    /// The time since the peer's last response in this term, without the time that it has rested with its
+    /// leader. If the peer has not responded, it is counted from when the leader began to track the peer.
     pub silent: Duration,
 }
 

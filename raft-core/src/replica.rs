@@ -766,6 +766,22 @@ impl Replica {
         }
     }
 
+    /// Returns the [status](Replica::status) at the time `now`, which may be long after the last input of a
+    /// quiescent leader. A peer that has not quiesced with that leader has been silent meanwhile.
+    pub fn status_at(&self, now: Instant) -> Status {
+        let mut status = self.status();
+        if let Role::Leader(leader) = &self.role
+            && leader.rests
+        {
+            for (peer, reported) in leader.peers.iter().zip(&mut status.peers) {
+                if peer.rested.0 != leader.round {
+                    reported.silent = now.max(self.now) - peer.heard;
+                }
+            }
+        }
+        status
+    }
+
     /// Returns `true` if this replica is the leader of its term. A newer leader may exist without its
     /// knowledge.
     pub fn is_leader(&self) -> bool {

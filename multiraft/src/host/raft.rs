@@ -312,6 +312,8 @@ pub(super) struct Watches {
 #[derive(Default)]
 struct WatchState {
     senders: BTreeMap<GroupId, watch::Sender<Metrics>>,
+    /// The number of turns since the senders without a subscriber were dropped.
+    unswept_turns: usize,
     /// Groups with a new subscriber that has not received a status yet.
     fresh: Vec<GroupId>,
     /// Pending one-time requests for a group's status.
@@ -337,11 +339,12 @@ impl Watches {
         if !state.fresh.contains(&group) {
             state.fresh.push(group);
         }
-        let receiver = state
-            .senders
-            .entry(group)
-            .or_insert_with(|| watch::channel(None).0)
-            .subscribe();
+        let sender = state.senders.entry(group).or_default();
+        // A new subscriber would regard the status of a sender that awaits the sweep as already seen.
+        if sender.is_closed() {
+            *sender = watch::Sender::new(None);
+        }
+        let receiver = sender.subscribe();
         self.is_watched.store(true, Ordering::Release);
         receiver
     }
@@ -378,6 +381,7 @@ impl Watches {
         let mut state = self.state.lock();
         let WatchState {
             senders,
+            unswept_turns,
             fresh,
             asked,
             ..
@@ -388,7 +392,13 @@ impl Watches {
             // Sending fails only if the caller has stopped waiting for the status.
             let _ = sender.send(worker.status(group));
         }
-        senders.retain(|_, sender| !sender.is_closed());
+        // A sweep visits every sender, so it runs once in as many turns as there are senders.
+        *unswept_turns += 1;
+        if *unswept_turns >= senders.len() {
+            *unswept_turns = 0;
+            senders.retain(|_, sender| !sender.is_closed());
+            fresh.retain(|group| senders.contains_key(group));
+        }
         let fresh = fresh.extract_if(.., |group| worker.status(*group).is_some());
         // Include `gone`, because a replica that was destroyed by a message is not among the touched groups.
         for group in fresh.chain(worker.changed()).chain(gone.iter().copied()) {
@@ -402,7 +412,6 @@ impl Watches {
             }
         }
         if senders.is_empty() && asked.is_empty() {
-            state.fresh.clear();
             self.is_watched.store(false, Ordering::Release);
         }
     }
