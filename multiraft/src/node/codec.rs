@@ -4,8 +4,10 @@
 //! variant inserted in the middle of an enum would change the meaning of old commands.
 
 use super::Error;
-use super::inspect::inspect;
+use super::inspect::{Forms, inspect};
+use super::unknown_fields::unknown_field;
 use bytes::{Bytes, BytesMut};
+use rmp_serde::{Deserializer, Serializer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -17,16 +19,43 @@ const SCRATCH_BYTES_MAX: usize = 64 << 10;
 const CHUNK_BYTES: usize = 960;
 /// The bytes that precede the value in the encoding of `Ok(value)`.
 pub(super) const OK_PREFIX: &[u8] = b"\x81\xa2Ok";
+/// The first byte of a state in serde's human-readable forms. No MessagePack value begins with it.
+const HUMAN_READABLE: u8 = 0xc1;
 
-/// Encodes `value` in the format that [`Machine::save`](super::Machine::save) uses by default.
+/// Encodes `value` in the format of commands, queries and their responses.
 ///
 /// # Errors
 ///
 /// Returns [`Error::Encoding`] if serialization fails. It also rejects `Some(None)`, `Some(())` and more than
 /// 256 levels of nesting, because such values could not be decoded correctly.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    let written = inspect(value).and_then(|()| rmp_serde::to_vec_named(value));
+    let written = inspect(value).and_then(|_| rmp_serde::to_vec_named(value));
     written.map_err(|why| fault::<T>("written", why))
+}
+
+/// Encodes a machine's state so that [`decode`] can read it.
+///
+/// Some types, such as `IpAddr`, have a compact and a human-readable form. Inside a tagged or untagged enum or
+/// a flattened struct, serde reads only the second. Only such a state is saved in the human-readable forms,
+/// because nodes of 0.1.4 cannot load them.
+pub(super) fn encode_state<T: Serialize + DeserializeOwned>(state: &T) -> Result<Vec<u8>, Error> {
+    let unwritten = |why| fault::<T>("written", why);
+    let forms = inspect(state).map_err(unwritten)?;
+    let compact = rmp_serde::to_vec_named(state).map_err(unwritten)?;
+    if forms == Forms::One || decode::<T>(&compact).is_ok() {
+        return Ok(compact);
+    }
+    let mut readable = vec![HUMAN_READABLE];
+    let mut serializer = Serializer::new(&mut readable)
+        .with_struct_map()
+        .with_human_readable();
+    state.serialize(&mut serializer).map_err(unwritten)?;
+    // If neither form can be decoded as a `T`, the machine has its own `load`, which expects the compact one.
+    Ok(if decode::<T>(&readable).is_ok() {
+        readable
+    } else {
+        compact
+    })
 }
 
 /// Returns `prefix` followed by the encoding of `value`.
@@ -70,16 +99,32 @@ pub(super) fn encode_into<T: Serialize>(buffer: &mut Vec<u8>, value: &T) -> Resu
 
 /// Fails if [`encode`] would reject `value`.
 pub(super) fn check_encodable<T: Serialize>(value: &T) -> Result<(), Error> {
-    inspect(value).map_err(|why| fault::<T>("written", why))
+    inspect(value).map(drop).map_err(|why| fault::<T>("written", why))
 }
 
-/// Decodes a value that [`encode`] produced.
+/// Decodes a value that [`encode`] or the default [`Machine::save`](super::Machine::save) produced.
 ///
 /// # Errors
 ///
 /// Returns [`Error::Encoding`] if `bytes` is not a valid encoding of `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    rmp_serde::from_slice(bytes).map_err(|why| fault::<T>("read", why))
+    let value = match bytes {
+        [HUMAN_READABLE, rest @ ..] => {
+            T::deserialize(&mut Deserializer::from_read_ref(rest).with_human_readable())
+        }
+        _ => rmp_serde::from_slice(bytes),
+    };
+    value.map_err(|why| fault::<T>("read", why))
+}
+
+/// Decodes a command, and fails if it has a field that `T` lacks. A replica that ignored a field of a newer
+/// program would reach another state than the replicas that know it.
+pub(super) fn decode_command<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    let command = decode(bytes)?;
+    match unknown_field(bytes, &command) {
+        Some(field) => Err(fault::<T>("read", format_args!("unknown field `{field}`"))),
+        None => Ok(command),
+    }
 }
 
 /// Encodes a value of one of this crate's own types, for which encoding cannot fail.

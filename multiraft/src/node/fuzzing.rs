@@ -3,7 +3,7 @@
 
 use super::adapter::sessions::Session;
 use super::calls::{Goal, Miss, ReplicaReport, Request, pack, pack_attempt, unpack, unpack_attempt};
-use super::codec::{decode, encode_plain};
+use super::codec::{decode, decode_command, encode_plain};
 use super::database::snapshots::Preamble;
 use super::entry::{self, Sequence, import_entry};
 use super::export_format::{Decoder, Encoder, Head};
@@ -80,6 +80,8 @@ pub fn roster(data: &[u8]) -> bool {
         let _ = ours.check(NodeId(1), &told);
         return true;
     }
+    // The fields of a roster also serve as those of a command.
+    let _ = decode_command::<Known>(data);
     let theirs = decode::<Known>(data);
     theirs
         .map(|theirs| theirs.check(NodeId(1), &ours.met[&NodeId(1)]))

@@ -5,17 +5,34 @@
 
 use rmp_serde::encode::Error;
 use serde::ser::{self, Error as _, Serialize};
+use std::cell::Cell;
 
 /// The maximum nesting depth of structs, enums, options and collections.
 const DEPTH_MAX: usize = 256;
 
-pub(super) fn inspect<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
-    value.serialize(Level(0)).map(drop)
+/// The number of ways in which serde can write a value.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Forms {
+    One,
+    /// A part of the value has a human-readable form beside its compact one.
+    Two,
 }
 
-/// A serializer that only checks a value and produces no output. It holds the current nesting depth.
+pub(super) fn inspect<T: Serialize + ?Sized>(value: &T) -> Result<Forms, Error> {
+    let forms = Cell::new(Forms::One);
+    value.serialize(Level {
+        depth: 0,
+        forms: &forms,
+    })?;
+    Ok(forms.get())
+}
+
+/// A serializer that only checks a value and produces no output.
 #[derive(Clone, Copy)]
-struct Level(usize);
+struct Level<'a> {
+    depth: usize,
+    forms: &'a Cell<Forms>,
+}
 
 #[derive(PartialEq)]
 enum Form {
@@ -23,10 +40,13 @@ enum Form {
     Other,
 }
 
-impl Level {
+impl Level<'_> {
     fn inner<T: Serialize + ?Sized>(self, value: &T) -> Result<Form, Error> {
-        if self.0 < DEPTH_MAX {
-            value.serialize(Level(self.0 + 1))
+        if self.depth < DEPTH_MAX {
+            value.serialize(Level {
+                depth: self.depth + 1,
+                ..self
+            })
         } else {
             Err(Error::custom(format!(
                 "it is nested more than {DEPTH_MAX} levels deep"
@@ -45,8 +65,8 @@ macro_rules! leaves {
 
 macro_rules! beginnings {
     ($($name:ident($($type:ty),*) -> $compound:ident)*) => {$(
-        type $compound = Level;
-        fn $name(self, $(_: $type),*) -> Result<Level, Error> {
+        type $compound = Self;
+        fn $name(self, $(_: $type),*) -> Result<Self, Error> {
             Ok(self)
         }
     )*};
@@ -54,7 +74,7 @@ macro_rules! beginnings {
 
 macro_rules! compounds {
     ($($compound:ident: $($name:ident($($type:ty)?))+;)*) => {$(
-        impl ser::$compound for Level {
+        impl ser::$compound for Level<'_> {
             type Ok = Form;
             type Error = Error;
             $(fn $name<T: Serialize + ?Sized>(&mut self, $(_: $type,)? value: &T) -> Result<(), Error> {
@@ -69,7 +89,7 @@ macro_rules! compounds {
 
 type Name = &'static str;
 
-impl ser::Serializer for Level {
+impl ser::Serializer for Level<'_> {
     type Ok = Form;
     type Error = Error;
 
@@ -114,6 +134,7 @@ impl ser::Serializer for Level {
     }
 
     fn is_human_readable(&self) -> bool {
+        self.forms.set(Forms::Two);
         false
     }
 }

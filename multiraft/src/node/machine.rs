@@ -2,7 +2,7 @@
 //! access to its rows and clock.
 
 use super::Error;
-use super::codec::{decode, encode};
+use super::codec::{decode, encode_state};
 use crate::parts::{Cause, FatalError, FatalHandler, FatalKind, Rows};
 use crate::types::{GroupId, Timestamp};
 use bytes::Bytes;
@@ -68,7 +68,7 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     ///
     /// Returns an error if the state cannot be encoded. That error is fatal.
     fn save(&self) -> Result<Vec<u8>, Cause> {
-        Ok(encode(self)?)
+        Ok(encode_state(self)?)
     }
 
     /// Restores a newly created machine from the output of `save`, which may come from an older version of

@@ -47,6 +47,7 @@ mod spawning;
 mod stopping;
 #[cfg(test)]
 mod tests;
+mod unknown_fields;
 mod waits;
 
 pub use crate::parts::{Cause, FatalError, FatalKind};

@@ -3,6 +3,7 @@
 mod calls;
 mod database;
 mod disks;
+mod encoding;
 mod exports;
 mod fatal;
 mod lifecycle;

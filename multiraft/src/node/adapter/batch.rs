@@ -12,7 +12,7 @@ use super::hangs::CallCounter;
 use super::sessions::{Admission, NO_SESSION};
 use super::state::{GroupContext, GroupState, answered, failed};
 use crate::node::Error;
-use crate::node::codec::{check_encodable, decode, encode_into, share};
+use crate::node::codec::{check_encodable, decode_command, encode_into, share};
 use crate::node::entry::{Action, Sequence, session_id};
 use crate::node::machine::{ApplyCommand, BatchSource, Context, Machine};
 use crate::types::{Entry, EntryId, Payload, Ticket};
@@ -177,7 +177,7 @@ impl Applier<'_, '_> {
                     None => attachment::<DecodedCommands<M>>(ticket)
                         .and_then(|all| all.lock()[ticket?.number as usize].take()),
                 };
-                let command = decoded.map_or_else(|| decode(command), Ok)?;
+                let command = decoded.map_or_else(|| decode_command(command), Ok)?;
                 self.state.is_saved = false;
                 let answer = Ok::<_, Error>(apply(command, &mut self.state.context(&mut self.around)));
                 let passed = match &mut exchange {

@@ -14,7 +14,7 @@ pub(super) mod sessions;
 mod state;
 
 use super::Error;
-use super::codec::{OK_PREFIX, decode, encode_bytes};
+use super::codec::{OK_PREFIX, decode, decode_command, encode_bytes};
 use super::database::Databases;
 use super::entry::{self, Action};
 use super::export_format::Head;
@@ -162,7 +162,7 @@ impl<M: Machine> Adapter<M> {
     /// this program could not apply. Fails if none remains.
     pub(super) fn check(payloads: &mut Vec<Bytes>) -> Result<Attachment, Error> {
         let command = |payload: &Bytes| match Action::parse(payload)? {
-            Action::Command(command) | Action::Sequenced(_, command) => decode(command).map(Some),
+            Action::Command(command) | Action::Sequenced(_, command) => decode_command(command).map(Some),
             _ => Ok(None),
         };
         let mut commands = Vec::with_capacity(payloads.len());
