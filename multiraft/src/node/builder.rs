@@ -234,6 +234,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             handovers: common.handovers,
             databases: common.databases.as_ref().map(Arc::downgrade),
             export_requests,
+            leaders: Default::default(),
             changing: Default::default(),
             promises: Default::default(),
             called_by,

@@ -229,7 +229,7 @@ impl Shared {
     }
 
     /// Returns the status of the replica of `group` on `node`.
-    async fn status_on(&self, node: NodeId, group: GroupId) -> Option<Status> {
+    pub(super) async fn status_on(&self, node: NodeId, group: GroupId) -> Option<Status> {
         let response = self
             .ask(node, &Request::Status(group), &Bytes::new())
             .await

@@ -2,14 +2,14 @@
 //!
 //! | topic | source files |
 //! |---|---|
-//! | writing a command | `raft.rs`, `routing.rs`, `shared.rs`, then `host` and `adapter/` |
+//! | writing a command | `raft.rs`, `routing.rs`, `search.rs`, `leaders.rs`, `shared.rs`, then `host` and `adapter/` |
 //! | starting a node | `builder.rs`, `spawning.rs`, `roster.rs`, `links.rs` |
 //! | bootstrapping a group and changing its members | `founding.rs`, `members.rs` |
 //! | sessions | `session.rs`, `batches.rs`, `adapter/sessions.rs` |
 //! | state in the program's database | `database/` |
 //! | exports and forced removals | `export/`, `export_format.rs`, `adapter/exports.rs`, `force.rs` |
 //! | overload and slow leaders | `waits.rs`, `handover.rs` |
-//! | timeouts, stopping and fatal errors | `deadlines.rs`, `signals.rs`, `stopping.rs`, `program.rs` |
+//! | timeouts, stopping and fatal errors | `deadlines.rs`, `signals.rs`, `leaving.rs`, `stopping.rs`, `program.rs` |
 
 mod adapter;
 mod background;
@@ -31,6 +31,8 @@ pub mod fuzzing;
 mod handover;
 mod heartbeats;
 mod inspect;
+mod leaders;
+mod leaving;
 mod links;
 mod machine;
 mod members;
@@ -40,6 +42,7 @@ mod program;
 mod raft;
 mod roster;
 mod routing;
+mod search;
 mod session;
 mod shared;
 mod signals;
@@ -148,10 +151,14 @@ impl<M: Machine> Node<M> {
     }
 
     /// Stops the node, and waits for up to `timeout` until its storage is closed and its network address is
-    /// free. Writes in flight may fail with [`Error::Unknown`], and later calls fail with [`Error::Stopped`].
+    /// free. This node's writes in flight may fail with [`Error::Unknown`], and later calls fail with
+    /// [`Error::Stopped`].
+    ///
+    /// The node first transfers the groups that it leads to other voters, for up to half of `timeout`. Writes
+    /// through other nodes then normally neither fail nor wait for an election.
     ///
     /// This does not block, works on any executor, and may be called again. Once the future has been polled,
-    /// the stop continues without it, and dropping the node no longer blocks.
+    /// the stop continues without it. Dropping the node then ends the transfers, and does not block.
     ///
     /// # Errors
     ///
@@ -159,19 +166,34 @@ impl<M: Machine> Node<M> {
     /// still locked. Call [`std::process::exit`] to end the program then, which loses no acknowledged write.
     /// Returning from `main` blocks if the machine hangs on a thread of the [runtime](Builder::runtime).
     pub async fn shutdown(&self, timeout: Duration) -> Result<(), Error> {
-        if let Some(running) = self.begin_stop("it was shut down") {
-            running.stop_in_background();
+        const WHY: &str = "it was shut down";
+        let running = self.running.lock().take();
+        if let Some(running) = running {
+            let shared = Arc::clone(&self.shared);
+            let stop = move |shared: &Shared| {
+                shared.signals.end(WHY.to_owned());
+                running.stop_in_background();
+            };
+            if timeout.is_zero() {
+                stop(&shared);
+            } else {
+                self.shared.background.runtime.spawn(async move {
+                    shared.within(timeout / 2, shared.leave()).await;
+                    stop(&shared);
+                });
+            }
         }
         let mut closed = self.closed.clone();
         let expired = self.shared.background.after(timeout);
         tokio::select! {
             biased;
-            _ = closed.changed() => Ok(()),
-            () = expired => Err(Error::Unavailable(format!(
-                "{} has not stopped within {timeout:?}: does its state machine or its disk hang?",
-                self.shared.id
-            ))),
+            _ = closed.changed() => return Ok(()),
+            () = expired => self.shared.signals.end(WHY.to_owned()),
         }
+        Err(Error::Unavailable(format!(
+            "{} has not stopped within {timeout:?}: does its state machine or its disk hang?",
+            self.shared.id
+        )))
     }
 
     /// Returns the fatal error that has stopped this node, if there was one. Without
@@ -191,17 +213,12 @@ impl<M> Node<M> {
             machine: PhantomData,
         }
     }
-
-    /// Fails all calls with the reason `why`. Returns the parts to the first caller, which must stop them.
-    fn begin_stop(&self, why: &str) -> Option<RunningParts> {
-        self.shared.signals.end(why.to_owned());
-        self.running.lock().take()
-    }
 }
 
 impl<M> Drop for Node<M> {
     fn drop(&mut self) {
-        if let Some(running) = self.begin_stop("it was dropped") {
+        self.shared.signals.end("it was dropped".to_owned());
+        if let Some(running) = self.running.get_mut().take() {
             program::without_stalling(|| running.stop());
         }
     }

@@ -21,7 +21,6 @@ use raft_core::{ReadPolicy, Status};
 use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -58,9 +57,6 @@ pub(super) struct Route {
     pub(super) shared: Arc<Shared>,
     pub(super) group: GroupId,
     pub(super) timeout: Duration,
-    /// The ID of the node that last served a request for this group. It is tried first while this node has no
-    /// replica.
-    pub(super) guide: Arc<AtomicU64>,
 }
 
 impl Route {
@@ -69,7 +65,6 @@ impl Route {
             timeout: shared.options.timeout,
             shared,
             group,
-            guide: Arc::default(),
         }
     }
 
@@ -159,7 +154,6 @@ impl Route {
             group: self.group,
             request,
             body,
-            guide: &self.guide,
             began,
             timeout: self.timeout,
         };
@@ -203,7 +197,6 @@ struct RoutedRequest<'a> {
     group: GroupId,
     request: Request,
     body: Bytes,
-    guide: &'a AtomicU64,
     began: Instant,
     timeout: Duration,
 }
@@ -319,34 +312,28 @@ impl RoutedRequest<'_> {
         let shared = self.shared;
         let attempt = match miss {
             Miss::Leader(leader) => self.ask_leader(leader).await,
-            Miss::NoReplica => return self.ask_around(&[]).await,
+            Miss::NoReplica => return self.ask_around().await,
             miss => Err(miss),
         };
         match attempt {
             Err(miss) if waited > shared.options.raft.election_timeout_max => {
-                self.ask_non_members(miss).await
+                self.ask_unknown_leader(miss).await
             }
             attempt => attempt,
         }
     }
 
-    /// Sends the request to the nodes outside the local replica's membership, if `miss` shows that this
-    /// replica knows no working leader. The replica may have been removed without learning of it. Returns
-    /// `miss` if no other node hosts the group.
-    ///
-    /// The members are skipped, because one of them is probably down, and a write that is sent to it would
-    /// fail with `Unknown`.
-    async fn ask_non_members(&self, miss: Miss) -> Attempt {
+    /// Searches the other nodes for a leader, if `miss` shows that the local replica knows no working one. The
+    /// replica may have been removed without learning of it. Returns `miss` if that does not help.
+    async fn ask_unknown_leader(&self, miss: Miss) -> Attempt {
         if matches!(miss, Miss::Failed(_) | Miss::Leader(_)) {
             return Err(miss);
         }
-        let status = self.shared.status(self.group).await;
-        let is_lost = |status: &Status| status.leader.is_none() || !matches!(miss, Miss::Later(_));
-        let Some(status) = status.filter(is_lost) else {
+        let is_lost = |status: Status| status.leader.is_none() || !matches!(miss, Miss::Later(_));
+        if !self.shared.status(self.group).await.is_some_and(is_lost) {
             return Err(miss);
-        };
-        let members: Vec<NodeId> = status.membership.nodes.into_values().collect();
-        match self.ask_around(&members).await {
+        }
+        match self.ask_around().await {
             Err(Miss::NoReplica | Miss::Unreachable(_)) => Err(miss),
             attempt => attempt,
         }
@@ -377,28 +364,40 @@ impl RoutedRequest<'_> {
         }
     }
 
-    /// Sends the request to each peer that is not in `skipped`, starting with `guide`, until one serves it.
-    async fn ask_around(&self, skipped: &[NodeId]) -> Attempt {
-        let mut nodes: Vec<NodeId> = self.shared.roster.peers().into_keys().collect();
-        nodes.retain(|node| !skipped.contains(node));
-        let first = nodes.partition_point(|node| node.0 < self.guide.load(Ordering::Relaxed));
-        nodes.rotate_left(first);
-        let mut miss = Miss::NoReplica;
-        for mut node in nodes {
-            let mut attempt = self.ask(node).await;
-            if let Err(Miss::Leader(leader)) = attempt {
-                node = leader;
-                attempt = self.ask(node).await;
-            }
-            match attempt {
-                Err(Miss::NoReplica) => {}
-                Err(later @ (Miss::Later(_) | Miss::Leader(_) | Miss::Unreachable(_))) => miss = later,
-                ended => {
-                    self.guide.store(node.0, Ordering::Relaxed);
-                    return ended;
-                }
+    /// Sends the request to the node that last served the group, or else to one that a search finds.
+    async fn ask_around(&self) -> Attempt {
+        if let Some(node) = self.shared.recent_leader(self.group) {
+            match self.ask_remote(node).await {
+                Err(Miss::NoReplica | Miss::Leader(_) | Miss::Unreachable(_)) => {}
+                attempt => return attempt,
             }
         }
-        Err(miss)
+        // The search ends well before the timeout, which would make the outcome of a write unknown although it
+        // was never sent.
+        let left = self.timeout.saturating_sub(now() - self.began);
+        let patience = self.shared.options.raft.election_timeout_min.min(left / 2);
+        let found = self.shared.search(self.group, patience).await?;
+        if !found.is_leader && !matches!(self.request, Request::Read(..)) {
+            return Err(Failure::Refused(Refusal::NotLeader(None)).into());
+        }
+        self.ask_remote(found.node).await
+    }
+
+    /// Sends the request to `node` and updates the table of leaders. Gives up with `Unknown` if another node
+    /// takes over while `node` is silent.
+    async fn ask_remote(&self, node: NodeId) -> Attempt {
+        let attempt = tokio::select! {
+            biased;
+            attempt = self.ask(node) => attempt,
+            () = self.shared.replaced(self.group, node) => Err(Error::Unknown.into()),
+        };
+        let mut leaders = self.shared.leaders.lock();
+        match &attempt {
+            Ok(_) => leaders.record(self.group, node),
+            // A search for each refused write would add to the overload.
+            Err(Miss::Later(why)) if why == OVERLOADED => leaders.record(self.group, node),
+            Err(_) => leaders.forget(self.group, node),
+        }
+        attempt
     }
 }

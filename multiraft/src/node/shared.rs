@@ -9,6 +9,7 @@ use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, u
 use super::codec::encode_plain;
 use super::database::Databases;
 use super::deadlines::now;
+use super::leaders::Leaders;
 use super::options::Options;
 use super::roster::Roster;
 use super::signals::Signals;
@@ -42,6 +43,7 @@ pub(super) struct Shared {
     pub(super) roster: Arc<Roster>,
     pub(super) living: HostedGroups,
     pub(super) peers: PeerList,
+    pub(super) leaders: Arc<Mutex<Leaders>>,
     pub(super) handovers: Arc<HandoverRequests>,
     /// The program's database. The reference is weak, because handles may outlive the node.
     pub(super) databases: Option<Weak<Databases>>,
@@ -114,13 +116,7 @@ impl Shared {
         let (sender, reply) = oneshot::channel();
         let answer = Box::new(|reply| drop(sender.send(reply)));
         self.network.call(node, call, answer);
-        match reply.await {
-            Ok(Ok(reply)) => unpack_attempt(&reply),
-            Ok(Err(CallFault::NotSent(why))) => {
-                Err(Miss::Unreachable(format!("{node} cannot be reached: {why}")))
-            }
-            _ => Err(Error::Unknown.into()),
-        }
+        attempt_of(node, reply.await.map_err(|_| Error::Unknown)?)
     }
 
     /// Serves a call from another node and returns the encoded reply.
@@ -230,6 +226,15 @@ impl Shared {
         let raft = self.rafts.of(group);
         let status = self.within(Duration::MAX, raft.status()).await.flatten();
         status.filter(|status| !status.membership.nodes.is_empty())
+    }
+}
+
+/// Decodes the network's result of a call to `node`.
+pub(super) fn attempt_of(node: NodeId, reply: Result<Bytes, CallFault>) -> Attempt {
+    match reply {
+        Ok(reply) => unpack_attempt(&reply),
+        Err(CallFault::NotSent(why)) => Err(Miss::Unreachable(format!("{node} cannot be reached: {why}"))),
+        Err(_) => Err(Error::Unknown.into()),
     }
 }
 

@@ -5,6 +5,7 @@ mod database;
 mod disks;
 mod encoding;
 mod exports;
+mod failover;
 mod fatal;
 mod lifecycle;
 mod members;

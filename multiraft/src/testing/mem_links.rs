@@ -26,6 +26,14 @@ impl RunningNetwork {
     }
 }
 
+#[cfg(test)]
+impl MemNetwork {
+    /// Leaves all further calls to `node` unanswered, as a real network does at first when a node has died.
+    pub(crate) fn hold_calls_to(&self, node: NodeId) {
+        self.links.lock().held.entry(node).or_default();
+    }
+}
+
 impl Network for MemNetwork {
     fn cluster(&self) -> [u8; 16] {
         [0; 16]
@@ -58,7 +66,7 @@ impl Network for MemNetwork {
         let receiver = Arc::clone(&new.arrivals);
         self.listen(node, Arc::new(move |from, frame| receiver.frame(from, frame)));
         self.take_bulk(node, new.arrivals.clone());
-        let Links { nodes, up } = &mut *links;
+        let Links { nodes, up, .. } = &mut *links;
         for old in nodes
             .values()
             .flatten()
@@ -117,6 +125,9 @@ impl OpenNetwork for Open {
     fn call(&self, to: NodeId, payload: Bytes, answer: Answer) {
         let from = self.0;
         let network = self.1.network().clone();
+        if let Some(held) = network.links.lock().held.get_mut(&to) {
+            return held.push(answer);
+        }
         let Some(arrivals) = self.linked(to).filter(|_| !network.is_cut((from, to))) else {
             return answer(Err(CallFault::NotSent("no link is up".to_owned())));
         };

@@ -11,7 +11,7 @@ use crate::bulk::{
 #[cfg(feature = "node")]
 use crate::host::simulated;
 use crate::network::{Outgoing, RaftNetwork};
-use crate::parts::{Arrivals, Caller};
+use crate::parts::{Answer, Arrivals, Caller};
 use crate::types::NodeId;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -27,6 +27,8 @@ pub(super) struct Links {
     pub(super) nodes: BTreeMap<NodeId, Option<RunningNetwork>>,
     /// The links that are up. Each link is stored once per direction.
     pub(super) up: BTreeSet<(NodeId, NodeId)>,
+    /// The calls to each silent node, which are never answered.
+    pub(super) held: BTreeMap<NodeId, Vec<Answer>>,
 }
 
 #[derive(Clone)]

@@ -68,21 +68,17 @@ async fn calls_wait_through_an_election_and_report_a_missing_majority() {
     assert_eq!(cluster.words(2).await, ["first", "second"]);
 }
 
-#[tokio::test]
-async fn a_write_whose_answer_is_lost_is_not_sent_again() {
-    let cluster = Cluster::founded(4).await;
-    let before = cluster.raft(1).read(None).await.unwrap().count;
-    (1..=3).for_each(|id| cluster.network.set_cut(NodeId(id), NodeId(4), true));
-    let mut lost = 0;
-    // Let node 4 reach each member in turn. A member that is not the leader only responds with a redirect,
-    // and that response is lost too.
-    for id in 1..=3 {
-        (1..=3).for_each(|to| cluster.network.set_cut(NodeId(4), NodeId(to), to != id));
-        lost += u64::from(cluster.raft(4).write(note("once")).await == Err(Error::Unknown));
-    }
-    assert_eq!(lost, 3);
-    let grown = cluster.raft(1).read(None).await.unwrap().count - before;
-    assert!(grown <= 3, "{grown}");
+#[test]
+fn a_write_whose_answer_is_lost_is_not_sent_again() {
+    crate::testing::deterministic(1, async {
+        let cluster = Cluster::founded(4).await;
+        // Node 4 sends a write only to a leader that has just responded.
+        let before = cluster.raft(4).write(note("second")).await.unwrap();
+        (1..=3).for_each(|id| cluster.network.set_cut(NodeId(id), NodeId(4), true));
+        assert_eq!(cluster.raft(4).write(note("once")).await, Err(Error::Unknown));
+        assert_error(cluster.raft(4).write(note("never")).await, "unavailable");
+        assert_eq!(cluster.raft(1).read(None).await.unwrap().count, before + 1);
+    });
 }
 
 #[tokio::test]
