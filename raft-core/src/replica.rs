@@ -768,6 +768,7 @@ impl Replica {
 
     /// Returns the [status](Replica::status) at the time `now`, which may be long after the last input of a
     /// quiescent leader. A peer that has not quiesced with that leader has been silent meanwhile.
+    #[doc(hidden)]
     pub fn status_at(&self, now: Instant) -> Status {
         let mut status = self.status();
         if let Role::Leader(leader) = &self.role
