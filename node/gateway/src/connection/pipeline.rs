@@ -83,6 +83,9 @@ pub(crate) struct Pipeline {
     gathered: Range<u64>,
     /// A clone of `Node::sequential_pipelines`, if the commands in `held` were denied a round of programs.
     sequential: Option<Arc<()>>,
+    /// The number below which commands take no round of programs, because they were found to be scattered. The
+    /// last of them would otherwise seem few enough, although they save just as little and lock as many keys.
+    scattered_until: u64,
     /// The version of the route table (`Service::layout`) by which the groups in `held` were last looked up.
     layout: u64,
     /// The class of the tasks in flight. It is `Class::Alone` for a round of requests.
@@ -151,6 +154,7 @@ impl Pipeline {
             held: VecDeque::new(),
             gathered: 0..0,
             sequential: None,
+            scattered_until: 0,
             layout: node.service.layout(),
             class: Class::Alone,
             bytes: 0,

@@ -137,8 +137,12 @@ struct Follower {
 
 impl Follower {
     fn new() -> Follower {
+        Follower::with_borders(&[b"m"])
+    }
+
+    fn with_borders(borders: &[&[u8]]) -> Follower {
         let cluster = Arc::new(Cluster {
-            keys: Arc::new(MemoryService::new(&[b"m"])),
+            keys: Arc::new(MemoryService::new(borders)),
             receiver: OnceLock::new(),
             fault: Mutex::default(),
             calls: AtomicUsize::new(0),
@@ -322,4 +326,15 @@ fn a_script_stays_on_its_node_beside_an_unsettled_write() {
     follower.expect_delegated(INCREMENT, ":2");
     follower.send("HELLO 3\nCLIENT TRACKING on");
     follower.expect_local(INCREMENT, ":3");
+}
+
+#[test]
+fn a_pipeline_that_is_scattered_over_other_nodes_locks_no_keys_until_its_end() {
+    let keys: Vec<String> = (10..50).map(|number| format!("k{number}")).collect();
+    let borders: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
+    let mut follower = Follower::with_borders(&borders);
+    let commands: Vec<String> = keys.iter().map(|key| format!("INCR {key}")).collect();
+    // Programs would need a request to fetch each key, and another to install the changes.
+    let (replies, requests) = follower.send(&commands.join("\n"));
+    assert_eq!((replies.matches(":1").count(), requests), (40, 40));
 }

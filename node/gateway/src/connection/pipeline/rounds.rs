@@ -192,11 +192,13 @@ impl Pipeline {
         if overdue > 0 {
             held = &held[..overdue];
         }
+        let allows_programs = allows_programs && held[0].number >= self.scattered_until;
         let round = round::choose(held, self.usual, &self.join_limit, allows_programs);
         let Round::Programs(count) = round else {
             return round;
         };
         if round::is_scattered(&held[..count], |group| self.service.is_led_elsewhere(group)) {
+            self.scattered_until = held[count - 1].number + 1;
             return round::choose(held, self.usual, &self.join_limit, false);
         }
         // The results of programs can neither wait for memory nor be discarded, so they need room beforehand.
