@@ -14,12 +14,12 @@ mod rules;
 mod submit;
 
 use crate::cluster_state::{ClusterState, Health, Node, is_up};
-use crate::replica_count::{META_REPLICAS, USUAL_REPLICAS};
 use crate::words;
 use crate::words::counted;
 pub use error::{AdminError, ErrorKind};
 use flotilla_meta::{Command, JournalKind, NodeState, Refused, Settings};
 use multiraft::GroupId;
+use multiraft_planner::{META_REPLICAS, USUAL_REPLICAS};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -5,15 +5,17 @@
 
 use crate::cluster_state::{ClusterState, Health, Node, is_up};
 use crate::health::{RangeHealth, ReplicaState, Service, Verdict};
-use crate::plan::even::MOVES_OF_A_RANGE_MAX;
-use crate::plan::repair::{because, near, need, obstacle};
+use crate::plan::reasons::{because, near, obstacle};
 use crate::plan::{Plan, follow, plan};
-use crate::planning::PlanningState;
+use crate::planning::{Planning, state_of};
 use crate::redundancy::verdict;
-use crate::score::is_worth_it;
 use crate::words;
 use flotilla_meta::{NodeState, OperationKind, Planned};
 use multiraft::NodeId;
+use multiraft_planner::PlanningState;
+use multiraft_planner::balance::MOVES_OF_A_GROUP_MAX;
+use multiraft_planner::repair::need;
+use multiraft_planner::score::is_worth_it;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -102,13 +104,13 @@ pub enum PlanStatus {
 /// Explains the placement of a range. Returns `None` if there is no range with this ID.
 pub fn explain_range(cluster_state: &ClusterState, range: u64) -> Option<RangeStory> {
     let view = View::of(cluster_state);
-    let at = view.planning.find(range)?;
+    let at = view.state.find(range)?;
     let known = &cluster_state.ranges[&range];
     let nodes = cluster_state.nodes.iter();
     let others = nodes.filter(|(id, node)| !known.homes.contains(id) && node.state != NodeState::Left);
     let homes = known.homes.iter();
     let reason = |node: u64, placement: String| {
-        let why = match follow::explain(&view.planning, at, node) {
+        let why = match follow::explain(&view.planning(), at, node) {
             Some(clients) => format!("{placement}; {clients}"),
             None => placement,
         };
@@ -116,7 +118,7 @@ pub fn explain_range(cluster_state: &ClusterState, range: u64) -> Option<RangeSt
     };
     Some(RangeStory {
         range,
-        wanted: view.planning.wanted(at),
+        wanted: view.state.wanted(at),
         live: view.verdict.range(range).map_or(0, |health| health.available),
         leader: view.leader(range),
         homes: homes.map(|id| reason(*id, view.why_here(at, *id))).collect(),
@@ -158,7 +160,7 @@ pub fn explain_node(cluster_state: &ClusterState, id: u64) -> Option<NodeStory> 
 /// A cluster state together with the plan and the health verdict that are derived from it.
 struct View<'a> {
     cluster_state: &'a ClusterState,
-    planning: PlanningState<'a>,
+    state: PlanningState,
     plan: Plan,
     verdict: Verdict,
     /// The index into `plan.steps` for each range that has a step.
@@ -178,11 +180,18 @@ impl<'a> View<'a> {
             .map(|(blocked, at)| (blocked.range, at));
         View {
             cluster_state,
-            planning: PlanningState::of(cluster_state),
+            state: state_of(cluster_state),
             steps: steps.collect(),
             blocked: blocked.collect(),
             plan,
             verdict: verdict(cluster_state),
+        }
+    }
+
+    fn planning(&self) -> Planning<'_> {
+        Planning {
+            state: &self.state,
+            cluster: self.cluster_state,
         }
     }
 
@@ -265,7 +274,7 @@ impl<'a> View<'a> {
     }
 
     fn next(&self, at: usize) -> Next {
-        let id = self.planning.ranges[at].id;
+        let id = self.state.groups[at].id;
         let running = self.cluster_state.running.iter();
         let mut running = running.filter(|operation| operation.planned.group.0 == id);
         let moves = self
@@ -293,10 +302,10 @@ impl<'a> View<'a> {
 
     /// Returns the status of a range that is not blocked and has no replica change running or planned.
     fn later(&self, at: usize) -> (PlanStatus, String) {
-        let placed = &self.planning.ranges[at];
-        let lacks = self.planning.wanted(at).saturating_sub(placed.homes.len());
-        if let Ok(Some(need)) = need(&self.planning, at) {
-            let why = because(&self.planning, &need);
+        let placed = &self.state.groups[at];
+        let lacks = self.state.wanted(at).saturating_sub(placed.homes.len());
+        if let Ok(Some(need)) = need(&self.state, at) {
+            let why = because(&self.planning(), &need);
             let why = format!("{why}. The repair starts when fewer moves are in flight");
             (PlanStatus::Waiting, why)
         } else if let Some(why) = self.trouble(placed.id) {
@@ -318,7 +327,7 @@ impl<'a> View<'a> {
         let Some(node) = self.cluster_state.nodes.get(&id) else {
             return "the meta group does not know this node".to_owned();
         };
-        let range = self.planning.ranges[at].id;
+        let range = self.state.groups[at].id;
         let state = |health: &RangeHealth| health.states.get(&id).copied().filter(|_| health.has_leader());
         let absence = self
             .verdict
@@ -330,15 +339,15 @@ impl<'a> View<'a> {
         } else {
             ""
         };
-        let site = self.planning.site(id).expect("every node has a site");
-        let why = match self.planning.nodes[site].flaw {
+        let site = self.state.site(id).expect("every node has a site");
+        let why = match self.state.nodes[site].flaw {
             Some(_) => obstacle(node, &self.cluster_state.settings).map(|why| format!("it {why}")),
             None if absence.is_some() => absence.map(|why| format!("its replica {why}")),
             None if !is_up(self.cluster_state, id) => Some("it is unreachable, but may come back".to_owned()),
             None if node.is_full() => {
                 Some("its disk is nearly full: free up space, or decommission the node".to_owned())
             }
-            None => near(&self.planning, at, site, site),
+            None => near(&self.planning(), at, site, site),
         };
         format!(
             "{leads}{}",
@@ -348,8 +357,8 @@ impl<'a> View<'a> {
 
     /// Explains why node `id` has no replica of the range.
     fn why_not(&self, at: usize, id: u64, node: &Node) -> String {
-        let site = self.planning.site(id).expect("every node has a site");
-        let placed = &self.planning.ranges[at];
+        let site = self.state.site(id).expect("every node has a site");
+        let placed = &self.state.groups[at];
         let step = self.step(placed.id);
         if let Some(why) = obstacle(node, &self.cluster_state.settings) {
             format!("it {why}")
@@ -364,13 +373,13 @@ impl<'a> View<'a> {
 
     /// Explains why no replica of the range moves to node `to`, although that node is eligible.
     fn no_better(&self, at: usize, to: usize) -> String {
-        let planning = &self.planning;
-        let placed = &self.planning.ranges[at];
+        let planning = &self.planning();
+        let placed = &self.state.groups[at];
         let taker = &planning.nodes[to];
         let homes = placed.homes.iter().copied();
         let as_far = |home: &usize| {
-            let here = planning.crowd(at, *home, planning.nodes[*home].place);
-            planning.crowd(at, *home, taker.place) <= here
+            let here = planning.crowd(at, *home, planning.nodes[*home].node.place);
+            planning.crowd(at, *home, taker.node.place) <= here
         };
         let average = planning.average(|node| node.may_take, |node| node.replicas);
         let helps = |home: &usize| {
@@ -382,12 +391,12 @@ impl<'a> View<'a> {
         // If the target node's zone already has a replica of the range, the target could only replace that
         // replica.
         let zone = self.cluster_state.settings.spread.first().and_then(|name| {
-            let value = taker.node.labels.get(name)?;
-            let mut homes = placed.homes.iter().map(|home| &planning.nodes[*home]);
-            let other = homes.find(|home| home.node.labels.get(name) == Some(value))?;
+            let value = planning.node(to).labels.get(name)?;
+            let mut homes = placed.homes.iter();
+            let other = homes.find(|home| planning.node(**home).labels.get(name) == Some(value))?;
             Some(format!(
                 "{name} {value} has a replica already (node {})",
-                other.id
+                planning.id(*other)
             ))
         });
         let why = if as_far.peek().is_none() {
@@ -398,7 +407,7 @@ impl<'a> View<'a> {
             "a move to it would take the replica away from the range's clients"
         } else if self.cluster_state.settings.is_paused {
             "a move to it would improve the balance, but balancing is paused"
-        } else if placed.range.moves >= MOVES_OF_A_RANGE_MAX {
+        } else if self.cluster_state.ranges[&placed.id].moves >= MOVES_OF_A_GROUP_MAX {
             "a move to it would improve the balance, but the range was moved too often in the last hour"
         } else {
             "moving other ranges to it improves the balance more"

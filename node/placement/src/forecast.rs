@@ -1,10 +1,11 @@
 //! Predicts the result of the scheduler's work by applying plan after plan, assuming that nothing else
 //! changes.
 
-use crate::cluster_state::{ClusterState, Range};
+use crate::cluster_state::ClusterState;
 use crate::plan::{Blocked, plan};
-use crate::planning::change;
-use flotilla_meta::{OperationKind, Planned};
+use crate::planning::change_of;
+use flotilla_meta::Planned;
+use multiraft_planner::Change;
 
 /// Predicts the scheduler's next operations. Returns up to `most` of them in the order in which they would
 /// start, the cluster state after them, and the ranges that remain blocked.
@@ -35,12 +36,13 @@ fn done(cluster_state: &mut ClusterState, step: &Planned, balances: bool) {
     let Some(range) = cluster_state.ranges.get_mut(&step.group.0) else {
         return;
     };
-    let (comes, goes) = step.kind.changes(step.node);
-    let comes = comes.map(|node| node.0);
-    let goes = goes.map(|node| node.0);
-    let leads = (step.kind == OperationKind::TransferLeader).then_some(step.node.0);
-    let Range { homes, leader, .. } = range;
-    change(homes, leader, (comes, goes), leads);
+    let change = change_of(step);
+    let comes = change.and_then(Change::comes);
+    let goes = change.and_then(Change::goes);
+    let leads = change.and_then(Change::leads);
+    if let Some(change) = change {
+        change.apply(&mut range.homes, &mut range.leader, |id| id);
+    }
     range.homes.sort_unstable();
     range.barred.retain(|home| range.homes.contains(home));
     // If a voter is removed without a replacement, a learner is promoted.

@@ -29,8 +29,7 @@
 //! | [`clients`] | Finds the node at which most commands of each range enter. |
 //! | [`relief`] | Decides whether a follower could take a part of a busy range. |
 //! | [`mod@plan`] | Chooses the next repairs and rebalancing steps. |
-//! | `planning`, `score` | The working state of one plan, and the arithmetic of load and spread. |
-//! | `replica_count` | The number of replicas that a group should have. |
+//! | `planning` | Translates the cluster state for `multiraft_planner`, which the library's placement uses too. |
 //! | `merge` | Chooses small, idle ranges to merge. |
 //! | [`planner`] | Runs one round of the scheduler, with backoff and cleanup. |
 //! | [`steps`] | Turns an operation into Raft membership changes. |
@@ -61,8 +60,6 @@ pub mod planner;
 mod planning;
 pub mod redundancy;
 pub mod relief;
-mod replica_count;
-mod score;
 pub mod steps;
 pub mod succession;
 #[cfg(any(test, feature = "testing"))]
@@ -74,7 +71,7 @@ pub use cluster_state::{ClusterState, Health, Node, Range};
 pub use explain::{explain_node, explain_range};
 pub use forecast::forecast;
 pub use plan::{Blocked, Plan, plan};
-pub use replica_count::wanted;
+pub use planning::wanted;
 
 #[cfg(test)]
 mod properties;

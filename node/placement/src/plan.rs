@@ -1,18 +1,16 @@
-//! Chooses the next operations: first repairs (`plan/repair.rs`), then transfers of leaders to their clients
-//! (`plan/follow.rs`), and then rebalancing (`plan/even.rs`).
-//!
-//! *A plan never puts a majority at risk.* A live replica is removed only if another live node replaces it,
-//! or if the range can spare it and all its other replicas are available. A range without a majority cannot
-//! change at all, and is reported as blocked.
+//! Chooses the next operations: first repairs, then transfers of leaders to their clients (`plan/follow.rs`),
+//! and then rebalancing. The crate `multiraft_planner` decides the repairs and the rebalancing, and
+//! `plan/reasons.rs` describes them.
 
-pub(crate) mod even;
 pub(crate) mod follow;
-pub(crate) mod repair;
+pub(crate) mod reasons;
 
 use crate::cluster_state::ClusterState;
-use crate::planning::PlanningState;
+use crate::planning::{Planning, operation_of, state_of};
 use crate::words;
 use flotilla_meta::Planned;
+use multiraft::GroupId;
+use multiraft_planner::{Decision, PlanningState, Step, balance, repair};
 use serde::Serialize;
 
 /// The operations that should start now, and the ranges that are blocked.
@@ -42,39 +40,48 @@ pub fn plan(cluster_state: &ClusterState) -> Plan {
     if !cluster_state.hold.is_empty() {
         return plan;
     }
-    let mut planning = PlanningState::of(cluster_state);
-    let are_begun = repair::repair(&mut planning, &mut plan);
+    let mut state = state_of(cluster_state);
+    let are_begun = repair::repair(&mut state, &mut plan.recorder(cluster_state));
     plan.repairs = plan.steps.len();
     if !cluster_state.settings.is_paused {
-        follow::leaders(&mut planning, &mut plan);
+        follow::leaders(&mut state, cluster_state, &mut plan);
+        follow::pin(&mut state, cluster_state);
         if are_begun {
-            even::replicas(&mut planning, &mut plan);
+            balance::replicas(&mut state, &mut plan.recorder(cluster_state));
         }
-        even::leaders(&mut planning, &mut plan);
+        balance::leaders(&mut state, &mut plan.recorder(cluster_state));
     }
     plan
 }
 
 impl Plan {
-    /// Adds `step` to the plan and applies it to `planning`. `inputs` and `reason` describe the decision for
-    /// the journal.
-    pub(crate) fn begin(
-        &mut self,
-        planning: &mut PlanningState<'_>,
-        step: Planned,
-        inputs: String,
-        reason: String,
-    ) {
-        let step = Planned {
-            inputs: words::cut(inputs),
-            reason: words::cut(reason),
-            ..step
-        };
-        planning.begin(&step);
-        self.steps.push(step);
+    /// Returns a callback that adds the planner's decisions to the plan.
+    fn recorder(&mut self, cluster: &ClusterState) -> impl FnMut(&PlanningState, Decision) {
+        move |state, decision| {
+            let planning = Planning { state, cluster };
+            match decision {
+                Decision::Begin(step, reason) => {
+                    let (inputs, reason) = reasons::of_step(&planning, step, reason);
+                    self.push(cluster, step, inputs, reason);
+                }
+                Decision::Block(at, obstacle) => self.blocked.push(Blocked {
+                    range: state.groups[at].id,
+                    why: reasons::of_obstacle(&planning, at, obstacle),
+                }),
+            }
+        }
     }
 
-    pub(crate) fn block(&mut self, range: u64, why: String) {
-        self.blocked.push(Blocked { range, why });
+    /// Adds `step` to the plan. `inputs` and `reason` describe the decision for the journal.
+    fn push(&mut self, cluster: &ClusterState, step: Step, inputs: String, reason: String) {
+        let (kind, node) = operation_of(step.change);
+        self.steps.push(Planned {
+            kind,
+            group: GroupId(step.group),
+            generation: cluster.ranges[&step.group].generation,
+            node,
+            inputs: words::cut(inputs),
+            reason: words::cut(reason),
+        });
     }
 }

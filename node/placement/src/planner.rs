@@ -16,21 +16,17 @@ use flotilla_meta::{
     Answer, Command, Ending, Failed, JournalKind, NodeState, Operation, OperationKind, Planned, Refused,
 };
 use multiraft::NodeId;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use multiraft_planner::Backoff;
+use multiraft_planner::history::History;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The time without a progress report after which an operation is marked as failed. The leader of its range
 /// normally reports more often. Each leader of the meta group measures this time on its own.
 const STUCK: Duration = Duration::from_secs(600);
-/// The time after a rebalancing step for which its range is not rebalanced again, because the step may have
-/// failed for a reason that only the range's leader knows. It is also the longest backoff after failed
-/// repairs.
-const PAUSE: Duration = Duration::from_secs(30);
 /// The time before a leader is transferred to its clients again, because the transfer may have failed.
 const FOLLOW_PAUSE: Duration = Duration::from_secs(20);
-/// The time for which a rebalancing move counts against the limit on how often one range may move.
-const HOUR: Duration = Duration::from_secs(3600);
-/// The time for which the planner remembers that a range's repair failed or was blocked.
+/// The time for which the planner remembers that a range's repair was blocked.
 const LATELY: Duration = Duration::from_secs(600);
 /// The time that a leaving node gets to delete its removed replicas. The wait is limited, because the node
 /// may have a replica that never learns of its removal.
@@ -55,16 +51,11 @@ pub struct Planner<M> {
 /// The state that the planner keeps in memory between rounds, for rate limits and backoff.
 #[derive(Default)]
 pub struct PlannerMemory {
-    /// The start times of the rebalancing moves of the last hour, by range.
-    moves: BTreeMap<u64, VecDeque<Instant>>,
-    /// The start time of the latest rebalancing step, by range.
-    last: BTreeMap<u64, Instant>,
+    history: History,
     /// The start time of the latest transfer of a leader to its clients, by range.
     followed: BTreeMap<u64, Instant>,
     /// The repairs that were started and not yet seen to finish, by operation ID.
     repairs: BTreeMap<u64, Planned>,
-    /// The number of recently failed repairs and the time of the last failure, by range.
-    failures: BTreeMap<u64, (u32, Instant)>,
     /// The last time at which each range needed an operation that could not start. The ranges in this map get
     /// no further journal entry about that.
     blocked: BTreeMap<u64, Instant>,
@@ -81,13 +72,8 @@ pub struct PlannerMemory {
 impl PlannerMemory {
     /// Forgets the moves and failures that no longer affect a plan.
     pub fn forget_old(&mut self, now: Instant) {
-        self.moves.retain(|_, times| {
-            times.retain(|time| now - *time < HOUR);
-            !times.is_empty()
-        });
-        self.last.retain(|_, time| now - *time < PAUSE);
+        self.history.forget_old(now);
         self.followed.retain(|_, time| now - *time < FOLLOW_PAUSE);
-        self.failures.retain(|_, (_, time)| now - *time < LATELY);
         self.blocked.retain(|_, time| now - *time < LATELY);
     }
 
@@ -99,8 +85,7 @@ impl PlannerMemory {
 
     /// Returns how often each range was moved within the last hour.
     pub fn counts(&self) -> BTreeMap<u64, u32> {
-        let moves = self.moves.iter();
-        moves.map(|(range, times)| (*range, times.len() as u32)).collect()
+        self.history.all_moves()
     }
 
     /// Records failed repairs. A repair has failed if its operation has finished, but the range map still
@@ -119,28 +104,22 @@ impl PlannerMemory {
             let range = cluster_state.ranges.get(&planned.group.0);
             let has = |node: NodeId| range.is_some_and(|range| range.homes.contains(&node.0));
             if planned.kind.changes(planned.node).1.is_some_and(has) {
-                let (count, time) = self.failures.entry(planned.group.0).or_insert((0, now));
-                *count += 1;
-                *time = now;
+                self.history.on_failure(planned.group.0, now);
             }
         }
     }
 
     /// Marks the ranges that are in backoff. This happens before planning, so that they do not use up the
-    /// plan's limits. The wait roughly doubles with each failed repair, up to `PAUSE`.
+    /// plan's limits.
     fn mark(&mut self, cluster_state: &mut ClusterState, now: Instant) {
         self.count_failures(cluster_state, now);
         cluster_state.clients.in_backoff = self.followed.keys().copied().collect();
         for (id, range) in &mut cluster_state.ranges {
-            let moves = self.moves.get(id).map_or(0, VecDeque::len);
-            range.moves = range.moves.max(moves as u32);
-            let waits = |(count, seen): &(u32, Instant)| {
-                now - *seen < PAUSE.min(Duration::from_secs(2_u64.saturating_pow(count - 1) - 1))
-            };
-            if self.failures.get(id).is_some_and(waits) {
-                range.rest = Rest::FromAll;
-            } else if self.last.contains_key(id) {
-                range.rest = Rest::FromBalancing;
+            range.moves = range.moves.max(self.history.moves(*id));
+            match self.history.backoff(*id, now) {
+                Backoff::All => range.rest = Rest::FromAll,
+                Backoff::Balancing => range.rest = Rest::FromBalancing,
+                Backoff::None => {}
             }
         }
     }
@@ -245,7 +224,7 @@ impl<M: MetaGroup> Planner<M> {
             let origin = cluster_state.clients.origins.get(&group.0);
             let follows = kind == OperationKind::TransferLeader
                 && origin.is_some_and(|origin| origin.node == planned.node.0);
-            if balances && !follows && begun.last.contains_key(&group.0) {
+            if balances && !follows && begun.history.was_balanced(group.0) {
                 continue;
             }
             let answer = self
@@ -253,12 +232,10 @@ impl<M: MetaGroup> Planner<M> {
                 .await?;
             match answer {
                 Some(Answer::Begun(_)) if balances => {
-                    begun.last.insert(group.0, now);
+                    let is_move = matches!(kind, OperationKind::MoveReplica { .. });
+                    begun.history.on_balancing(group.0, is_move, now);
                     if follows {
                         begun.followed.insert(group.0, now);
-                    }
-                    if let OperationKind::MoveReplica { .. } = kind {
-                        begun.moves.entry(group.0).or_default().push_back(now);
                     }
                 }
                 Some(Answer::Begun(id)) => drop(begun.repairs.insert(id, planned)),

@@ -2,11 +2,11 @@
 
 use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::plan::{Plan, plan};
-use crate::planning::{COMING_MAX, GOING_MAX, MOVES_MAX, SMALL_PER_REPLICA, TRANSFERS_MAX, cost};
 use crate::tests::{cluster, running};
 use crate::{explain_node, explain_range, forecast};
 use flotilla_meta::{NodeState, Operation, OperationKind, Planned, Settings};
 use multiraft::NodeId;
+use multiraft_planner::planning::{COMING_MAX, GOING_MAX, MOVES_MAX, SMALL_PER_REPLICA, TRANSFERS_MAX, cost};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,7 +90,12 @@ fn check_limits(cluster_state: &ClusterState, plan: &Plan) {
         let goes = goes.filter(|node| is_live(cluster_state, node.0));
         let is_move = step.kind.changes(step.node) != (None, None);
         let is_transfer = step.kind == OperationKind::TransferLeader;
-        let cost = cost(cluster_state.ranges.get(&step.group.0));
+        let cost = cost(
+            cluster_state
+                .ranges
+                .get(&step.group.0)
+                .map_or(0, |range| range.bytes),
+        );
         let limits = [
             (
                 comes.map(|node| ("to a node", node.0)),

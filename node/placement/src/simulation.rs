@@ -10,10 +10,10 @@
 mod following;
 
 use crate::cluster_state::{ClusterState, Health, Node, Range};
-use crate::plan::even::MOVES_OF_A_RANGE_MAX;
 use crate::plan::{Plan, plan};
 use crate::properties::check;
 use crate::redundancy::verdict;
+use multiraft_planner::balance::MOVES_OF_A_GROUP_MAX;
 
 use flotilla_meta::{NodeState, Operation, OperationKind, OperationState, Planned};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -454,7 +454,7 @@ fn settle(world: &mut World) {
 }
 
 /// Returns the highest number of rebalancing moves of one range within any hour. It exceeds
-/// `MOVES_OF_A_RANGE_MAX` only if the scheduler failed over.
+/// `MOVES_OF_A_GROUP_MAX` only if the scheduler failed over.
 fn most_moves(world: &World) -> usize {
     let within = |moves: &VecDeque<u64>, at: usize| {
         let hour = moves.iter().skip(at).take_while(|when| **when < moves[at] + HOUR);
@@ -480,7 +480,7 @@ fn three_thousand_ranges_settle_after_nodes_fail_join_and_leave() {
         world.cause(event);
     }
     settle(&mut world);
-    assert!(most_moves(&world) <= MOVES_OF_A_RANGE_MAX as usize);
+    assert!(most_moves(&world) <= MOVES_OF_A_GROUP_MAX as usize);
     if let Ok(path) = std::env::var("FLOTILLA_BALANCE_CSV") {
         world.write(&path);
     }
@@ -502,7 +502,7 @@ fn small_clusters_settle_after_any_six_events() {
         settle(&mut world);
         let most = most_moves(&world);
         assert!(
-            most <= MOVES_OF_A_RANGE_MAX as usize * (1 + forgot),
+            most <= MOVES_OF_A_GROUP_MAX as usize * (1 + forgot),
             "seed {seed}: {most}"
         );
     }

@@ -4,14 +4,14 @@ use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::compose::{add_usage, hold};
 use crate::explain::PlanStatus;
 use crate::plan::{Plan, plan};
-use crate::planning::{COMING_MAX, GOING_MAX};
 use crate::properties::check;
-use crate::replica_count::wanted;
 use crate::usage::{Usage, Used};
+use crate::wanted;
 use crate::{explain_node, explain_range, forecast};
 use flotilla_meta::fault::{Fault, described};
 use flotilla_meta::{NodeState, Operation, OperationKind, OperationState, Planned};
 use multiraft::{GroupId, NodeId};
+use multiraft_planner::planning::{COMING_MAX, GOING_MAX};
 use std::collections::BTreeMap;
 
 /// Returns a cluster of live nodes, numbered from 1, in these zones.

@@ -20,8 +20,13 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folder: "multiraft",
-        ours: &["raft-core"],
+        ours: &["raft-core", "multiraft-planner"],
         forbidden: &["quinn", "rustls", "redb", "rand"],
+    },
+    Rule {
+        folder: "multiraft/planner",
+        ours: &[],
+        forbidden: IMPURE,
     },
     Rule {
         folder: "transport-quic",
@@ -192,7 +197,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folder: "node/placement",
-        ours: &["multiraft", "flotilla-kv", "flotilla-meta"],
+        ours: &["multiraft", "multiraft-planner", "flotilla-kv", "flotilla-meta"],
         forbidden: IMPURE,
     },
     Rule {
@@ -204,7 +209,9 @@ const RULES: &[Rule] = &[
 
 /// Returns `true` if `name` is a crate of this workspace.
 fn is_ours(name: &str) -> bool {
-    name.starts_with("flotilla") || ["raft-core", "multiraft", "transport-quic", "store-redb"].contains(&name)
+    name.starts_with("flotilla")
+        || name.starts_with("multiraft")
+        || ["raft-core", "transport-quic", "store-redb"].contains(&name)
 }
 
 /// Checks every crate of the workspace against its rule.

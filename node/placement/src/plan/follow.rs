@@ -6,9 +6,11 @@
 
 use super::Plan;
 use crate::clients::{DOMINANT_PERCENT, RangeOrigin};
-use crate::planning::{PlanningState, TRANSFERS_MAX};
-use flotilla_meta::OperationKind;
+use crate::cluster_state::ClusterState;
+use crate::planning::Planning;
 use multiraft::GroupId;
+use multiraft_planner::planning::TRANSFERS_MAX;
+use multiraft_planner::{Change, PlanningState, Step};
 
 /// The reason why a range's origin neither gets nor keeps the leadership.
 #[derive(Clone, Copy, Debug)]
@@ -23,9 +25,10 @@ enum Hindrance {
 }
 
 /// Plans the transfer of each leader that belongs on its range's origin.
-pub(crate) fn leaders(planning: &mut PlanningState<'_>, plan: &mut Plan) {
-    let clients = planning.clients;
+pub(super) fn leaders(state: &mut PlanningState, cluster: &ClusterState, plan: &mut Plan) {
+    let clients = &cluster.clients;
     for (id, origin) in &clients.origins {
+        let planning = &Planning { state, cluster };
         if planning.transfers >= TRANSFERS_MAX {
             break;
         }
@@ -33,30 +36,45 @@ pub(crate) fn leaders(planning: &mut PlanningState<'_>, plan: &mut Plan) {
         let Ok(to) = site_of(planning, at, *origin) else {
             continue;
         };
-        let placed = &planning.ranges[at];
+        let placed = &planning.groups[at];
         let has_majority = planning.live(at) * 2 > placed.homes.len();
         // The balancer's backoff does not apply, because the balancer often reacts to a new application before
         // the origins are known.
         let may_change = has_majority && !placed.is_busy && !clients.in_backoff.contains(id);
         if may_change && placed.leader.is_some_and(|leader| leader != to) {
-            let step = planning.planned(at, OperationKind::TransferLeader, to);
+            let step = Step {
+                group: *id,
+                change: Change::Lead(origin.node),
+            };
             let inputs = format!("node {} {}", origin.node, describe_share(*origin));
             let reason = format!("the leader follows its clients to node {}", origin.node);
-            plan.begin(planning, step, inputs, reason);
+            plan.push(cluster, step, inputs, reason);
+            state.begin(step);
         }
     }
 }
 
+/// Keeps the balancer from moving the replicas and leaders that follow their clients, and the leaders that an
+/// operator has chosen.
+pub(super) fn pin(state: &mut PlanningState, cluster: &ClusterState) {
+    for at in 0..state.groups.len() {
+        let preferred = preferred_leader(&Planning { state, cluster }, at);
+        let placed = &mut state.groups[at];
+        placed.pinned_home = preferred;
+        placed.is_leader_pinned = preferred.is_some() || cluster.clients.manual.contains(&placed.id);
+    }
+}
+
 /// Returns the index of the node that should lead the range because of its clients, if there is one.
-pub(crate) fn preferred_leader(planning: &PlanningState<'_>, at: usize) -> Option<usize> {
-    let origin = planning.clients.origins.get(&planning.ranges[at].id)?;
+pub(crate) fn preferred_leader(planning: &Planning<'_>, at: usize) -> Option<usize> {
+    let origin = planning.cluster.clients.origins.get(&planning.groups[at].id)?;
     site_of(planning, at, *origin).ok()
 }
 
 /// Returns the index of the node `origin` if it should lead the range.
-fn site_of(planning: &PlanningState<'_>, at: usize, origin: RangeOrigin) -> Result<usize, Hindrance> {
-    let clients = planning.clients;
-    let placed = &planning.ranges[at];
+fn site_of(planning: &Planning<'_>, at: usize, origin: RangeOrigin) -> Result<usize, Hindrance> {
+    let clients = &planning.cluster.clients;
+    let placed = &planning.groups[at];
     let is_voter = |site: &usize| {
         placed.homes.contains(site) && planning.votes(at, *site) && planning.answers(at, *site)
     };
@@ -86,11 +104,11 @@ fn site_of(planning: &PlanningState<'_>, at: usize, origin: RangeOrigin) -> Resu
 
 /// Explains how the clients of the node with the ID `node` affect the range's leadership. Returns `None` unless
 /// that node is the range's origin.
-pub(crate) fn explain(planning: &PlanningState<'_>, at: usize, node: u64) -> Option<String> {
-    let origin = planning.clients.origins.get(&planning.ranges[at].id);
+pub(crate) fn explain(planning: &Planning<'_>, at: usize, node: u64) -> Option<String> {
+    let origin = planning.cluster.clients.origins.get(&planning.groups[at].id);
     let origin = *origin.filter(|origin| origin.node == node)?;
     let effect = match site_of(planning, at, origin) {
-        Ok(_) if planning.settings.is_paused => "but balancing is paused".to_owned(),
+        Ok(_) if planning.cluster.settings.is_paused => "but balancing is paused".to_owned(),
         Ok(_) if origin.percent.is_some_and(|percent| percent <= 50) => {
             format!("so it keeps the leader until another node has a steady share of {DOMINANT_PERCENT} %")
         }

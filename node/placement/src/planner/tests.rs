@@ -71,10 +71,12 @@ fn ranges_in_backoff_do_not_count_against_the_limits() {
     let now = Instant::now();
     let first = plan(&cluster_state).steps;
     let first = &first[..4];
-    begun.last.extend(first.iter().map(|step| (step.group.0, now)));
+    for step in first {
+        begun.history.on_balancing(step.group.0, false, now);
+    }
     begun.mark(&mut cluster_state, now);
     let next = plan(&cluster_state).steps;
-    assert!(next.len() >= 4 && next.iter().all(|step| !begun.last.contains_key(&step.group.0)));
+    assert!(next.len() >= 4 && next.iter().all(|step| !begun.history.was_balanced(step.group.0)));
 }
 
 #[test]
@@ -82,7 +84,7 @@ fn a_repair_that_fails_again_and_again_waits_longer_each_time() {
     let waits = |count| {
         let mut begun = PlannerMemory::default();
         let start = Instant::now();
-        begun.failures.insert(2, (count, start));
+        (0..count).for_each(|_| begun.history.on_failure(2, start));
         (0..100).find(|seconds| {
             let mut cluster_state = four(1);
             cluster_state.nodes.get_mut(&3).unwrap().health = Health::Dead;
@@ -100,13 +102,18 @@ fn repairs_that_succeed_hold_up_no_other() {
     cluster_state.nodes.get_mut(&3).unwrap().health = Health::Dead;
     let repair = plan(&cluster_state).steps.remove(0);
     let (_, healed, _) = crate::forecast(&cluster_state, 1);
-    for (after, failures) in [(&healed, None), (&cluster_state, Some(1))] {
+    let now = Instant::now();
+    // Only the second failure in a row causes a wait.
+    let rounds = [
+        (&healed, Backoff::None),
+        (&healed, Backoff::None),
+        (&cluster_state, Backoff::None),
+        (&cluster_state, Backoff::All),
+    ];
+    for (after, backoff) in rounds {
         begun.repairs.insert(7, repair.clone());
-        begun.count_failures(after, Instant::now());
-        assert_eq!(
-            begun.failures.get(&repair.group.0).map(|(count, _)| *count),
-            failures
-        );
+        begun.count_failures(after, now);
+        assert_eq!(begun.history.backoff(repair.group.0, now), backoff);
     }
 }
 
