@@ -50,7 +50,9 @@ fn files(folder: &Path, extensions: &[&str]) -> Vec<PathBuf> {
         for entry in std::fs::read_dir(&folder).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
-            if path.is_dir() && !name.starts_with('.') && name != "target" && name != "flotilla-dev" {
+            // A link to a folder, such as the guide in multiraft's package, would list its files a second time.
+            let is_folder = path.is_dir() && !path.is_symlink();
+            if is_folder && !name.starts_with('.') && name != "target" && name != "flotilla-dev" {
                 folders.push(path);
             } else if extensions.iter().any(|wanted| name.ends_with(wanted)) {
                 found.push(path);
