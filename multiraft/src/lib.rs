@@ -43,6 +43,8 @@
 //! | write commands in order and exactly once | [`Session`] |
 //! | keep a large state in rows | [`Context`] |
 //! | keep the state in your own database | [`Database`] |
+//! | place and heal many groups | [`Placement`], [`Raft::create`], [`Node::drain`] |
+//! | learn which groups a node leads | [`Node::events`] |
 //! | choose where a read runs, and how fresh it is | [`Raft::read_as`], [`ReadPolicy`] |
 //! | set timeouts and the number of workers | [`Options`], [`RaftOptions`] |
 //! | handle failures | [`Error`], [`StartError`], [`FatalError`] |
@@ -103,7 +105,7 @@ pub use counters::Counters;
 #[doc(inline)]
 pub use node::{
     Batch, BatchFuture, Builder, Context, Database, Error, ExportWriter, Forced, Machine, Members, Node,
-    Options, Raft, Removed, Session, StartError, decode, encode,
+    NodeEvent, NodeEvents, Options, Placement, Raft, Removed, Session, StartError, decode, encode,
 };
 pub use parts::fatal::{Cause, FatalError, FatalKind};
 pub use raft_core::{

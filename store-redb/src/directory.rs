@@ -194,6 +194,10 @@ impl OpenStorage for Open {
         !self.store.storage(0).may_bear(group, ReplicaId(0))
     }
 
+    fn is_deleted(&self, group: GroupId) -> bool {
+        !self.store.storage(0).may_bear(group, ReplicaId(u64::MAX - 1))
+    }
+
     fn keep_roster(&self, roster: &[u8]) -> io::Result<()> {
         if let Some(error) = self.store.engine.halted_by() {
             return Err(io::Error::other(error.clone()));

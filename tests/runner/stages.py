@@ -106,6 +106,7 @@ def _library(run: Run) -> None:
 
 def _guide(run: Run) -> None:
     run.check("the project of the library's guide", ["tests/stranger", "guide"])
+    run.check("the guide's sharded service", ["tests/stranger", "placement"])
     run.check("the libraries' packages", ["tests/stranger", "packages"])
     run.check("the number of public items", ["tests/stranger", "items"])
 

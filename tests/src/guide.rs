@@ -1,5 +1,5 @@
 //! The library's guide and the crates' READMEs as doctests: each of their Rust snippets is compiled, and run unless it says `no_run`.
-//! `tests/stranger` runs the program of `getting-started.md`.
+//! `tests/stranger` runs the programs of `getting-started.md` and `placement.md`.
 
 macro_rules! pages {
     ($($name:ident: $path:literal,)*) => {
@@ -20,6 +20,7 @@ pages! {
     getting_started: "docs/library/getting-started.md",
     membership: "docs/library/membership.md",
     own_parts: "docs/library/own-parts.md",
+    placement: "docs/library/placement.md",
     recovery: "docs/library/recovery.md",
     requests: "docs/library/requests.md",
     state_machines: "docs/library/state-machines.md",

@@ -47,7 +47,7 @@ use crate::host::worker_of;
 use crate::parts::{Cause, FatalHandler, OpenStorage, Opened, Owner, Rows, Storage};
 use crate::snapshot::SnapshotStaging;
 use crate::storage::CompletionSink;
-use crate::types::GroupId;
+use crate::types::{GroupId, ReplicaId};
 use jobs::Job;
 use rows::WorkerRows;
 use shared::Shared;
@@ -196,6 +196,10 @@ impl OpenStorage for Open {
 
     fn has_tombstone(&self, group: GroupId) -> bool {
         self.shared.state.lock().tombstones.contains_key(&group)
+    }
+
+    fn is_deleted(&self, group: GroupId) -> bool {
+        self.shared.state.lock().tombstones.get(&group) == Some(&ReplicaId(u64::MAX))
     }
 
     fn keep_roster(&self, roster: &[u8]) -> std::io::Result<()> {

@@ -70,6 +70,23 @@ impl Rafts {
             watches: Arc::clone(&self.watches),
         }
     }
+
+    /// Returns the [status](GroupHandle::status) of each of `groups`. One turn of each worker serves them all.
+    #[cfg(feature = "node")]
+    pub(crate) async fn statuses(&self, groups: &[GroupId]) -> Vec<Option<Status>> {
+        let asked: Vec<_> = groups.iter().map(|group| self.watches.ask(*group)).collect();
+        let mut woken = BTreeSet::new();
+        for group in groups {
+            if woken.insert(self.intake.worker_of(*group)) {
+                self.intake.wake(*group);
+            }
+        }
+        let mut statuses = Vec::with_capacity(asked.len());
+        for status in asked {
+            statuses.push(status.await.ok().flatten());
+        }
+        statuses
+    }
 }
 
 impl GroupHandle {

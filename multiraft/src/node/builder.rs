@@ -7,9 +7,10 @@ use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
 use super::database::{Database, DatabaseLog, DatabaseStaging, Databases};
 use super::deadlines::now;
+use super::events::Tracker;
 use super::links::{ArrivalHandler, Call};
 use super::metrics::Tallies;
-use super::options::Options;
+use super::options::{Options, Placement};
 use super::program::{ProgramRuntime, without_stalling};
 use super::roster::{Introduction, Roster, without_rejection};
 use super::shared::{CheckState, Shared};
@@ -21,7 +22,7 @@ use crate::host::{Host, Intake, WorkerParts, context, simulated, worker_of};
 use crate::inbox::InboxLimits;
 use crate::parts::{Caller, FatalHandler, FatalKind, Network, OpenNetwork, Owner, Rows, Storage};
 use crate::snapshot::SnapshotStaging;
-use crate::storage::{RaftStorage, RestoredGroup};
+use crate::storage::{CompletionSink, RaftStorage, RestoredGroup};
 use crate::types::{GroupId, NodeId};
 use crate::worker::WorkerOptions;
 use std::io::Write;
@@ -38,6 +39,7 @@ pub struct Builder<S, N, M> {
     network: N,
     make: MachineFactory<M>,
     options: Options,
+    placement: Option<Placement>,
     stops_on_fatal_error: bool,
     overrides_rejection: bool,
     runtime: Option<Handle>,
@@ -62,6 +64,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             network,
             make: Arc::new(machine),
             options: Options::default(),
+            placement: None,
             stops_on_fatal_error: false,
             overrides_rejection: false,
             runtime: None,
@@ -72,6 +75,18 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     /// Replaces the default options.
     pub fn options(self, options: Options) -> Builder<S, N, M> {
         Builder { options, ..self }
+    }
+
+    /// Lets the cluster choose the nodes of its groups.
+    ///
+    /// [`Raft::create`](super::Raft::create) then places a new group. The cluster replaces the replicas of a lost
+    /// node, fills a new node, [drains](Node::drain) one on request, and balances the leaders. It does so for all
+    /// groups, and undoes changes of their members that the program makes.
+    pub fn placement(self, placement: Placement) -> Builder<S, N, M> {
+        Builder {
+            placement: Some(placement),
+            ..self
+        }
     }
 
     /// Runs the workers as tasks on `runtime`, which must have its timer enabled, instead of on threads of
@@ -206,13 +221,9 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         let defers = runtime.is_some() && network.shares_runtime();
         let (network, calls) = disk.connect(id, network, &intake, &signals)?;
         let sinks = completion_sinks(&intake, &network, defers);
-        disk.roster
-            .storage
-            .read()
-            .as_ref()
-            .expect("it is open")
-            .start(sinks.collect());
-        let tallies = Arc::new(Tallies::new(options.workers));
+        disk.start(sinks.collect());
+        let tracker = Arc::new(Tracker::default());
+        let tallies = Arc::new(Tallies::new(options.workers, Arc::clone(&tracker)));
         let export_requests = parts
             .iter_mut()
             .map(|parts| Arc::clone(&parts.machine.adapter().export_requests))
@@ -225,6 +236,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         let shared = Arc::new(Shared {
             id,
             options,
+            placement: self.placement,
             intake,
             rafts: host.rafts(),
             network,
@@ -234,6 +246,9 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             handovers: common.handovers,
             databases: common.databases.as_ref().map(Arc::downgrade),
             export_requests,
+            deleted: common.deleted,
+            tracker,
+            placer: Default::default(),
             leaders: Default::default(),
             changing: Default::default(),
             promises: Default::default(),
@@ -291,7 +306,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             let fault = "a custom store could deadlock the network: remove the call of `Quic::runtime`";
             return Err(StartError::Options(vec![fault.to_owned()]));
         }
-        self.options.check(self.id)?;
+        self.options.check(self.id, self.placement.as_ref())?;
         Ok(self
             .runtime
             .clone()
@@ -409,6 +424,12 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
         loaded.map_err(StartError::Fatal)?
     }
 
+    /// Starts the storage, which reports the completions of each worker to its sink.
+    fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
+        let storage = self.roster.storage.read();
+        storage.as_ref().expect("it is open").start(sinks);
+    }
+
     /// Opens the network. Returns it with the queue of the calls that it receives.
     fn connect(
         &self,
@@ -442,7 +463,7 @@ fn completion_sinks(
     intake: &Intake,
     network: &Arc<dyn OpenNetwork>,
     defers: bool,
-) -> impl Iterator<Item = Arc<dyn crate::storage::CompletionSink>> {
+) -> impl Iterator<Item = Arc<dyn CompletionSink>> {
     (0..intake.workers()).map(move |worker| {
         if defers {
             intake.deferring_sink(worker)

@@ -61,6 +61,33 @@ pub(super) enum Request {
     Status(GroupId),
     /// Asks for the time that the receiver's machine has recently taken for one command of the group.
     CommandTime(GroupId),
+    /// Asks whether the receiver has a replica of any group.
+    HasGroups,
+    /// Makes the receiver's replica of a new group start its first election.
+    Campaign(GroupId),
+    /// Replicates the deletion of the group.
+    Delete(GroupId),
+    /// Destroys the receiver's replica of a group whose deletion is committed.
+    Destroy(GroupId),
+    /// Asks for the receiver's [`Trace`] of each group.
+    Traces(Vec<GroupId>),
+    /// Asks for the memberships of all replicas on the receiver.
+    Survey,
+    /// Asks the leader of the meta group to choose the founders of a new group.
+    Place(GroupId),
+}
+
+/// The evidence that a node has of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Trace {
+    None,
+    /// The group may be about to be founded.
+    Founding,
+    Replica,
+    /// The node's replica was removed from the group.
+    Removed,
+    /// The node's replica was destroyed together with the group.
+    Deleted,
 }
 
 /// A node's part of a group, as it reports it for a forced removal.

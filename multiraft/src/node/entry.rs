@@ -11,8 +11,9 @@
 //! | 4 | closes a session | the session's ID (16 bytes) |
 //! | 5 | a command of a session | the ID, `number`, `oldest`, and a payload of kind 0 or 1 |
 //! | 6 | a block of an import | the export's ID (16 bytes), the block's number, and the block |
+//! | 7 | deletes the group | nothing |
 //!
-//! Kinds 3 to 6 need feature level 1 (`roster.rs`).
+//! Kinds 3 to 6 need feature level 1 (`roster.rs`), and kind 7 needs level 2.
 
 use super::Error;
 use super::export_format::{Block, ExportId};
@@ -27,6 +28,7 @@ const OPEN: u8 = 3;
 const CLOSE: u8 = 4;
 const SEQUENCED: u8 = 5;
 const IMPORT: u8 = 6;
+const DELETE: u8 = 7;
 
 /// The size of the fields that precede the command of a session.
 pub(super) const SEQUENCE_BYTES: usize = 1 + 16 + 8 + 8;
@@ -35,6 +37,8 @@ pub(super) const SEQUENCE_BYTES: usize = 1 + 16 + 8 + 8;
 pub(super) const MARK_ENTRY: Bytes = Bytes::from_static(&[MARK]);
 /// The payload of an entry that opens a session, and whose response is the session's ID.
 pub(super) const OPEN_ENTRY: Bytes = Bytes::from_static(&[OPEN]);
+/// The payload of an entry after which the group refuses all commands and queries.
+pub(super) const DELETE_ENTRY: Bytes = Bytes::from_static(&[DELETE]);
 
 /// The ID of a session, which is the term and the index of the entry that opened it. The index alone could
 /// be used twice if a forced removal loses the end of the log.
@@ -78,6 +82,7 @@ pub(super) enum Action<'a> {
     CloseSession(SessionId),
     Sequenced(Sequence, &'a [u8]),
     Import(ExportId, u64, Block<'a>),
+    Delete,
 }
 
 impl Action<'_> {
@@ -94,6 +99,7 @@ impl Action<'_> {
             COMMAND | SHRINKING => Some(Action::Command(rest)),
             MARK if rest.is_empty() => Some(Action::Mark),
             OPEN if rest.is_empty() => Some(Action::OpenSession),
+            DELETE if rest.is_empty() => Some(Action::Delete),
             CLOSE => Some(Action::CloseSession(u128::from_be_bytes(rest.try_into().ok()?))),
             SEQUENCED => {
                 let sequence = Sequence {

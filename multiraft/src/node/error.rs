@@ -49,6 +49,9 @@ pub enum Error {
     /// The file of an export cannot be written or read, or is damaged.
     #[error("{0}")]
     File(String),
+    /// The group was deleted, or has not been created.
+    #[error("{0} does not exist: it was deleted, or has not been created")]
+    NoSuchGroup(GroupId),
 }
 
 /// The reason why a node failed to start.

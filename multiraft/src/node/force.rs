@@ -317,7 +317,7 @@ impl Shared {
         let is_receiving = || self.signals.receiving.lock().contains(&group);
         let was_receiving = is_receiving();
         // Reading the position would wait for an import that is in progress.
-        let databases = self.databases().filter(|_| !was_receiving);
+        let databases = self.databases(group).filter(|_| !was_receiving);
         let position = move || databases.and_then(|databases| *databases.position(group).lock());
         let database = self.background.blocking(position).await.unwrap_or(0);
         // The status is read after the position, so that its term covers what the database has applied.

@@ -13,7 +13,8 @@
 //! gets no response and is rejected permanently.
 //!
 //! Any disk without groups could be such a wiped disk, whichever founders it lists. A node with such a disk
-//! needs a response from every node that it knows. If it is a founder, it also first waits until the nodes
+//! needs a response from every node that it knows, unless most of them have groups and have admitted it. Those
+//! share their rosters, so they would know an earlier disk. If it is a founder, it also first waits until the nodes
 //! that know it have had time to connect. A node that is down during that time, and that is not among its
 //! peers, cannot prevent the bootstrap.
 
@@ -21,6 +22,7 @@ use super::Error;
 use super::calls::{Attempt, Miss, Request};
 use super::codec::{decode, encode_plain};
 use super::deadlines::now;
+use super::deleting::was_deleted;
 use super::roster::Roster;
 use super::routing::Pauses;
 use super::shared::Shared;
@@ -30,6 +32,7 @@ use crate::storage::Birth;
 use crate::types::{EntryId, GroupId, Membership, NodeId, ReplicaId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The lifetime of a promise that only the listed founders may bootstrap a group. Promises expire so that a
@@ -54,30 +57,45 @@ impl Shared {
         if self.has_or_had(group, timeout).await? {
             return Ok(false);
         }
-        self.check_founders(group, founders)?;
+        if !founders.contains(&self.id) {
+            let why = format!("{} is not among the founders: join the group instead", self.id);
+            return Err(Error::Invalid(why));
+        }
+        self.found_on(group, founders, timeout).await.map(|()| true)
+    }
+
+    /// Bootstraps `group` on `founders`, which need not include this node, and retries until `timeout`.
+    pub(super) async fn found_on(
+        &self,
+        group: GroupId,
+        founders: &BTreeSet<NodeId>,
+        timeout: Duration,
+    ) -> Result<(), Error> {
+        self.check_founders(founders)?;
         let mut obstacle = "not all founders responded".to_owned();
         let attempts = async {
             let mut pauses = Pauses::new();
             while !self.living.lock().contains_key(&group) {
                 match self.try_to_found(group, founders).await {
+                    Ok(()) if !founders.contains(&self.id) => break,
                     Err(Miss::Later(why) | Miss::Unreachable(why)) => obstacle = why,
                     Err(Miss::Failed(error)) if error != Error::Unknown => return Err(error),
                     _ => {}
                 }
                 pauses.wait(self).await?;
             }
-            Ok(true)
+            Ok(())
         };
         let outcome = self.within(timeout, attempts).await;
         outcome.unwrap_or_else(|| Err(self.timed_out(obstacle)))
     }
 
-    fn check_founders(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
+    fn check_founders(&self, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
         let banned = founders.iter().find_map(|node| self.roster.banned(*node));
-        let fault = if group.0 == 0 || founders.contains(&NodeId(0)) {
-            "group and node IDs must be at least 1".to_owned()
-        } else if !founders.contains(&self.id) {
-            format!("{} is not among the founders: join the group instead", self.id)
+        let fault = if founders.contains(&NodeId(0)) {
+            "node IDs must be at least 1".to_owned()
+        } else if founders.is_empty() {
+            "a group needs at least one voter".to_owned()
         } else if founders.len() > MEMBERS_MAX {
             format!("a group has at most {MEMBERS_MAX} members")
         } else if let Some(rejection) = banned {
@@ -91,7 +109,8 @@ impl Shared {
     /// Asks all nodes for their promises. Returns `false` if a node refuses although these founders have
     /// founded the group. This node is then a late founder, and the membership has changed meanwhile.
     async fn collect_promises(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<bool, Miss> {
-        let needs_all = self.living.lock().is_empty() || self.is_starting();
+        let is_blank = self.living.lock().is_empty();
+        let needs_all = self.is_starting() || (is_blank && !self.is_known_to_be_new().await);
         let promise = Request::Promise(group, founders.clone());
         let nothing = Bytes::new();
         let nodes = self.roster.peers().into_keys().chain(founders.iter().copied());
@@ -102,6 +121,8 @@ impl Shared {
             let is_needed = needs_all || founders.contains(&node);
             let reply = if is_needed {
                 Some(asked.await)
+            } else if self.tracker.is_down(node) {
+                None
             } else {
                 self.within(BYSTANDER_TIME, asked).await
             };
@@ -120,11 +141,23 @@ impl Shared {
         }
     }
 
+    /// Returns `true` if most peers have groups and respond, which they do only after they have admitted this disk.
+    /// Peers without groups prove nothing, because they may have been wiped together with this node.
+    async fn is_known_to_be_new(&self) -> bool {
+        let peers = Vec::from_iter(self.roster.peers().into_keys());
+        let replies = self.ask_peers(&peers, &Request::HasGroups, BYSTANDER_TIME).await;
+        let has_groups = |reply: &Attempt| reply.as_ref().is_ok_and(|body| decode(body) == Ok(true));
+        2 * replies.into_values().filter(has_groups).count() > peers.len()
+    }
+
     async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
         let began = now();
         let nothing = Bytes::new();
         if !self.collect_promises(group, founders).await? {
-            return self.create_founder(group, founders).await;
+            if founders.contains(&self.id) {
+                self.create_founder(group, founders).await?;
+            }
+            return Ok(());
         }
         let bind = Request::Bind(group, founders.clone());
         let check_time = || {
@@ -140,18 +173,47 @@ impl Shared {
         }
         check_time()?;
         let bear = Request::Bear(group, founders.clone());
-        for node in founders.iter().filter(|node| **node != self.id).chain([&self.id]) {
+        let others = founders.iter().filter(|node| **node != self.id);
+        for node in others.chain(founders.get(&self.id)) {
             self.ask(*node, &bear, &nothing).await?;
         }
-        if founders.first() == Some(&self.id) {
+        // Concurrent callers choose the same candidate, so that they do not split the vote.
+        let first = founders.first().expect("the list was checked");
+        self.ask_to_campaign(*first, group).await;
+        Ok(())
+    }
+
+    /// Makes the replica of a new group on `node` campaign, so that the group need not wait for a timeout.
+    pub(super) async fn ask_to_campaign(&self, node: NodeId, group: GroupId) {
+        if node == self.id {
+            self.campaign_if_new(group).await;
+        } else {
+            self.notify(node, &Request::Campaign(group));
+        }
+    }
+
+    /// Starts an election, unless the group has had one.
+    pub(super) async fn campaign_if_new(&self, group: GroupId) {
+        let status = self.status(group).await;
+        if status.is_some_and(|status| status.hard_state.term.0 == 0) {
             self.rafts.of(group).campaign();
         }
-        Ok(())
+    }
+
+    /// Returns `true` if this node has agreed to a bootstrap of `group` that may still happen.
+    pub(super) fn has_promised(&self, group: GroupId) -> bool {
+        let is_valid = |(_, until): &(_, _)| now() < *until;
+        self.promises.lock().get(&group).is_some_and(is_valid)
+            || self.roster.bindings.lock().contains_key(&group)
     }
 
     /// Fails if this node has a trace of an earlier bootstrap of `group`, other than a replica with state.
     async fn check_no_trace(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
         let id = self.id;
+        let roster = Arc::clone(&self.roster);
+        if self.background.blocking(move || roster.is_deleted(group)).await {
+            return Err(was_deleted(group));
+        }
         let bound = self.roster.bindings.lock().get(&group).cloned();
         if let Some(others) = bound.filter(|others| others != founders) {
             return Err(self.bound_to(group, &others));
@@ -163,7 +225,7 @@ impl Shared {
                 "{group} exists, and {id} is or was a member: join it instead, or use another group ID"
             )));
         }
-        if let Some(databases) = self.databases().filter(|_| founders.contains(&id)) {
+        if let Some(databases) = self.databases(group).filter(|_| founders.contains(&id)) {
             let unused = self
                 .background
                 .blocking(move || databases.check_unused(group))

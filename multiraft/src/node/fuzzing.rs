@@ -2,11 +2,13 @@
 //! if it finds a bug.
 
 use super::adapter::sessions::Session;
-use super::calls::{Goal, Miss, ReplicaReport, Request, pack, pack_attempt, unpack, unpack_attempt};
+use super::calls::{Goal, Miss, ReplicaReport, Request, Trace, pack, pack_attempt, unpack, unpack_attempt};
+use super::catalog::CatalogCommand;
 use super::codec::{decode, decode_command, encode_plain};
 use super::database::snapshots::Preamble;
 use super::entry::{self, Sequence, import_entry};
 use super::export_format::{Decoder, Encoder, Head};
+use super::placement::survey::NodeReport;
 use super::roster::{Introduction, Known};
 use super::waits::{WAIT_MAX, pack_with_wait, wait_of};
 use super::{Adapter, Context, Error, Machine, framing};
@@ -27,6 +29,8 @@ pub fn call(data: &[u8]) -> bool {
     let reply = unpack_attempt(&data);
     if let Ok(body) = &reply {
         let _ = decode::<ReplicaReport>(body);
+        let _ = decode::<NodeReport>(body);
+        let _ = decode::<Vec<Trace>>(body);
     }
     let Ok((request, body)) = unpack::<Request>(&data) else {
         return !matches!(reply, Err(Miss::Failed(Error::Unknown)));
@@ -73,11 +77,14 @@ fn known() -> Known {
     }
 }
 
-/// Decodes `data` as a roster or as an introduction, and compares its disks with a fixed roster.
+/// Decodes `data` as a roster, an introduction or a command for the catalog, and compares its disks with a fixed roster.
 pub fn roster(data: &[u8]) -> bool {
     let ours = known();
     if let Ok(told) = decode::<Introduction>(data) {
         let _ = ours.check(NodeId(1), &told);
+        return true;
+    }
+    if decode_command::<CatalogCommand>(data).is_ok() {
         return true;
     }
     // The fields of a roster also serve as those of a command.

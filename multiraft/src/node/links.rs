@@ -3,7 +3,7 @@
 
 use super::calls::{Miss, Request, pack, pack_attempt};
 use super::roster::{Known, Roster};
-use super::shared::Shared;
+use super::shared::{Shared, attempt_of};
 use super::signals::Signals;
 use crate::bulk::{BulkReceiver, BulkSink};
 use crate::host::{Intake, simulated};
@@ -161,7 +161,10 @@ impl Shared {
                 serving,
                 spreading,
                 self.send_heartbeats(),
+                self.keep_up(),
                 self.hand_over_groups(),
+                self.destroy_deleted_groups(),
+                self.run_placement(),
                 self.signals.deadlines.run()
             )
         };
@@ -194,7 +197,14 @@ impl Shared {
         *self.peers.lock() = peers.keys().copied().collect();
         for (node, address) in peers {
             self.network.set_peer(node, &address);
-            self.network.call(node, call.clone(), Box::new(drop));
+            // The response shows that a peer is up without waiting for the next heartbeat.
+            let tracker = Arc::clone(&self.tracker);
+            let answer = move |reply| {
+                if attempt_of(node, reply).is_ok() {
+                    tracker.on_response(node);
+                }
+            };
+            self.network.call(node, call.clone(), Box::new(answer));
         }
     }
 

@@ -136,6 +136,8 @@ const PREFIX: u8 = b'r';
 /// The maximum number of rows that a scan reads ahead. It also stops reading ahead after `PAGE_BYTES` bytes.
 const PAGE_ROWS: usize = 64;
 const PAGE_BYTES: usize = 1 << 20;
+/// The number of keys that the deletion of a range holds in memory at a time.
+const DELETED_PAGE_ROWS: usize = 1024;
 
 /// A state machine's access to its group's rows (an ordered key-value map), log index and clock.
 pub struct Context<'a> {
@@ -192,6 +194,48 @@ impl Context<'_> {
     pub fn delete(&mut self, key: impl AsRef<[u8]>) {
         self.check_no_database();
         self.rows.delete(self.group, &stored(key.as_ref()));
+    }
+
+    /// Deletes the keys from `start` up to, but not including, `end`. Returns their number.
+    ///
+    /// This takes time for each key, and the other groups of the worker wait meanwhile. Divide the deletion of
+    /// millions of keys among several commands.
+    pub fn delete_range(&mut self, start: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> u64 {
+        self.delete_rows(stored(start.as_ref()), &stored(end.as_ref()))
+    }
+
+    /// Deletes the keys that begin with `prefix`, as [`delete_range`](Self::delete_range) does. Returns their
+    /// number.
+    pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> u64 {
+        let start = stored(prefix.as_ref());
+        let last = start.iter().rposition(|byte| *byte < u8::MAX);
+        let mut end = start[..=last.expect("`PREFIX` can be incremented")].to_vec();
+        end.last_mut().into_iter().for_each(|byte| *byte += 1);
+        self.delete_rows(start, &end)
+    }
+
+    /// Deletes the stored rows in `[start, end)`, one page at a time, and returns their number.
+    fn delete_rows(&mut self, mut start: Vec<u8>, end: &[u8]) -> u64 {
+        self.check_no_database();
+        let mut count = 0;
+        while start[..] < *end {
+            let mut keys = Vec::new();
+            self.rows.scan(self.group, &start, end, &mut |key, _| {
+                keys.push(key.to_vec());
+                if keys.len() < DELETED_PAGE_ROWS {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            });
+            keys.iter().for_each(|key| self.rows.delete(self.group, key));
+            count += keys.len() as u64;
+            let Some(last) = keys.get(DELETED_PAGE_ROWS - 1) else {
+                break;
+            };
+            start = [&last[..], &[0]].concat();
+        }
+        count
     }
 
     /// Reports that the machine cannot read or write its own [`Database`](super::Database).

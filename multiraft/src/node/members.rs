@@ -284,9 +284,7 @@ impl Shared {
                 "{node} cannot forget itself: ask another node"
             )));
         }
-        if !self.roster.peers().contains_key(&node) && self.roster.banned(node).is_none() {
-            return Err(Error::Invalid(format!("{node} is not known to this node")));
-        }
+        self.check_known(node)?;
         let mut obstacle = "not all nodes responded".to_owned();
         let attempts = async {
             let mut pauses = Pauses::new();
@@ -306,6 +304,15 @@ impl Shared {
         };
         let outcome = self.within(self.options.timeout, attempts).await;
         outcome.unwrap_or_else(|| Err(self.timed_out(obstacle)))
+    }
+
+    /// Fails unless `node` is this node, a peer, or forgotten.
+    pub(super) fn check_known(&self, node: NodeId) -> Result<(), Error> {
+        if node == self.id || self.roster.peers().contains_key(&node) || self.roster.banned(node).is_some() {
+            Ok(())
+        } else {
+            Err(Error::Invalid(format!("{node} is not known to this node")))
+        }
     }
 
     /// Asks all nodes whether `node` is still a member of one of their groups. Returns a reason to retry, or
@@ -331,7 +338,10 @@ impl Shared {
                 continue;
             };
             if replica_on(&status.membership, node).is_some() {
-                let why = format!("{node} is a member of {group}: remove or replace it first");
+                let why = match self.placement {
+                    Some(_) => format!("{node} is a member of {group}: drain it first"),
+                    None => format!("{node} is a member of {group}: remove or replace it first"),
+                };
                 // On a follower the error is retryable, because the follower may not have received the entry
                 // that removes `node` yet.
                 return Err(match status.role {

@@ -1,27 +1,38 @@
 //! Collects the workers' counters, and logs notable events from their turns.
 
+use super::events::Tracker;
 use crate::counters::Counters;
 use crate::host::Observer;
 use crate::snapshot::SnapshotFailure;
 use crate::worker::Turn;
 use parking_lot::Mutex;
+use std::sync::Arc;
 
-/// Each worker's counters, as of its last turn.
-pub(super) struct Tallies(Vec<Mutex<Counters>>);
+/// The observer of a node's workers.
+pub(super) struct Tallies {
+    /// Each worker's counters, as of its last turn.
+    counters: Vec<Mutex<Counters>>,
+    tracker: Arc<Tracker>,
+}
 
 impl Tallies {
-    pub(super) fn new(workers: usize) -> Tallies {
-        Tallies((0..workers).map(|_| Mutex::default()).collect())
+    pub(super) fn new(workers: usize, tracker: Arc<Tracker>) -> Tallies {
+        let counters = (0..workers).map(|_| Mutex::default()).collect();
+        Tallies { counters, tracker }
     }
 
     pub(super) fn read(&self) -> Vec<Counters> {
-        self.0.iter().map(|counters| counters.lock().clone()).collect()
+        self.counters
+            .iter()
+            .map(|counters| counters.lock().clone())
+            .collect()
     }
 }
 
 impl Observer for Tallies {
     fn on_turn(&self, worker: usize, turn: &Turn, counters: &Counters) {
-        let mut before = self.0[worker].lock();
+        self.tracker.on_turn(turn);
+        let mut before = self.counters[worker].lock();
         // Warn less and less often, because a full disk refuses every write.
         if counters.refusals.space.checked_ilog2() > before.refusals.space.checked_ilog2() {
             let refused = counters.refusals.space;

@@ -4,7 +4,9 @@
 //! |---|---|
 //! | writing a command | `raft.rs`, `routing.rs`, `search.rs`, `leaders.rs`, `shared.rs`, then `host` and `adapter/` |
 //! | starting a node | `builder.rs`, `spawning.rs`, `roster.rs`, `links.rs` |
-//! | bootstrapping a group and changing its members | `founding.rs`, `members.rs` |
+//! | creating and deleting a group, and changing its members | `founding.rs`, `deleting.rs`, `members.rs` |
+//! | placement | `placement/`, `catalog.rs`, `placer.rs` |
+//! | leadership events, and which peers are up | `events.rs`, `heartbeats.rs` |
 //! | sessions | `session.rs`, `batches.rs`, `adapter/sessions.rs` |
 //! | state in the program's database | `database/` |
 //! | exports and forced removals | `export/`, `export_format.rs`, `adapter/exports.rs`, `force.rs` |
@@ -16,11 +18,14 @@ mod background;
 mod batches;
 mod builder;
 mod calls;
+mod catalog;
 mod codec;
 mod database;
 mod deadlines;
+mod deleting;
 mod entry;
 mod error;
+mod events;
 mod export;
 mod export_format;
 mod force;
@@ -38,6 +43,8 @@ mod machine;
 mod members;
 mod metrics;
 mod options;
+mod placement;
+mod placer;
 mod program;
 mod raft;
 mod roster;
@@ -61,11 +68,12 @@ pub use builder::Builder;
 pub use codec::{decode, encode};
 pub use database::Database;
 pub use error::{Error, StartError};
+pub use events::{NodeEvent, NodeEvents};
 pub use export::ExportWriter;
 pub use force::Forced;
 pub use machine::{Batch, Context, Machine};
 pub use members::{Members, Removed};
-pub use options::Options;
+pub use options::{Options, Placement};
 pub use raft::Raft;
 pub use session::{BatchFuture, Session};
 
@@ -111,7 +119,48 @@ impl<M: Machine> Node<M> {
 
     /// Returns the groups that have a replica on this node.
     pub fn groups(&self) -> Vec<GroupId> {
-        self.shared.living.lock().keys().copied().collect()
+        let living = self.shared.living.lock();
+        living
+            .keys()
+            .copied()
+            .filter(|group| *group != catalog::META)
+            .collect()
+    }
+
+    /// Asks all nodes for their groups, and returns the members of each. A group is left out while its leader
+    /// is unknown or does not respond.
+    pub async fn all_groups(&self) -> BTreeMap<GroupId, Members> {
+        self.shared.all_groups().await
+    }
+
+    /// Returns a stream that reports which groups this node leads, and which other nodes are up.
+    ///
+    /// A leader that is cut off learns of its successor only after an election timeout, so two nodes may both
+    /// report that they lead. Use the term as a fencing token.
+    pub fn events(&self) -> NodeEvents {
+        self.shared.tracker.subscribe(Arc::clone(&self.shared.signals))
+    }
+
+    /// Moves all replicas away from `node`, which gets no new ones. The node may be this one, or be down. It
+    /// can be shut down and [forgotten](Self::forget) once this returns. This needs [placement](Builder::placement).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unavailable`] with the number of remaining groups at the timeout. The drain then
+    /// continues, so call this again to keep waiting. Returns [`Error::Invalid`] if `node` is unknown, or if
+    /// too few other nodes are up to hold the replicas.
+    pub async fn drain(&self, node: NodeId) -> Result<(), Error> {
+        self.shared.drain(node).await
+    }
+
+    /// Cancels a [drain](Self::drain), so that `node` gets replicas again.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if `node` is unknown or placement is off, and [`Error::Unavailable`] if the
+    /// meta group has no leader until the timeout.
+    pub async fn undrain(&self, node: NodeId) -> Result<(), Error> {
+        self.shared.undrain(node).await
     }
 
     /// Returns the other nodes that this node knows, with their addresses.

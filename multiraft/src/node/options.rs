@@ -1,8 +1,9 @@
 //! The settings of a node, and their validation.
 
 use super::StartError;
-use crate::limits::APPEND_BYTES_MAX;
+use crate::limits::{APPEND_BYTES_MAX, MEMBERS_MAX};
 use crate::types::NodeId;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const WORKERS_MAX: usize = 256;
@@ -34,7 +35,7 @@ impl Default for Options {
 }
 
 impl Options {
-    pub(super) fn check(&self, node: NodeId) -> Result<(), StartError> {
+    pub(super) fn check(&self, node: NodeId, placement: Option<&Placement>) -> Result<(), StartError> {
         let rules = [
             (node.0 > 0, "the node ID must be at least 1".to_owned()),
             (
@@ -49,9 +50,70 @@ impl Options {
         ];
         let broken = rules
             .into_iter()
+            .chain(placement.into_iter().flat_map(Placement::rules))
             .filter(|(holds, _)| !holds)
             .map(|(_, text)| text);
         let faults: Vec<String> = broken.chain(self.raft.faults().map(str::to_owned)).collect();
         faults.is_empty().then_some(()).ok_or(StartError::Options(faults))
+    }
+}
+
+/// The settings with which a cluster places and heals its groups, for [`Builder::placement`](super::Builder::placement).
+///
+/// All nodes must have the same settings, apart from their zones.
+#[derive(Clone, Debug)]
+pub struct Placement {
+    pub(super) replicas: usize,
+    pub(super) founders: BTreeSet<NodeId>,
+    pub(super) dead_after: Duration,
+    pub(super) zone: Option<String>,
+}
+
+impl Placement {
+    /// Keeps `replicas` replicas of each group. Three tolerate the loss of one node, and five that of two.
+    ///
+    /// `founders` are the first nodes of the cluster, which found its meta group when all of them run. The list
+    /// stays the same when nodes join or leave later.
+    pub fn new(replicas: usize, founders: impl IntoIterator<Item = NodeId>) -> Placement {
+        Placement {
+            replicas,
+            founders: founders.into_iter().collect(),
+            dead_after: Duration::from_secs(300),
+            zone: None,
+        }
+    }
+
+    /// Replaces the replicas of a node once it has been down for `time`. The default is five minutes, so that a
+    /// restart moves no data.
+    pub fn dead_after(self, time: Duration) -> Placement {
+        Placement {
+            dead_after: time,
+            ..self
+        }
+    }
+
+    /// Names this node's failure domain. The replicas of a group are spread over as many zones as possible.
+    pub fn zone(self, zone: impl Into<String>) -> Placement {
+        Placement {
+            zone: Some(zone.into()),
+            ..self
+        }
+    }
+
+    /// Returns whether each rule holds, with the text that describes it.
+    fn rules(&self) -> [(bool, String); 2] {
+        // A move needs room for a learner.
+        let replicas = 1..MEMBERS_MAX;
+        let founders = 1..=MEMBERS_MAX;
+        [
+            (
+                replicas.contains(&self.replicas),
+                format!("placement needs between 1 and {} replicas", MEMBERS_MAX - 1),
+            ),
+            (
+                founders.contains(&self.founders.len()) && !self.founders.contains(&NodeId(0)),
+                format!("placement needs between 1 and {MEMBERS_MAX} founders, whose IDs are at least 1"),
+            ),
+        ]
     }
 }

@@ -2,7 +2,9 @@
 
 use super::adapter::Adapter;
 use super::calls::{BODY_BYTES_MAX, Goal, Request};
+use super::catalog::META;
 use super::codec::decode;
+use super::deleting::was_deleted;
 use super::force::Forced;
 use super::members::{Members, Removed};
 use super::routing::Route;
@@ -22,7 +24,8 @@ use tokio::sync::watch;
 /// A handle for sending requests to one group from any node.
 ///
 /// Requests are routed to the leader and retried during elections. Each step of an operation times out after
-/// [`Options::timeout`](super::Options::timeout).
+/// [`Options::timeout`](super::Options::timeout). A request for a group that does not exist fails with
+/// [`Error::NoSuchGroup`].
 ///
 /// The handle is cheap to clone and cannot stop the node. It can outlive its node, and requests then fail
 /// with [`Error::Stopped`]. Dropping a request's future stops the wait, but does not cancel the request.
@@ -62,6 +65,7 @@ impl<M: Machine> Raft<M> {
     /// means that it had no effect, for example [`Error::Unavailable`] after a timeout, [`Error::TooLarge`]
     /// or [`Error::NoSpace`].
     pub async fn write(&self, command: M::Command) -> Result<M::Answer, Error> {
+        self.check_group()?;
         self.route.write::<M>(Adapter::<M>::command(&command)?).await
     }
 
@@ -134,6 +138,7 @@ impl<M: Machine> Raft<M> {
     /// forgotten node, or if the group exists with other founders. Returns [`Error::Unavailable`] if the
     /// required nodes do not agree before the timeout, and [`Error::Stopped`] if this node has stopped.
     pub async fn found(&self, founders: impl IntoIterator<Item = NodeId>) -> Result<(), Error> {
+        self.check_group()?;
         let founders = founders.into_iter().collect();
         if self
             .route
@@ -146,9 +151,91 @@ impl<M: Machine> Raft<M> {
         Ok(())
     }
 
+    /// Creates the group on nodes that the cluster chooses, and waits for its first leader. This needs
+    /// [placement](super::Builder::placement).
+    ///
+    /// Any node may call this, and so may several at once. It does nothing if the group exists, so it is safe to
+    /// call at every start.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if the ID is zero or belongs to a deleted group, or if placement is off. Returns
+    /// [`Error::Unavailable`] on a timeout, for example if too few nodes are up. The cluster may then still
+    /// complete the creation.
+    pub async fn create(&self) -> Result<(), Error> {
+        self.check_group()?;
+        let created = self
+            .route
+            .shared
+            .create(self.route.group, self.route.timeout)
+            .await;
+        self.await_creation(created).await
+    }
+
+    /// Creates the group with `nodes` as its voters, and waits for its first leader.
+    ///
+    /// Unlike with [`found`](Self::found), this node need not be one of them. They must all be running, and
+    /// concurrent calls must have the same list. It does nothing if the group already has a leader.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`found`](Self::found), and [`Error::Invalid`] if the group was deleted.
+    pub async fn create_on(&self, nodes: impl IntoIterator<Item = NodeId>) -> Result<(), Error> {
+        self.check_group()?;
+        let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
+        let Route {
+            shared,
+            group,
+            timeout,
+            ..
+        } = &self.route;
+        shared.runs()?;
+        let found = shared
+            .search(*group, shared.options.raft.election_timeout_min)
+            .await;
+        if found.is_ok_and(|replica| replica.is_leader) {
+            return self.await_creation(Ok(())).await;
+        }
+        self.await_creation(shared.found_on(*group, &nodes, *timeout).await)
+            .await
+    }
+
+    /// Waits for the leader of a group whose replicas were `created`.
+    async fn await_creation(&self, created: Result<(), Error>) -> Result<(), Error> {
+        created?;
+        match self.members().await {
+            Err(Error::NoSuchGroup(group)) => Err(was_deleted(group)),
+            members => members.map(drop),
+        }
+    }
+
+    /// Deletes the group with all its data, on all nodes. Its ID cannot be used again.
+    ///
+    /// Once this returns, no command takes effect, and requests fail with [`Error::NoSuchGroup`]. A member that
+    /// is down deletes its data within seconds of its return. The call does nothing if the group does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unavailable`] if the group has no leader until the timeout. It may then still be deleted,
+    /// so repeat the call. Returns [`Error::Invalid`] if a node runs a version of the library that cannot
+    /// delete groups.
+    pub async fn delete(&self) -> Result<(), Error> {
+        self.check_group()?;
+        self.route.shared.roster.check_levels()?;
+        match self
+            .route
+            .send(Request::Delete(self.route.group), Bytes::new())
+            .await
+        {
+            Ok(_) | Err(Error::NoSuchGroup(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Makes this node a voter of an existing group, unless it was removed from that group.
     ///
-    /// It is safe to call at every start, except on a node that should remain a learner.
+    /// It is safe to call at every start, except on a node that should remain a learner. If the group does not
+    /// exist yet, the call waits for it until the timeout.
     ///
     /// # Errors
     ///
@@ -165,11 +252,13 @@ impl<M: Machine> Raft<M> {
             .has_or_had(self.route.group, self.route.timeout)
             .await?
         {
-            return self.add_voter(self.route.shared.id).await;
+            let mut patient = self.clone();
+            patient.route.awaits_group = true;
+            return patient.add_voter(self.route.shared.id).await;
         }
         match self.promote(self.route.shared.id).await {
             // `Invalid` means that this node was removed from the group, so it must not join again.
-            Err(Error::Invalid(_)) => Ok(()),
+            Err(Error::Invalid(_) | Error::NoSuchGroup(_)) => Ok(()),
             promoted => promoted,
         }
     }
@@ -447,6 +536,14 @@ impl<M: Machine> Raft<M> {
                 "the voters that are not named as lost would be a majority, so start them or name them too: {why}"
             ))),
             removed => removed.map(|()| forced),
+        }
+    }
+
+    /// Fails for the meta group, whose machine would not understand the program's commands.
+    fn check_group(&self) -> Result<(), Error> {
+        match self.route.group {
+            META => Err(Error::Invalid("group IDs must be at least 1".to_owned())),
+            _ => Ok(()),
         }
     }
 

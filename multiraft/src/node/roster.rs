@@ -15,6 +15,7 @@
 //! Nodes share the nodes that they know and those that are forgotten. A joining node therefore needs only one
 //! address, and rejects the same disks as the others.
 
+use super::Error;
 use super::codec::{decode, encode_plain};
 use crate::disk_history::{self, NOT_TOLD, STARTS_MAX, Start};
 use crate::parts::{Cause, OpenStorage, Rejection};
@@ -26,8 +27,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The feature level of this version. Level 1 adds the log entries of sessions and imports.
-const LEVEL: u16 = 1;
+/// The feature level of this version. Level 1 adds the log entries of sessions and imports, and level 2 adds
+/// the deletion of groups and the meta group.
+pub(super) const LEVEL: u16 = 2;
+/// The level that every start puts into use. Higher ones wait until a program needs them, so that nodes of 0.1.4
+/// can run beside new ones until then.
+const INITIAL_LEVEL: u16 = 1;
 /// The size of the largest introduction that transport-quic accepts.
 const INTRODUCTION_BYTES_MAX: usize = 512;
 
@@ -226,7 +231,7 @@ impl Roster {
         if known.level_in_use > LEVEL {
             return Err("a newer version of multiraft has used this disk: start that version".into());
         }
-        known.level_in_use = LEVEL;
+        known.level_in_use = known.level_in_use.max(INITIAL_LEVEL);
         if let Some(before) = known.met.get(&node) {
             if before.disk != own.disk {
                 return Err(format!("{node} has lost its log and state; {ADVICE}").into());
@@ -270,6 +275,16 @@ impl Roster {
         let all = met.chain(&self.named);
         let others = all.filter(|(node, _)| **node != self.node && !known.forgotten.contains(node));
         others.map(|(node, address)| (*node, address.clone())).collect()
+    }
+
+    /// Fails if a known node could not apply the entries of this version's feature level.
+    pub(super) fn check_levels(&self) -> Result<(), Error> {
+        match self.known.lock().met.iter().find(|(_, met)| met.level < LEVEL) {
+            Some((node, _)) => Err(Error::Invalid(format!(
+                "{node} runs a version of multiraft without this feature: upgrade it, or forget it"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Returns the largest entry payload that the logs of all known nodes accept. A larger entry would block
@@ -425,6 +440,12 @@ impl Roster {
             .read()
             .as_ref()
             .is_some_and(|storage| storage.has_tombstone(group))
+    }
+
+    /// Returns `true` if this disk had a replica of `group` that was destroyed together with the group.
+    pub(super) fn is_deleted(&self, group: GroupId) -> bool {
+        let storage = self.storage.read();
+        storage.as_ref().is_some_and(|storage| storage.is_deleted(group))
     }
 
     /// Closes the storage. Waits for a write of the roster that is in progress.

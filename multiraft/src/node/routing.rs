@@ -19,7 +19,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_core::{ReadPolicy, Status};
 use std::borrow::Cow;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -57,6 +57,8 @@ pub(super) struct Route {
     pub(super) shared: Arc<Shared>,
     pub(super) group: GroupId,
     pub(super) timeout: Duration,
+    /// Whether a request keeps waiting for a group that does not exist, because it may be founded soon.
+    pub(super) awaits_group: bool,
 }
 
 impl Route {
@@ -65,7 +67,12 @@ impl Route {
             timeout: shared.options.timeout,
             shared,
             group,
+            awaits_group: false,
         }
+    }
+
+    pub(super) fn with_timeout(self, timeout: Duration) -> Route {
+        Route { timeout, ..self }
     }
 
     /// Replicates a command, which takes effect at most once.
@@ -135,6 +142,15 @@ impl Route {
         self.send_reporting(request, body).await.0
     }
 
+    /// Sends like [`send`](Self::send), with a future whose type does not depend on the code of the route.
+    pub(super) fn send_boxed(
+        &self,
+        request: Request,
+        body: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send + '_>> {
+        Box::pin(self.send(request, body))
+    }
+
     /// Sends a request until it succeeds, fails for good or times out. Also returns whether the outcome of
     /// any attempt was unknown.
     pub(super) async fn send_reporting(&self, request: Request, body: Bytes) -> (Result<Bytes, Error>, bool) {
@@ -156,6 +172,7 @@ impl Route {
             body,
             began,
             timeout: self.timeout,
+            awaits_group: self.awaits_group,
         };
         let mut progress = RequestProgress {
             obstacle: NO_RESPONSE.into(),
@@ -193,12 +210,13 @@ impl Route {
 
 /// A request that is being routed, with the state needed to retry it.
 struct RoutedRequest<'a> {
-    shared: &'a Shared,
+    shared: &'a Arc<Shared>,
     group: GroupId,
     request: Request,
     body: Bytes,
     began: Instant,
     timeout: Duration,
+    awaits_group: bool,
 }
 
 /// The progress of a request, which determines the error to return if it times out.
@@ -376,7 +394,16 @@ impl RoutedRequest<'_> {
         // was never sent.
         let left = self.timeout.saturating_sub(now() - self.began);
         let patience = self.shared.options.raft.election_timeout_min.min(left / 2);
-        let found = self.shared.search(self.group, patience).await?;
+        let found = match self.shared.search(self.group, patience).await {
+            Ok(found) => found,
+            Err(miss) => {
+                let is_missing = async { !self.awaits_group && self.shared.is_missing(self.group).await };
+                return match self.shared.within(left / 4, is_missing).await {
+                    Some(true) => Err(Error::NoSuchGroup(self.group).into()),
+                    _ => Err(miss),
+                };
+            }
+        };
         if !found.is_leader && !matches!(self.request, Request::Read(..)) {
             return Err(Failure::Refused(Refusal::NotLeader(None)).into());
         }

@@ -1,17 +1,21 @@
 //! Holds the state that a node's handles share, and serves requests from this node and from its peers.
 
 use super::Error;
+use super::adapter::deletions::DeletedGroups;
 use super::adapter::exports::ExportRequests;
 use super::adapter::handovers::HandoverRequests;
-use super::adapter::{HostedGroups, PeerList};
+use super::adapter::{Adapter, HostedGroups, PeerList};
 use super::background::Background;
 use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
+use super::catalog::{Catalog, META};
 use super::codec::encode_plain;
 use super::database::Databases;
 use super::deadlines::now;
+use super::events::Tracker;
 use super::leaders::Leaders;
-use super::options::Options;
-use super::roster::Roster;
+use super::options::{Options, Placement};
+use super::placer::Placer;
+use super::roster::{Known, LEVEL, Roster};
 use super::signals::Signals;
 use super::waits::{unless_shed, wait_of};
 use crate::host::raft::Rafts;
@@ -24,7 +28,7 @@ use raft_core::Status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 /// The promises that this node has given about which nodes may bootstrap a group. Each maps a group to its
 /// list of founders and an expiry time.
@@ -37,6 +41,7 @@ pub(super) type CheckState = Box<dyn Fn(GroupId, &[u8]) -> Result<(), Cause> + S
 pub(super) struct Shared {
     pub(super) id: NodeId,
     pub(super) options: Options,
+    pub(super) placement: Option<Placement>,
     pub(super) intake: Intake,
     pub(super) rafts: Rafts,
     pub(super) network: Arc<dyn OpenNetwork>,
@@ -45,6 +50,10 @@ pub(super) struct Shared {
     pub(super) peers: PeerList,
     pub(super) leaders: Arc<Mutex<Leaders>>,
     pub(super) handovers: Arc<HandoverRequests>,
+    pub(super) deleted: Arc<DeletedGroups>,
+    pub(super) tracker: Arc<Tracker>,
+    /// The placer of new groups, while this node's scheduler runs.
+    pub(super) placer: Mutex<Option<Placer>>,
     /// The program's database. The reference is weak, because handles may outlive the node.
     pub(super) databases: Option<Weak<Databases>>,
     /// The queue of requested exports for each worker.
@@ -77,9 +86,9 @@ impl Shared {
         self.runs().err().unwrap_or(Error::Unavailable(obstacle))
     }
 
-    /// Returns the program's database, unless there is none or the node has stopped.
-    pub(super) fn databases(&self) -> Option<Arc<Databases>> {
-        self.databases.as_ref()?.upgrade()
+    /// Returns the program's database, unless there is none, `group` does not use it, or the node has stopped.
+    pub(super) fn databases(&self, group: GroupId) -> Option<Arc<Databases>> {
+        self.databases.as_ref().filter(|_| group != META)?.upgrade()
     }
 
     /// Runs `write` on a thread that may block, and returns its result. Once it has begun, it completes even
@@ -117,6 +126,76 @@ impl Shared {
         let answer = Box::new(|reply| drop(sender.send(reply)));
         self.network.call(node, call, answer);
         attempt_of(node, reply.await.map_err(|_| Error::Unknown)?)
+    }
+
+    /// Sends `request` to the peer `node`, and ignores the response.
+    pub(super) fn notify(&self, node: NodeId, request: &Request) {
+        self.network.call(node, pack(request, &[]), Box::new(drop));
+    }
+
+    /// Sends `request` to all `peers` at once, and returns the responses that arrive within `patience`. It does
+    /// not wait for a peer that is known to be down.
+    pub(super) async fn ask_peers(
+        &self,
+        peers: &[NodeId],
+        request: &Request,
+        patience: Duration,
+    ) -> BTreeMap<NodeId, Attempt> {
+        let call = pack(request, &[]);
+        let (sender, mut arrivals) = mpsc::unbounded_channel();
+        for &node in peers {
+            let sender = sender.clone();
+            let answer = move |reply| drop(sender.send((node, attempt_of(node, reply))));
+            self.network.call(node, call.clone(), Box::new(answer));
+        }
+        let mut awaited: BTreeSet<&NodeId> = peers
+            .iter()
+            .filter(|node| !self.tracker.is_down(**node))
+            .collect();
+        let mut replies = BTreeMap::new();
+        let collect = async {
+            while !awaited.is_empty()
+                && let Some((node, reply)) = arrivals.recv().await
+            {
+                awaited.remove(&node);
+                replies.insert(node, reply);
+            }
+        };
+        self.within(patience, collect).await;
+        replies
+    }
+
+    /// Asks like [`ask_peers`](Self::ask_peers), but `nodes` may include this node.
+    pub(super) async fn ask_nodes(
+        &self,
+        nodes: &[NodeId],
+        request: &Request,
+        patience: Duration,
+    ) -> BTreeMap<NodeId, Attempt> {
+        let peers: Vec<NodeId> = nodes.iter().copied().filter(|node| *node != self.id).collect();
+        let nothing = Bytes::new();
+        let own = async {
+            let asked = nodes
+                .contains(&self.id)
+                .then(|| self.ask(self.id, request, &nothing));
+            self.within(patience, asked?).await
+        };
+        let (mut replies, own) = tokio::join!(self.ask_peers(&peers, request, patience), own);
+        replies.extend(own.map(|reply| (self.id, reply)));
+        replies
+    }
+
+    /// Puts the newest feature level into use, so that nodes of older versions can no longer connect.
+    pub(super) async fn raise_level(&self) -> Result<(), Error> {
+        self.roster.check_levels()?;
+        if self.roster.known.lock().level_in_use >= LEVEL {
+            return Ok(());
+        }
+        let news = Known {
+            level_in_use: LEVEL,
+            ..Known::default()
+        };
+        self.learn(news).await.map_err(Error::Unavailable)
     }
 
     /// Serves a call from another node and returns the encoded reply.
@@ -160,6 +239,19 @@ impl Shared {
                 return Ok(encode_plain(&self.handovers.command_time(*group)).into());
             }
             Request::LastRecord => return Ok(encode_plain(&self.roster.last_record()).into()),
+            Request::HasGroups => return Ok(encode_plain(&!self.living.lock().is_empty()).into()),
+            Request::Traces(groups) => return self.report_traces(groups).await,
+            Request::Survey => return self.report_replicas().await,
+            Request::Place(group) => return self.place(*group).await,
+            Request::Campaign(group) => {
+                self.campaign_if_new(*group).await;
+                Ok(())
+            }
+            Request::Delete(group) => self.delete(*group).await,
+            Request::Destroy(group) => {
+                self.destroy(*group);
+                Ok(())
+            }
             Request::Change(group, goals) => self.change(*group, goals).await,
             Request::SetVoters(group, voters, others) => self.set_voters(*group, voters, *others).await,
             Request::Force(group, entry) => self.append_forced(*group, entry.clone()).await,
@@ -197,7 +289,10 @@ impl Shared {
             .iter()
             .take_while(|payload| self.check_size(payload.len()).is_ok());
         payloads.truncate(1 + fitting.count());
-        let commands = (self.check)(&mut payloads)?;
+        let commands = match group {
+            META => Adapter::<Catalog>::check(&mut payloads)?,
+            _ => (self.check)(&mut payloads)?,
+        };
         let raft = self.rafts.of(group);
         Ok(raft.write_many_with(payloads, commands, Some(wait_max)).await)
     }

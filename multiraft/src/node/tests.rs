@@ -2,20 +2,23 @@
 
 mod calls;
 mod database;
+mod deleting;
 mod disks;
 mod encoding;
+mod events;
 mod exports;
 mod failover;
 mod fatal;
 mod lifecycle;
 mod members;
 mod paused;
+mod placement;
 mod recovery;
 mod sessions;
 mod slow_machines;
 
-use super::{Builder, Context, Error, Machine, Node, Options, Raft, StartError};
-use crate::testing::{MemDisk, MemNetwork};
+use super::{Builder, Context, Error, Machine, Node, Options, Placement, Raft, StartError};
+use crate::testing::{MemDisk, MemNetwork, deterministic};
 use crate::types::{GroupId, NodeId};
 use raft_core::{ReadPolicy, Status};
 use serde::{Deserialize, Serialize};
@@ -27,6 +30,8 @@ const GROUP: GroupId = GroupId(1);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for operations that are expected to time out.
 const BRIEFLY: Duration = Duration::from_secs(1);
+/// A time that is too short for an election.
+const AT_ONCE: Duration = Duration::from_millis(200);
 
 /// A test machine that stores each word as a row, and counts the applied commands in memory.
 #[derive(Default, Serialize, Deserialize)]
@@ -38,6 +43,8 @@ struct Diary {
 enum Command {
     Note(String),
     Erase(String),
+    EraseRange(String, String),
+    ErasePrefix(Vec<u8>),
     /// A command that writes a row and then panics.
     Panic,
     /// A command that is serialized without its field, and therefore cannot be decoded.
@@ -65,6 +72,8 @@ impl Machine for Diary {
         match command {
             Command::Note(word) => context.put(word, ""),
             Command::Erase(word) => context.delete(word),
+            Command::EraseRange(start, end) => return context.delete_range(start, end),
+            Command::ErasePrefix(prefix) => return context.delete_prefix(prefix),
             Command::Panic => {
                 context.put("half done", "");
                 panic!("the diary is torn");
@@ -99,10 +108,17 @@ fn ids<const N: usize>(ids: [u64; N]) -> [NodeId; N] {
     ids.map(NodeId)
 }
 
+/// Lets simulated time pass.
+async fn pass(milliseconds: u32) {
+    // pace: The time is simulated.
+    tokio::time::sleep(Duration::from_millis(milliseconds.into())).await;
+}
+
 #[derive(Default)]
 struct Cluster {
     network: MemNetwork,
     options: Options,
+    placement: Option<Placement>,
     disks: BTreeMap<u64, MemDisk>,
     nodes: BTreeMap<u64, Node<Diary>>,
 }
@@ -131,7 +147,14 @@ impl Cluster {
     fn try_start(&mut self, id: u64) -> Result<(), StartError> {
         self.stop(id);
         let disk = self.disks.entry(id).or_default().clone();
-        let builder = Builder::new(NodeId(id), disk, self.network.clone(), |_| Diary::default());
+        let make = |group| {
+            assert_ne!(group, GroupId(0), "the program never sees the meta group");
+            Diary::default()
+        };
+        let mut builder = Builder::new(NodeId(id), disk, self.network.clone(), make);
+        if let Some(placement) = self.placement.clone() {
+            builder = builder.placement(placement);
+        }
         self.nodes.insert(
             id,
             builder
@@ -195,6 +218,22 @@ impl Cluster {
     async fn stopped(&self, id: u64) -> String {
         let stopped = tokio::time::timeout(WAIT_TIMEOUT, self.nodes[&id].stopped()).await;
         stopped.expect("it stops").to_string()
+    }
+}
+
+/// Runs `test` in simulated time for a number of `seeds`, on five nodes. Node 2 leads the group, and nodes 3 and 4 follow.
+fn with_cluster(seeds: u64, rests: bool, test: impl AsyncFn(Cluster)) {
+    for seed in 0..seeds {
+        deterministic(seed, async {
+            let mut cluster = Cluster::default();
+            cluster.options.raft.rests = rests;
+            (1..=5).for_each(|id| cluster.start(id));
+            cluster.raft(2).found(ids([2, 3, 4])).await.unwrap();
+            cluster.raft(2).transfer_leadership(NodeId(2)).await.unwrap();
+            cluster.note(2, "first").await;
+            pass(3000).await;
+            test(cluster).await;
+        });
     }
 }
 

@@ -95,6 +95,15 @@ pub trait OpenStorage: Send + Sync {
     fn staging(&self) -> Arc<dyn SnapshotStaging>;
     /// Returns `true` if the storage has a tombstone for `group`.
     fn has_tombstone(&self, group: GroupId) -> bool;
+    /// Returns `true` if the tombstone of `group` has `u64::MAX` as its lowest replica ID, which means that the
+    /// whole group was deleted.
+    ///
+    /// The default implementation returns `false`. A replica that was down during a deletion then stays, and a
+    /// request for a deleted group times out.
+    fn is_deleted(&self, group: GroupId) -> bool {
+        let _ = group;
+        false
+    }
     /// Atomically replaces the roster, which is the node's record of its peers, and returns once it is
     /// durable. Calls are rare, and the roster is small.
     ///

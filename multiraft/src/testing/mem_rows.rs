@@ -59,6 +59,10 @@ impl OpenStorage for Open {
         !self.0.storage(0).may_bear(group, ReplicaId(0))
     }
 
+    fn is_deleted(&self, group: GroupId) -> bool {
+        !self.0.storage(0).may_bear(group, ReplicaId(u64::MAX - 1))
+    }
+
     fn keep_roster(&self, roster: &[u8]) -> std::io::Result<()> {
         self.0.label(|label| label.roster = roster.to_vec());
         Ok(())

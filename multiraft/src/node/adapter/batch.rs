@@ -136,6 +136,7 @@ impl Applier<'_, '_> {
     ) -> Result<Bytes, Error> {
         let state = &mut *self.state;
         match action {
+            Action::Command(_) if state.is_deleted => Ok(state.deleted()),
             Action::Command(_) | Action::OpenSession if state.is_importing() => Ok(state.not_imported()),
             // The client reacts by opening a new session, and then learns the reason.
             Action::Sequenced(..) if state.is_importing() => Ok(NO_SESSION),
@@ -143,6 +144,8 @@ impl Applier<'_, '_> {
             Action::Sequenced(sequence, command) => match state.sessions.admit(sequence) {
                 Admission::Respond(response) => Ok(response),
                 Admission::AnswerLost => Ok(failed(Error::Unknown)),
+                // A command that was applied before the deletion still gets its answer above.
+                Admission::Apply if state.is_deleted => Ok(state.deleted()),
                 Admission::Apply => self.execute::<M>(Some(sequence), command, apply),
             },
             Action::Mark => answered(&state.applied.index.0),
@@ -153,6 +156,10 @@ impl Applier<'_, '_> {
             }
             Action::CloseSession(session) => {
                 state.sessions.close(session);
+                answered(&())
+            }
+            Action::Delete => {
+                state.is_deleted = true;
                 answered(&())
             }
             Action::Import(..) => unreachable!("the group applies an import, which may load the machine"),

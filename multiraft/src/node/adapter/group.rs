@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `a` | the index that the program's database had recorded at the checkpoint, as 8 big-endian bytes |
 //! | `c` | the group clock, as 8 big-endian bytes |
+//! | `d` | nothing, if the group was deleted |
 //! | `i` | the encoded [`Import`], if the group was founded from an export |
 //! | `r` and a key | a row of the application |
 //! | `s` and a 4-byte big-endian number | a chunk of the output of `save` (none before the first command) |
@@ -11,6 +12,7 @@
 
 use super::batch::{Applier, Cursor};
 use super::hangs::CallCounter;
+use super::hosted::HostedMachine;
 use super::sessions::Sessions;
 use super::state::{GroupContext, GroupState, Import, answered, failed};
 use crate::node::Error;
@@ -18,7 +20,7 @@ use crate::node::codec::{decode, encode_plain};
 use crate::node::database::Databases;
 use crate::node::entry::Action;
 use crate::node::export_format::{Block, ExportId};
-use crate::node::machine::{Batch, Machine};
+use crate::node::machine::Machine;
 use crate::parts::{Cause, FatalError, FatalKind, Rows, panic_text};
 use crate::types::{EntryId, GroupId, Timestamp};
 use bytes::Bytes;
@@ -27,12 +29,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 const DATABASE_KEY: &[u8] = b"a";
 const CLOCK_KEY: &[u8] = b"c";
+const DELETED_KEY: &[u8] = b"d";
 const IMPORT_KEY: &[u8] = b"i";
 const PIECE_PREFIX: u8 = b's';
 const PIECE_BYTES: usize = 256 << 10;
 
 pub(super) struct Group<M> {
-    machine: M,
+    machine: HostedMachine<M>,
     pub(super) state: GroupState,
     /// The number of rows that hold chunks of the saved machine.
     pieces: u32,
@@ -63,7 +66,7 @@ impl<M: Machine> Group<M> {
     /// Loads a group from its rows. `machine` must be in its initial state.
     pub(super) fn load(
         id: GroupId,
-        machine: M,
+        machine: HostedMachine<M>,
         rows: &dyn Rows,
         databases: Option<&Databases>,
     ) -> Result<Group<M>, Cause> {
@@ -77,6 +80,7 @@ impl<M: Machine> Group<M> {
                 sessions: Sessions::load(rows, id)?,
                 import: rows.get(id, IMPORT_KEY).map(|row| decode(&row)).transpose()?,
                 is_saved: true,
+                is_deleted: rows.get(id, DELETED_KEY).is_some(),
             },
             pieces: 0,
             database: 0,
@@ -120,13 +124,16 @@ impl<M: Machine> Group<M> {
         put(CLOCK_KEY, self.state.clock.0);
         database.into_iter().for_each(|index| put(DATABASE_KEY, index));
         self.state.sessions.save(rows, self.state.id);
+        if self.state.is_deleted {
+            rows.put(self.state.id, DELETED_KEY, Bytes::new());
+        }
     }
 
     /// Writes the machine to the rows, if it has changed. `make` must return a machine in its initial state.
     pub(super) fn save_machine(
         &mut self,
         rows: &mut dyn Rows,
-        make: impl FnOnce() -> M,
+        make: impl FnOnce() -> HostedMachine<M>,
     ) -> Result<(), Cause> {
         if self.state.is_saved {
             return Ok(());
@@ -148,12 +155,14 @@ impl<M: Machine> Group<M> {
 
     /// Evaluates an encoded query. Also returns whether the answer depends on the clock.
     pub(super) fn query(&self, query: &[u8], mut around: GroupContext<'_>) -> (Bytes, bool) {
-        if self.state.is_importing() {
+        if self.state.is_deleted {
+            return (self.state.deleted(), false);
+        } else if self.state.is_importing() {
             return (self.state.not_imported(), false);
         }
         let mut context = self.state.context(&mut around);
         context.is_query = true;
-        let evaluate = || answered(&self.machine.query(decode(query)?, &context));
+        let evaluate = || self.machine.query(query, &context);
         match catch_unwind(AssertUnwindSafe(evaluate)) {
             Ok(response) => (response.unwrap_or_else(failed), context.is_timed.get()),
             Err(panic) if panic.is::<FatalError>() => resume_unwind(panic),
@@ -190,6 +199,7 @@ impl<M: Machine> Group<M> {
             }
             let needs_machine = matches!(action, Some(Ok(Action::Command(_) | Action::Sequenced(..))))
                 && !self.state.is_importing()
+                && !self.state.is_deleted
                 && !around.reflects(entry.id.index);
             let before = cursor.applied;
             calls.begin();
@@ -204,7 +214,7 @@ impl<M: Machine> Group<M> {
                 encoded: Vec::new(),
             };
             if needs_machine {
-                self.machine.apply_batch(&mut Batch { source: &mut applier });
+                self.machine.apply_batch(&mut applier);
             } else {
                 applier.apply_next::<M>(entry, action, &mut |_, _| unreachable!("no command runs"));
             }

@@ -5,15 +5,18 @@
 //! applies, and `batch.rs` applies them. The builder runs the adapter outside its worker's turns (`jobs.rs`).
 
 pub(super) mod batch;
+pub(super) mod deletions;
 pub(super) mod exports;
 pub(super) mod group;
 pub(super) mod handovers;
 mod hangs;
+mod hosted;
 pub(super) mod jobs;
 pub(super) mod sessions;
 mod state;
 
 use super::Error;
+use super::catalog::META;
 use super::codec::{OK_PREFIX, decode, decode_command, encode_bytes};
 use super::database::Databases;
 use super::entry::{self, Action};
@@ -26,10 +29,12 @@ use crate::storage::CutId;
 use crate::types::{Entry, EntryId, GroupId, NodeId, ReplicaId, Timestamp};
 use batch::{Cursor, DecodedCommands};
 use bytes::Bytes;
+use deletions::DeletedGroups;
 use exports::{ExportRequests, ExportedRows, Page};
 use group::Group;
 use handovers::HandoverRequests;
 use hangs::CallCounter;
+use hosted::HostedMachine;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use state::GroupContext;
@@ -54,9 +59,15 @@ pub(super) struct AdapterShared {
     pub(super) fatal: FatalHandler,
     pub(super) databases: Option<Arc<Databases>>,
     pub(super) handovers: Arc<HandoverRequests>,
+    pub(super) deleted: Arc<DeletedGroups>,
 }
 
 impl AdapterShared {
+    /// Returns the program's database, unless there is none or `group` keeps its state in rows.
+    fn databases_of(&self, group: GroupId) -> Option<&Databases> {
+        self.databases.as_deref().filter(|_| group != META)
+    }
+
     fn descriptor(&self, group: GroupId) -> Bytes {
         self.living.lock().get(&group).cloned().unwrap_or_default()
     }
@@ -175,7 +186,8 @@ impl<M: Machine> Adapter<M> {
     /// Loads a group from its rows. Startup calls this before it opens the group, while it can still return
     /// an error.
     pub(super) fn load(&mut self, id: GroupId) -> Result<(), Cause> {
-        let group = Group::load(id, (self.make)(id), &self.rows, self.common.databases.as_deref())?;
+        let machine = HostedMachine::new(id, &self.make);
+        let group = Group::load(id, machine, &self.rows, self.common.databases_of(id))?;
         self.groups.insert(id, group);
         Ok(())
     }
@@ -189,8 +201,7 @@ impl<M: Machine> Adapter<M> {
         // Hold the lock while the entries are applied, so that no snapshot replaces the database meanwhile.
         let position = self
             .common
-            .databases
-            .as_ref()
+            .databases_of(id)
             .map(|databases| databases.position(id));
         let mut position = position.as_deref().map(Mutex::lock);
         let mut around = GroupContext {
@@ -202,6 +213,9 @@ impl<M: Machine> Adapter<M> {
         self.calls.end();
         if let Some(position) = &mut position {
             **position = position.max(Some(group.state.applied.index.0));
+        }
+        if group.state.is_deleted {
+            self.common.deleted.push(id);
         }
     }
 
@@ -217,11 +231,11 @@ impl<M: Machine> Adapter<M> {
     fn save(&mut self, id: GroupId) -> EntryId {
         let group = self.groups.get_mut(&id).expect("what changed is open");
         self.calls.begin();
-        let database = self.common.databases.as_ref().map(|databases| databases.sync(id));
+        let database = self.common.databases_of(id).map(|databases| databases.sync(id));
         self.calls.end();
         group.save_records(&mut self.rows, database);
         if database.is_none()
-            && let Err(why) = group.save_machine(&mut self.rows, || (self.make)(id))
+            && let Err(why) = group.save_machine(&mut self.rows, || HostedMachine::new(id, &self.make))
         {
             self.common.fatal.fail(machine_error(format!(
                 "the state of {id} does not survive `save` and `load`: {why}; no data is lost: fix the program and restart it"
@@ -329,7 +343,7 @@ impl<M: Machine> StateMachine for Adapter<M> {
         self.groups.remove(&group);
         self.changed.remove(&group);
         self.saved.remove(&group);
-        if let Some(databases) = &self.common.databases {
+        if let Some(databases) = self.common.databases_of(group) {
             databases.delete(group);
         }
         self.common.living.lock().remove(&group);
@@ -345,8 +359,11 @@ impl<M: Machine> StateMachine for Adapter<M> {
         }
         let group = self.groups.get_mut(&id).expect("it is loaded");
         group.state.applied = applied;
-        if let Some(databases) = &self.common.databases {
+        if let Some(databases) = self.common.databases_of(id) {
             databases.opened(id, group.database.max(applied.index.0));
+        }
+        if group.state.is_deleted {
+            self.common.deleted.push(id);
         }
         self.common.living.lock().insert(id, descriptor.clone());
     }

@@ -48,6 +48,8 @@ pub(super) struct GroupState {
     pub(super) import: Option<Import>,
     /// Whether the machine has applied no command since it was last saved or loaded.
     pub(super) is_saved: bool,
+    /// Whether the group has applied its deletion, and only waits until its replica is destroyed.
+    pub(super) is_deleted: bool,
 }
 
 impl GroupState {
@@ -90,6 +92,10 @@ impl GroupState {
             is_timed: Cell::new(false),
             is_query: false,
         }
+    }
+
+    pub(super) fn deleted(&self) -> Bytes {
+        failed(Error::NoSuchGroup(self.id))
     }
 
     pub(super) fn not_imported(&self) -> Bytes {

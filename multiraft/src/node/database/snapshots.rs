@@ -5,6 +5,7 @@
 
 use super::{Databases, Direction, TemporaryFile, Transfer};
 use crate::bulk::BULK_PIECE_BYTES_MAX;
+use crate::node::catalog::META;
 use crate::node::roster::Roster;
 use crate::parts::Cause;
 use crate::room::Room;
@@ -57,7 +58,7 @@ pub(in crate::node) struct DatabaseLog<L> {
 impl<L: RaftStorage> RaftStorage for DatabaseLog<L> {
     fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader> {
         let stored = self.log.snapshot(group);
-        match self.databases.clone() {
+        match self.databases.clone().filter(|_| group != META) {
             None => stored,
             Some(databases) => Box::new(Reader {
                 databases,
@@ -200,6 +201,9 @@ pub(in crate::node) struct DatabaseStaging {
 
 impl SnapshotStaging for DatabaseStaging {
     fn stage(&self, group: GroupId) -> Result<Box<dyn SnapshotWriter>, String> {
+        if group == META {
+            return self.staging.stage(group);
+        }
         let databases = self.databases.upgrade().ok_or(STOPPED)?;
         Ok(Box::new(Writer {
             transfer: Transfer::begin(databases, group, Direction::In)?,

@@ -16,7 +16,7 @@ async fn any_node_takes_writes_and_reads_also_without_a_replica() {
     assert_eq!(lease.unwrap().words, ["from 2", "from 3", "from 4"]);
     assert_eq!(cluster.raft(4).status().await, None);
     let nowhere = cluster.nodes[&1].raft(GroupId(9)).with_timeout(BRIEFLY);
-    assert_error(nowhere.read(None).await, "was it founded?");
+    assert_eq!(nowhere.read(None).await, Err(Error::NoSuchGroup(GroupId(9))));
 }
 
 #[tokio::test]
@@ -70,7 +70,7 @@ async fn calls_wait_through_an_election_and_report_a_missing_majority() {
 
 #[test]
 fn a_write_whose_answer_is_lost_is_not_sent_again() {
-    crate::testing::deterministic(1, async {
+    deterministic(1, async {
         let cluster = Cluster::founded(4).await;
         // Node 4 sends a write only to a leader that has just responded.
         let before = cluster.raft(4).write(note("second")).await.unwrap();

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::node::{decode, encode};
-use crate::testing::deterministic;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr};

@@ -1,37 +1,13 @@
 //! Tests in simulated time what requests and statuses show when a node dies, falls silent or shuts down.
 
 use super::*;
-use crate::testing::deterministic;
 use tokio::time::Instant;
 
-const MILLISECOND: Duration = Duration::from_millis(1);
-/// A time that is too short for an election.
-const AT_ONCE: Duration = Duration::from_millis(200);
-
-/// Runs `test` for several seeds, on five nodes. Node 2 leads the group, and nodes 3 and 4 follow.
-fn with_cluster(rests: bool, test: impl AsyncFn(Cluster)) {
-    for seed in 0..8 {
-        deterministic(seed, async {
-            let mut cluster = Cluster::default();
-            cluster.options.raft.rests = rests;
-            (1..=5).for_each(|id| cluster.start(id));
-            cluster.raft(2).found(ids([2, 3, 4])).await.unwrap();
-            cluster.raft(2).transfer_leadership(NodeId(2)).await.unwrap();
-            cluster.note(2, "first").await;
-            pass(3000).await;
-            test(cluster).await;
-        });
-    }
-}
+const SEEDS: u64 = 8;
 
 fn silence(cluster: &Cluster, id: u64) {
     cluster.isolate(id, true);
     cluster.network.hold_calls_to(NodeId(id));
-}
-
-async fn pass(milliseconds: u32) {
-    // pace: The time is simulated.
-    tokio::time::sleep(milliseconds * MILLISECOND).await;
 }
 
 /// Writes through `raft`, and returns the result and the time that it took.
@@ -43,7 +19,7 @@ async fn timed_write(raft: &Raft<Diary>) -> (Result<u64, Error>, Duration) {
 #[test]
 fn a_change_that_needs_a_voter_that_has_just_died_is_refused() {
     for demotes in [false, true] {
-        with_cluster(false, async |mut cluster| {
+        with_cluster(SEEDS, false, async |mut cluster| {
             cluster.stop(4);
             let raft = cluster.raft(2);
             let changed = if demotes {
@@ -59,7 +35,7 @@ fn a_change_that_needs_a_voter_that_has_just_died_is_refused() {
 
 #[test]
 fn a_silent_node_delays_no_request_for_the_groups_of_others() {
-    with_cluster(false, async |cluster| {
+    with_cluster(SEEDS, false, async |cluster| {
         silence(&cluster, 1);
         let (written, took) = timed_write(&cluster.raft(5)).await;
         assert_eq!(written, Ok(2));
@@ -69,7 +45,7 @@ fn a_silent_node_delays_no_request_for_the_groups_of_others() {
 
 #[test]
 fn a_node_without_a_replica_soon_leaves_a_silent_leader() {
-    with_cluster(false, async |cluster| {
+    with_cluster(SEEDS, false, async |cluster| {
         cluster.note(5, "second").await;
         silence(&cluster, 2);
         let (written, took) = timed_write(&cluster.raft(5)).await;
@@ -81,7 +57,7 @@ fn a_node_without_a_replica_soon_leaves_a_silent_leader() {
 
 #[test]
 fn no_write_is_sent_to_a_leader_that_has_not_just_responded() {
-    with_cluster(false, async |cluster| {
+    with_cluster(SEEDS, false, async |cluster| {
         cluster.note(5, "second").await;
         pass(400).await;
         silence(&cluster, 2);
@@ -91,7 +67,7 @@ fn no_write_is_sent_to_a_leader_that_has_not_just_responded() {
 
 #[test]
 fn a_shutdown_of_the_leader_fails_no_write_of_another_node() {
-    with_cluster(false, async |cluster| {
+    with_cluster(SEEDS, false, async |cluster| {
         let writer = async |id| {
             for _ in 0..100 {
                 let (written, took) = timed_write(&cluster.raft(id)).await;
@@ -109,7 +85,7 @@ fn a_shutdown_of_the_leader_fails_no_write_of_another_node() {
 #[test]
 fn all_nodes_can_shut_down_together_or_in_turn() {
     for are_together in [false, true] {
-        with_cluster(false, async |cluster| {
+        with_cluster(SEEDS, false, async |cluster| {
             let began = Instant::now();
             let stop = async |id| cluster.nodes[&id].shutdown(WAIT_TIMEOUT).await.unwrap();
             if are_together {
@@ -126,7 +102,7 @@ fn all_nodes_can_shut_down_together_or_in_turn() {
 
 #[test]
 fn a_resting_leader_reports_the_silence_of_a_dead_follower_only() {
-    with_cluster(true, async |mut cluster| {
+    with_cluster(SEEDS, true, async |mut cluster| {
         cluster.stop(4);
         pass(60_000).await;
         let status = cluster.raft(2).status().await.unwrap();
@@ -140,7 +116,7 @@ fn a_resting_leader_reports_the_silence_of_a_dead_follower_only() {
 
 #[test]
 fn a_new_watch_of_a_resting_group_gets_its_first_status() {
-    with_cluster(true, async |cluster| {
+    with_cluster(SEEDS, true, async |cluster| {
         let _others = [7, 8, 9].map(|group| cluster.nodes[&2].raft(GroupId(group)).watch());
         for _ in 0..5 {
             let mut watch = cluster.raft(2).watch();
@@ -155,7 +131,7 @@ fn a_new_watch_of_a_resting_group_gets_its_first_status() {
 #[test]
 fn followers_apply_a_write_long_before_the_next_heartbeat() {
     for rests in [false, true] {
-        with_cluster(rests, async |cluster| {
+        with_cluster(SEEDS, rests, async |cluster| {
             for round in 0..5 {
                 pass(500 + 37 * round).await;
                 let count = cluster.raft(2).write(note("word")).await.unwrap();

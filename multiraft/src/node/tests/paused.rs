@@ -1,7 +1,6 @@
 //! Tests whole nodes in simulated time.
 
 use super::*;
-use crate::testing::deterministic;
 use tokio::time::Instant;
 
 /// Runs a partition, a crash and a snapshot. Returns the leader, the time and the group clock after each.

@@ -1,0 +1,63 @@
+//! Marks a node as drained in the catalog, and waits until the scheduler has emptied it.
+
+use super::CatalogHandle;
+use crate::node::Error;
+use crate::node::catalog::{CatalogCommand, CatalogReply};
+use crate::node::deadlines::now;
+use crate::node::shared::Shared;
+use crate::types::NodeId;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two looks at a node's remaining replicas.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Shared {
+    pub(in crate::node) async fn drain(self: &Arc<Self>, node: NodeId) -> Result<(), Error> {
+        let needed = self.placement()?.replicas;
+        let began = now();
+        let catalog = CatalogHandle::new(self, self.options.timeout);
+        self.check_known(node)?;
+        let live = self.survey_replicas().await.zones.into_keys().collect();
+        if catalog
+            .write(&CatalogCommand::Drain { node, live, needed })
+            .await?
+            == CatalogReply::Refused
+        {
+            return Err(Error::Invalid(format!(
+                "without {node}, fewer than {needed} nodes would be up to hold the replicas: add a node first"
+            )));
+        }
+        loop {
+            // The catalog is read first. A group that it no longer lists as being created is then in the survey.
+            let catalog = catalog.all().await?;
+            if !catalog.drained.contains(&node) {
+                return Err(Error::Invalid(format!("the drain of {node} was cancelled")));
+            }
+            let survey = self.survey_replicas().await;
+            let coming = catalog
+                .creating
+                .values()
+                .filter(|founders| founders.contains(&node));
+            let members = survey.groups.values().filter(|view| view.has_member(node));
+            let remaining = members.count().max(coming.count());
+            let obstacle = match survey.silent.first() {
+                _ if remaining > 0 => format!("{node} is still a member of {remaining} groups"),
+                // That node may have the only other replicas of a group.
+                Some(silent) => format!("{silent} has not reported its groups"),
+                None => return Ok(()),
+            };
+            if now() - began > self.options.timeout {
+                return Err(Error::Unavailable(obstacle));
+            }
+            self.background.after(POLL_INTERVAL).await;
+        }
+    }
+
+    pub(in crate::node) async fn undrain(self: &Arc<Self>, node: NodeId) -> Result<(), Error> {
+        self.placement()?;
+        self.check_known(node)?;
+        let catalog = CatalogHandle::new(self, self.options.timeout);
+        catalog.write(&CatalogCommand::Undrain(node)).await.map(drop)
+    }
+}
