@@ -69,6 +69,13 @@ impl CommandCost {
         self.commands = self.commands * weight + time.count as f64;
     }
 
+    /// Returns the number of commands that fit into the time of a job if each pays the fixed cost, as they do
+    /// if they are for different groups.
+    fn requests_per_job(self) -> usize {
+        let each = self.seconds / self.commands.max(1.0) + self.fixed;
+        (JOB_TIME_SOFT.as_secs_f64() / each) as usize
+    }
+
     /// Returns the demand of one group with this many unapplied `entries`.
     fn demand(self, entries: u64) -> Demand {
         if entries == 0 {
@@ -155,9 +162,18 @@ pub(super) struct AdmissionControl {
     /// The seconds of the highest limit that the overload has exceeded. Callers with higher limits still fit.
     exceeded: f64,
     shed_at: Instant,
+    /// The number of requests that the worker can serve in one job, even if all are for its slowest machine. It
+    /// is 0 while the worker is behind, overloaded or unmeasured.
+    harmless_max: usize,
 }
 
 impl AdmissionControl {
+    /// Returns `true` if a proposal behind this many `waiting` requests of all groups needs no prediction, because
+    /// it would be admitted and appended anyway.
+    pub(super) fn is_harmless(&self, waiting: usize, wait_max: Duration) -> bool {
+        waiting < self.harmless_max && wait_max >= 2 * JOB_TIME_SOFT
+    }
+
     /// Records that the group has this many unapplied `entries`.
     pub(super) fn set_entries(&mut self, id: GroupId, entries: u64, now: Instant) {
         let group = self.groups.entry(id).or_default();
@@ -171,7 +187,9 @@ impl AdmissionControl {
     pub(super) fn record_cost(&mut self, id: GroupId, time: CommandTime, fixed: Duration) {
         if time.count > 0 {
             let group = self.groups.entry(id).or_default();
-            group.cost.get_or_insert_default().record(time, fixed);
+            let cost = group.cost.get_or_insert_default();
+            cost.record(time, fixed);
+            self.harmless_max = self.harmless_max.min(cost.requests_per_job());
             self.cost.record(time, fixed);
             self.measured += time.count;
         }
@@ -223,6 +241,15 @@ impl AdmissionControl {
             }
             now - group.active_at < IDLE_TIME_MAX
         });
+        let is_overloaded = self.exceeded > 0.0 && now - self.shed_at < OVERLOADED_TIME;
+        let costs = self.groups.values().filter_map(|group| group.cost);
+        self.harmless_max = if is_behind || is_overloaded || self.measured < MEASURED_MIN {
+            0
+        } else {
+            costs.fold(self.cost.requests_per_job(), |least, cost| {
+                least.min(cost.requests_per_job())
+            })
+        };
     }
 
     /// Decides about a proposal that has `ahead` entries of its group before it, and counts it if it is
@@ -268,6 +295,7 @@ impl AdmissionControl {
             self.exceeded = self.exceeded.max(wait_max * 1.25);
         }
         self.shed_at = now;
+        self.harmless_max = 0;
         Verdict::Shed
     }
 }

@@ -4,7 +4,7 @@
 
 use super::admission::{AdmissionControl, Verdict};
 use super::backlog::{ApplyLag, OLD_AGE};
-use super::{Job, JobMachine};
+use super::{Job, JobMachine, Jobs};
 use crate::group::Group;
 use crate::limits::READS_TIME_SOFT;
 use crate::machine::StateMachine;
@@ -148,7 +148,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Submits, holds or refuses a new proposal, depending on how long it would wait for the machine.
     pub(in crate::worker) fn pace_proposal(&mut self, id: GroupId, payload: Bytes, ticket: Ticket) {
-        let Some((appended, wait_max)) = self.appended(id).zip(ticket.sink.wait_max()) else {
+        let needs_prediction = |wait_max: &Duration| {
+            self.jobs.as_ref().is_some_and(|Jobs { pacing, .. }| {
+                pacing.holds_any() || !pacing.admission.is_harmless(self.requests.waiting, *wait_max)
+            })
+        };
+        let wait_max = ticket.sink.wait_max().filter(needs_prediction);
+        let Some((wait_max, appended)) = wait_max.and_then(|wait| Some((wait, self.appended(id)?))) else {
             return self.submit_proposal(id, payload, ticket);
         };
         let now = self.moment.now;
