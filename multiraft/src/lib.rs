@@ -104,8 +104,8 @@ pub use counters::Counters;
 #[cfg(feature = "node")]
 #[doc(inline)]
 pub use node::{
-    Batch, BatchFuture, Builder, Context, Database, Error, ExportWriter, Forced, Machine, Members, Node,
-    NodeEvent, NodeEvents, Options, Placement, Raft, Removed, Session, StartError, decode, encode,
+    Batch, BatchFuture, Builder, Codec, Context, Database, Error, ExportWriter, Forced, Machine, Members,
+    Node, NodeEvent, NodeEvents, Options, Placement, Raft, Removed, Session, StartError, decode, encode,
 };
 pub use parts::fatal::{Cause, FatalError, FatalKind};
 pub use raft_core::{

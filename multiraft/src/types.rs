@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The ID of a Raft group. Group 1 is the meta group, and 0 is not a valid group.
+/// The ID of a Raft group. The IDs of a program's groups start at 1, and placement uses 0 for its meta group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct GroupId(pub u64);
@@ -22,7 +22,7 @@ impl GroupId {
     #[doc(hidden)]
     pub const NODE_LEASES: GroupId = GroupId(u64::MAX);
 
-    /// The ID of the meta group, which stores the nodes and ranges of the cluster. Data groups have higher
+    /// The ID of the server's meta group, which stores the nodes and ranges of the cluster. Data groups have higher
     /// IDs.
     #[doc(hidden)]
     pub const META: GroupId = GroupId(1);

@@ -14,11 +14,15 @@ pub struct Rules {
     pub replicas: usize,
     /// The ID of the meta group, on whose leader the scheduler runs.
     pub meta: u64,
+    /// The least number of nodes that the cluster is assumed to have. With fewer, a leaving node keeps its
+    /// replicas, instead of leaving groups with fewer voters.
+    pub nodes_min: usize,
 }
 
 impl Rules {
     /// Returns the number of replicas that `group` should have if `nodes` nodes can hold one.
     pub fn wanted(self, group: u64, nodes: usize) -> usize {
+        let nodes = nodes.max(self.nodes_min);
         let usual = self.replicas.min(nodes).max(1);
         if group != self.meta {
             usual

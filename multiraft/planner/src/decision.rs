@@ -89,6 +89,8 @@ pub enum Decision {
 pub enum Reason {
     /// A replica must move or be removed.
     Repair(Need),
+    /// A learner is on a node that is not live.
+    AbsentLearner,
     /// The group has too few voters.
     Shortage,
     /// The step improves the balance. The weight is the average of the nodes' replicas for a move, and of their

@@ -8,6 +8,7 @@
 //! report:
 //!
 //! 1. [`repair::repair`] replaces replicas that cannot stay on their nodes, and removes surplus ones.
+//!    [`repair::remove_absent_learners`] may precede it.
 //! 2. [`repair::replenish`] adds the replicas that a group lacks.
 //! 3. [`balance::replicas`] and [`balance::leaders`] spread the load.
 //!

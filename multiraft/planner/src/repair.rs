@@ -30,6 +30,22 @@ pub fn repair(planning: &mut PlanningState, report: &mut Report<'_>) -> bool {
     are_begun
 }
 
+/// Reports the removal of each learner whose node is not live, if its group has a leader. The other phases count
+/// a learner as a replica, so beside a lost voter it would make the group seem to have no majority.
+pub fn remove_absent_learners(planning: &mut PlanningState, report: &mut Report<'_>) {
+    for at in 0..planning.groups.len() {
+        let placed = &planning.groups[at];
+        let is_absent = |home: &usize| !planning.votes(at, *home) && !planning.nodes[*home].is_live();
+        if let Some(from) = placed.homes.iter().copied().find(is_absent)
+            && placed.leader.is_some()
+            && !placed.is_busy
+        {
+            let change = Change::Remove(planning.nodes[from].node.id);
+            planning.decide(at, change, Reason::AbsentLearner, report);
+        }
+    }
+}
+
 /// Reports a step that adds a voter to each group that has too few, as far as the limits on concurrent moves
 /// allow. It prefers a learner that an abandoned step has left.
 pub fn replenish(planning: &mut PlanningState, report: &mut Report<'_>) {

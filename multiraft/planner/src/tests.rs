@@ -4,7 +4,11 @@
 use crate::score::Place;
 use crate::{Change, Decision, Fitness, Group, Liveness, Node, NodeState, PlanningState, Rules, repair};
 
-const RULES: Rules = Rules { replicas: 3, meta: 0 };
+const RULES: Rules = Rules {
+    replicas: 3,
+    meta: 0,
+    nodes_min: 3,
+};
 
 /// Returns live nodes with IDs from 1 on, one in each of the `zones`.
 fn nodes(zones: &[u16]) -> Vec<Node> {

@@ -12,7 +12,7 @@ use tokio::time::Sleep;
 /// A handle to the node's background runtime. Dropping it stops the runtime's thread.
 pub(super) struct Background {
     pub(super) runtime: Handle,
-    /// The runtime for the tasks of sessions, which is the program's if the workers run there.
+    /// The runtime for the tasks that send writes, which is the program's if the workers run there.
     pub(super) sessions: Handle,
     _alive: Option<oneshot::Sender<()>>,
 }

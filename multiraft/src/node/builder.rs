@@ -8,6 +8,8 @@ use super::calls::BODY_BYTES_MAX;
 use super::database::{Database, DatabaseLog, DatabaseStaging, Databases};
 use super::deadlines::now;
 use super::events::Tracker;
+use super::forwarded::UncollectedOutcomes;
+use super::forwarding::Forwarder;
 use super::links::{ArrivalHandler, Call};
 use super::metrics::Tallies;
 use super::options::{Options, Placement};
@@ -239,6 +241,8 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             placement: self.placement,
             intake,
             rafts: host.rafts(),
+            forwarder: Forwarder::new(Arc::clone(&network), &disk.roster, background.sessions.clone()),
+            uncollected: UncollectedOutcomes::new(disk.incarnation),
             network,
             roster: disk.roster,
             living: common.living,
@@ -247,6 +251,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             databases: common.databases.as_ref().map(Arc::downgrade),
             export_requests,
             deleted: common.deleted,
+            fitness: Default::default(),
             tracker,
             placer: Default::default(),
             leaders: Default::default(),

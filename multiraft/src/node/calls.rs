@@ -7,6 +7,7 @@ use super::Error;
 use super::codec::{decode, encode_plain};
 use super::roster::Known;
 use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::parts::CallFault;
 use crate::types::{EntryId, GroupId, Membership, NodeId, Term};
 use bytes::Bytes;
 use raft_core::{ReadPolicy, Status};
@@ -75,6 +76,10 @@ pub(super) enum Request {
     Survey,
     /// Asks the leader of the meta group to choose the founders of a new group.
     Place(GroupId),
+    /// Replicates several commands, which may be for different groups (`write_lists.rs`).
+    Writes,
+    /// Asks for the outcomes that the reply to `Writes`, or to an earlier `Collect`, has left.
+    Collect(u64),
 }
 
 /// The evidence that a node has of a group.
@@ -163,4 +168,13 @@ pub(super) fn pack_attempt(attempt: &Attempt) -> Bytes {
 pub(super) fn unpack_attempt(reply: &Bytes) -> Attempt {
     let (head, body) = unpack::<Result<(), Miss>>(reply).map_err(|_| Error::Unknown)?;
     head.map(|()| body)
+}
+
+/// Decodes the network's result of a call to `node`.
+pub(super) fn attempt_of(node: NodeId, reply: Result<Bytes, CallFault>) -> Attempt {
+    match reply {
+        Ok(reply) => unpack_attempt(&reply),
+        Err(CallFault::NotSent(why)) => Err(Miss::Unreachable(format!("{node} cannot be reached: {why}"))),
+        Err(_) => Err(Error::Unknown.into()),
+    }
 }

@@ -20,14 +20,21 @@ pub(super) struct Catalog {
     pub(super) creating: BTreeMap<GroupId, Vec<NodeId>>,
     /// The nodes that must not have replicas.
     pub(super) drained: BTreeSet<NodeId>,
+    /// Whether every node has once reported its groups. Until then, a node that is down may have a group from
+    /// the time before placement, so no ID counts as unused.
+    pub(super) is_complete: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum CatalogCommand {
     /// Takes the ID for a group with these founders, unless it is taken or a founder is drained.
     Create(GroupId, Vec<NodeId>),
-    /// Records that these groups exist, or once existed.
+    /// Takes the IDs for groups that the program founds itself. Refused for those that are being created.
+    Claim(Vec<GroupId>),
+    /// Records that these groups exist, or once existed, which ends their creation.
     Confirm(Vec<GroupId>),
+    /// Records that the groups of all nodes have been claimed or confirmed.
+    Complete,
     /// Drains `node`, unless fewer than `needed` of the `live` nodes would remain.
     Drain {
         node: NodeId,
@@ -51,9 +58,11 @@ pub(super) enum CatalogReply {
     All(Catalog),
     /// No group has the ID.
     Unused,
+    /// The catalog does not know the ID, but is not complete.
+    Uncertain,
     /// The group has these founders, and may not exist yet.
     Creating(Vec<NodeId>),
-    /// The group exists, or once existed.
+    /// The ID is taken, and the group is not being created.
     Confirmed,
 }
 
@@ -62,7 +71,8 @@ impl Catalog {
         match self.creating.get(&group) {
             Some(founders) => CatalogReply::Creating(founders.clone()),
             None if context.get(group.0.to_be_bytes()).is_some() => CatalogReply::Confirmed,
-            None => CatalogReply::Unused,
+            None if self.is_complete => CatalogReply::Unused,
+            None => CatalogReply::Uncertain,
         }
     }
 }
@@ -84,6 +94,18 @@ impl Machine for Catalog {
                 }
                 return self.entry(group, context);
             }
+            CatalogCommand::Claim(groups) => {
+                let mut reply = CatalogReply::Done;
+                for group in groups {
+                    if self.creating.contains_key(&group) {
+                        reply = CatalogReply::Refused;
+                    } else {
+                        context.put(group.0.to_be_bytes(), "");
+                    }
+                }
+                return reply;
+            }
+            CatalogCommand::Complete => self.is_complete = true,
             CatalogCommand::Confirm(groups) => {
                 for group in groups {
                     self.creating.remove(&group);

@@ -22,6 +22,60 @@ pub(super) const OK_PREFIX: &[u8] = b"\x81\xa2Ok";
 /// The first byte of a state in serde's human-readable forms. No MessagePack value begins with it.
 const HUMAN_READABLE: u8 = 0xc1;
 
+/// The encoding of a machine's commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Codec {
+    /// Stores the names of fields, so that later versions of the program may reorder, add or remove them.
+    Named,
+    /// Stores only the values of fields, in their order, which saves space and CPU time.
+    ///
+    /// Later versions of the program must keep that order, and may only append fields that have a default. No field
+    /// may be skipped depending on its value.
+    Compact,
+}
+
+impl Codec {
+    /// Appends the encoding of `command` to `buffer`. After an error, the buffer may end with a part of it.
+    pub(super) fn encode_into<T: Serialize>(self, buffer: &mut Vec<u8>, command: &T) -> Result<(), Error> {
+        check_encodable(command)?;
+        let written = match self {
+            Codec::Named => rmp_serde::encode::write_named(buffer, command),
+            Codec::Compact => rmp_serde::encode::write(buffer, command),
+        };
+        written.map_err(|why| fault::<T>("written", why))
+    }
+
+    /// Returns `prefix` followed by the encoding of `value`.
+    pub(super) fn encode_bytes<T: Serialize>(self, prefix: &[u8], value: &T) -> Result<Bytes, Error> {
+        thread_local! {
+            static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+        }
+        let mut buffer = SCRATCH.take();
+        buffer.clear();
+        buffer.extend_from_slice(prefix);
+        self.encode_into(&mut buffer, value)?;
+        let bytes = share(&buffer);
+        if buffer.capacity() <= SCRATCH_BYTES_MAX {
+            SCRATCH.set(buffer);
+        }
+        Ok(bytes)
+    }
+
+    /// Decodes a command of either encoding, and fails if it has a field that `T` lacks. A replica that ignored a
+    /// field of a newer program would reach another state than the replicas that know it.
+    pub(super) fn decode_command<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<T, Error> {
+        let command = decode(bytes)?;
+        // The decoder itself rejects a surplus value of a compact command.
+        if self == Codec::Named
+            && let Some(field) = unknown_field(bytes, &command)
+        {
+            return Err(fault::<T>("read", format_args!("unknown field `{field}`")));
+        }
+        Ok(command)
+    }
+}
+
 /// Encodes `value` in the format of commands, queries and their responses.
 ///
 /// # Errors
@@ -58,22 +112,6 @@ pub(super) fn encode_state<T: Serialize + DeserializeOwned>(state: &T) -> Result
     })
 }
 
-/// Returns `prefix` followed by the encoding of `value`.
-pub(super) fn encode_bytes<T: Serialize>(prefix: &[u8], value: &T) -> Result<Bytes, Error> {
-    thread_local! {
-        static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
-    }
-    let mut buffer = SCRATCH.take();
-    buffer.clear();
-    buffer.extend_from_slice(prefix);
-    encode_into(&mut buffer, value)?;
-    let bytes = share(&buffer);
-    if buffer.capacity() <= SCRATCH_BYTES_MAX {
-        SCRATCH.set(buffer);
-    }
-    Ok(bytes)
-}
-
 /// Copies `bytes`. Small commands and answers share a chunk, so that most of them need no allocation.
 pub(super) fn share(bytes: &[u8]) -> Bytes {
     thread_local! {
@@ -89,12 +127,6 @@ pub(super) fn share(bytes: &[u8]) -> Bytes {
         chunk.extend_from_slice(bytes);
         chunk.split().freeze()
     })
-}
-
-/// Appends the encoding of `value` to `buffer`. After an error, the buffer may end with a part of it.
-pub(super) fn encode_into<T: Serialize>(buffer: &mut Vec<u8>, value: &T) -> Result<(), Error> {
-    check_encodable(value)?;
-    rmp_serde::encode::write_named(buffer, value).map_err(|why| fault::<T>("written", why))
 }
 
 /// Fails if [`encode`] would reject `value`.
@@ -115,16 +147,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
         _ => rmp_serde::from_slice(bytes),
     };
     value.map_err(|why| fault::<T>("read", why))
-}
-
-/// Decodes a command, and fails if it has a field that `T` lacks. A replica that ignored a field of a newer
-/// program would reach another state than the replicas that know it.
-pub(super) fn decode_command<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    let command = decode(bytes)?;
-    match unknown_field(bytes, &command) {
-        Some(field) => Err(fault::<T>("read", format_args!("unknown field `{field}`"))),
-        None => Ok(command),
-    }
 }
 
 /// Encodes a value of one of this crate's own types, for which encoding cannot fail.

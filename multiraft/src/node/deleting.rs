@@ -13,6 +13,7 @@ use super::calls::{Attempt, Miss, Request, Trace};
 use super::catalog::{Catalog, META};
 use super::codec::{decode, encode_plain};
 use super::entry::DELETE_ENTRY;
+use super::roster::Roster;
 use super::shared::Shared;
 use crate::event::Control;
 use crate::types::{GroupId, NodeId, ReplicaId};
@@ -25,16 +26,16 @@ use std::time::Duration;
 const TRACES_TIME: Duration = Duration::from_millis(500);
 
 /// The traces of some groups on the nodes of the cluster.
-pub(super) struct Traces {
+struct Traces {
     /// One trace for each group, from each peer that has responded.
     by_node: BTreeMap<NodeId, Vec<Trace>>,
     /// Whether all peers have responded.
-    pub(super) is_complete: bool,
+    is_complete: bool,
 }
 
 impl Traces {
     /// Returns the traces of the group with the index `at`.
-    pub(super) fn of(&self, at: usize) -> impl Iterator<Item = (NodeId, Trace)> {
+    fn of(&self, at: usize) -> impl Iterator<Item = (NodeId, Trace)> {
         self.by_node.iter().map(move |(node, traces)| (*node, traces[at]))
     }
 }
@@ -54,7 +55,7 @@ impl Shared {
             let groups = Vec::from_iter(self.deleted.take().await);
             let statuses = self.rafts.statuses(&groups).await;
             for (group, status) in groups.into_iter().zip(statuses) {
-                self.destroy(group);
+                self.destroy(group).await;
                 let members = status.into_iter().flat_map(|status| status.membership.nodes);
                 for (_, node) in members.filter(|(_, node)| *node != self.id) {
                     self.notify(node, &Request::Destroy(group));
@@ -64,9 +65,38 @@ impl Shared {
     }
 
     /// Destroys the local replica of a group whose deletion is committed.
-    pub(super) fn destroy(&self, group: GroupId) {
+    pub(super) async fn destroy(&self, group: GroupId) {
+        // The worker deletes the group from the program's database only after the tombstone, and a start does
+        // not open a destroyed group. So the roster must remember the deletion across a crash.
+        if self.databases(group).is_some()
+            && let Err(why) = self
+                .write_roster(move |roster| roster.record_deletion(group))
+                .await
+        {
+            tracing::warn!(
+                group = group.0,
+                why,
+                "a crash could leave a deleted group in the database"
+            );
+        }
         let lowest = ReplicaId(u64::MAX);
         self.intake.order(Control::Remove { group, lowest });
+    }
+
+    /// Deletes the destroyed groups from the program's database again, in case a crash has prevented that.
+    pub(super) async fn complete_deletions(&self) {
+        let mut groups = self.roster.known.lock().deleting.clone();
+        groups.retain(|group| !self.living.lock().contains_key(group));
+        let Some(databases) = groups.first().and_then(|group| self.databases(*group)) else {
+            return;
+        };
+        let complete = move |roster: &Roster| {
+            groups.retain(|group| roster.is_deleted(*group));
+            groups.iter().for_each(|group| databases.delete(*group));
+            roster.forget_deletions(&groups)
+        };
+        // If the roster cannot be written, the next call repeats the deletions.
+        let _ = self.write_roster(complete).await;
     }
 
     /// Destroys the local replicas of `groups` that have missed the deletion of their group.
@@ -94,7 +124,7 @@ impl Shared {
                 .any(|(node, trace)| trace == Trace::Deleted && votes(node));
             let is_last = traces.is_complete && !has(Trace::Replica) && status.leader.is_none();
             if is_same_group || is_last {
-                self.destroy(group);
+                self.destroy(group).await;
             }
         }
     }
@@ -114,7 +144,7 @@ impl Shared {
             // After a removal, the other replicas are on nodes that are down, or that this node does not know yet.
             false
         } else {
-            is_complete || self.is_unused_in_catalog(group).await
+            self.is_unused_in_catalog(group).await.unwrap_or(is_complete)
         }
     }
 

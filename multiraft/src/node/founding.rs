@@ -48,7 +48,7 @@ impl Shared {
     /// Bootstraps `group` with `founders` as its voters, retrying until `timeout`. Returns `false` without
     /// doing anything if this node has or had a replica of the group.
     pub(super) async fn found(
-        &self,
+        self: &Arc<Self>,
         group: GroupId,
         founders: &BTreeSet<NodeId>,
         timeout: Duration,
@@ -66,12 +66,13 @@ impl Shared {
 
     /// Bootstraps `group` on `founders`, which need not include this node, and retries until `timeout`.
     pub(super) async fn found_on(
-        &self,
+        self: &Arc<Self>,
         group: GroupId,
         founders: &BTreeSet<NodeId>,
         timeout: Duration,
     ) -> Result<(), Error> {
         self.check_founders(founders)?;
+        self.claim(group, timeout).await?;
         let mut obstacle = "not all founders responded".to_owned();
         let attempts = async {
             let mut pauses = Pauses::new();

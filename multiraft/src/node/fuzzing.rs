@@ -4,13 +4,14 @@
 use super::adapter::sessions::Session;
 use super::calls::{Goal, Miss, ReplicaReport, Request, Trace, pack, pack_attempt, unpack, unpack_attempt};
 use super::catalog::CatalogCommand;
-use super::codec::{decode, decode_command, encode_plain};
+use super::codec::{Codec, decode, encode_plain};
 use super::database::snapshots::Preamble;
 use super::entry::{self, Sequence, import_entry};
 use super::export_format::{Decoder, Encoder, Head};
 use super::placement::survey::NodeReport;
 use super::roster::{Introduction, Known};
 use super::waits::{WAIT_MAX, pack_with_wait, wait_of};
+use super::write_lists::{ForwardedWrite, Outcomes};
 use super::{Adapter, Context, Error, Machine, framing};
 use crate::machine::StateMachine;
 use crate::parts::{Rows, Visit};
@@ -30,11 +31,17 @@ pub fn call(data: &[u8]) -> bool {
     if let Ok(body) = &reply {
         let _ = decode::<ReplicaReport>(body);
         let _ = decode::<NodeReport>(body);
+        let _ = Outcomes::decode(body);
         let _ = decode::<Vec<Trace>>(body);
     }
     let Ok((request, body)) = unpack::<Request>(&data) else {
         return !matches!(reply, Err(Miss::Failed(Error::Unknown)));
     };
+    if let Some(writes) = ForwardedWrite::decode_all(&body) {
+        let mut list = Vec::new();
+        writes.iter().for_each(|write| write.encode(&mut list));
+        assert_eq!(list, body);
+    }
     let packed = pack(&request, &body);
     let (again, rest) = unpack::<Request>(&packed).expect("a packed call can be unpacked");
     assert_eq!(pack(&again, &rest), packed);
@@ -84,11 +91,11 @@ pub fn roster(data: &[u8]) -> bool {
         let _ = ours.check(NodeId(1), &told);
         return true;
     }
-    if decode_command::<CatalogCommand>(data).is_ok() {
+    if Codec::Named.decode_command::<CatalogCommand>(data).is_ok() {
         return true;
     }
     // The fields of a roster also serve as those of a command.
-    let _ = decode_command::<Known>(data);
+    let _ = Codec::Named.decode_command::<Known>(data);
     let theirs = decode::<Known>(data);
     theirs
         .map(|theirs| theirs.check(NodeId(1), &ours.met[&NodeId(1)]))

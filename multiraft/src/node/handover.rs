@@ -14,6 +14,7 @@
 
 use super::calls::Request;
 use super::codec::decode;
+use super::deadlines::now;
 use super::shared::Shared;
 use crate::limits::ANY_AGE;
 use crate::types::{GroupId, Index, Instant, NodeId, ReplicaId};
@@ -122,6 +123,7 @@ impl Shared {
             return false;
         };
         let (voter, node) = voters[at];
+        self.fitness.lock().handed_over_at = Some(now());
         if self.rafts.of(group).transfer_leadership(voter).await.is_err() {
             return false;
         }

@@ -37,8 +37,10 @@ impl Shared {
     pub(super) async fn keep_up(&self) {
         for round in (1..=INTERVALS_PER_FULL_CHECK).cycle() {
             self.background.after(UPKEEP_INTERVAL).await;
+            self.uncollected.drop_old();
             self.write_roster(Roster::persist_positions).await;
             self.prune_bindings().await;
+            self.complete_deletions().await;
             let mut groups: Vec<GroupId> = self.living.lock().keys().copied().collect();
             if round == INTERVALS_PER_FULL_CHECK {
                 groups.retain(|group| self.tracker.term_as_leader(*group).is_none());

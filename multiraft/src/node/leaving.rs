@@ -27,6 +27,7 @@ impl Shared {
     /// Transfers each group that this node leads to a voter that responds. It makes only one attempt, because the
     /// other nodes may be shutting down too.
     pub(super) async fn leave(self: &Arc<Self>) {
+        self.fitness.lock().is_stopping = true;
         let groups: Vec<GroupId> = self.living.lock().keys().copied().collect();
         let mut transfers = JoinSet::new();
         for group in groups {

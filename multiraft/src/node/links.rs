@@ -1,9 +1,9 @@
 //! Connects the network to the node. It handles incoming traffic, and runs the task that keeps links and
 //! rosters in sync.
 
-use super::calls::{Miss, Request, pack, pack_attempt};
+use super::calls::{Miss, Request, attempt_of, pack, pack_attempt};
 use super::roster::{Known, Roster};
-use super::shared::{Shared, attempt_of};
+use super::shared::Shared;
 use super::signals::Signals;
 use crate::bulk::{BulkReceiver, BulkSink};
 use crate::host::{Intake, simulated};
@@ -189,6 +189,7 @@ impl Shared {
         // Leave out the records that concern only this disk.
         known.bindings.clear();
         known.imported.clear();
+        known.deleting.clear();
         for node in &known.forgotten {
             self.network.remove_peer(*node);
         }

@@ -2,7 +2,7 @@
 //! access to its rows and clock.
 
 use super::Error;
-use super::codec::{decode, encode_state};
+use super::codec::{Codec, decode, encode_state};
 use crate::parts::{Cause, FatalError, FatalHandler, FatalKind, Rows};
 use crate::types::{GroupId, Timestamp};
 use bytes::Bytes;
@@ -43,6 +43,10 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     type Query: Serialize + DeserializeOwned + Send;
     /// The type of the response to a query.
     type Found: Serialize + DeserializeOwned + Send;
+
+    /// The encoding of the commands. Every replica can read both encodings, so a later version may choose the
+    /// other one, provided that it changes no command at the same time.
+    const CODEC: Codec = Codec::Named;
 
     /// Applies a committed command and returns its response. After a restart, the commands since the last
     /// checkpoint are applied again to the state of that checkpoint.

@@ -3,6 +3,7 @@
 //! | topic | source files |
 //! |---|---|
 //! | writing a command | `raft.rs`, `routing.rs`, `search.rs`, `leaders.rs`, `shared.rs`, then `host` and `adapter/` |
+//! | sending a write to another node | `forwarding.rs`, `write_lists.rs`, `forwarded.rs` |
 //! | starting a node | `builder.rs`, `spawning.rs`, `roster.rs`, `links.rs` |
 //! | creating and deleting a group, and changing its members | `founding.rs`, `deleting.rs`, `members.rs` |
 //! | placement | `placement/`, `catalog.rs`, `placer.rs` |
@@ -29,6 +30,8 @@ mod events;
 mod export;
 mod export_format;
 mod force;
+mod forwarded;
+mod forwarding;
 mod founding;
 mod framing;
 #[cfg(feature = "fuzzing")]
@@ -59,13 +62,14 @@ mod stopping;
 mod tests;
 mod unknown_fields;
 mod waits;
+mod write_lists;
 
 pub use crate::parts::{Cause, FatalError, FatalKind};
 pub use adapter::Adapter;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use adapter::jobs::AdapterSlot;
 pub use builder::Builder;
-pub use codec::{decode, encode};
+pub use codec::{Codec, decode, encode};
 pub use database::Database;
 pub use error::{Error, StartError};
 pub use events::{NodeEvent, NodeEvents};

@@ -74,7 +74,7 @@ impl<M: Machine> Raft<M> {
     /// A session costs one log entry at its first write and one when it is dropped, so keep it for many
     /// writes.
     pub fn session(&self) -> Session<M> {
-        Session::start(self.route.clone())
+        Session::start(self.route.clone(), self.check_group().err())
     }
 
     /// Evaluates `query` linearizably, against a state that includes every write that completed before this
@@ -96,6 +96,7 @@ impl<M: Machine> Raft<M> {
     ///
     /// Returns the same errors as [`read`](Self::read).
     pub async fn read_as(&self, query: M::Query, policy: ReadPolicy) -> Result<M::Found, Error> {
+        self.check_group()?;
         let query = Adapter::<M>::query(&query)?;
         if query.len() > BODY_BYTES_MAX {
             return Err(too_large(query.len(), BODY_BYTES_MAX));
@@ -119,6 +120,7 @@ impl<M: Machine> Raft<M> {
     /// machine stays busy until the timeout. Also returns the errors of [`read`](Self::read) for the query
     /// itself.
     pub async fn read_local(&self, query: M::Query) -> Result<M::Found, Error> {
+        self.check_group()?;
         Adapter::<M>::answer(&self.route.read_local(Adapter::<M>::query(&query)?).await?)
     }
 

@@ -85,6 +85,9 @@ pub(super) struct Known {
     /// log.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) imported: BTreeMap<GroupId, u64>,
+    /// The deleted groups that may still be in this node's database.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) deleting: BTreeSet<GroupId>,
 }
 
 /// A node's record of the other nodes, together with the storage that persists it.
@@ -277,6 +280,11 @@ impl Roster {
         others.map(|(node, address)| (*node, address.clone())).collect()
     }
 
+    /// Returns the feature level of `node`, or 0 if it has never connected.
+    pub(super) fn level_of(&self, node: NodeId) -> u16 {
+        self.known.lock().met.get(&node).map_or(0, |met| met.level)
+    }
+
     /// Fails if a known node could not apply the entries of this version's feature level.
     pub(super) fn check_levels(&self) -> Result<(), Error> {
         match self.known.lock().met.iter().find(|(_, met)| met.level < LEVEL) {
@@ -314,6 +322,20 @@ impl Roster {
     pub(super) fn record_import(&self, group: GroupId, index: u64) -> Result<(), String> {
         self.change(|known| known.imported.extend([(group, index)]))
             .map(drop)
+    }
+
+    /// Records durably that `group` must be deleted from the database.
+    pub(super) fn record_deletion(&self, group: GroupId) -> Result<(), String> {
+        self.change(|known| known.deleting.extend([group])).map(drop)
+    }
+
+    /// Removes all records of `groups`, which are no longer in the database.
+    pub(super) fn forget_deletions(&self, groups: &BTreeSet<GroupId>) -> Result<(), String> {
+        let forget = |known: &mut Known| {
+            known.deleting.retain(|group| !groups.contains(group));
+            known.imported.retain(|group, _| !groups.contains(group));
+        };
+        self.change(forget).map(drop)
     }
 
     /// Writes the bindings to the disk, if they have changed.

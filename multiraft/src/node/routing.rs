@@ -11,6 +11,7 @@ use super::deadlines::{deadline, now};
 use super::framing;
 use super::shared::Shared;
 use super::waits::{OVERLOADED, OVERLOADED_RETRY_TIME, pack_with_wait, unless_shed, wait_max};
+use super::write_lists::ForwardedWrite;
 use super::{Error, Machine};
 use crate::host::{Failure, SingleOutcome, result};
 use crate::limits::ANY_AGE;
@@ -77,8 +78,8 @@ impl Route {
 
     /// Replicates a command, which takes effect at most once.
     ///
-    /// The first attempt goes straight to the local worker. On the leader, a write thus needs none of the
-    /// state for routing and retrying.
+    /// The first attempt goes straight to the local worker, and from there to the leader that it names. Most
+    /// writes thus need none of the state for routing and retrying.
     pub(super) async fn write<M: Machine>(&self, payload: Bytes) -> Result<M::Answer, Error> {
         let shared = &*self.shared;
         let began = now();
@@ -103,6 +104,9 @@ impl Route {
                 Some(answer) => return Ok(answer),
                 None => unless_shed(response),
             },
+            Err(Failure::Refused(Refusal::NotLeader(Some(leader)))) => {
+                self.forward(leader, &payload, began).await
+            }
             Err(failure) => Err(Miss::from(failure)),
         };
         let response = match attempt {
@@ -115,6 +119,25 @@ impl Route {
             }
         };
         Adapter::<M>::command_answer(self.group, &response)
+    }
+
+    /// Sends the write that started at `began` to `leader` once.
+    async fn forward(&self, leader: NodeId, payload: &Bytes, began: Instant) -> Attempt {
+        let shared = &*self.shared;
+        let write = ForwardedWrite {
+            group: self.group,
+            wait_max: wait_max(self.timeout, Duration::ZERO),
+            payload: payload.clone(),
+        };
+        let mut outcome = shared.forwarder.forward(leader, write);
+        let deadlines = &shared.signals.deadlines;
+        let usual = self.timeout.min(shared.options.raft.election_timeout_max);
+        if let Some(attempt) = deadlines.until(deadline(began, usual), &mut outcome).await {
+            return attempt;
+        }
+        let late = Box::pin(shared.unless_deposed(self.group, leader, Duration::ZERO, outcome));
+        let attempt = deadlines.until(deadline(began, self.timeout), late).await;
+        attempt.unwrap_or(Err(Error::Unknown.into()))
     }
 
     /// Evaluates a query on the local replica, whatever the age of its state.
@@ -157,7 +180,7 @@ impl Route {
         self.travel(request, body, now(), None).await
     }
 
-    /// Continues a request that started at `began`. `miss` is the local replica's response, if it was asked.
+    /// Continues a request that started at `began`. `miss` is the response to its first attempt, if it had one.
     async fn travel(
         &self,
         request: Request,
@@ -252,6 +275,14 @@ impl RoutedRequest<'_> {
                 .answer(&self.request, &self.body, self.wait_max())
                 .await;
         }
+        if let Request::Write(group) = self.request {
+            let write = ForwardedWrite {
+                group,
+                wait_max: self.wait_max(),
+                payload: self.body.clone(),
+            };
+            return self.shared.forwarder.forward(node, write).await;
+        }
         let call = if self.is_write() {
             pack_with_wait(&self.request, self.wait_max(), &self.body)
         } else {
@@ -329,7 +360,12 @@ impl RoutedRequest<'_> {
     async fn ask_others(&self, miss: Miss, waited: Duration) -> Attempt {
         let shared = self.shared;
         let attempt = match miss {
-            Miss::Leader(leader) => self.ask_leader(leader).await,
+            Miss::Leader(leader) => {
+                let delay = shared.options.raft.election_timeout_max;
+                shared
+                    .unless_deposed(self.group, leader, delay, self.ask(leader))
+                    .await
+            }
             Miss::NoReplica => return self.ask_around().await,
             miss => Err(miss),
         };
@@ -354,31 +390,6 @@ impl RoutedRequest<'_> {
         match self.ask_around().await {
             Err(Miss::NoReplica | Miss::Unreachable(_)) => Err(miss),
             attempt => attempt,
-        }
-    }
-
-    /// Forwards the request to `leader`, and gives up with `Unknown` if the local replica learns of a
-    /// different leader. The network takes seconds to detect a dead node, and the group elects a new leader
-    /// much sooner.
-    async fn ask_leader(&self, leader: NodeId) -> Attempt {
-        let deposed = async {
-            loop {
-                let shared = self.shared;
-                shared
-                    .background
-                    .after(shared.options.raft.election_timeout_max)
-                    .await;
-                let status = shared.status(self.group).await;
-                let now = status.and_then(|status| status.membership.nodes.get(&status.leader?).copied());
-                if now.is_some_and(|now| now != leader) {
-                    return;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            attempt = self.ask(leader) => attempt,
-            () = deposed => Err(Error::Unknown.into()),
         }
     }
 

@@ -4,9 +4,10 @@
 //! The search therefore asks all peers at once with a request that has no effect, and a write goes only to a
 //! node that has just responded.
 
-use super::calls::{Miss, Request, pack};
+use super::Error;
+use super::calls::{Attempt, Miss, Request, attempt_of, pack};
 use super::leaders::FoundReplica;
-use super::shared::{Shared, attempt_of};
+use super::shared::Shared;
 use crate::types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,6 +74,34 @@ impl Shared {
             has_successor = self.is_silent(node)
                 && (self.search(group, patience).await)
                     .is_ok_and(|found| found.is_leader && found.node != node);
+        }
+    }
+
+    /// Awaits the `attempt` that was sent to `leader`, and gives up with `Unknown` if the local replica learns of a
+    /// different leader. The network takes seconds to detect a dead node, and the group elects a new leader
+    /// much sooner. The first check comes after `delay`.
+    pub(super) async fn unless_deposed(
+        &self,
+        group: GroupId,
+        leader: NodeId,
+        mut delay: Duration,
+        attempt: impl Future<Output = Attempt>,
+    ) -> Attempt {
+        let deposed = async {
+            loop {
+                self.background.after(delay).await;
+                delay = self.options.raft.election_timeout_max;
+                let status = self.status(group).await;
+                let now = status.and_then(|status| status.membership.nodes.get(&status.leader?).copied());
+                if now.is_some_and(|now| now != leader) {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            attempt = attempt => attempt,
+            () = deposed => Err(Error::Unknown.into()),
         }
     }
 

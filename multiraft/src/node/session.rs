@@ -8,7 +8,7 @@ use super::adapter::Adapter;
 use super::adapter::sessions::{NO_SESSION, OUT_OF_ORDER};
 use super::batches::IN_DOUBT;
 use super::calls::Request;
-use super::codec::{decode, encode_into};
+use super::codec::decode;
 use super::entry::{
     OPEN_ENTRY, SEQUENCE_BYTES, Sequence, SessionId, close_entry, command_kind, session_term,
 };
@@ -55,11 +55,12 @@ struct Job {
 }
 
 impl<M: Machine> Session<M> {
-    pub(super) fn start(route: Route) -> Session<M> {
+    /// Starts a session, which has already failed if `failure` is set.
+    pub(super) fn start(route: Route, failure: Option<Error>) -> Session<M> {
         let (queue, jobs) = mpsc::unbounded_channel();
         let group = route.group;
         let runtime = route.shared.background.sessions.clone();
-        runtime.spawn(Sender::new(route).run(jobs));
+        runtime.spawn(Sender::new(route, failure).run(jobs));
         Session {
             group,
             queue,
@@ -96,7 +97,9 @@ impl<M: Machine> Session<M> {
         let encode = |command| {
             let start = encoded.len();
             encoded.push(command_kind(M::shrinks(&command)));
-            encode_into(&mut encoded, &command).map(|()| start..encoded.len())
+            M::CODEC
+                .encode_into(&mut encoded, &command)
+                .map(|()| start..encoded.len())
         };
         let payloads: Vec<_> = commands.into_iter().map(encode).collect();
         let count = payloads.len();
@@ -177,7 +180,7 @@ struct Sender {
 }
 
 impl Sender {
-    fn new(route: Route) -> Sender {
+    fn new(route: Route, failure: Option<Error>) -> Sender {
         Sender {
             route,
             id: None,
@@ -186,7 +189,7 @@ impl Sender {
             jobs: VecDeque::new(),
             next: 0,
             in_doubt: 0,
-            failure: None,
+            failure,
         }
     }
 

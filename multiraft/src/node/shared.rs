@@ -6,21 +6,24 @@ use super::adapter::exports::ExportRequests;
 use super::adapter::handovers::HandoverRequests;
 use super::adapter::{Adapter, HostedGroups, PeerList};
 use super::background::Background;
-use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
+use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, attempt_of, pack, pack_attempt, unpack};
 use super::catalog::{Catalog, META};
 use super::codec::encode_plain;
 use super::database::Databases;
 use super::deadlines::now;
 use super::events::Tracker;
+use super::forwarded::{OutcomeQueue, UncollectedOutcomes};
+use super::forwarding::Forwarder;
 use super::leaders::Leaders;
 use super::options::{Options, Placement};
-use super::placer::Placer;
+use super::placer::{NodeFitness, Placer};
 use super::roster::{Known, LEVEL, Roster};
 use super::signals::Signals;
 use super::waits::{unless_shed, wait_of};
+use super::write_lists::ForwardedWrite;
 use crate::host::raft::Rafts;
 use crate::host::{Attachment, Failure, Intake};
-use crate::parts::{CallFault, Cause, OpenNetwork};
+use crate::parts::{Cause, OpenNetwork};
 use crate::types::{GroupId, NodeId, Refusal};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -45,12 +48,15 @@ pub(super) struct Shared {
     pub(super) intake: Intake,
     pub(super) rafts: Rafts,
     pub(super) network: Arc<dyn OpenNetwork>,
+    pub(super) forwarder: Arc<Forwarder>,
+    pub(super) uncollected: UncollectedOutcomes,
     pub(super) roster: Arc<Roster>,
     pub(super) living: HostedGroups,
     pub(super) peers: PeerList,
     pub(super) leaders: Arc<Mutex<Leaders>>,
     pub(super) handovers: Arc<HandoverRequests>,
     pub(super) deleted: Arc<DeletedGroups>,
+    pub(super) fitness: Mutex<NodeFitness>,
     pub(super) tracker: Arc<Tracker>,
     /// The placer of new groups, while this node's scheduler runs.
     pub(super) placer: Mutex<Option<Placer>>,
@@ -205,6 +211,7 @@ impl Shared {
             let wait_max = wait_of(&call);
             match (self.answer(&request, &body, wait_max).await?, request) {
                 (body, _) if body.len() <= BODY_BYTES_MAX => Ok(body),
+                (body, Request::Writes | Request::Collect(_)) => Ok(body),
                 (_, Request::Write(_)) => Err(Error::Unknown.into()),
                 (body, _) => Err(too_large(body.len(), BODY_BYTES_MAX).into()),
             }
@@ -232,6 +239,11 @@ impl Shared {
         let done = match request {
             Request::Write(_) | Request::Read(..) => unreachable!("`answer` serves it"),
             Request::Batch(group) => return self.write_batch(*group, body, wait_max).await,
+            Request::Writes => return self.propose_forwarded(body).await,
+            Request::Collect(token) => {
+                let queue = self.uncollected.take(*token).ok_or(Error::Unknown)?;
+                return Ok(self.uncollected.reply(queue, &self.signals.deadlines).await);
+            }
             Request::Members(group) => return self.members(*group).await,
             Request::Report(group) => return self.report(*group).await,
             Request::Status(group) => return Ok(encode_plain(&self.status(*group).await).into()),
@@ -249,7 +261,7 @@ impl Shared {
             }
             Request::Delete(group) => self.delete(*group).await,
             Request::Destroy(group) => {
-                self.destroy(*group);
+                self.destroy(*group).await;
                 Ok(())
             }
             Request::Change(group, goals) => self.change(*group, goals).await,
@@ -289,12 +301,38 @@ impl Shared {
             .iter()
             .take_while(|payload| self.check_size(payload.len()).is_ok());
         payloads.truncate(1 + fitting.count());
-        let commands = match group {
-            META => Adapter::<Catalog>::check(&mut payloads)?,
-            _ => (self.check)(&mut payloads)?,
-        };
+        let commands = self.decode_commands(group, &mut payloads)?;
         let raft = self.rafts.of(group);
         Ok(raft.write_many_with(payloads, commands, Some(wait_max)).await)
+    }
+
+    fn decode_commands(&self, group: GroupId, payloads: &mut Vec<Bytes>) -> Result<Attachment, Error> {
+        match group {
+            META => Adapter::<Catalog>::check(payloads),
+            _ => (self.check)(payloads),
+        }
+    }
+
+    /// Proposes each valid write of a [`Request::Writes`], and returns the first reply.
+    async fn propose_forwarded(&self, body: &Bytes) -> Attempt {
+        let writes = ForwardedWrite::decode_all(body);
+        let writes = writes.ok_or_else(|| Error::Encoding("the list of writes is malformed".to_owned()))?;
+        let queue = OutcomeQueue::new(writes.len());
+        let mut payloads = Vec::with_capacity(1);
+        for (position, write) in (0..).zip(writes) {
+            let fits = self.check_size(write.payload.len());
+            payloads.push(write.payload);
+            let command = fits.and_then(|()| self.decode_commands(write.group, &mut payloads));
+            let payload = payloads.pop().expect("the first payload always remains");
+            match command {
+                Ok(command) => {
+                    let ticket = queue.ticket(position, command, write.wait_max);
+                    self.intake.propose(write.group, payload, ticket);
+                }
+                Err(error) => queue.push(position, Err(error.into())),
+            }
+        }
+        Ok(self.uncollected.reply(queue, &self.signals.deadlines).await)
     }
 
     /// Returns `true` if this disk has or had state for `group`. There is no gap between the two checks,
@@ -321,15 +359,6 @@ impl Shared {
         let raft = self.rafts.of(group);
         let status = self.within(Duration::MAX, raft.status()).await.flatten();
         status.filter(|status| !status.membership.nodes.is_empty())
-    }
-}
-
-/// Decodes the network's result of a call to `node`.
-pub(super) fn attempt_of(node: NodeId, reply: Result<Bytes, CallFault>) -> Attempt {
-    match reply {
-        Ok(reply) => unpack_attempt(&reply),
-        Err(CallFault::NotSent(why)) => Err(Miss::Unreachable(format!("{node} cannot be reached: {why}"))),
-        Err(_) => Err(Error::Unknown.into()),
     }
 }
 

@@ -9,6 +9,7 @@ mod events;
 mod exports;
 mod failover;
 mod fatal;
+mod forwarding;
 mod lifecycle;
 mod members;
 mod paused;

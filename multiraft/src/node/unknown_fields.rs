@@ -121,7 +121,7 @@ fn below(path: u64, step: impl Hash) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use crate::node::codec::{decode_command, encode};
+    use crate::node::codec::{Codec, encode};
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
     use serde_json::{Value, json};
@@ -155,7 +155,7 @@ mod tests {
 
     /// Returns whether decoding `command` as a `T` fails because of the field `fee`.
     fn has_unknown_fee<T: Serialize + DeserializeOwned>(command: &impl Serialize) -> bool {
-        let error = decode_command::<T>(&encode(command).unwrap()).err();
+        let error = Codec::Named.decode_command::<T>(&encode(command).unwrap()).err();
         error
             .inspect(|error| assert!(error.to_string().contains("unknown field `fee`"), "{error}"))
             .is_some()

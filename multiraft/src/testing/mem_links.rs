@@ -32,6 +32,11 @@ impl MemNetwork {
     pub(crate) fn hold_calls_to(&self, node: NodeId) {
         self.links.lock().held.entry(node).or_default();
     }
+
+    /// Returns the number of calls that all nodes have sent.
+    pub(crate) fn calls(&self) -> u64 {
+        self.links.lock().calls
+    }
 }
 
 impl Network for MemNetwork {
@@ -125,6 +130,7 @@ impl OpenNetwork for Open {
     fn call(&self, to: NodeId, payload: Bytes, answer: Answer) {
         let from = self.0;
         let network = self.1.network().clone();
+        network.links.lock().calls += 1;
         if let Some(held) = network.links.lock().held.get_mut(&to) {
             return held.push(answer);
         }

@@ -29,6 +29,7 @@ pub(super) struct Links {
     pub(super) up: BTreeSet<(NodeId, NodeId)>,
     /// The calls to each silent node, which are never answered.
     pub(super) held: BTreeMap<NodeId, Vec<Answer>>,
+    pub(super) calls: u64,
 }
 
 #[derive(Clone)]

@@ -32,7 +32,11 @@ pub fn wanted(group: GroupId, nodes: usize, replicas: usize) -> usize {
 
 fn rules(replicas: usize) -> Rules {
     let meta = GroupId::META.0;
-    Rules { replicas, meta }
+    Rules {
+        replicas,
+        meta,
+        nodes_min: 0,
+    }
 }
 
 /// A planning state together with the cluster state from which it was built.

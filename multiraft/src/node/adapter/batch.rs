@@ -9,10 +9,10 @@
 //! | a session or another node | taken from its [`DecodedCommands`] | encoded |
 
 use super::hangs::CallCounter;
-use super::sessions::{Admission, NO_SESSION};
+use super::sessions::{Admission, NO_SESSION, OUT_OF_ORDER};
 use super::state::{GroupContext, GroupState, answered, failed};
 use crate::node::Error;
-use crate::node::codec::{check_encodable, decode_command, encode_into, share};
+use crate::node::codec::{Codec, check_encodable, share};
 use crate::node::entry::{Action, Sequence, session_id};
 use crate::node::machine::{ApplyCommand, BatchSource, Context, Machine};
 use crate::types::{Entry, EntryId, Payload, Ticket};
@@ -142,6 +142,10 @@ impl Applier<'_, '_> {
             Action::Sequenced(..) if state.is_importing() => Ok(NO_SESSION),
             Action::Command(command) => self.execute::<M>(None, command, apply),
             Action::Sequenced(sequence, command) => match state.sessions.admit(sequence) {
+                // A refused command does not advance its session, so the next one seems out of order.
+                Admission::Respond(response) if state.is_deleted && response == OUT_OF_ORDER => {
+                    Ok(state.deleted())
+                }
                 Admission::Respond(response) => Ok(response),
                 Admission::AnswerLost => Ok(failed(Error::Unknown)),
                 // A command that was applied before the deletion still gets its answer above.
@@ -184,12 +188,14 @@ impl Applier<'_, '_> {
                     None => attachment::<DecodedCommands<M>>(ticket)
                         .and_then(|all| all.lock()[ticket?.number as usize].take()),
                 };
-                let command = decoded.map_or_else(|| decode_command(command), Ok)?;
+                let command = decoded.map_or_else(|| M::CODEC.decode_command(command), Ok)?;
                 self.state.is_saved = false;
                 let answer = Ok::<_, Error>(apply(command, &mut self.state.context(&mut self.around)));
                 let passed = match &mut exchange {
                     Some(exchange) => check_encodable(&answer).map(|()| exchange.answer = answer.ok()),
-                    None if is_awaited || sequence.is_some() => encode_into(&mut self.encoded, &answer),
+                    None if is_awaited || sequence.is_some() => {
+                        Codec::Named.encode_into(&mut self.encoded, &answer)
+                    }
                     None => Ok(()),
                 };
                 if let Err(why) = &passed {

@@ -17,7 +17,7 @@ mod state;
 
 use super::Error;
 use super::catalog::META;
-use super::codec::{OK_PREFIX, decode, decode_command, encode_bytes};
+use super::codec::{Codec, OK_PREFIX, decode};
 use super::database::Databases;
 use super::entry::{self, Action};
 use super::export_format::Head;
@@ -134,7 +134,7 @@ impl<M: Machine> Adapter<M> {
     ///
     /// Returns [`Error::Encoding`] if the command cannot be encoded.
     pub fn command(command: &M::Command) -> Result<Bytes, Error> {
-        encode_bytes(&[entry::command_kind(M::shrinks(command))], command)
+        M::CODEC.encode_bytes(&[entry::command_kind(M::shrinks(command))], command)
     }
 
     /// Encodes `query` as the payload of a read.
@@ -143,7 +143,7 @@ impl<M: Machine> Adapter<M> {
     ///
     /// Returns [`Error::Encoding`] if the query cannot be encoded.
     pub fn query(query: &M::Query) -> Result<Bytes, Error> {
-        encode_bytes(&[], query)
+        Codec::Named.encode_bytes(&[], query)
     }
 
     /// Decodes a worker's response into a [`Machine::Answer`] or a [`Machine::Found`].
@@ -173,7 +173,9 @@ impl<M: Machine> Adapter<M> {
     /// this program could not apply. Fails if none remains.
     pub(super) fn check(payloads: &mut Vec<Bytes>) -> Result<Attachment, Error> {
         let command = |payload: &Bytes| match Action::parse(payload)? {
-            Action::Command(command) | Action::Sequenced(_, command) => decode_command(command).map(Some),
+            Action::Command(command) | Action::Sequenced(_, command) => {
+                M::CODEC.decode_command(command).map(Some)
+            }
             _ => Ok(None),
         };
         let mut commands = Vec::with_capacity(payloads.len());

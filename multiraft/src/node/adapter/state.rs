@@ -5,7 +5,7 @@
 
 use super::sessions::Sessions;
 use crate::node::Error;
-use crate::node::codec::{encode_bytes, encode_plain};
+use crate::node::codec::{Codec, encode_plain};
 use crate::node::export_format::ExportId;
 use crate::node::machine::Context;
 use crate::parts::{FatalError, FatalHandler, FatalKind, Rows};
@@ -108,7 +108,7 @@ impl GroupState {
 }
 
 pub(super) fn answered<T: Serialize>(answer: &T) -> Result<Bytes, Error> {
-    encode_bytes(&[], &Ok::<_, Error>(answer))
+    Codec::Named.encode_bytes(&[], &Ok::<_, Error>(answer))
 }
 
 pub(super) fn failed(error: Error) -> Bytes {

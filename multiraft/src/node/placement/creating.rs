@@ -6,11 +6,10 @@
 
 use super::{CatalogHandle, of_meta_group, unexpected};
 use crate::node::Error;
-use crate::node::calls::{Attempt, Miss, Request, Trace};
+use crate::node::calls::{Attempt, Miss, Request};
 use crate::node::catalog::{CatalogCommand, CatalogQuery, CatalogReply, META};
 use crate::node::codec::{decode, encode_plain};
 use crate::node::deadlines::now;
-use crate::node::deleting::was_deleted;
 use crate::node::routing::Pauses;
 use crate::node::shared::Shared;
 use crate::types::{GroupId, NodeId};
@@ -28,18 +27,6 @@ impl Shared {
         self.placement()?;
         let catalog = CatalogHandle::new(self, timeout);
         let mut entry = catalog.read(CatalogQuery::Group(group)).await?;
-        if entry == CatalogReply::Unused {
-            // The program may have founded the group itself, so recently that the scheduler has not recorded it.
-            let (traces, _) = self.all_traces(group).await;
-            if traces.contains(&Trace::Deleted) {
-                return Err(was_deleted(group));
-            } else if traces.contains(&Trace::Replica) || traces.contains(&Trace::Removed) {
-                entry = catalog.read(CatalogQuery::Group(group)).await?;
-                if entry == CatalogReply::Unused {
-                    return Ok(());
-                }
-            }
-        }
         let began = now();
         let mut pauses = Pauses::new();
         loop {
@@ -48,7 +35,12 @@ impl Shared {
                 CatalogReply::Creating(founders) => match self.create_replicas(group, founders).await {
                     Ok(()) => return Ok(()),
                     Err(Miss::Later(why)) => why,
-                    Err(Miss::Failed(error)) => return Err(error),
+                    // A founder also has a tombstone if the group was created and has moved on since.
+                    Err(Miss::Failed(error)) => {
+                        let is_confirmed =
+                            catalog.read(CatalogQuery::Group(group)).await? == CatalogReply::Confirmed;
+                        return if is_confirmed { Ok(()) } else { Err(error) };
+                    }
                     Err(other) => format!("{other:?}"),
                 },
                 CatalogReply::Unused => {
@@ -59,6 +51,12 @@ impl Shared {
                         continue;
                     }
                     "a chosen node is being drained".to_owned()
+                }
+                CatalogReply::Uncertain => {
+                    entry = catalog.read(CatalogQuery::Group(group)).await?;
+                    "not all nodes have reported their groups since placement was turned on: start them, or forget \
+                     those that are lost"
+                        .to_owned()
                 }
                 other => return Err(unexpected(other)),
             };
@@ -72,7 +70,9 @@ impl Shared {
     /// Responds to [`Request::Place`].
     pub(in crate::node) async fn place(&self, group: GroupId) -> Attempt {
         self.leading(META).await?;
-        let replicas = self.placement()?.replicas;
+        // Placement may be being turned on, one node after the other.
+        let placement = self.placement().map_err(|why| Miss::Later(why.to_string()))?;
+        let replicas = placement.replicas;
         let mut placer = self.placer.lock();
         let placer = placer.as_mut();
         let placer = placer.ok_or_else(|| Miss::Later("the scheduler is starting".to_owned()))?;
@@ -84,7 +84,7 @@ impl Shared {
         Ok(encode_plain(&placer.place(group).ok_or_else(too_few)?).into())
     }
 
-    /// Asks the `founders` to create their replicas of `group`, and succeeds if a majority has done so. A founder
+    /// Asks the `founders` to create their replicas of `group`, and succeeds if a majority has done so and none has refused. A founder
     /// that is down gets its replica from the leader later.
     ///
     /// A late repetition cannot start a second history. The group has made progress only if a majority of the
@@ -95,10 +95,6 @@ impl Shared {
         let replies = self.ask_nodes(founders, &request, patience).await;
         let has_replica = |node: &&NodeId| replies.get(*node).is_some_and(Result::is_ok);
         let created: Vec<NodeId> = founders.iter().filter(has_replica).copied().collect();
-        if created.len() * 2 > founders.len() {
-            self.ask_to_campaign(created[0], group).await;
-            return Ok(());
-        }
         let mut obstacle = "most of the chosen nodes do not respond".to_owned();
         for reply in replies.into_values() {
             match reply {
@@ -107,6 +103,10 @@ impl Shared {
                 _ => {}
             }
         }
-        Err(Miss::Later(obstacle))
+        if created.len() * 2 <= founders.len() {
+            return Err(Miss::Later(obstacle));
+        }
+        self.ask_to_campaign(created[0], group).await;
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@ use super::CatalogHandle;
 use crate::node::Error;
 use crate::node::catalog::{CatalogCommand, CatalogReply};
 use crate::node::deadlines::now;
+use crate::node::founding::list;
 use crate::node::shared::Shared;
 use crate::types::NodeId;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ impl Shared {
         let began = now();
         let catalog = CatalogHandle::new(self, self.options.timeout);
         self.check_known(node)?;
-        let live = self.survey_replicas().await.zones.into_keys().collect();
+        let live = self.survey_replicas().await.nodes.into_keys().collect();
         if catalog
             .write(&CatalogCommand::Drain { node, live, needed })
             .await?
@@ -45,6 +46,12 @@ impl Shared {
                 _ if remaining > 0 => format!("{node} is still a member of {remaining} groups"),
                 // That node may have the only other replicas of a group.
                 Some(silent) => format!("{silent} has not reported its groups"),
+                // No survey can show a group whose replicas are all down.
+                None if !survey.nodes.contains_key(&node) && survey.down.len() >= needed => format!(
+                    "a group may have all its replicas on {}, which are down: start them, or forget them if their \
+                     data is lost",
+                    list(&survey.down)
+                ),
                 None => return Ok(()),
             };
             if now() - began > self.options.timeout {

@@ -7,10 +7,11 @@
 //! No step is stored. Each makes a complete set of nodes the voters in one joint change, so it is safe even if a
 //! new scheduler has begun another one. At worst it leaves a learner, which a later plan promotes or removes.
 //!
-//! `creating.rs` creates groups, and `draining.rs` empties nodes.
+//! `creating.rs` creates groups, `records.rs` keeps the catalog up to date, and `draining.rs` empties nodes.
 
 mod creating;
 mod draining;
+mod records;
 mod scheduler;
 mod steps;
 pub(super) mod survey;
@@ -39,7 +40,7 @@ impl Shared {
         }
     }
 
-    async fn found_meta_group(&self, placement: &Placement) {
+    async fn found_meta_group(self: &Arc<Self>, placement: &Placement) {
         if !placement.founders.contains(&self.id) {
             return;
         }
@@ -72,13 +73,30 @@ impl Shared {
         self.placement.as_ref().ok_or_else(|| Error::Invalid(why()))
     }
 
-    /// Returns `true` if the catalog shows that no group has the ID `group`.
-    pub(super) async fn is_unused_in_catalog(self: &Arc<Self>, group: GroupId) -> bool {
-        if self.placement.is_none() {
-            return false;
-        }
+    /// Returns whether the catalog shows that no group has the ID `group`, or `None` if it cannot tell.
+    pub(super) async fn is_unused_in_catalog(self: &Arc<Self>, group: GroupId) -> Option<bool> {
+        self.placement.as_ref()?;
         let catalog = CatalogHandle::new(self, self.options.raft.election_timeout_max);
-        catalog.read(CatalogQuery::Group(group)).await == Ok(CatalogReply::Unused)
+        match catalog.read(CatalogQuery::Group(group)).await.ok()? {
+            CatalogReply::Unused => Some(true),
+            CatalogReply::Creating(_) => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Takes the ID of a group that the program is about to found, so that `create` cannot start another group
+    /// with it. Does nothing without placement.
+    pub(super) async fn claim(self: &Arc<Self>, group: GroupId, timeout: Duration) -> Result<(), Error> {
+        if self.placement.is_none() || group == META {
+            return Ok(());
+        }
+        match CatalogHandle::new(self, timeout)
+            .write(&CatalogCommand::Claim(vec![group]))
+            .await?
+        {
+            CatalogReply::Refused => Err(Error::Unavailable(format!("placement is creating {group}"))),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -1,15 +1,15 @@
 //! Runs the rounds of placement while this node leads the meta group.
 
 use super::CatalogHandle;
+use super::records::Records;
 use super::steps::StepRequests;
-use super::survey::ReplicaSurvey;
+use super::survey::{NodeView, ReplicaSurvey};
 use crate::node::Error;
-use crate::node::calls::Miss;
-use crate::node::catalog::{Catalog, CatalogCommand, META};
+use crate::node::catalog::{Catalog, META};
 use crate::node::deadlines::now;
 use crate::node::heartbeats::HEARTBEAT_INTERVAL;
 use crate::node::options::Placement;
-use crate::node::placer::Placer;
+use crate::node::placer::{Impairment, Placer};
 use crate::node::routing::Route;
 use crate::node::shared::Shared;
 use crate::types::{GroupId, NodeId};
@@ -28,16 +28,14 @@ use tokio::task::{AbortHandle, JoinSet};
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
 /// The pause between two looks for a reason to run a round.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
-/// The longest time between two rounds. A round visits every replica, so an idle cluster runs few of them.
-const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// The least ratio between a pause and the computing time of the round before it.
-const PAUSE_FACTOR: u32 = 10;
+/// The longest time between two surveys. A survey visits every replica, so an idle cluster runs few of them.
+const SURVEY_AGE_MAX: Duration = Duration::from_secs(10);
+/// The least ratio between a pause and the time of the round before it.
+const PAUSE_FACTOR: u32 = 4;
 /// The time for which a new scheduler counts no node as lost. Its own node may just have been cut off.
 const GRACE: Duration = Duration::from_secs(3);
 /// The timeout of a step. It doubles with each timeout of the group, so that a snapshot of any size completes.
 const STEP_TIME: Duration = Duration::from_secs(600);
-/// The maximum number of groups in one command for the catalog.
-const CONFIRMED_MAX: usize = 10_000;
 
 /// Runs a scheduler for each term in which this node leads the meta group.
 pub(super) async fn run(shared: &Arc<Shared>, placement: &Placement) {
@@ -69,19 +67,27 @@ struct Scheduler<'a> {
     tasks: JoinSet<(GroupId, Result<(), Error>)>,
     /// The number of timeouts in a row, for each group whose last step has had one.
     timeouts: BTreeMap<GroupId, u32>,
-    /// The groups that the catalog is known to have confirmed.
-    confirmed: BTreeSet<GroupId>,
+    records: Records,
     /// The last known zone of each node.
     zones: BTreeMap<NodeId, String>,
-    /// The time and the inputs of the last round, if it found nothing to do.
-    settled: Option<(Instant, Inputs)>,
+    /// The last round, while the next one can use its survey. The steps that succeed update that survey, so that
+    /// moving thousands of replicas does not need thousands of surveys.
+    last: Option<Round>,
     /// The number of groups that were blocked in the last round.
     blocked: usize,
-    rounds: usize,
+}
+
+struct Round {
+    inputs: Inputs,
+    survey: ReplicaSurvey,
+    surveyed: Instant,
+    /// Whether the round has found nothing to do.
+    is_settled: bool,
 }
 
 struct RunningStep {
     change: Change,
+    requests: StepRequests,
     began: Instant,
     timeout: Duration,
     task: AbortHandle,
@@ -105,38 +111,54 @@ impl<'a> Scheduler<'a> {
             running: BTreeMap::new(),
             tasks: JoinSet::new(),
             timeouts: BTreeMap::new(),
-            confirmed: BTreeSet::new(),
+            records: Records::default(),
             zones: BTreeMap::new(),
-            settled: None,
+            last: None,
             blocked: 0,
-            rounds: 0,
         }
     }
 
     /// Runs a round if one is due, and returns the pause until the next call.
     async fn tick(&mut self) -> Result<Duration, Error> {
-        // A step that ends after this point still counts as running, because the survey may not show its result.
+        // A step that ends after this point still counts as running, because a survey may not show its result.
         self.collect_steps();
         let peers = self.shared.roster.peers().into_keys();
         let inputs = Inputs {
             peers: peers.map(|node| (node, self.liveness(node))).collect(),
             catalog: self.catalog.all().await?,
         };
-        if let Some((time, before)) = &self.settled
-            && *before == inputs
-            && now() - *time < ROUND_INTERVAL_MAX
-        {
-            return Ok(IDLE_PAUSE);
+        let is_current = |round: &Round| round.inputs == inputs && now() - round.surveyed < SURVEY_AGE_MAX;
+        let began = now();
+        let mut round = match self.last.take().filter(is_current) {
+            Some(round) if round.is_settled => {
+                self.last = Some(round);
+                return Ok(IDLE_PAUSE);
+            }
+            Some(round) => round,
+            None => Round {
+                survey: self.shared.survey_replicas().await,
+                surveyed: began,
+                is_settled: false,
+                inputs,
+            },
+        };
+        self.plan(&round.inputs, &round.survey);
+        let has_waited = !round.survey.silent.is_empty();
+        let took = if has_waited { Duration::ZERO } else { now() - began };
+        let is_fresh = round.surveyed == began;
+        if is_fresh {
+            let catalog = &round.inputs.catalog;
+            self.records
+                .update(self.shared, &self.catalog, catalog, &round.survey)
+                .await?;
         }
-        let survey = self.shared.survey_replicas().await;
-        let surveyed = now();
-        self.plan(&inputs, &survey);
-        let computed = now() - surveyed;
-        self.confirm_groups(&inputs.catalog, &survey).await?;
-        let is_settled =
-            self.running.is_empty() && survey.silent.is_empty() && inputs.catalog.creating.is_empty();
-        self.settled = is_settled.then_some((surveyed, inputs));
-        Ok(BUSY_PAUSE.max(computed * PAUSE_FACTOR))
+        let is_busy = !self.running.is_empty();
+        // Only a fresh survey proves that nothing is left to do, or shows the leader of a new group.
+        round.is_settled = is_fresh && !is_busy;
+        if !has_waited && round.inputs.catalog.creating.is_empty() && (is_busy || is_fresh) {
+            self.last = Some(round);
+        }
+        Ok((if is_busy { BUSY_PAUSE } else { IDLE_PAUSE }).max(took * PAUSE_FACTOR))
     }
 
     /// Returns the liveness of a peer according to the heartbeats.
@@ -154,8 +176,11 @@ impl<'a> Scheduler<'a> {
     /// Removes the steps that have ended from `running`.
     fn collect_steps(&mut self) {
         while let Some(ended) = self.tasks.try_join_next() {
-            // A step that was aborted is no longer in `running`.
-            let Ok((group, result)) = ended else { continue };
+            // A step that was aborted is no longer in `running`, and may have left a learner.
+            let Ok((group, result)) = ended else {
+                self.last = None;
+                continue;
+            };
             let Some(step) = self.running.remove(&group) else {
                 continue;
             };
@@ -167,6 +192,13 @@ impl<'a> Scheduler<'a> {
             if let Err(error) = result {
                 tracing::info!(group = group.0, change = ?step.change, %error, "a step of placement has failed");
                 self.history.on_failure(group.0, now());
+                self.last = None;
+            } else if let Some(view) = self
+                .last
+                .as_mut()
+                .and_then(|last| last.survey.groups.get_mut(&group))
+            {
+                step.requests.apply_to(view);
             }
         }
     }
@@ -184,7 +216,9 @@ impl<'a> Scheduler<'a> {
                     .peers
                     .get(&NodeId(node))
                     .is_some_and(|it| *it != Liveness::Live);
-                !has_failed && site.is_some_and(|site| site.state == NodeState::Joined)
+                !has_failed
+                    && site
+                        .is_some_and(|site| site.state == NodeState::Joined && site.fitness != Fitness::Unfit)
             };
             let change = step.change;
             if target.is_none_or(is_able) {
@@ -207,6 +241,7 @@ impl<'a> Scheduler<'a> {
             }
             Decision::Block(..) => {}
         };
+        repair::remove_absent_learners(&mut planning, &mut on_decision);
         let are_begun = repair::repair(&mut planning, &mut on_decision);
         repair::replenish(&mut planning, &mut on_decision);
         // The loads are not known while a node is missing from the survey.
@@ -221,7 +256,7 @@ impl<'a> Scheduler<'a> {
     }
 
     fn planning_state(&mut self, inputs: &Inputs, survey: &ReplicaSurvey) -> PlanningState {
-        for (node, zone) in &survey.zones {
+        for (node, NodeView { zone, .. }) in &survey.nodes {
             match zone {
                 Some(zone) => self.zones.insert(*node, zone.clone()),
                 None => self.zones.remove(node),
@@ -236,7 +271,7 @@ impl<'a> Scheduler<'a> {
             .collect();
         let node = |id: NodeId| {
             let liveness = match inputs.peers.get(&id) {
-                _ if survey.zones.contains_key(&id) => Liveness::Live,
+                _ if survey.nodes.contains_key(&id) => Liveness::Live,
                 Some(Liveness::Lost) => Liveness::Lost,
                 _ => Liveness::Silent,
             };
@@ -256,7 +291,11 @@ impl<'a> Scheduler<'a> {
                 id: id.0,
                 state,
                 liveness,
-                fitness: Fitness::Fit,
+                fitness: match survey.nodes.get(&id).and_then(|node| node.impairment) {
+                    None => Fitness::Fit,
+                    Some(Impairment::Slow) => Fitness::Slow,
+                    Some(Impairment::Stopping) => Fitness::Unfit,
+                },
                 has_required_labels: true,
                 place,
             }
@@ -270,6 +309,7 @@ impl<'a> Scheduler<'a> {
         let rules = Rules {
             replicas: self.placement.replicas,
             meta: META.0,
+            nodes_min: self.placement.replicas,
         };
         PlanningState::new(rules, ids.into_iter().map(node), groups.values().copied())
     }
@@ -328,6 +368,7 @@ impl<'a> Scheduler<'a> {
         let route = Route::new(Arc::clone(self.shared), group).with_timeout(timeout);
         let step = RunningStep {
             change,
+            requests: requests.clone(),
             began: now(),
             timeout,
             task: self
@@ -352,35 +393,5 @@ impl<'a> Scheduler<'a> {
                 "groups need a repair that cannot start"
             );
         }
-    }
-
-    /// Records the groups that have a leader in the catalog, and continues the creation of the others.
-    async fn confirm_groups(&mut self, catalog: &Catalog, survey: &ReplicaSurvey) -> Result<(), Error> {
-        // A leader was elected by a majority of durable replicas, so no crash can undo the creation.
-        let is_led = |group: &GroupId| survey.groups.get(group).is_some_and(|view| view.leader.is_some());
-        let is_new = |group: &GroupId| is_led(group) && !self.confirmed.contains(group);
-        let mut groups: Vec<GroupId> = survey.groups.keys().copied().filter(is_new).collect();
-        // Only one creation is continued in a round, because each may wait for a silent node.
-        let unled: Vec<_> = catalog
-            .creating
-            .iter()
-            .filter(|(group, _)| !is_led(group))
-            .collect();
-        self.rounds += 1;
-        if let Some(at) = self.rounds.checked_rem(unled.len())
-            && let (group, founders) = unled[at]
-            && let Err(Miss::Failed(_)) = self.shared.create_replicas(*group, founders).await
-        {
-            // A founder has a tombstone, so the group has existed. It may have been deleted already.
-            groups.push(*group);
-        }
-        for chunk in groups.chunks(CONFIRMED_MAX) {
-            self.catalog
-                .write(&CatalogCommand::Confirm(chunk.to_vec()))
-                .await?;
-            self.confirmed.extend(chunk);
-        }
-        self.confirmed.retain(|group| survey.groups.contains_key(group));
-        Ok(())
     }
 }

@@ -10,7 +10,7 @@ use multiraft_planner::{Change, PlanningState, Step};
 use std::collections::BTreeSet;
 
 /// The requests that make one change of a group, in their order.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct StepRequests {
     /// The voter that takes over first, so that the removal of the leader needs no election.
     successor: Option<NodeId>,
@@ -50,6 +50,25 @@ impl StepRequests {
             removed_learner: removed_learner.map(NodeId),
             voters: (!keeps_voters).then(|| voters.collect()),
         }
+    }
+
+    /// Updates the group's `view` after the requests have succeeded.
+    pub(super) fn apply_to(&self, view: &mut GroupView) {
+        if let Some(NodeId(node)) = self.removed_learner {
+            view.homes.retain(|home| *home != node);
+            view.learners.retain(|home| *home != node);
+        }
+        if let Some(voters) = &self.voters {
+            view.learners.retain(|home| !voters.contains(&NodeId(*home)));
+            view.homes = voters
+                .iter()
+                .map(|node| node.0)
+                .chain(view.learners.iter().copied())
+                .collect();
+            view.is_joint = false;
+        }
+        let leader = self.successor.map(|node| node.0).or(view.leader);
+        view.leader = leader.filter(|node| view.homes.contains(node));
     }
 
     /// Sends the requests. `route` has the timeout for the change of the voters, which may need a snapshot.

@@ -3,12 +3,14 @@
 use crate::node::calls::{Attempt, Miss, Request};
 use crate::node::catalog::META;
 use crate::node::codec::{decode, encode_plain};
+use crate::node::deadlines::now;
 use crate::node::members::Members;
+use crate::node::placer::Impairment;
 use crate::node::shared::Shared;
 use crate::types::{EntryId, GroupId, NodeId, Term};
 use raft_core::{RoleKind, Status};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The time for which a survey waits for a node that is not known to be down.
@@ -17,8 +19,15 @@ const SURVEY_TIME: Duration = Duration::from_secs(2);
 /// The response to [`Request::Survey`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(in crate::node) struct NodeReport {
-    zone: Option<String>,
+    node: NodeView,
     replicas: BTreeMap<GroupId, GroupView>,
+}
+
+/// A node as it describes itself.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct NodeView {
+    pub(super) zone: Option<String>,
+    pub(super) impairment: Option<Impairment>,
 }
 
 /// A group as one of its replicas sees it. Nodes are named by the numbers that the planner uses.
@@ -73,8 +82,10 @@ impl GroupView {
 /// The combined reports of the nodes.
 #[derive(Default)]
 pub(super) struct ReplicaSurvey {
-    /// The zone of each node that has responded, including this one.
-    pub(super) zones: BTreeMap<NodeId, Option<String>>,
+    /// The nodes that have responded, including this one.
+    pub(super) nodes: BTreeMap<NodeId, NodeView>,
+    /// The nodes that are down, and have connected before.
+    pub(super) down: BTreeSet<NodeId>,
     /// The nodes that have not responded, although they are not known to be down.
     pub(super) silent: Vec<NodeId>,
     pub(super) groups: BTreeMap<GroupId, GroupView>,
@@ -91,10 +102,13 @@ impl Shared {
         let view =
             |(group, status): (GroupId, Option<Status>)| Some((group, GroupView::of(self.id, &status?)));
         let report = NodeReport {
-            zone: self
-                .placement
-                .as_ref()
-                .and_then(|placement| placement.zone.clone()),
+            node: NodeView {
+                zone: self
+                    .placement
+                    .as_ref()
+                    .and_then(|placement| placement.zone.clone()),
+                impairment: self.fitness.lock().impairment(now()),
+            },
             replicas: groups.into_iter().zip(statuses).filter_map(view).collect(),
         };
         Ok(encode_plain(&report).into())
@@ -107,12 +121,17 @@ impl Shared {
         for node in nodes {
             let reply = replies.remove(&node).and_then(Result::ok);
             let Some(report) = reply.and_then(|body| decode::<NodeReport>(&body).ok()) else {
-                survey
-                    .silent
-                    .extend((!self.tracker.is_down(node)).then_some(node));
+                // A node that is only configured, and has never connected, has no replica of any group here.
+                if !self.roster.known.lock().met.contains_key(&node) {
+                    continue;
+                } else if self.tracker.is_down(node) {
+                    survey.down.insert(node);
+                } else {
+                    survey.silent.push(node);
+                }
                 continue;
             };
-            survey.zones.insert(node, report.zone);
+            survey.nodes.insert(node, report.node);
             for (group, view) in report.replicas {
                 let known = survey.groups.get(&group);
                 if !view.homes.is_empty() && known.is_none_or(|known| known.recency() < view.recency()) {

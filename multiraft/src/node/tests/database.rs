@@ -319,3 +319,35 @@ fn a_hung_database_does_not_keep_a_bootstrap_from_timing_out() {
     let founded = disks::in_time(async move { raft.found(ids([1])).await });
     assert!(matches!(founded, Err(Error::Unavailable(_))), "{founded:?}");
 }
+
+#[test]
+fn placement_moves_the_database_and_a_deletion_survives_a_crash() {
+    deterministic(1, async {
+        let network = MemNetwork::new();
+        let sites = [1, 2].map(Site::new);
+        let start = |site: &Site| {
+            let builder = site.builder(&network).placement(Placement::new(1, ids([1])));
+            builder
+                .database(site.numbers.clone(), site.copies.path())
+                .start()
+                .unwrap()
+        };
+        let first = start(&sites[0]);
+        raft(&first).create().await.unwrap();
+        raft(&first).write(7).await.unwrap();
+        let second = start(&sites[1]);
+        first.drain(NodeId(1)).await.unwrap();
+        assert_eq!(raft(&first).read(()).await, Ok(vec![7]));
+
+        let numbers = &sites[1].numbers;
+        raft(&second).delete().await.unwrap();
+        pass(100).await;
+        assert_eq!(*numbers.0.lock(), <[State; 2]>::default());
+        // The node ends as if it had not deleted the state yet.
+        drop(second);
+        numbers.with(|current, _| *current = (9, vec![7])).unwrap();
+        let _second = start(&sites[1]);
+        pass(6000).await;
+        assert_eq!(*numbers.0.lock(), <[State; 2]>::default());
+    });
+}

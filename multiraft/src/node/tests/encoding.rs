@@ -1,7 +1,7 @@
 //! Tests the values that serde cannot read back in their compact form, and commands from a newer program.
 
 use super::*;
-use crate::node::{decode, encode};
+use crate::node::{Codec, decode, encode};
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr};
@@ -120,4 +120,30 @@ fn an_old_node_never_applies_a_command_without_its_new_field() {
         let stopped = tokio::time::timeout(WAIT_TIMEOUT, old.stopped()).await;
         assert!(stopped.unwrap().to_string().contains("unknown field `fee`"));
     });
+}
+
+#[test]
+fn a_compact_command_is_shorter_and_rejects_an_appended_field() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Old {
+        number: u8,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct New {
+        number: u8,
+        #[serde(default)]
+        appended: u8,
+    }
+    let old = Codec::Compact.encode_bytes(&[], &Old { number: 7 }).unwrap();
+    assert_eq!(old, [0x91, 7][..]);
+    let new = New {
+        number: 7,
+        appended: 0,
+    };
+    for codec in [Codec::Named, Codec::Compact] {
+        assert_eq!(codec.decode_command(&old).as_ref(), Ok(&new));
+        assert_eq!(codec.decode_command(&encode(&new).unwrap()).as_ref(), Ok(&new));
+        let longer = Codec::Compact.encode_bytes(&[], &new).unwrap();
+        assert!(codec.decode_command::<Old>(&longer).is_err());
+    }
 }

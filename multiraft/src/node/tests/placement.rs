@@ -225,6 +225,7 @@ fn a_group_is_created_while_one_of_three_nodes_is_down_and_completed_later() {
 fn the_scheduler_completes_a_creation_whose_caller_has_failed() {
     deterministic(0, async {
         let cluster = placed(4, 1).await;
+        pass(2000).await;
         let command = CatalogCommand::Create(GroupId(2), ids([2, 3, 4]).to_vec());
         let route = crate::node::routing::Route::new(cluster.nodes[&1].shared.clone(), META);
         let payload = crate::node::Adapter::<Catalog>::command(&command).unwrap();
@@ -240,7 +241,7 @@ fn the_scheduler_completes_a_creation_whose_caller_has_failed() {
 #[test]
 fn an_id_is_used_only_once() {
     deterministic(0, async {
-        let mut cluster = placed(6, 2).await;
+        let cluster = placed(6, 2).await;
         let raft = cluster.nodes[&6].raft(GROUP);
         raft.write(note("word")).await.unwrap();
         raft.create().await.unwrap();
@@ -253,24 +254,6 @@ fn an_id_is_used_only_once() {
             "at least 1",
         );
         assert_error(cluster.nodes[&6].raft(META).delete().await, "at least 1");
-
-        // A group that the program has founded keeps its ID while all its replicas are down.
-        cluster.placement = Some(placement().dead_after(Duration::MAX));
-        (1..=6).for_each(|id| cluster.start(id));
-        let own = cluster.nodes[&6].raft(GroupId(3));
-        own.create_on(ids([4, 5, 1])).await.unwrap();
-        pass(15_000).await;
-        let voters = own.members().await.unwrap().voters;
-        let survivor = (1..=6).find(|id| !voters.contains(&NodeId(*id))).unwrap();
-        voters.iter().for_each(|node| cluster.stop(node.0));
-        let created = cluster.nodes[&survivor].raft(GroupId(3)).create().await;
-        assert!(matches!(created, Err(Error::Unavailable(_))), "{created:?}");
-        assert!(
-            cluster
-                .nodes
-                .values()
-                .all(|node| !node.groups().contains(&GroupId(3)))
-        );
     });
 }
 
@@ -334,5 +317,112 @@ fn a_running_cluster_can_turn_placement_on() {
             cluster.try_start(5),
             "between 1 and 63 replicas; placement needs between 1 and 64 founders",
         );
+    });
+}
+
+#[test]
+fn no_group_is_created_twice_while_its_only_replica_is_down() {
+    for is_older_than_placement in [false, true] {
+        deterministic(0, async {
+            let mut cluster = Cluster {
+                placement: (!is_older_than_placement).then(placement),
+                ..Cluster::default()
+            };
+            (1..=4).for_each(|id| cluster.start(id));
+            pass(3000).await;
+            cluster.raft(4).found(ids([4])).await.unwrap();
+            cluster.note(4, "first").await;
+            cluster.stop(4);
+            cluster.placement = Some(placement());
+            (1..=3).for_each(|id| cluster.start(id));
+            pass(10_000).await;
+            for result in [cluster.raft(1).create().await, cluster.raft(1).delete().await] {
+                assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+            }
+            cluster.start(4);
+            cluster.raft(1).create().await.unwrap();
+            assert_eq!(
+                cluster.raft(1).read(Some(String::new())).await.unwrap().words,
+                ["first"]
+            );
+        });
+    }
+}
+
+#[test]
+fn a_drain_does_not_end_while_a_node_that_is_down_may_have_the_only_replicas() {
+    deterministic(0, async {
+        let mut cluster = Cluster {
+            placement: Some(Placement::new(1, ids([1, 2, 3]))),
+            ..Cluster::default()
+        };
+        (1..=4).for_each(|id| cluster.start(id));
+        create(&cluster, 1..=8).await;
+        pass(3000).await;
+        cluster.stop(4);
+        pass(5000).await;
+        assert_error(cluster.nodes[&1].drain(NodeId(4)).await, "which are down");
+        cluster.start(4);
+        drain(&cluster.nodes[&1], 4).await;
+        cluster.stop(4);
+        assert_eq!(cluster.nodes[&1].all_groups().await.len(), 8);
+    });
+}
+
+#[test]
+fn a_learner_that_has_died_does_not_block_the_replacement_of_a_voter() {
+    deterministic(0, async {
+        let mut cluster = placed(6, 1).await;
+        let voters = cluster.raft(1).members().await.unwrap().voters;
+        let spare = (1..=6).rfind(|id| !voters.contains(&NodeId(*id))).unwrap();
+        let victim = voters.last().unwrap().0;
+        let asked = voters.first().unwrap().0;
+        cluster.stop(spare);
+        cluster.stop(victim);
+        cluster.raft(asked).add_learner(NodeId(spare)).await.unwrap();
+        pass(20_000).await;
+        let [voters, learners] = cluster.members(asked).await;
+        assert!(
+            voters.len() == 3 && learners.is_empty(),
+            "{voters:?} {learners:?}"
+        );
+        assert!(
+            voters.iter().all(|id| cluster.nodes.contains_key(id)),
+            "{voters:?}"
+        );
+    });
+}
+
+#[test]
+fn a_drained_node_keeps_its_replicas_if_their_target_is_lost() {
+    deterministic(0, async {
+        let mut cluster = placed(3, 2).await;
+        cluster.start(4);
+        let drained =
+            tokio::time::timeout(Duration::from_millis(50), cluster.nodes[&1].drain(NodeId(3))).await;
+        assert!(drained.is_err(), "the drain has only begun");
+        cluster.stop(4);
+        pass(20_000).await;
+        assert_error(cluster.nodes[&1].drain(NodeId(3)).await, "still a member");
+        assert_eq!(cluster.members(1).await, [vec![1, 2, 3], vec![]]);
+    });
+}
+
+#[test]
+fn a_node_that_has_handed_a_slow_group_over_gets_no_leaders() {
+    deterministic(0, async {
+        let cluster = placed(3, 9).await;
+        cluster.nodes[&3].shared.fitness.lock().handed_over_at = Some(crate::node::deadlines::now());
+        pass(11_000).await;
+        for group in 1..=9 {
+            cluster.nodes[&1]
+                .raft(GroupId(group))
+                .transfer_leadership(NodeId(1))
+                .await
+                .unwrap();
+        }
+        pass(60_000).await;
+        let loads = loads(&cluster.nodes[&1].all_groups().await);
+        assert!(loads[&2][1] >= 4 && loads[&3][1] == 0, "{loads:?}");
     });
 }

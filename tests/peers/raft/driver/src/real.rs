@@ -25,9 +25,10 @@ const GET_TOTALS: u8 = 1;
 pub trait Replica: Send + Sync + 'static {
     /// Creates the files in `directory` that must exist before any member starts.
     fn prepare(_directory: &Path) {}
-    /// Bootstraps the group, and returns when this member leads it. All members are already running.
+    /// Bootstraps the group, and returns when the chosen member leads it, which is normally this one.
+    /// All members are already running.
     fn lead(&self) -> impl Future<Output = ()> + Send;
-    /// Returns `true` if this member is the leader.
+    /// Returns `true` if the chosen member is still the leader.
     fn is_leader(&self) -> impl Future<Output = bool> + Send;
     /// Replicates `command`, and returns the state machine's answer.
     fn write(&self, command: Put) -> impl Future<Output = u64> + Send;

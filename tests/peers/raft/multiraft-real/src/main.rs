@@ -23,12 +23,21 @@ struct Arguments {
     /// Run QUIC on the program's runtime, instead of on its own thread.
     #[arg(long)]
     shared: bool,
+    /// Let another node lead, so that every write is forwarded.
+    #[arg(long)]
+    forwarded: bool,
 }
 
 fn main() {
-    let Arguments { plan, layout, shared } = Arguments::parse();
+    let Arguments {
+        plan,
+        layout,
+        shared,
+        forwarded,
+    } = Arguments::parse();
     let options = options(&plan);
-    let start = |member, addresses| Server::start(member, addresses, options, shared);
+    let leader = NodeId(if forwarded { 2 } else { 1 });
+    let start = |member, addresses| Server::start(member, addresses, options, shared, leader);
     bench_driver::run_real(plan, layout, start)
 }
 
@@ -66,12 +75,20 @@ fn options(plan: &Plan) -> Options {
 
 /// The node of this process, and its handle to the only group.
 struct Server {
-    node: Node<State>,
+    _node: Node<State>,
     raft: Raft<State>,
+    /// The node that must lead during the measurement.
+    leader: NodeId,
 }
 
 impl Server {
-    async fn start(member: usize, addresses: Vec<SocketAddr>, options: Options, is_shared: bool) -> Server {
+    async fn start(
+        member: usize,
+        addresses: Vec<SocketAddr>,
+        options: Options,
+        is_shared: bool,
+        leader: NodeId,
+    ) -> Server {
         let id = NodeId(member as u64 + 1);
         let credentials = Credentials::load(".", id).expect("the certificates are valid");
         let runtime = tokio::runtime::Handle::current();
@@ -84,7 +101,11 @@ impl Server {
         let builder = builder.runtime(runtime);
         let node = builder.options(options).start().expect("the node starts");
         let raft = node.raft(GroupId(1));
-        Server { node, raft }
+        Server {
+            _node: node,
+            raft,
+            leader,
+        }
     }
 }
 
@@ -100,12 +121,12 @@ impl Replica for Server {
                 founded => break founded.expect("the group is bootstrapped"),
             }
         }
-        let transfer = self.raft.transfer_leadership(self.node.id());
+        let transfer = self.raft.transfer_leadership(self.leader);
         transfer.await.expect("the leadership is transferred");
     }
 
     async fn is_leader(&self) -> bool {
-        self.raft.members().await.expect("the group has a leader").leader == self.node.id()
+        self.raft.members().await.expect("the group has a leader").leader == self.leader
     }
 
     async fn write(&self, command: Put) -> u64 {

@@ -81,7 +81,6 @@ impl Nodes {
         for group in 0..plan.groups {
             let id = GroupId(group as u64 + 1);
             let leader = &nodes[group % MEMBERS];
-            // The first founder campaigns at once, whereas the others wait for an election timeout.
             let first = nodes[0].raft(id);
             first.found(node_ids()).await.expect("the group is bootstrapped");
             let transfer = first.transfer_leadership(leader.id());
