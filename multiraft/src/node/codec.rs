@@ -4,8 +4,8 @@
 //! variant inserted in the middle of an enum would change the meaning of old commands.
 
 use super::Error;
-use super::inspect::{Forms, inspect};
-use super::unknown_fields::unknown_field;
+use super::inspect::{Forms, inspect, inspect_compact};
+use super::unknown_fields::{is_compact_form, unknown_field};
 use bytes::{Bytes, BytesMut};
 use rmp_serde::{Deserializer, Serializer};
 use serde::Serialize;
@@ -30,18 +30,20 @@ pub enum Codec {
     Named,
     /// Stores only the values of fields, in their order, which saves space and CPU time.
     ///
-    /// Later versions of the program must keep that order, and may only append fields that have a default. No field
-    /// may be skipped depending on its value.
+    /// For as long as a log contains such commands, the program must keep that order, and may only append fields.
+    /// Only the last fields of a struct may be skipped. Do not use it with untagged enums, whose variants serde
+    /// tells apart by the names of their fields.
     Compact,
 }
 
 impl Codec {
     /// Appends the encoding of `command` to `buffer`. After an error, the buffer may end with a part of it.
     pub(super) fn encode_into<T: Serialize>(self, buffer: &mut Vec<u8>, command: &T) -> Result<(), Error> {
-        check_encodable(command)?;
         let written = match self {
-            Codec::Named => rmp_serde::encode::write_named(buffer, command),
-            Codec::Compact => rmp_serde::encode::write(buffer, command),
+            Codec::Named => inspect(command).and_then(|_| rmp_serde::encode::write_named(buffer, command)),
+            Codec::Compact => {
+                inspect_compact(command).and_then(|_| rmp_serde::encode::write(buffer, command))
+            }
         };
         written.map_err(|why| fault::<T>("written", why))
     }
@@ -67,9 +69,8 @@ impl Codec {
     pub(super) fn decode_command<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<T, Error> {
         let command = decode(bytes)?;
         // The decoder itself rejects a surplus value of a compact command.
-        if self == Codec::Named
-            && let Some(field) = unknown_field(bytes, &command)
-        {
+        let is_checked = self == Codec::Compact && is_compact_form(bytes, &command);
+        if !is_checked && let Some(field) = unknown_field(bytes, &command) {
             return Err(fault::<T>("read", format_args!("unknown field `{field}`")));
         }
         Ok(command)

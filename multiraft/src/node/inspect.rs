@@ -18,19 +18,40 @@ pub(super) enum Forms {
     Two,
 }
 
+/// Checks a value whose fields are encoded with their names.
 pub(super) fn inspect<T: Serialize + ?Sized>(value: &T) -> Result<Forms, Error> {
+    inspect_with(value, Fields::Named)
+}
+
+/// Checks a value whose fields are encoded only by their positions.
+pub(super) fn inspect_compact<T: Serialize + ?Sized>(value: &T) -> Result<Forms, Error> {
+    inspect_with(value, Fields::Positional)
+}
+
+fn inspect_with<T: Serialize + ?Sized>(value: &T, fields: Fields) -> Result<Forms, Error> {
     let forms = Cell::new(Forms::One);
     value.serialize(Level {
         depth: 0,
+        fields,
         forms: &forms,
     })?;
     Ok(forms.get())
+}
+
+/// The way in which a decoder identifies the next field of a struct.
+#[derive(Clone, Copy, PartialEq)]
+enum Fields {
+    Named,
+    Positional,
+    /// A field was skipped, so a later one would be decoded in its place.
+    Shifted,
 }
 
 /// A serializer that only checks a value and produces no output.
 #[derive(Clone, Copy)]
 struct Level<'a> {
     depth: usize,
+    fields: Fields,
     forms: &'a Cell<Forms>,
 }
 
@@ -42,7 +63,11 @@ enum Form {
 
 impl Level<'_> {
     fn inner<T: Serialize + ?Sized>(self, value: &T) -> Result<Form, Error> {
-        if self.depth < DEPTH_MAX {
+        if self.fields == Fields::Shifted {
+            Err(Error::custom(
+                "`Codec::Compact` can skip only the last fields of a struct",
+            ))
+        } else if self.depth < DEPTH_MAX {
             value.serialize(Level {
                 depth: self.depth + 1,
                 ..self
@@ -73,13 +98,19 @@ macro_rules! beginnings {
 }
 
 macro_rules! compounds {
-    ($($compound:ident: $($name:ident($($type:ty)?))+;)*) => {$(
+    ($($compound:ident $([$skip:ident])?: $($name:ident($($type:ty)?))+;)*) => {$(
         impl ser::$compound for Level<'_> {
             type Ok = Form;
             type Error = Error;
             $(fn $name<T: Serialize + ?Sized>(&mut self, $(_: $type,)? value: &T) -> Result<(), Error> {
                 self.inner(value).map(drop)
             })+
+            $(fn $skip(&mut self, _: Name) -> Result<(), Error> {
+                if self.fields == Fields::Positional {
+                    self.fields = Fields::Shifted;
+                }
+                Ok(())
+            })?
             fn end(self) -> Result<Form, Error> {
                 Ok(Form::Other)
             }
@@ -145,8 +176,8 @@ compounds! {
     SerializeTuple: serialize_element();
     SerializeTupleStruct: serialize_field();
     SerializeTupleVariant: serialize_field();
-    SerializeStruct: serialize_field(Name);
-    SerializeStructVariant: serialize_field(Name);
+    SerializeStruct [skip_field]: serialize_field(Name);
+    SerializeStructVariant [skip_field]: serialize_field(Name);
 }
 
 #[cfg(test)]

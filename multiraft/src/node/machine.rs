@@ -45,7 +45,7 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     type Found: Serialize + DeserializeOwned + Send;
 
     /// The encoding of the commands. Every replica can read both encodings, so a later version may choose the
-    /// other one, provided that it changes no command at the same time.
+    /// other one.
     const CODEC: Codec = Codec::Named;
 
     /// Applies a committed command and returns its response. After a restart, the commands since the last

@@ -47,6 +47,14 @@ struct Field<'a> {
     rest: [&'a [u8]; 2],
 }
 
+/// Returns `true` if `encoded` has the size and the sum of the compact encoding of `command`.
+pub(super) fn is_compact_form<T: Serialize>(encoded: &[u8], command: &T) -> bool {
+    let [mut theirs, mut ours] = [Tally::default(), Tally::default()];
+    theirs.write_all(encoded).is_ok()
+        && rmp_serde::encode::write(&mut ours, command).is_ok()
+        && ours == theirs
+}
+
 /// Returns the name of a field of `encoded` that was ignored when `command` was decoded from it.
 pub(super) fn unknown_field<'a, T: Serialize + DeserializeOwned>(
     encoded: &'a [u8],

@@ -145,5 +145,25 @@ fn a_compact_command_is_shorter_and_rejects_an_appended_field() {
         assert_eq!(codec.decode_command(&encode(&new).unwrap()).as_ref(), Ok(&new));
         let longer = Codec::Compact.encode_bytes(&[], &new).unwrap();
         assert!(codec.decode_command::<Old>(&longer).is_err());
+        assert_error(
+            codec.decode_command::<Old>(&encode(&new).unwrap()),
+            "unknown field",
+        );
     }
+}
+
+#[test]
+fn a_compact_command_may_skip_only_its_last_fields() {
+    #[derive(Serialize)]
+    struct Sparse {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        first: Option<u8>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        second: Option<u8>,
+    }
+    let encode = |codec: Codec, first, second| {
+        codec.encode_bytes(&[], &[Sparse { first, second }, Sparse { first, second }])
+    };
+    assert!(encode(Codec::Compact, Some(1), None).is_ok() && encode(Codec::Named, None, Some(2)).is_ok());
+    assert_error(encode(Codec::Compact, None, Some(2)), "only the last fields");
 }
