@@ -7,7 +7,6 @@
 //! 3. A replica that has missed all that, for example because its node was down, learns of the deletion from
 //!    those tombstones.
 
-use super::Error;
 use super::adapter::Adapter;
 use super::calls::{Attempt, Miss, Request, Trace};
 use super::catalog::{Catalog, META};
@@ -209,9 +208,4 @@ impl Shared {
         let complete = move || traces.into_iter().map(on_disk).collect();
         self.background.blocking(complete).await
     }
-}
-
-/// Returns the error for an attempt to create a group with the ID of a deleted one.
-pub(super) fn was_deleted(group: GroupId) -> Error {
-    Error::Invalid(format!("{group} was deleted, and its ID cannot be used again"))
 }

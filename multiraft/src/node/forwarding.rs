@@ -4,7 +4,7 @@
 //! waits for a task, which runs when the writers that are ready have had their turn.
 //!
 //! The reply holds the outcomes that were ready together. If others remain, it has a token with which the sender
-//! collects them (`forwarded.rs`). A slow group or a large answer therefore delays no other write.
+//! collects them (`forwarded.rs`). A slow group therefore delays the other writes of its call only briefly.
 
 use super::Error;
 use super::calls::{Attempt, Miss, Request, attempt_of, pack};
@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -25,6 +26,8 @@ use tokio::sync::oneshot;
 const LARGE_BYTES: usize = 16 << 10;
 /// The most writes in one call. With `LARGE_BYTES`, this keeps the call below the size limit of the network.
 const WRITES_MAX: usize = 512;
+/// The pause before a request for the remaining outcomes is sent again.
+const COLLECT_PAUSE: Duration = Duration::from_millis(10);
 /// The feature level from which a node knows [`Request::Writes`].
 const WRITES_LEVEL: u16 = 2;
 
@@ -118,7 +121,7 @@ impl Forwarder {
                 write.encode(&mut body);
                 callers.push(Some(caller));
             }
-            self.call(self.begin_call(node), (&Request::Writes, &body), callers);
+            self.send_together(node, &body, callers);
         }
         waiting.for_each(|(write, caller)| self.send_alone(node, &write, caller));
     }
@@ -140,38 +143,66 @@ impl Forwarder {
         self.network.call(node, call, Box::new(answer));
     }
 
-    /// Sends the writes of `callers`, or a request for their remaining outcomes. A caller that is dropped
-    /// without an outcome reports `Unknown`.
-    fn call(&self, in_flight: CallInFlight, (request, body): (&Request, &[u8]), mut callers: Callers) {
-        let node = in_flight.node;
-        let is_first = matches!(request, Request::Writes);
-        let answer = move |reply| {
-            let reply = match attempt_of(node, reply) {
-                Ok(reply) => reply,
-                // Only the failure of the first call shows that the writes have had no effect.
-                Err(miss) if is_first => return fail_all(callers, &miss),
-                Err(_) => return,
-            };
-            let Some(Outcomes { outcomes, token }) = Outcomes::decode(&reply) else {
-                return;
-            };
-            let remaining = token.map(|token| (token, in_flight));
-            for (position, outcome) in outcomes {
-                if let Some(caller) = callers.get_mut(position as usize).and_then(Option::take) {
-                    drop(caller.send(outcome));
+    /// Sends the writes of `callers`. A caller that is dropped without an outcome reports `Unknown`.
+    fn send_together(self: &Arc<Self>, node: NodeId, body: &[u8], mut callers: Callers) {
+        let in_flight = self.begin_call(node);
+        let answer = move |reply| match attempt_of(node, reply).map(|reply| Outcomes::decode(&reply)) {
+            Ok(Some(Outcomes {
+                outcomes,
+                token: None,
+            })) => {
+                drop(in_flight);
+                deliver(outcomes, &mut callers);
+            }
+            Ok(Some(Outcomes {
+                outcomes,
+                token: Some(token),
+            })) => {
+                deliver(outcomes, &mut callers);
+                if let Some(forwarder) = in_flight.forwarder.upgrade() {
+                    let runtime = forwarder.runtime.clone();
+                    runtime.spawn(async move { forwarder.collect(in_flight, token, callers).await });
                 }
             }
-            if let Some((token, in_flight)) = remaining
-                && let Some(forwarder) = in_flight.forwarder.upgrade()
-            {
-                // The network's callback must not call the network, which may hold a lock.
-                let runtime = forwarder.runtime.clone();
-                runtime.spawn(
-                    async move { forwarder.call(in_flight, (&Request::Collect(token), &[]), callers) },
-                );
-            }
+            Ok(None) => {}
+            Err(miss) => fail_all(callers, &miss),
         };
-        self.network.call(node, pack(request, body), Box::new(answer));
+        self.network
+            .call(node, pack(&Request::Writes, body), Box::new(answer));
+    }
+
+    /// Fetches the remaining outcomes for as long as a caller waits. The writes may have taken effect, so no
+    /// failure of these calls is passed on.
+    async fn collect(&self, in_flight: CallInFlight, mut token: u64, mut callers: Callers) {
+        let node = in_flight.node;
+        while callers.iter().flatten().any(|caller| !caller.is_closed()) {
+            let (sender, reply) = oneshot::channel();
+            let answer = Box::new(|reply| drop(sender.send(reply)));
+            self.network
+                .call(node, pack(&Request::Collect(token), &[]), answer);
+            let Ok(reply) = reply.await else { return };
+            match attempt_of(node, reply).map(|reply| Outcomes::decode(&reply)) {
+                Ok(Some(Outcomes {
+                    outcomes,
+                    token: next,
+                })) => {
+                    deliver(outcomes, &mut callers);
+                    let Some(next) = next else { return };
+                    token = next;
+                }
+                // pace: The call was not sent, for example because the link is full, and the node keeps the outcomes.
+                Err(Miss::Unreachable(_)) => tokio::time::sleep(COLLECT_PAUSE).await,
+                Ok(None) | Err(_) => return,
+            }
+        }
+    }
+}
+
+fn deliver(outcomes: Vec<(u32, Attempt)>, callers: &mut Callers) {
+    for (position, outcome) in outcomes {
+        if let Some(caller) = callers.get_mut(position as usize).and_then(Option::take) {
+            drop(caller.send(outcome));
+        }
     }
 }
 

@@ -22,7 +22,6 @@ use super::Error;
 use super::calls::{Attempt, Miss, Request};
 use super::codec::{decode, encode_plain};
 use super::deadlines::now;
-use super::deleting::was_deleted;
 use super::roster::Roster;
 use super::routing::Pauses;
 use super::shared::Shared;
@@ -72,7 +71,6 @@ impl Shared {
         timeout: Duration,
     ) -> Result<(), Error> {
         self.check_founders(founders)?;
-        self.claim(group, timeout).await?;
         let mut obstacle = "not all founders responded".to_owned();
         let attempts = async {
             let mut pauses = Pauses::new();
@@ -151,7 +149,7 @@ impl Shared {
         2 * replies.into_values().filter(has_groups).count() > peers.len()
     }
 
-    async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
+    async fn try_to_found(self: &Arc<Self>, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
         let began = now();
         let nothing = Bytes::new();
         if !self.collect_promises(group, founders).await? {
@@ -160,6 +158,8 @@ impl Shared {
             }
             return Ok(());
         }
+        // The ID is claimed only now, so that a list with a wrong or stopped node leaves it unused.
+        self.claim(group).await?;
         let bind = Request::Bind(group, founders.clone());
         let check_time = || {
             if now() - began > PROMISE_TIME / 2 {
@@ -213,7 +213,9 @@ impl Shared {
         let id = self.id;
         let roster = Arc::clone(&self.roster);
         if self.background.blocking(move || roster.is_deleted(group)).await {
-            return Err(was_deleted(group));
+            return Err(Error::Invalid(format!(
+                "{group} was deleted, and its ID cannot be used again"
+            )));
         }
         let bound = self.roster.bindings.lock().get(&group).cloned();
         if let Some(others) = bound.filter(|others| others != founders) {

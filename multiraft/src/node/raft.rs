@@ -4,7 +4,6 @@ use super::adapter::Adapter;
 use super::calls::{BODY_BYTES_MAX, Goal, Request};
 use super::catalog::META;
 use super::codec::decode;
-use super::deleting::was_deleted;
 use super::force::Forced;
 use super::members::{Members, Removed};
 use super::routing::Route;
@@ -206,7 +205,9 @@ impl<M: Machine> Raft<M> {
     async fn await_creation(&self, created: Result<(), Error>) -> Result<(), Error> {
         created?;
         match self.members().await {
-            Err(Error::NoSuchGroup(group)) => Err(was_deleted(group)),
+            Err(Error::NoSuchGroup(group)) => Err(Error::Invalid(format!(
+                "the ID {group} is taken: its group was deleted, or a failed call of `found` or `create_on` must be repeated"
+            ))),
             members => members.map(drop),
         }
     }
@@ -214,7 +215,7 @@ impl<M: Machine> Raft<M> {
     /// Deletes the group with all its data, on all nodes. Its ID cannot be used again.
     ///
     /// Once this returns, no command takes effect, and requests fail with [`Error::NoSuchGroup`]. A member that
-    /// is down deletes its data within seconds of its return. The call does nothing if the group does not exist.
+    /// is down deletes its data within a minute of its return. The call does nothing if the group does not exist.
     ///
     /// # Errors
     ///

@@ -30,10 +30,17 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// instead.
 const LAST_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 
+const LEADER_CHANGING: &str = "the leader is changing";
 const NO_RESPONSE: &str =
     "no response: is a majority of the voters up, or is a disk or the state machine slow?";
 /// In a program whose panics cannot be caught, the retries of one query could end a majority of the nodes.
 const READ_NOT_REPEATED: &str = "the leader failed during the read, possibly because the query panicked";
+
+/// Returns `true` if a write that has `waited` for this long must not be sent again. If its `timeout` interrupted
+/// that attempt, a definite refusal would become `Unknown`.
+fn is_too_late(timeout: Duration, waited: Duration) -> bool {
+    waited + LAST_ATTEMPT_TIME.min(timeout / 4) > timeout
+}
 
 /// Exponential backoff between attempts. It holds the next delay, which doubles up to `PAUSE_MAX`.
 pub(super) struct Pauses(Duration);
@@ -111,6 +118,9 @@ impl Route {
         };
         let response = match attempt {
             Ok(response) => response,
+            Err(Miss::Leader(_) | Miss::NoReplica) if is_too_late(self.timeout, now() - began) => {
+                return Err(shared.timed_out(LEADER_CHANGING.to_owned()));
+            }
             Err(miss) => {
                 let request = Request::Write(self.group);
                 Box::pin(self.travel(request, payload, began, Some(miss)))
@@ -124,19 +134,24 @@ impl Route {
     /// Sends the write that started at `began` to `leader` once.
     async fn forward(&self, leader: NodeId, payload: &Bytes, began: Instant) -> Attempt {
         let shared = &*self.shared;
+        let sent = now();
+        if is_too_late(self.timeout, sent - began) {
+            return Err(Miss::Leader(leader));
+        }
         let write = ForwardedWrite {
             group: self.group,
-            wait_max: wait_max(self.timeout, Duration::ZERO),
+            wait_max: wait_max(self.timeout, sent - began),
             payload: payload.clone(),
         };
         let mut outcome = shared.forwarder.forward(leader, write);
         let deadlines = &shared.signals.deadlines;
-        let usual = self.timeout.min(shared.options.raft.election_timeout_max);
-        if let Some(attempt) = deadlines.until(deadline(began, usual), &mut outcome).await {
+        let end = deadline(began, self.timeout);
+        let usual_end = end.min(deadline(sent, shared.options.raft.election_timeout_max));
+        if let Some(attempt) = deadlines.until(usual_end, &mut outcome).await {
             return attempt;
         }
         let late = Box::pin(shared.unless_deposed(self.group, leader, Duration::ZERO, outcome));
-        let attempt = deadlines.until(deadline(began, self.timeout), late).await;
+        let attempt = deadlines.until(end, late).await;
         attempt.unwrap_or(Err(Error::Unknown.into()))
     }
 
@@ -318,10 +333,12 @@ impl RoutedRequest<'_> {
                 }
                 Err(Miss::Failed(error)) => return Err(error),
                 Err(Miss::Later(why) | Miss::Unreachable(why)) => why.into(),
-                Err(Miss::Leader(_)) => "the leader is changing".into(),
-                Err(Miss::NoReplica) => {
-                    format!("no node that was asked has {}: was it founded?", self.group).into()
-                }
+                Err(Miss::Leader(_)) => LEADER_CHANGING.into(),
+                Err(Miss::NoReplica) => format!(
+                    "no node that was asked has {}: is it being created or deleted?",
+                    self.group
+                )
+                .into(),
             };
             if is_repeatable || progress.obstacle != OVERLOADED {
                 shed_since = None;
@@ -330,9 +347,7 @@ impl RoutedRequest<'_> {
             }
             Box::pin(pauses.wait(self.shared)).await?;
             waited = now() - began;
-            // Do not retry a write shortly before the timeout. If the timeout interrupted that attempt, a
-            // definite refusal would become `Unknown`.
-            if is_write && waited + LAST_ATTEMPT_TIME.min(self.timeout / 4) > self.timeout {
+            if is_write && is_too_late(self.timeout, waited) {
                 return Err(Error::Unavailable(progress.obstacle.to_string()));
             }
         }

@@ -2,11 +2,12 @@
 
 use super::CatalogHandle;
 use crate::node::Error;
-use crate::node::catalog::{CatalogCommand, CatalogReply};
+use crate::node::catalog::{CatalogCommand, CatalogReply, META};
 use crate::node::deadlines::now;
 use crate::node::founding::list;
 use crate::node::shared::Shared;
-use crate::types::NodeId;
+use crate::types::{GroupId, NodeId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,12 +39,14 @@ impl Shared {
             let survey = self.survey_replicas().await;
             let coming = catalog
                 .creating
-                .values()
-                .filter(|founders| founders.contains(&node));
-            let members = survey.groups.values().filter(|view| view.has_member(node));
-            let remaining = members.count().max(coming.count());
+                .iter()
+                .filter(|(_, founders)| founders.contains(&node));
+            let hosted = survey.groups.iter().filter(|(_, view)| view.has_member(node));
+            let remaining = BTreeSet::from_iter(coming.map(|(id, _)| *id).chain(hosted.map(|(id, _)| *id)));
             let obstacle = match survey.silent.first() {
-                _ if remaining > 0 => format!("{node} is still a member of {remaining} groups"),
+                _ if !remaining.is_empty() => {
+                    describe_remaining(node, &remaining, &(&survey.down - &catalog.drained))
+                }
                 // That node may have the only other replicas of a group.
                 Some(silent) => format!("{silent} has not reported its groups"),
                 // No survey can show a group whose replicas are all down.
@@ -64,7 +67,27 @@ impl Shared {
     pub(in crate::node) async fn undrain(self: &Arc<Self>, node: NodeId) -> Result<(), Error> {
         self.placement()?;
         self.check_known(node)?;
+        if let Some(rejection) = self.roster.banned(node) {
+            return Err(Error::Invalid(rejection.words));
+        }
         let catalog = CatalogHandle::new(self, self.options.timeout);
         catalog.write(&CatalogCommand::Undrain(node)).await.map(drop)
     }
+}
+
+/// Describes the groups that still have a replica on `node`, and the nodes that are `down` and may delay them.
+fn describe_remaining(node: NodeId, groups: &BTreeSet<GroupId>, down: &BTreeSet<NodeId>) -> String {
+    let groups = match groups.first() {
+        Some(&META) if groups.len() == 1 => "the meta group".to_owned(),
+        Some(group) if groups.len() == 1 => group.to_string(),
+        _ => format!("{} groups", groups.len()),
+    };
+    let text = format!("{node} is still a member of {groups}");
+    if down.is_empty() {
+        return text;
+    }
+    format!(
+        "{text}; a group may wait for the nodes that are down ({}): start or drain them",
+        list(down)
+    )
 }

@@ -18,7 +18,7 @@ pub(super) mod survey;
 
 use super::Error;
 use super::adapter::Adapter;
-use super::calls::Request;
+use super::calls::{Miss, Request};
 use super::catalog::{Catalog, CatalogCommand, CatalogQuery, CatalogReply, META};
 use super::options::Placement;
 use super::routing::Route;
@@ -86,16 +86,16 @@ impl Shared {
 
     /// Takes the ID of a group that the program is about to found, so that `create` cannot start another group
     /// with it. Does nothing without placement.
-    pub(super) async fn claim(self: &Arc<Self>, group: GroupId, timeout: Duration) -> Result<(), Error> {
+    pub(super) async fn claim(self: &Arc<Self>, group: GroupId) -> Result<(), Miss> {
         if self.placement.is_none() || group == META {
             return Ok(());
         }
-        match CatalogHandle::new(self, timeout)
-            .write(&CatalogCommand::Claim(vec![group]))
-            .await?
-        {
-            CatalogReply::Refused => Err(Error::Unavailable(format!("placement is creating {group}"))),
-            _ => Ok(()),
+        let catalog = CatalogHandle::new(self, self.options.timeout / 2);
+        match catalog.write(&CatalogCommand::Claim(vec![group])).await {
+            Ok(CatalogReply::Refused) => Err(Miss::Later(format!("placement is creating {group}"))),
+            Ok(_) => Ok(()),
+            Err(Error::Unavailable(why)) => Err(Miss::Later(why)),
+            Err(error) => Err(error.into()),
         }
     }
 }

@@ -142,10 +142,10 @@ impl<'a> Scheduler<'a> {
                 inputs,
             },
         };
-        self.plan(&round.inputs, &round.survey);
+        let is_fresh = round.surveyed == began;
+        self.plan(&round.inputs, &round.survey, is_fresh);
         let has_waited = !round.survey.silent.is_empty();
         let took = if has_waited { Duration::ZERO } else { now() - began };
-        let is_fresh = round.surveyed == began;
         if is_fresh {
             let catalog = &round.inputs.catalog;
             self.records
@@ -182,6 +182,7 @@ impl<'a> Scheduler<'a> {
                 continue;
             };
             let Some(step) = self.running.remove(&group) else {
+                self.last = None;
                 continue;
             };
             if result.is_err() && now() - step.began >= step.timeout {
@@ -204,7 +205,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Starts the next steps, and leaves the resulting loads for the placing of new groups.
-    fn plan(&mut self, inputs: &Inputs, survey: &ReplicaSurvey) {
+    fn plan(&mut self, inputs: &Inputs, survey: &ReplicaSurvey, is_fresh: bool) {
         self.history.forget_old(now());
         let mut planning = self.planning_state(inputs, survey);
         // A step whose target has failed or is drained would otherwise block its group until the timeout.
@@ -249,7 +250,10 @@ impl<'a> Scheduler<'a> {
             if are_begun {
                 balance::replicas(&mut planning, &mut on_decision);
             }
-            balance::leaders(&mut planning, &mut on_decision);
+            // Leaders also change without a step, and a node may have begun to stop since an older survey.
+            if is_fresh {
+                balance::leaders(&mut planning, &mut on_decision);
+            }
         }
         self.report_blocked(&blocked);
         *self.shared.placer.lock() = Some(Placer::new(planning));
@@ -273,6 +277,8 @@ impl<'a> Scheduler<'a> {
             let liveness = match inputs.peers.get(&id) {
                 _ if survey.nodes.contains_key(&id) => Liveness::Live,
                 Some(Liveness::Lost) => Liveness::Lost,
+                // No group should wait for the return of a replica that will be removed anyway.
+                Some(Liveness::Silent) if inputs.catalog.drained.contains(&id) => Liveness::Lost,
                 _ => Liveness::Silent,
             };
             let state = match liveness {

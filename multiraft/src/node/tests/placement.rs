@@ -426,3 +426,33 @@ fn a_node_that_has_handed_a_slow_group_over_gets_no_leaders() {
         assert!(loads[&2][1] >= 4 && loads[&3][1] == 0, "{loads:?}");
     });
 }
+
+#[test]
+fn a_drain_that_waits_for_another_node_names_it_and_ends_when_that_is_drained_too() {
+    deterministic(0, async {
+        let mut cluster = placed(5, 3).await;
+        cluster.placement = Some(placement().dead_after(Duration::MAX));
+        (1..=5).for_each(|id| cluster.start(id));
+        pass(10_000).await;
+        cluster.stop(3);
+        pass(5000).await;
+        let node = &cluster.nodes[&5];
+        assert_error(
+            node.drain(NodeId(2)).await,
+            "the meta group; a group may wait for the nodes that are down (n3)",
+        );
+        node.drain(NodeId(3)).await.unwrap();
+        node.drain(NodeId(2)).await.unwrap();
+    });
+}
+
+#[test]
+fn a_list_with_a_wrong_node_leaves_the_id_unused() {
+    deterministic(0, async {
+        let cluster = placed(3, 1).await;
+        let raft = cluster.nodes[&1].raft(GroupId(2));
+        assert_error(raft.create_on(ids([1, 2, 9])).await, "n9");
+        pass(10_000).await;
+        raft.create().await.unwrap();
+    });
+}
