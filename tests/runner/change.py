@@ -84,8 +84,8 @@ def _install_and_lint(run: Run) -> None:
     if run.has_tools("the lints of scripts", "lint"):
         run.check("the lints of scripts", ["tests/lint/run"], aside=True)
     if run.has_tools("the patches of the seeded bugs", "git"):
-        # Only a stage builds the seeded bugs of the kill tests, but their patches must always apply.
-        patches = ["tests/mutants/kill-test.patch", "tests/mutants/library-kill-test.patch"]
+        # Only the stages build these seeded bugs, but their patches must always apply.
+        patches = [f"tests/mutants/{name}.patch" for name in ("kill-test", "library-kill-test", "library-tests")]
         run.check("the patches of the seeded bugs", ["git", "apply", "--check", *patches], aside=True)
     run.check("the tests of tests/run", ["python3", "-B", "tests/runner/test_runner.py"], aside=True)
 

@@ -121,6 +121,10 @@ def _kill(run: Run, half: int) -> None:
     run.check("kill test", command, {"FLOTILLA_TESTS_BINARY": builds.shipped(run)})
 
 
+def _library_mutants(run: Run) -> None:
+    run.check("the seeded bugs of the library's tests", ["tests/mutants/library-tests"])
+
+
 def _mutants(run: Run, part: int) -> None:
     run.check("the seeded bugs of the kill tests", ["tests/mutants/run", "--part", part], run.toolchain.variables)
 
@@ -153,6 +157,7 @@ _ALL = [
     Stage("crash", "compute", f"{CRASH_IMAGES:,} images of the crash proof", _crash),
     Stage("library", "library", "the doc tests, and ten minutes of the library's kill test", _library, tools=["openssl"]),
     Stage("guide", "library", "the project of the library's guide, each library's package, and its public items", _guide),
+    Stage("mutants-library", "library", "the seeded bugs of the library's deterministic tests", _library_mutants),
     Stage("macos", "library", "a check that the workspace compiles for macOS", _macos, tools=["macos"]),
     Stage("release", "release", "the build and the installation of the README", _release),
     _area("cluster", "operation, faults and old data, on the release build", CLUSTER, TEST_TOOLS),
