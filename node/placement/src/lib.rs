@@ -30,6 +30,7 @@
 //! | [`relief`] | Decides whether a follower could take a part of a busy range. |
 //! | [`mod@plan`] | Chooses the next repairs and rebalancing steps. |
 //! | `planning` | Translates the cluster state for `multiraft_planner`, which the library's placement uses too. |
+//! | `replica_count` | The number of replicas that a group should have. |
 //! | `merge` | Chooses small, idle ranges to merge. |
 //! | [`planner`] | Runs one round of the scheduler, with backoff and cleanup. |
 //! | [`steps`] | Turns an operation into Raft membership changes. |
@@ -60,6 +61,7 @@ pub mod planner;
 mod planning;
 pub mod redundancy;
 pub mod relief;
+mod replica_count;
 pub mod steps;
 pub mod succession;
 #[cfg(any(test, feature = "testing"))]
@@ -71,7 +73,7 @@ pub use cluster_state::{ClusterState, Health, Node, Range};
 pub use explain::{explain_node, explain_range};
 pub use forecast::forecast;
 pub use plan::{Blocked, Plan, plan};
-pub use planning::wanted;
+pub use replica_count::wanted;
 
 #[cfg(test)]
 mod properties;

@@ -2,13 +2,12 @@
 //! the ranges.
 
 use crate::cluster_state::{ClusterState, Health, Node, Rest};
+use crate::replica_count::rules;
 use flotilla_meta::limits::{NODES_MAX, REPLICAS_MAX, SPREAD_MAX};
 use flotilla_meta::{NodeState, OperationKind, Planned, Settings};
-use multiraft::{GroupId, NodeId};
+use multiraft::NodeId;
 use multiraft_planner::score::{self, Place};
-use multiraft_planner::{
-    self as planner, Backoff, Change, Fitness, Group, Liveness, PlanningState, Rules, Step,
-};
+use multiraft_planner::{self as planner, Backoff, Change, Fitness, Group, Liveness, PlanningState, Step};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
@@ -23,21 +22,6 @@ static UNKNOWN: Node = Node {
     unfit: String::new(),
     labels: BTreeMap::new(),
 };
-
-/// Returns the number of replicas that `group` should have if `nodes` nodes can hold one and the placement
-/// rules ask for `replicas`.
-pub fn wanted(group: GroupId, nodes: usize, replicas: usize) -> usize {
-    rules(replicas).wanted(group.0, nodes)
-}
-
-fn rules(replicas: usize) -> Rules {
-    let meta = GroupId::META.0;
-    Rules {
-        replicas,
-        meta,
-        nodes_min: 0,
-    }
-}
 
 /// A planning state together with the cluster state from which it was built.
 #[derive(Clone, Copy)]
