@@ -151,6 +151,7 @@ fn a_group_counts_as_missing_only_if_all_nodes_respond() {
             Err(Error::NoSuchGroup(OTHER))
         );
         raft.create_on(ids([5])).await.unwrap();
+        pass(11_000).await; // Until the promises expire, they show the other nodes that the group may exist.
         cluster.stop(5);
         let read = raft.read(None).await;
         assert!(matches!(read, Err(Error::Unavailable(_))), "{read:?}");
