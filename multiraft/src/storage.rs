@@ -291,7 +291,7 @@ pub trait RaftStorage {
     fn is_settled(&self, group: GroupId) -> bool;
     /// Returns `true` if `group` may continue on another worker now. If it returns `false`, the worker
     /// requests a checkpoint and asks again. Called only if
-    /// [`can_relocate`](crate::StateMachine::can_relocate) is `true`.
+    /// [`relocations`](crate::StateMachine::relocations) returns the machine.
     ///
     /// The store must make the batches of all workers durable in the order of their submission. The last
     /// checkpoint for which this worker froze its state must be complete for all workers. That checkpoint or

@@ -80,11 +80,11 @@ impl Query {
         timestamp: Timestamp,
         unapplied: Option<Unapplied<'_>>,
     ) -> Result<Option<Queried>, LoadId> {
-        if self.rounds == LOAD_ROUNDS_MAX {
+        let Some(machine) = machine.loads().filter(|_| self.rounds < LOAD_ROUNDS_MAX) else {
             return Ok(unapplied
                 .is_none()
                 .then(|| machine.query(group, &self.query, timestamp)));
-        }
+        };
         let queried = match unapplied {
             None => machine.try_query(group, &self.query, timestamp).map(Some),
             Some(unapplied) => machine

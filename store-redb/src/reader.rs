@@ -33,7 +33,7 @@ const DELETED_KEYS_MAX: u64 = 256;
 /// A handle through which any thread can read those rows of one worker that are in memory.
 ///
 /// The reader sees each write at once, even in the middle of an entry. The caller must therefore check that the
-/// group has not changed during the read, which `StateMachine::set_lease` reports.
+/// group has not changed during the read, which `LeasedReads::set_lease` reports.
 #[derive(Clone)]
 pub struct RowReader {
     engine: Arc<Engine>,

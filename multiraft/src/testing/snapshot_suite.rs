@@ -162,7 +162,9 @@ fn receive<'h, H: SnapshotHarness>(harness: &'h mut H, traces: [&Trace; 2], piec
 
     let descriptor = run.harness.descriptor(group);
     assert!(
-        run.machine().claim(group, &descriptor),
+        run.machine()
+            .splits()
+            .is_none_or(|machine| machine.claim(group, &descriptor)),
         "a group's own snapshot fits"
     );
     let install = Install {

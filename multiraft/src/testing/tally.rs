@@ -2,7 +2,7 @@
 //! applied entries.
 
 use super::mem_disk::MemDisk;
-use crate::machine::{Queried, SplitChild, StateMachine};
+use crate::machine::{LeasedReads, Loads, Quarantine, Queried, SplitChild, Splits, StateMachine};
 use crate::storage::CutId;
 use crate::types::{Entry, EntryId, GroupId, Membership, NodeId, Payload, ReplicaId, Timestamp};
 use bytes::Bytes;
@@ -164,13 +164,86 @@ impl StateMachine for Tally {
         }
     }
 
-    fn set_lease(&mut self, group: GroupId, lease: Option<Lease>) {
-        match lease {
-            Some(lease) => self.leases.insert(group, lease),
-            None => self.leases.remove(&group),
-        };
+    #[cfg(test)]
+    fn may_defer(&self, _group: GroupId, command: &[u8]) -> bool {
+        self.cache.defers && !self.may_split(command)
     }
 
+    fn query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Queried {
+        let sum = &self.groups[&group];
+        match &query[..] {
+            b"clock" if sum.clock < timestamp => Queried::AdvanceClock,
+            b"clock" => Queried::Answer(Tally::add(sum.clock.0)),
+            _ => Queried::Answer(Tally::add(sum.sum)),
+        }
+    }
+
+    fn clock(&self, group: GroupId) -> Timestamp {
+        self.groups[&group].clock
+    }
+
+    fn freeze(&mut self, cut: CutId) {
+        for (group, sum) in &self.groups {
+            self.disk.stage_state(cut, *group, sum.encode());
+        }
+    }
+
+    fn descriptor(&self, _group: GroupId) -> Bytes {
+        Bytes::new()
+    }
+
+    fn may_create(&self, _group: GroupId, _descriptor: &Bytes) -> bool {
+        !self.is_closed
+    }
+
+    fn possible_hosts(&self, _group: GroupId, _replica: ReplicaId) -> Vec<NodeId> {
+        self.hosts.clone()
+    }
+
+    fn forget(&mut self, group: GroupId) {
+        self.groups.remove(&group);
+        self.inherited.remove(&group);
+    }
+
+    fn open(&mut self, group: GroupId, _descriptor: &Bytes, applied: EntryId) {
+        let inherited = self.inherited.remove(&group).unwrap_or_default();
+        let sum = match self.disk.state(group) {
+            Some(state) => Sum::decode(&state),
+            None => Sum { applied, ..inherited },
+        };
+        assert_eq!(
+            sum.applied, applied,
+            "{group}: the state is not the one the row speaks of"
+        );
+        let before = self.groups.insert(group, sum);
+        assert!(before.is_none(), "{group} is opened twice");
+    }
+
+    fn install(&mut self, group: GroupId, _descriptor: &Bytes, snapshot: EntryId) {
+        let state = self.disk.state(group).expect("what is installed is on the disk");
+        let sum = Sum::decode(&state);
+        assert_eq!(sum.applied, snapshot, "{group}: another snapshot's state");
+        self.groups.insert(group, sum);
+    }
+
+    fn loads(&mut self) -> Option<&mut dyn Loads> {
+        Some(self)
+    }
+
+    fn splits(&mut self) -> Option<&mut dyn Splits> {
+        Some(self)
+    }
+
+    fn leased_reads(&mut self) -> Option<&mut dyn LeasedReads> {
+        Some(self)
+    }
+
+    fn quarantine(&mut self) -> Option<&mut dyn Quarantine> {
+        Some(self)
+    }
+}
+
+impl Loads for Tally {
     #[cfg(test)]
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let is_cached = |entry: &&Entry| match &entry.payload {
@@ -242,7 +315,9 @@ impl StateMachine for Tally {
     fn take_loaded(&mut self) -> Vec<crate::LoadId> {
         std::mem::take(&mut self.cache.ahead)
     }
+}
 
+impl Splits for Tally {
     fn split_off(&mut self) -> Vec<SplitChild> {
         std::mem::take(&mut self.split_off)
     }
@@ -251,50 +326,25 @@ impl StateMachine for Tally {
         command.starts_with(SPLITS)
     }
 
-    #[cfg(test)]
-    fn may_defer(&self, _group: GroupId, command: &[u8]) -> bool {
-        self.cache.defers && !self.may_split(command)
-    }
-
     fn discard_child(&mut self, child: GroupId) {
         self.inherited.remove(&child);
-    }
-
-    fn query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Queried {
-        let sum = &self.groups[&group];
-        match &query[..] {
-            b"clock" if sum.clock < timestamp => Queried::AdvanceClock,
-            b"clock" => Queried::Answer(Tally::add(sum.clock.0)),
-            _ => Queried::Answer(Tally::add(sum.sum)),
-        }
-    }
-
-    fn clock(&self, group: GroupId) -> Timestamp {
-        self.groups[&group].clock
-    }
-
-    fn freeze(&mut self, cut: CutId) {
-        for (group, sum) in &self.groups {
-            self.disk.stage_state(cut, *group, sum.encode());
-        }
-    }
-
-    fn descriptor(&self, _group: GroupId) -> Bytes {
-        Bytes::new()
-    }
-
-    fn may_create(&self, _group: GroupId, _descriptor: &Bytes) -> bool {
-        !self.is_closed
     }
 
     fn may_write_tombstone(&self, _group: GroupId) -> bool {
         !self.is_closed
     }
+}
 
-    fn possible_hosts(&self, _group: GroupId, _replica: ReplicaId) -> Vec<NodeId> {
-        self.hosts.clone()
+impl LeasedReads for Tally {
+    fn set_lease(&mut self, group: GroupId, lease: Option<Lease>) {
+        match lease {
+            Some(lease) => self.leases.insert(group, lease),
+            None => self.leases.remove(&group),
+        };
     }
+}
 
+impl Quarantine for Tally {
     fn bar(&mut self, group: GroupId, applied: EntryId) {
         let sum = self.groups.get_mut(&group).expect("opened before it is barred");
         assert_eq!(sum.applied, applied, "{group}: barred at another position");
@@ -303,32 +353,6 @@ impl StateMachine for Tally {
 
     fn is_barred(&self, group: GroupId) -> bool {
         self.groups[&group].is_barred
-    }
-
-    fn forget(&mut self, group: GroupId) {
-        self.groups.remove(&group);
-        self.inherited.remove(&group);
-    }
-
-    fn open(&mut self, group: GroupId, _descriptor: &Bytes, applied: EntryId) {
-        let inherited = self.inherited.remove(&group).unwrap_or_default();
-        let sum = match self.disk.state(group) {
-            Some(state) => Sum::decode(&state),
-            None => Sum { applied, ..inherited },
-        };
-        assert_eq!(
-            sum.applied, applied,
-            "{group}: the state is not the one the row speaks of"
-        );
-        let before = self.groups.insert(group, sum);
-        assert!(before.is_none(), "{group} is opened twice");
-    }
-
-    fn install(&mut self, group: GroupId, _descriptor: &Bytes, snapshot: EntryId) {
-        let state = self.disk.state(group).expect("what is installed is on the disk");
-        let sum = Sum::decode(&state);
-        assert_eq!(sum.applied, snapshot, "{group}: another snapshot's state");
-        self.groups.insert(group, sum);
     }
 }
 

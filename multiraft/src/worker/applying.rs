@@ -4,22 +4,22 @@
 //!
 //! * **Batches.** A group's entries are prepared and applied in batches of at most [`BATCH_ENTRIES_MAX`], so
 //!   that the rows of a batch fit into the state machine's cache together. Long entries make shorter batches.
-//! * **Cached rows.** [`StateMachine::try_apply`] applies a batch up to the first entry that misses the cache.
-//! * **Loads.** [`StateMachine::prepare`] starts the reads that the rest of the batch needs. If it reports a
+//! * **Cached rows.** `Loads::try_apply` applies a batch up to the first entry that misses the cache.
+//! * **Loads.** `Loads::prepare` starts the reads that the rest of the batch needs. If it reports a
 //!   load, that rest goes back to its replica until the load has completed, and other groups continue. The
 //!   next round covers only that same batch, so newer entries cannot starve it. A read that needs a load
 //!   waits in its group's `Waiters` in the same way. Loads may complete in any order
-//!   ([`StateMachine::take_loaded`]), so a slow one delays only the batch or the reads that need it.
+//!   (`Loads::take_loaded`), so a slow one delays only the batch or the reads that need it.
 //! * **A cache that is too small.** After [`LOAD_ROUNDS_MAX`] rounds, the batch is applied without further
 //!   loads, one entry at a time and within the time limit of each turn. A batch that needed many rounds also
 //!   makes the group's next batches smaller.
 //! * **Overtaking.** While a group's entries wait for a load, its reads do not wait for those that cannot
-//!   change their answers ([`StateMachine::try_query_ahead`]).
+//!   change their answers (`Loads::try_query_ahead`).
 //! * **Prefetching.** A group that needed a load recently also prepares its entries when it appends them, so
 //!   that the loads overlap with replication. A group whose rows are all in memory does not pay for that.
 //!   Entries more than one batch beyond the applied state are not prefetched, because their rows could be
 //!   evicted before they are used.
-//! * **Long entries.** A batch ends where [`StateMachine::applicable`] says. If it is empty, the entries go back to
+//! * **Long entries.** A batch ends where `Loads::applicable` says. If it is empty, the entries go back to
 //!   their replica until the machine resumes the group.
 //! * **Backlog.** A leader's unapplied entries are bounded by the limit on pending proposals. A follower with
 //!   a slow disk stops accepting appends at `UNAPPLIED_BYTES_MAX`.
@@ -31,7 +31,7 @@
 //!   followers. Both queues still share the loads, which start in the order of their IDs.
 //!
 //! A worker checks its time only between batches. A state machine whose entries can hold much work therefore
-//! ends a batch early, in [`StateMachine::apply_prefix`].
+//! ends a batch early, in `Loads::apply_prefix`.
 
 use super::clock::Clock;
 use super::{Reach, Worker, touch};
@@ -201,7 +201,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         loop {
             let group = &mut self.groups[&id];
             let batch = group.batch(committed);
-            let batch = &batch[..self.machine.applicable(id, batch)];
+            let batch = match self.machine.loads() {
+                Some(machine) => &batch[..machine.applicable(id, batch)],
+                None => batch,
+            };
             if batch.is_empty() {
                 group.upkeep.loads.is_held = true;
                 return take_back(touch(&mut self.busy, id, group));
@@ -210,8 +213,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let load = apply_batch(&mut self.machine, id, batch, group.loads().rounds, results);
             let entries = &batch[..results.len()];
             if !entries.is_empty() {
-                let children = self.machine.split_off();
-                born.extend(children.into_iter().map(|child| (id, child)));
+                if let Some(machine) = self.machine.splits() {
+                    born.extend(machine.split_off().into_iter().map(|child| (id, child)));
+                }
                 let mut results = std::mem::take(results);
                 self.on_applied(id, entries, results.drain(..));
                 self.applying.results = results;
@@ -262,13 +266,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     fn prefetch(&mut self) {
         for (id, entries) in self.applying.appended.drain(..) {
-            let Some(group) = self.groups.get_mut(&id) else {
+            let Some((group, machine)) = self.groups.get_mut(&id).zip(self.machine.loads()) else {
                 continue;
             };
             let horizon = Index(group.applied.index.0 + u64::from(group.loads().batch_entries()));
             let prepared = match entries.partition_point(|entry| entry.id.index <= horizon) {
                 0 => Ok(()),
-                near => self.machine.prepare(id, &entries[..near]),
+                near => machine.prepare(id, &entries[..near]),
             };
             match prepared {
                 Err(_) => group.upkeep.loads.prefetches = PREFETCHED_WRITES,
@@ -286,7 +290,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Marks the groups that no longer wait for the state machine as having work.
     pub(super) fn resume_applying(&mut self) {
-        for id in self.machine.take_resumed() {
+        let Some(machine) = self.machine.loads() else {
+            return;
+        };
+        for id in machine.take_resumed() {
             if let Some(group) = self.groups.get_mut(&id) {
                 let was_held = std::mem::take(&mut group.upkeep.loads.is_held);
                 let replica = touch(&mut self.busy, id, group);
@@ -300,11 +307,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Marks the groups whose disk loads have completed as having work.
     fn resume_loaded(&mut self) {
-        if self.applying.waiting.is_empty() {
+        let Some(machine) = self.machine.loads().filter(|_| !self.applying.waiting.is_empty()) else {
             return;
-        }
-        let loaded = self.machine.loaded();
-        for load in self.machine.take_loaded() {
+        };
+        let loaded = machine.loaded();
+        for load in machine.take_loaded() {
             self.resume_waiting(load..=load);
         }
         self.resume_waiting(LoadId(0)..=loaded);
@@ -336,7 +343,9 @@ fn apply_batch(
     rounds: u8,
     answers: &mut Vec<Bytes>,
 ) -> Option<LoadId> {
-    if rounds < LOAD_ROUNDS_MAX {
+    if rounds < LOAD_ROUNDS_MAX
+        && let Some(machine) = machine.loads()
+    {
         let load = machine.apply_prefix(group, batch, answers).err();
         assert!(
             load.is_some() || !answers.is_empty(),

@@ -6,7 +6,7 @@
 //! * **X1, silence.** To its peers, a quarantined replica looks as if its node were down. It responds to
 //!   nothing, so it does not vote, acknowledge entries or serve reads. Its pending requests are answered at
 //!   once.
-//! * **X2, persistence.** The quarantine is recorded in the state itself ([`StateMachine::bar`]). The worker
+//! * **X2, persistence.** The quarantine is recorded in the state itself (`Quarantine::bar`). The worker
 //!   requests a checkpoint at once, which makes that record durable together with the applied index. A crash
 //!   before the checkpoint loses the record, and the next comparison finds the same difference again.
 //! * **X3, removal.** The quarantine lasts until the replica is removed from its group. A member that has
@@ -36,7 +36,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         let barred = self.drop_group(id).expect("the group was just looked up");
         self.wake_followers(barred.replica());
-        self.machine.bar(id, barred.applied);
+        if let Some(machine) = self.machine.quarantine() {
+            machine.bar(id, barred.applied);
+        }
         let row = Some(barred.row(id, self.machine.descriptor(id)));
         let replica = barred.id;
         let horizon = barred.horizon();

@@ -1,4 +1,4 @@
-//! Reports to the state machine when other threads may read a group's state ([`StateMachine::set_lease`]).
+//! Reports to the state machine when other threads may read a group's state ([`LeasedReads::set_lease`]).
 //!
 //! The worker reviews a group's lease twice in each visit:
 //!
@@ -15,6 +15,8 @@
 //! Just before the first review, the worker publishes the replica's term ([`Terms`]).
 
 use crate::group::Group;
+#[cfg(doc)]
+use crate::machine::LeasedReads;
 use crate::machine::StateMachine;
 use crate::terms::Terms;
 use crate::types::{Entry, GroupId, Payload};
@@ -38,6 +40,9 @@ pub(super) fn review(machine: &mut impl StateMachine, id: GroupId, group: &mut G
     if is_stopped || !group.replica().is_leader() {
         return withdraw(machine, id, group);
     }
+    let Some(machine) = machine.leased_reads() else {
+        return;
+    };
     let mut reported = group.lease.take().unwrap_or_default();
     let has_changed = group.replica().refresh_lease(&mut reported.last);
     match has_changed.zip(reported.last.as_ref()) {
@@ -51,7 +56,9 @@ pub(super) fn review(machine: &mut impl StateMachine, id: GroupId, group: &mut G
 
 /// Withdraws the lease of a group that does not lead on this worker, if it has one.
 pub(super) fn withdraw(machine: &mut impl StateMachine, id: GroupId, group: &mut Group) {
-    if group.lease.take().is_some_and(|reported| reported.is_valid) {
+    if group.lease.take().is_some_and(|reported| reported.is_valid)
+        && let Some(machine) = machine.leased_reads()
+    {
         machine.set_lease(id, None);
     }
 }

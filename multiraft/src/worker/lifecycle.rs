@@ -44,7 +44,7 @@
 //! * **R7, tombstones.** A tombstone is durable before `Absent` is sent, before the state machine deletes the
 //!   state, and before a newer replica is created. A node's disk therefore never holds two replicas of one
 //!   group. Only the worker that hosts a replica writes its tombstone. For a replica that was never created,
-//!   a worker needs permission ([`StateMachine::may_write_tombstone`]), because a split may be creating it on
+//!   a worker needs permission (`Splits::may_write_tombstone`), because a split may be creating it on
 //!   another worker.
 //! * **R8, leaders notify removed replicas.** The leader sends `Gone` to a removed replica at growing
 //!   intervals, until its node responds with `Absent` or [`GONE_ASKS_MAX`] notices have been sent. Every
@@ -515,7 +515,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if !self.storage.is_settled(group) {
             return self.storage.want_checkpoint();
         }
-        if self.resident(group).is_none() && !self.machine.may_write_tombstone(group) {
+        if self.resident(group).is_none()
+            && let Some(machine) = self.machine.splits()
+            && !machine.may_write_tombstone(group)
+        {
             return; // Another worker is responsible for the replica. The sender will repeat its notice.
         }
         let mut row = None;

@@ -51,7 +51,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     ) {
         self.machine
             .open(id, descriptor, entry_id_at(&restored, restored.applied));
-        if self.machine.is_barred(id) {
+        if self
+            .machine
+            .quarantine()
+            .is_some_and(|machine| machine.is_barred(id))
+        {
             self.keep_barred(id, replica, &restored);
         } else {
             self.add_replica(id, replica, restored, expected);

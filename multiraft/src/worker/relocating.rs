@@ -30,7 +30,7 @@
 use super::{Clock, Worker, touch};
 use crate::group::{Group, SubmittedWrite};
 use crate::limits::{APPLY_TIME_SOFT, RELOCATION_INTERVAL, RELOCATIONS_PER_TURN_MAX};
-use crate::machine::{LoadId, StateMachine};
+use crate::machine::{LoadId, Relocations, StateMachine};
 use crate::network::RaftNetwork;
 use crate::relocation::Relocation;
 use crate::storage::{BatchId, GroupWrite, RaftStorage};
@@ -70,13 +70,18 @@ impl Strays {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
+    fn relocations(&mut self) -> &mut dyn Relocations {
+        let relocations = self.machine.relocations();
+        relocations.expect("`spread` has checked that the machine supports relocations")
+    }
+
     /// Makes the worker release the groups whose ID modulo `workers` is not `number`, the index of this
-    /// worker. Does nothing unless the state machine [supports that](StateMachine::can_relocate).
+    /// worker. Does nothing unless the state machine [supports that](StateMachine::relocations).
     ///
     /// The host must then call [`take_relocations`](Self::take_relocations) after every turn, and must give
     /// all workers the same clock.
     pub fn spread(&mut self, number: usize, workers: usize) {
-        if workers > 1 && self.machine.can_relocate() {
+        if workers > 1 && self.machine.relocations().is_some() {
             self.strays.position = Some((number as u64, workers as u64));
             for id in self.groups.keys() {
                 self.strays.on_started(*id, self.moment.now);
@@ -154,10 +159,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         self.requests.waiting -= group.waiters.count();
         self.requests.waiting_bytes -= group.released_bytes() + group.waiters.bytes();
+        let state = self.relocations().release(id);
         self.strays.released.push(Relocation {
             id,
             group,
-            state: self.machine.release(id),
+            state,
             last_read: self.ids.read,
             nodes: self.liveness.nodes.clone(),
         });
@@ -189,7 +195,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             last_read,
             nodes,
         } = arrival;
-        self.machine.adopt(id, state);
+        self.relocations().adopt(id, state);
         self.ids.read = self.ids.read.max(last_read);
         self.ids.epoch += 1;
         group.epoch = ReplicaEpoch(self.ids.epoch);

@@ -60,7 +60,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let checked = self.check_offer(offer.node, offer.address, offer.snapshot);
         let group = offer.address.group;
         let verdict = checked.and_then(|()| {
-            if self.machine.fits(group, &offer.descriptor) {
+            let splits = self.machine.splits();
+            if splits.is_none_or(|machine| machine.fits(group, &offer.descriptor)) {
                 Ok(offer.snapshot.index)
             } else {
                 Err(OVERLAPS.to_owned())
@@ -82,7 +83,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let now = self.moment.now;
         let checked = self.check_offer(node, address, head.snapshot);
         let decided = checked.and_then(|()| {
-            if self.machine.claim(address.group, &head.descriptor) {
+            let splits = self.machine.splits();
+            if splits.is_none_or(|machine| machine.claim(address.group, &head.descriptor)) {
                 Ok(())
             } else {
                 Err(OVERLAPS.to_owned())

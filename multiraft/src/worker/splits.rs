@@ -18,7 +18,7 @@
 //! * **B4, the worker decides.** The state machine makes a child's state before the worker decides whether
 //!   the child is created. The store cannot make that decision, because it learns of a snapshot, a tombstone
 //!   or a newer replica of the child only when they are durable. So if the worker does not create the child,
-//!   it has the state discarded ([`StateMachine::discard_child`]). Otherwise the next checkpoint would hold a
+//!   it has the state discarded ([`Splits::discard_child`]). Otherwise the next checkpoint would hold a
 //!   state that belongs to no replica.
 //! * **B5, the voters apply the split before they leave.** A child starts with the voters that its parent had
 //!   at the split, and elects a leader only if one of them has its state. A voter that is removed before it
@@ -28,7 +28,7 @@
 
 use super::{Worker, touch};
 use crate::group::ChildCampaigns;
-use crate::machine::{SplitChild, StateMachine};
+use crate::machine::{SplitChild, Splits, StateMachine};
 use crate::network::RaftNetwork;
 use crate::storage::{Birth, RaftStorage, RestoredGroup, Split};
 use crate::types::{Entry, GroupId, HardState, Payload, ReplicaId};
@@ -59,22 +59,21 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// Returns `true` if this worker leads `group` and has not applied a split that is in its log (B5).
-    pub(super) fn has_proposed_split(&self, group: GroupId) -> bool {
-        let replica = self.groups.get(&group).map(|found| found.replica());
-        replica
-            .is_some_and(|replica| replica.is_leader() && replica.unapplied().any(|entry| self.splits(entry)))
+    pub(super) fn has_proposed_split(&mut self, group: GroupId) -> bool {
+        let Some((found, machine)) = self.groups.get(&group).zip(self.machine.splits()) else {
+            return false;
+        };
+        let replica = found.replica();
+        replica.is_leader() && replica.unapplied().any(|entry| may_split(machine, entry))
     }
 
     /// Returns `true` if the replica of `group` has not applied a split that it knows to be committed (B5).
-    pub(super) fn has_committed_split(&self, group: GroupId) -> bool {
-        self.groups.get(&group).is_some_and(|found| {
-            let mut committed = found.replica().committed_after(found.applied.index);
-            committed.any(|entry| self.splits(entry))
-        })
-    }
-
-    fn splits(&self, entry: &Entry) -> bool {
-        matches!(&entry.payload, Payload::Command(_, command) if self.machine.may_split(command))
+    pub(super) fn has_committed_split(&mut self, group: GroupId) -> bool {
+        let Some((found, machine)) = self.groups.get(&group).zip(self.machine.splits()) else {
+            return false;
+        };
+        let mut committed = found.replica().committed_after(found.applied.index);
+        committed.any(|entry| may_split(machine, entry))
     }
 
     /// Starts the groups that were split off in this turn. Each element of `children` holds the parent's ID
@@ -88,8 +87,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.create(birth);
                 self.turn.born.push(group);
                 self.campaign_for_child(parent, group);
-            } else {
-                self.machine.discard_child(group);
+            } else if let Some(machine) = self.machine.splits() {
+                machine.discard_child(group);
             }
         }
         if !self.output.batch.births.is_empty() {
@@ -185,4 +184,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             touch(&mut self.busy, child, found).campaign(now);
         }
     }
+}
+
+fn may_split(machine: &dyn Splits, entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Command(_, command) if machine.may_split(command))
 }

@@ -42,6 +42,7 @@ use installs::Installs;
 use leases::LeaseHandle;
 use loads::RangeCounters;
 use long_entries::{LongEntries, LongEntry};
+use multiraft::host::{self, LeasedReads, Quarantine, Relocations, Splits};
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Index, Instant, LoadId, NodeId, Payload, Queried, ReleasedState,
     ReplicaId, RestoredGroup, SplitChild, StateMachine, Term, Timestamp, Unapplied,
@@ -330,85 +331,8 @@ impl StateMachine for Machine {
         self.apply_timestamped(group, entries, &mut pass, answers);
     }
 
-    fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        let mut pass = Pass::new(Reads::CacheOnly, usize::MAX);
-        self.apply_cached(group, entries, &mut pass, answers);
-    }
-
-    fn apply_prefix(
-        &mut self,
-        group: GroupId,
-        entries: &[Entry],
-        answers: &mut Vec<Bytes>,
-    ) -> Result<(), LoadId> {
-        let rows_soft = self.long_entries.thread.batch_rows();
-        let mut pass = Pass::new(Reads::CacheOnly, rows_soft);
-        self.apply_cached(group, entries, &mut pass, answers);
-        let rest = &entries[answers.len()..];
-        if rest.is_empty() || pass.is_full() {
-            return Ok(());
-        }
-        // The batch ends with the prefetch, because later entries could wait for the disk. A long entry needs no
-        // prefetch, because it is either rejected or already computed.
-        let ready = self.load_rows(group, rest, rows_soft)?.max(1);
-        pass.reads = Reads::Blocking;
-        self.apply_timestamped(group, &rest[..ready], &mut pass, answers);
-        Ok(())
-    }
-
     fn prefetch(&self, groups: &[GroupId], depth: u8) {
         self.prefetch_groups(groups, depth);
-    }
-
-    fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
-        self.count_applicable(group, entries)
-    }
-
-    fn take_resumed(&mut self) -> Vec<GroupId> {
-        self.resume_long()
-    }
-
-    fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
-        self.load_rows(group, entries, kv::cost::BATCH_ROWS_SOFT)?;
-        Ok(())
-    }
-
-    fn split_off(&mut self) -> Vec<SplitChild> {
-        // Add all children to the route table at once. Each would otherwise copy the table when it is opened.
-        let children = self
-            .born
-            .iter()
-            .filter_map(|child| RangeDescriptor::decode(&child.descriptor).ok());
-        if !self.born.is_empty() {
-            self.watch.view.learn(&children.collect::<Vec<_>>());
-        }
-        std::mem::take(&mut self.born)
-    }
-
-    fn discard_child(&mut self, child: GroupId) {
-        self.state.forget(child);
-        self.watch.view.unsettle(child);
-    }
-
-    fn can_relocate(&self) -> bool {
-        true
-    }
-
-    fn release(&mut self, group: GroupId) -> ReleasedState {
-        let local = self.groups.remove(&group);
-        let mut local = local.expect("groups are opened before they are released");
-        // The lease reads the memtables of this worker.
-        local.lease = None;
-        Box::new((local, self.state.release(group)))
-    }
-
-    fn adopt(&mut self, group: GroupId, state: ReleasedState) {
-        let state = state.downcast::<(Box<LocalGroup>, ReleasedRows)>();
-        let (local, rows) = *state.expect("all workers run this state machine");
-        self.state.adopt(rows);
-        self.watch.view.relocate(group, self.state.worker());
-        self.installs.on_new_keys(self.now);
-        self.groups.insert(group, local);
     }
 
     fn query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Queried {
@@ -418,48 +342,6 @@ impl StateMachine for Machine {
         let queried = local.evaluate(&Rows { state, group }, query, timestamp);
         self.pin_if_captured(group, query, &queried);
         self.installs.date(query, queried, self.now)
-    }
-
-    fn try_query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Result<Queried, LoadId> {
-        let local = &self.groups[&group];
-        let rows = CachedRows::new(&self.state, group);
-        let queried = local.evaluate(&rows, query, timestamp);
-        // Rows that are not in memory appeared absent, so the result counts only if there were none.
-        rows.finish()?;
-        local.load.read(query);
-        self.pin_if_captured(group, query, &queried);
-        Ok(self.installs.date(query, queried, self.now))
-    }
-
-    fn try_query_ahead(
-        &mut self,
-        group: GroupId,
-        query: &Bytes,
-        timestamp: Timestamp,
-        unapplied: Unapplied<'_>,
-    ) -> Result<Option<Bytes>, LoadId> {
-        let local = opened(&mut self.groups, group);
-        let rows = CachedRows::new(&self.state, group);
-        let answer = local.evaluate_ahead(&rows, query, timestamp, unapplied);
-        rows.finish()?;
-        let answer = answer.inspect(|_| local.load.read(query));
-        Ok(answer.map(|answer| self.installs.date_answer(query, answer, self.now)))
-    }
-
-    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
-        self.publish_lease(group, lease.as_ref());
-    }
-
-    fn renew_lease(&mut self, group: GroupId, lease: &multiraft::Lease) {
-        self.publish_lease(group, Some(lease));
-    }
-
-    fn loaded(&mut self) -> LoadId {
-        self.state.loaded()
-    }
-
-    fn take_loaded(&mut self) -> Vec<LoadId> {
-        self.state.take_loaded()
     }
 
     fn clock(&self, group: GroupId) -> Timestamp {
@@ -522,10 +404,6 @@ impl StateMachine for Machine {
         }
     }
 
-    fn may_split(&self, command: &[u8]) -> bool {
-        is_split(command)
-    }
-
     fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
         // Splits, merges, audits, clock repairs and the steps of transactions and feeds all have other formats.
         group != GroupId::META && kv::Command::has_format(command)
@@ -542,17 +420,6 @@ impl StateMachine for Machine {
             .get(&group)
             .map_or(0, |local| local.row_bytes + local.change_bytes);
         kv::growth::rewrites(command) * row_bytes
-    }
-
-    fn bar(&mut self, group: GroupId, applied: EntryId) {
-        let local = opened(&mut self.groups, group);
-        // The bar changes the rows from which a long entry was computed.
-        local.long_entry = None;
-        local.bar(&mut self.state, applied, &self.watch.audits);
-    }
-
-    fn is_barred(&self, group: GroupId) -> bool {
-        self.groups.get(&group).is_some_and(|local| local.is_barred)
     }
 
     fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
@@ -608,24 +475,10 @@ impl StateMachine for Machine {
         self.fits(group, descriptor) && self.watch.view.settle(group, self.state.worker())
     }
 
-    fn may_write_tombstone(&self, group: GroupId) -> bool {
-        self.watch.view.settle(group, self.state.worker())
-    }
-
     fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
         let mut hosts = self.watch.view.hosts_without(group, replica);
         hosts.retain(|host| *host != self.node);
         hosts
-    }
-
-    fn fits(&self, group: GroupId, descriptor: &Bytes) -> bool {
-        let range = RangeDescriptor::decode(descriptor);
-        range.is_ok_and(|range| range.group == group && self.watch.view.fits(&range))
-    }
-
-    fn claim(&mut self, group: GroupId, descriptor: &Bytes) -> bool {
-        let range = RangeDescriptor::decode(descriptor);
-        range.is_ok_and(|range| range.group == group && self.watch.view.claim(&range))
     }
 
     fn forget(&mut self, group: GroupId) {
@@ -641,6 +494,180 @@ impl StateMachine for Machine {
     fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
         self.state.install(group);
         self.open(group, descriptor, snapshot);
+    }
+
+    fn loads(&mut self) -> Option<&mut dyn host::Loads> {
+        Some(self)
+    }
+
+    fn splits(&mut self) -> Option<&mut dyn Splits> {
+        Some(self)
+    }
+
+    fn relocations(&mut self) -> Option<&mut dyn Relocations> {
+        Some(self)
+    }
+
+    fn leased_reads(&mut self) -> Option<&mut dyn LeasedReads> {
+        Some(self)
+    }
+
+    fn quarantine(&mut self) -> Option<&mut dyn Quarantine> {
+        Some(self)
+    }
+}
+
+impl host::Loads for Machine {
+    fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        let mut pass = Pass::new(Reads::CacheOnly, usize::MAX);
+        self.apply_cached(group, entries, &mut pass, answers);
+    }
+
+    fn apply_prefix(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        answers: &mut Vec<Bytes>,
+    ) -> Result<(), LoadId> {
+        let rows_soft = self.long_entries.thread.batch_rows();
+        let mut pass = Pass::new(Reads::CacheOnly, rows_soft);
+        self.apply_cached(group, entries, &mut pass, answers);
+        let rest = &entries[answers.len()..];
+        if rest.is_empty() || pass.is_full() {
+            return Ok(());
+        }
+        // The batch ends with the prefetch, because later entries could wait for the disk. A long entry needs no
+        // prefetch, because it is either rejected or already computed.
+        let ready = self.load_rows(group, rest, rows_soft)?.max(1);
+        pass.reads = Reads::Blocking;
+        self.apply_timestamped(group, &rest[..ready], &mut pass, answers);
+        Ok(())
+    }
+
+    fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
+        self.count_applicable(group, entries)
+    }
+
+    fn take_resumed(&mut self) -> Vec<GroupId> {
+        self.resume_long()
+    }
+
+    fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
+        self.load_rows(group, entries, kv::cost::BATCH_ROWS_SOFT)?;
+        Ok(())
+    }
+
+    fn try_query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Result<Queried, LoadId> {
+        let local = &self.groups[&group];
+        let rows = CachedRows::new(&self.state, group);
+        let queried = local.evaluate(&rows, query, timestamp);
+        // Rows that are not in memory appeared absent, so the result counts only if there were none.
+        rows.finish()?;
+        local.load.read(query);
+        self.pin_if_captured(group, query, &queried);
+        Ok(self.installs.date(query, queried, self.now))
+    }
+
+    fn try_query_ahead(
+        &mut self,
+        group: GroupId,
+        query: &Bytes,
+        timestamp: Timestamp,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Bytes>, LoadId> {
+        let local = opened(&mut self.groups, group);
+        let rows = CachedRows::new(&self.state, group);
+        let answer = local.evaluate_ahead(&rows, query, timestamp, unapplied);
+        rows.finish()?;
+        let answer = answer.inspect(|_| local.load.read(query));
+        Ok(answer.map(|answer| self.installs.date_answer(query, answer, self.now)))
+    }
+
+    fn loaded(&mut self) -> LoadId {
+        self.state.loaded()
+    }
+
+    fn take_loaded(&mut self) -> Vec<LoadId> {
+        self.state.take_loaded()
+    }
+}
+
+impl Splits for Machine {
+    fn split_off(&mut self) -> Vec<SplitChild> {
+        // Add all children to the route table at once. Each would otherwise copy the table when it is opened.
+        let children = self
+            .born
+            .iter()
+            .filter_map(|child| RangeDescriptor::decode(&child.descriptor).ok());
+        if !self.born.is_empty() {
+            self.watch.view.learn(&children.collect::<Vec<_>>());
+        }
+        std::mem::take(&mut self.born)
+    }
+
+    fn discard_child(&mut self, child: GroupId) {
+        self.state.forget(child);
+        self.watch.view.unsettle(child);
+    }
+
+    fn may_split(&self, command: &[u8]) -> bool {
+        is_split(command)
+    }
+
+    fn may_write_tombstone(&self, group: GroupId) -> bool {
+        self.watch.view.settle(group, self.state.worker())
+    }
+
+    fn fits(&self, group: GroupId, descriptor: &Bytes) -> bool {
+        let range = RangeDescriptor::decode(descriptor);
+        range.is_ok_and(|range| range.group == group && self.watch.view.fits(&range))
+    }
+
+    fn claim(&mut self, group: GroupId, descriptor: &Bytes) -> bool {
+        let range = RangeDescriptor::decode(descriptor);
+        range.is_ok_and(|range| range.group == group && self.watch.view.claim(&range))
+    }
+}
+
+impl Relocations for Machine {
+    fn release(&mut self, group: GroupId) -> ReleasedState {
+        let local = self.groups.remove(&group);
+        let mut local = local.expect("groups are opened before they are released");
+        // The lease reads the memtables of this worker.
+        local.lease = None;
+        Box::new((local, self.state.release(group)))
+    }
+
+    fn adopt(&mut self, group: GroupId, state: ReleasedState) {
+        let state = state.downcast::<(Box<LocalGroup>, ReleasedRows)>();
+        let (local, rows) = *state.expect("all workers run this state machine");
+        self.state.adopt(rows);
+        self.watch.view.relocate(group, self.state.worker());
+        self.installs.on_new_keys(self.now);
+        self.groups.insert(group, local);
+    }
+}
+
+impl LeasedReads for Machine {
+    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
+        self.publish_lease(group, lease.as_ref());
+    }
+
+    fn renew_lease(&mut self, group: GroupId, lease: &multiraft::Lease) {
+        self.publish_lease(group, Some(lease));
+    }
+}
+
+impl Quarantine for Machine {
+    fn bar(&mut self, group: GroupId, applied: EntryId) {
+        let local = opened(&mut self.groups, group);
+        // The bar changes the rows from which a long entry was computed.
+        local.long_entry = None;
+        local.bar(&mut self.state, applied, &self.watch.audits);
+    }
+
+    fn is_barred(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|local| local.is_barred)
     }
 }
 

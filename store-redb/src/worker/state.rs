@@ -725,7 +725,7 @@ impl WorkerState {
     }
 
     /// Removes the group from this worker, and returns its writes since the last checkpoint. Call it from
-    /// `StateMachine::release`.
+    /// `Relocations::release`.
     ///
     /// If no worker [adopts](Self::adopt) the rows, the next start applies their entries again.
     ///
@@ -741,7 +741,7 @@ impl WorkerState {
     }
 
     /// Continues a group that another worker of the same store has [released](Self::release). Call it from
-    /// `StateMachine::adopt`.
+    /// `Relocations::adopt`.
     ///
     /// # Panics
     ///

@@ -11,6 +11,7 @@ use super::spans::observer::{Frontier, Observation};
 use bytes::Bytes;
 use flotilla_history::rng::fold;
 use flotilla_meta::descriptor::RangeDescriptor;
+use multiraft::host::{LeasedReads, Loads, Relocations, Splits};
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Instant, LoadId, Membership, NodeId, Payload, Queried, ReleasedState,
     ReplicaId, SplitChild, StateMachine, Timestamp, Unapplied,
@@ -249,7 +250,7 @@ pub(super) enum Step {
 }
 
 /// A state machine whose steps can be seen.
-pub(super) trait ObservableMachine: StateMachine + Send {
+pub(super) trait ObservableMachine: Loads + Splits + Send {
     /// Returns the steps since the last call.
     fn take_news(&mut self) -> Vec<Step>;
 
@@ -294,6 +295,77 @@ impl StateMachine for Machine {
         self.lock().apply(group, entries, answers);
     }
 
+    fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
+        self.lock().may_defer(group, command)
+    }
+
+    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
+        self.lock().possible_hosts(group, replica)
+    }
+
+    fn query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Queried {
+        self.lock().query(group, query, timestamp)
+    }
+
+    fn clock(&self, group: GroupId) -> Timestamp {
+        self.lock().clock(group)
+    }
+
+    fn tell_time(&mut self, now: Instant) {
+        self.lock().tell_time(now);
+    }
+
+    fn timestamp(&mut self, group: GroupId, wall: Timestamp) -> Timestamp {
+        self.lock().timestamp(group, wall)
+    }
+
+    fn freeze(&mut self, cut: CutId) {
+        self.lock().freeze(cut);
+    }
+
+    fn descriptor(&self, group: GroupId) -> Bytes {
+        self.lock().descriptor(group)
+    }
+
+    fn growth(&self, command: &[u8]) -> u64 {
+        self.lock().growth(command)
+    }
+
+    fn may_create(&self, group: GroupId, descriptor: &Bytes) -> bool {
+        self.lock().may_create(group, descriptor)
+    }
+
+    fn forget(&mut self, group: GroupId) {
+        self.lock().forget(group);
+    }
+
+    fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
+        self.lock().open(group, descriptor, applied);
+    }
+
+    fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
+        self.lock().install(group, descriptor, snapshot);
+    }
+
+    fn loads(&mut self) -> Option<&mut dyn Loads> {
+        Some(self)
+    }
+
+    fn splits(&mut self) -> Option<&mut dyn Splits> {
+        Some(self)
+    }
+
+    fn relocations(&mut self) -> Option<&mut dyn Relocations> {
+        let can_relocate = self.lock().relocations().is_some();
+        can_relocate.then_some(self)
+    }
+
+    fn leased_reads(&mut self) -> Option<&mut dyn LeasedReads> {
+        Some(self)
+    }
+}
+
+impl Loads for Machine {
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         self.lock().try_apply(group, entries, answers);
     }
@@ -333,10 +405,6 @@ impl StateMachine for Machine {
         self.lock().try_query_ahead(group, query, timestamp, unapplied)
     }
 
-    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
-        self.lock().set_lease(group, lease);
-    }
-
     fn loaded(&mut self) -> LoadId {
         self.lock().loaded()
     }
@@ -344,7 +412,9 @@ impl StateMachine for Machine {
     fn take_loaded(&mut self) -> Vec<LoadId> {
         self.lock().take_loaded()
     }
+}
 
+impl Splits for Machine {
     fn split_off(&mut self) -> Vec<SplitChild> {
         self.lock().split_off()
     }
@@ -353,60 +423,8 @@ impl StateMachine for Machine {
         self.lock().may_split(command)
     }
 
-    fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
-        self.lock().may_defer(group, command)
-    }
-
     fn discard_child(&mut self, child: GroupId) {
         self.lock().discard_child(child);
-    }
-
-    fn can_relocate(&self) -> bool {
-        self.lock().can_relocate()
-    }
-
-    fn release(&mut self, group: GroupId) -> ReleasedState {
-        self.lock().release(group)
-    }
-
-    fn adopt(&mut self, group: GroupId, state: ReleasedState) {
-        self.lock().adopt(group, state);
-    }
-
-    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
-        self.lock().possible_hosts(group, replica)
-    }
-
-    fn query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Queried {
-        self.lock().query(group, query, timestamp)
-    }
-
-    fn clock(&self, group: GroupId) -> Timestamp {
-        self.lock().clock(group)
-    }
-
-    fn tell_time(&mut self, now: Instant) {
-        self.lock().tell_time(now);
-    }
-
-    fn timestamp(&mut self, group: GroupId, wall: Timestamp) -> Timestamp {
-        self.lock().timestamp(group, wall)
-    }
-
-    fn freeze(&mut self, cut: CutId) {
-        self.lock().freeze(cut);
-    }
-
-    fn descriptor(&self, group: GroupId) -> Bytes {
-        self.lock().descriptor(group)
-    }
-
-    fn growth(&self, command: &[u8]) -> u64 {
-        self.lock().growth(command)
-    }
-
-    fn may_create(&self, group: GroupId, descriptor: &Bytes) -> bool {
-        self.lock().may_create(group, descriptor)
     }
 
     fn may_write_tombstone(&self, group: GroupId) -> bool {
@@ -420,17 +438,26 @@ impl StateMachine for Machine {
     fn claim(&mut self, group: GroupId, descriptor: &Bytes) -> bool {
         self.lock().claim(group, descriptor)
     }
+}
 
-    fn forget(&mut self, group: GroupId) {
-        self.lock().forget(group);
+impl Relocations for Machine {
+    fn release(&mut self, group: GroupId) -> ReleasedState {
+        self.lock().relocations().expect("it was checked").release(group)
     }
 
-    fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
-        self.lock().open(group, descriptor, applied);
+    fn adopt(&mut self, group: GroupId, state: ReleasedState) {
+        self.lock()
+            .relocations()
+            .expect("it was checked")
+            .adopt(group, state);
     }
+}
 
-    fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
-        self.lock().install(group, descriptor, snapshot);
+impl LeasedReads for Machine {
+    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
+        if let Some(machine) = self.lock().leased_reads() {
+            machine.set_lease(group, lease);
+        }
     }
 }
 
@@ -514,6 +541,10 @@ impl ObservableMachine for Lists {
         std::mem::take(&mut self.news)
     }
 }
+
+impl Loads for Lists {}
+
+impl Splits for Lists {}
 
 impl StateMachine for Lists {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {

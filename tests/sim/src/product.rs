@@ -28,6 +28,7 @@ use flotilla_range::merge::{self, Merge};
 use flotilla_range::split::{self, Split};
 use flotilla_range::view::View;
 use flotilla_telemetry::metrics::{Identity, Metrics};
+use multiraft::host::{LeasedReads, Loads, Relocations, Splits};
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Instant, LoadId, NodeId, Payload, Queried, ReleasedState, ReplicaId,
     RestoredGroup, SplitChild, StateMachine, Timestamp, Unapplied,
@@ -410,6 +411,101 @@ impl StateMachine for Product {
         self.report(group, range.as_ref(), entries, &mut answers[before..]);
     }
 
+    fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
+        self.machine.may_defer(group, command)
+    }
+
+    fn query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Queried {
+        match self.said.get(&(group, query.clone())) {
+            Some(said) if self.view.frozen(group).is_some() => said.clone(),
+            _ => self.machine.query(group, query, timestamp),
+        }
+    }
+
+    fn clock(&self, group: GroupId) -> Timestamp {
+        self.machine.clock(group)
+    }
+
+    fn tell_time(&mut self, now: Instant) {
+        // Check that a child range without a replica has left no rows. The store would notice such rows only
+        // if a checkpoint began in the next few turns.
+        for child in std::mem::take(&mut self.unopened) {
+            assert!(
+                self.all_rows(child).is_empty(),
+                "{child} has a state and no replica"
+            );
+        }
+        self.machine.tell_time(now);
+    }
+
+    fn timestamp(&mut self, group: GroupId, wall: Timestamp) -> Timestamp {
+        self.machine.timestamp(group, wall)
+    }
+
+    fn freeze(&mut self, cut: CutId) {
+        self.machine.freeze(cut);
+    }
+
+    fn descriptor(&self, group: GroupId) -> Bytes {
+        self.machine.descriptor(group)
+    }
+
+    fn growth(&self, command: &[u8]) -> u64 {
+        self.machine.growth(command)
+    }
+
+    fn may_create(&self, group: GroupId, descriptor: &Bytes) -> bool {
+        match self.bug {
+            Some(Bug::ChildIsMadeTwice) => self.machine.fits(group, descriptor),
+            _ => self.machine.may_create(group, descriptor),
+        }
+    }
+
+    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
+        match self.bug {
+            Some(Bug::RemovedReplicaAsksOnlyMembers) => Vec::new(),
+            _ => self.machine.possible_hosts(group, replica),
+        }
+    }
+
+    fn forget(&mut self, group: GroupId) {
+        self.machine.forget(group);
+        self.news.push(Step::Forgotten(group));
+    }
+
+    fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
+        self.unopened.retain(|child| *child != group);
+        self.machine.open(group, descriptor, applied);
+        let state = self.state(group, applied);
+        self.news.push(Step::Opened(state));
+    }
+
+    fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
+        self.machine.install(group, descriptor, snapshot);
+        let state = self.state(group, snapshot);
+        self.news.push(Step::Installed(state));
+    }
+
+    fn loads(&mut self) -> Option<&mut dyn Loads> {
+        Some(self)
+    }
+
+    fn splits(&mut self) -> Option<&mut dyn Splits> {
+        Some(self)
+    }
+
+    fn relocations(&mut self) -> Option<&mut dyn Relocations> {
+        // These two bugs affect only a child that is not on its default worker.
+        let must_stay = matches!(self.bug, Some(Bug::HostForgetsHomes | Bug::ChildIsMadeTwice));
+        (!must_stay).then_some(self)
+    }
+
+    fn leased_reads(&mut self) -> Option<&mut dyn LeasedReads> {
+        Some(self)
+    }
+}
+
+impl Loads for Product {
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         // The seeded bugs of transactions apply all entries themselves.
         if self.is_observed(group, entries) || self.faulty(group).is_some() {
@@ -461,48 +557,6 @@ impl StateMachine for Product {
             self.machine.apply(group, &rest[..1], &mut Vec::new());
         }
         outcome
-    }
-
-    fn split_off(&mut self) -> Vec<SplitChild> {
-        let mut born = self.machine.split_off();
-        born.iter_mut().for_each(|child| self.corrupt_child(child));
-        self.unopened.extend(born.iter().map(|child| child.group));
-        born
-    }
-
-    fn may_split(&self, command: &[u8]) -> bool {
-        self.bug != Some(Bug::VotersLeaveBeforeSplit) && self.machine.may_split(command)
-    }
-
-    fn may_defer(&self, group: GroupId, command: &[u8]) -> bool {
-        self.machine.may_defer(group, command)
-    }
-
-    fn discard_child(&mut self, child: GroupId) {
-        if self.bug != Some(Bug::UnbornChildIsKept) {
-            self.machine.discard_child(child);
-        }
-    }
-
-    fn can_relocate(&self) -> bool {
-        // These two bugs affect only a child that is not on its default worker.
-        !matches!(self.bug, Some(Bug::HostForgetsHomes | Bug::ChildIsMadeTwice))
-            && self.machine.can_relocate()
-    }
-
-    fn release(&mut self, group: GroupId) -> ReleasedState {
-        self.machine.release(group)
-    }
-
-    fn adopt(&mut self, group: GroupId, state: ReleasedState) {
-        self.machine.adopt(group, state);
-    }
-
-    fn query(&mut self, group: GroupId, query: &Bytes, timestamp: Timestamp) -> Queried {
-        match self.said.get(&(group, query.clone())) {
-            Some(said) if self.view.frozen(group).is_some() => said.clone(),
-            _ => self.machine.query(group, query, timestamp),
-        }
     }
 
     fn applicable(&mut self, group: GroupId, entries: &[Entry]) -> usize {
@@ -557,10 +611,6 @@ impl StateMachine for Product {
         Ok(answer.inspect(|_| self.news.push(Step::Overtaken)))
     }
 
-    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
-        self.lease_relay.set(&mut self.machine, group, lease);
-    }
-
     fn loaded(&mut self) -> LoadId {
         self.machine.loaded()
     }
@@ -568,55 +618,28 @@ impl StateMachine for Product {
     fn take_loaded(&mut self) -> Vec<LoadId> {
         self.machine.take_loaded()
     }
+}
 
-    fn clock(&self, group: GroupId) -> Timestamp {
-        self.machine.clock(group)
+impl Splits for Product {
+    fn split_off(&mut self) -> Vec<SplitChild> {
+        let mut born = self.machine.split_off();
+        born.iter_mut().for_each(|child| self.corrupt_child(child));
+        self.unopened.extend(born.iter().map(|child| child.group));
+        born
     }
 
-    fn tell_time(&mut self, now: Instant) {
-        // Check that a child range without a replica has left no rows. The store would notice such rows only
-        // if a checkpoint began in the next few turns.
-        for child in std::mem::take(&mut self.unopened) {
-            assert!(
-                self.all_rows(child).is_empty(),
-                "{child} has a state and no replica"
-            );
-        }
-        self.machine.tell_time(now);
+    fn may_split(&self, command: &[u8]) -> bool {
+        self.bug != Some(Bug::VotersLeaveBeforeSplit) && self.machine.may_split(command)
     }
 
-    fn timestamp(&mut self, group: GroupId, wall: Timestamp) -> Timestamp {
-        self.machine.timestamp(group, wall)
-    }
-
-    fn freeze(&mut self, cut: CutId) {
-        self.machine.freeze(cut);
-    }
-
-    fn descriptor(&self, group: GroupId) -> Bytes {
-        self.machine.descriptor(group)
-    }
-
-    fn growth(&self, command: &[u8]) -> u64 {
-        self.machine.growth(command)
-    }
-
-    fn may_create(&self, group: GroupId, descriptor: &Bytes) -> bool {
-        match self.bug {
-            Some(Bug::ChildIsMadeTwice) => self.machine.fits(group, descriptor),
-            _ => self.machine.may_create(group, descriptor),
+    fn discard_child(&mut self, child: GroupId) {
+        if self.bug != Some(Bug::UnbornChildIsKept) {
+            self.machine.discard_child(child);
         }
     }
 
     fn may_write_tombstone(&self, group: GroupId) -> bool {
         self.machine.may_write_tombstone(group)
-    }
-
-    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
-        match self.bug {
-            Some(Bug::RemovedReplicaAsksOnlyMembers) => Vec::new(),
-            _ => self.machine.possible_hosts(group, replica),
-        }
     }
 
     fn fits(&self, group: GroupId, descriptor: &Bytes) -> bool {
@@ -626,23 +649,21 @@ impl StateMachine for Product {
     fn claim(&mut self, group: GroupId, descriptor: &Bytes) -> bool {
         self.machine.claim(group, descriptor)
     }
+}
 
-    fn forget(&mut self, group: GroupId) {
-        self.machine.forget(group);
-        self.news.push(Step::Forgotten(group));
+impl Relocations for Product {
+    fn release(&mut self, group: GroupId) -> ReleasedState {
+        self.machine.release(group)
     }
 
-    fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
-        self.unopened.retain(|child| *child != group);
-        self.machine.open(group, descriptor, applied);
-        let state = self.state(group, applied);
-        self.news.push(Step::Opened(state));
+    fn adopt(&mut self, group: GroupId, state: ReleasedState) {
+        self.machine.adopt(group, state);
     }
+}
 
-    fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
-        self.machine.install(group, descriptor, snapshot);
-        let state = self.state(group, snapshot);
-        self.news.push(Step::Installed(state));
+impl LeasedReads for Product {
+    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
+        self.lease_relay.set(&mut self.machine, group, lease);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests that groups move to their default workers while their requests and log writes are in flight.
 
 use super::*;
+use crate::machine::Relocations;
 use crate::machine::{Queried, ReleasedState};
 use crate::storage::{Completion, CompletionSink, CutId, FetchRequest, GroupRow, LogBatch};
 use crate::types::{AnswerSink, Entry, Index, Outcome, Payload, Ticket, Timestamp};
@@ -111,33 +112,44 @@ impl StateMachine for Texts {
             answers.push(text.clone().into());
         }
     }
-    fn can_relocate(&self) -> bool {
-        true
+
+    fn query(&mut self, group: GroupId, _: &Bytes, _: Timestamp) -> Queried {
+        Queried::Answer(self.groups[&group].clone().into())
     }
+
+    fn clock(&self, _: GroupId) -> Timestamp {
+        Timestamp(0)
+    }
+
+    fn freeze(&mut self, _: CutId) {}
+
+    fn descriptor(&self, _: GroupId) -> Bytes {
+        Bytes::new()
+    }
+
+    fn open(&mut self, group: GroupId, _: &Bytes, _: EntryId) {
+        self.groups.insert(group, Vec::new());
+    }
+
+    fn install(&mut self, _: GroupId, _: &Bytes, _: EntryId) {}
+
+    fn relocations(&mut self) -> Option<&mut dyn Relocations> {
+        Some(self)
+    }
+}
+
+impl Relocations for Texts {
     fn release(&mut self, group: GroupId) -> ReleasedState {
         if group == BUSY {
             self.client.propose(BUSY, "b"); // This goes to the old worker's inbox.
         }
         Box::new(self.groups.remove(&group).unwrap())
     }
+
     fn adopt(&mut self, group: GroupId, state: ReleasedState) {
         self.groups.insert(group, *state.downcast().unwrap());
         self.adopted.send(group).unwrap();
     }
-    fn query(&mut self, group: GroupId, _: &Bytes, _: Timestamp) -> Queried {
-        Queried::Answer(self.groups[&group].clone().into())
-    }
-    fn clock(&self, _: GroupId) -> Timestamp {
-        Timestamp(0)
-    }
-    fn freeze(&mut self, _: CutId) {}
-    fn descriptor(&self, _: GroupId) -> Bytes {
-        Bytes::new()
-    }
-    fn open(&mut self, group: GroupId, _: &Bytes, _: EntryId) {
-        self.groups.insert(group, Vec::new());
-    }
-    fn install(&mut self, _: GroupId, _: &Bytes, _: EntryId) {}
 }
 
 /// Starts a node with two workers. Worker 0 has both groups, although they belong on worker 1.

@@ -1,4 +1,4 @@
-//! Reads that never wait for the disk, for `StateMachine::try_apply`, `prepare`, `try_query` and `try_query_ahead`.
+//! Reads that never wait for the disk, for `Loads::try_apply`, `prepare`, `try_query` and `try_query_ahead`.
 //!
 //! [`CachedRows`] shows a row that is not in memory as absent, and queues a load for it. The reader continues, so one pass queues
 //! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
