@@ -3,7 +3,11 @@
 pub use crate::event::Event;
 pub use crate::failure_detector::{FailureDetector, Liveness, NodeHeartbeat, Presence, Sight};
 #[cfg(feature = "host")]
-pub use crate::host::{homes::Homes, raft::Rafts};
+pub use crate::host::{
+    departure::{Departure, TargetNodes, successors},
+    homes::Homes,
+    raft::Rafts,
+};
 pub use crate::inbox::{Doorbell, Events, Inbox, InboxSender, SilentBell};
 pub use crate::receiving::{Incoming, Question, Way};
 pub use crate::relocation::Relocation;

@@ -59,6 +59,7 @@
 mod clock;
 #[cfg(feature = "node")]
 pub(crate) mod context;
+pub(crate) mod departure;
 pub(crate) mod homes;
 mod intake;
 mod pending;

@@ -62,6 +62,10 @@ impl Rafts {
         Rafts { intake, watches }
     }
 
+    pub(super) fn intake(&self) -> &Intake {
+        &self.intake
+    }
+
     /// Returns a handle to `group`, whether or not this node has a replica of it.
     pub fn of(&self, group: GroupId) -> GroupHandle {
         GroupHandle {

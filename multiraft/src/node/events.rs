@@ -164,6 +164,16 @@ impl Tracker {
         self.0.lock().value(Subject::Group(group))
     }
 
+    /// Returns the groups that this node leads, with their terms.
+    pub(super) fn led(&self) -> BTreeMap<GroupId, Term> {
+        let state = self.0.lock();
+        let led = state
+            .leaders
+            .iter()
+            .filter_map(|(group, term)| Some((*group, (*term)?)));
+        led.collect()
+    }
+
     pub(super) fn knows_leader(&self, group: GroupId) -> bool {
         self.0.lock().leaders.contains_key(&group)
     }

@@ -15,7 +15,7 @@ pub mod local;
 pub mod merge;
 pub(crate) mod meta_sync;
 mod outlier;
-pub mod replicas;
+pub(crate) mod replicas;
 pub mod replicate;
 mod slow_disk;
 pub(crate) mod snapshot_pace;

@@ -21,9 +21,9 @@ use flotilla_range::view::View;
 use flotilla_server::meta_client::DueGroups;
 use flotilla_server::ranges::local::LocalNode;
 use flotilla_server::ranges::merge::Merger;
-use flotilla_server::ranges::replicas::successor;
 use flotilla_server::ranges::replicate::{LATER, Replicator};
 use multiraft::host::Failure;
+use multiraft::internal::successors;
 use multiraft::{GroupId, MemberChange, NodeId, Outcome, Refusal, ReplicaId, Status};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -269,7 +269,8 @@ impl PlacementDriver {
         let joined: BTreeSet<NodeId> = joined.map(|record| record.member.node).collect();
         let others = &joined & &local.live();
         for group in view.led_here().into_iter().filter(|_| !joined.contains(node)) {
-            let successor = status(group).and_then(|status| successor(group, &status, &others));
+            let successor =
+                status(group).and_then(|status| Some(successors(group, &status, &others).first()?.0));
             let request =
                 successor.map(|successor| (group, Request::Transfer(successor), oneshot::channel().0));
             local.requests.borrow_mut().extend(request);

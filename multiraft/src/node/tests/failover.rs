@@ -83,6 +83,19 @@ fn a_shutdown_of_the_leader_fails_no_write_of_another_node() {
 }
 
 #[test]
+fn a_silent_bystander_does_not_delay_the_transfers_of_a_shutdown() {
+    with_cluster(SEEDS, true, async |cluster| {
+        cluster.isolate(5, true);
+        cluster.nodes[&2].shutdown(2 * AT_ONCE).await.unwrap();
+        let (written, took) = timed_write(&cluster.raft(3)).await;
+        assert!(
+            written.is_ok() && took < AT_ONCE / 4,
+            "{written:?} after {took:?}"
+        );
+    });
+}
+
+#[test]
 fn all_nodes_can_shut_down_together_or_in_turn() {
     for are_together in [false, true] {
         with_cluster(SEEDS, false, async |cluster| {

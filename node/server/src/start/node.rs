@@ -6,8 +6,6 @@ use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::join::{Joins, Newcomer};
 use crate::cluster::live_peers;
 use crate::ranges::meta_sync;
-use crate::ranges::replicas::stopping::{TargetNodes, hand_over};
-use crate::start::file_watch::{Baseline, FileWatch};
 use crate::start::plan::Plan;
 use crate::start::progress::Progress;
 use crate::start::signals::ProcessEvent;
@@ -28,6 +26,7 @@ use flotilla_telemetry::metrics::{Identity, Metrics};
 use flotilla_telemetry::security_log::SecurityLog;
 use multiraft::NodeId;
 use multiraft::host::Host;
+use multiraft::internal::{Departure, TargetNodes};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -243,12 +242,24 @@ impl Node {
 
     /// Transfers leadership to other nodes, and waits for a few seconds at most.
     fn lead_no_more(&self) {
-        hand_over(&self.view, &self.host, self.transfer_timeout, || {
+        let mut departure = Departure::new(self.host.rafts(), self.transfer_timeout);
+        loop {
             let live = live_peers(&self.transport);
             let mut fit = live.clone();
             fit.retain(|node| self.cluster_info.may_lead(*node));
-            TargetNodes { live, fit }
-        });
+            let groups = self.view.led_here_with(&live).into_iter();
+            let led = groups.filter_map(|group| Some((group, self.view.leads(group)?)));
+            let nodes = TargetNodes {
+                live,
+                fit,
+                may_grow: false,
+            };
+            if !departure.pass(led, &nodes) {
+                return;
+            }
+            // pace: The transfers complete on other threads, so wait before the next pass.
+            std::thread::sleep(Departure::INTERVAL);
+        }
     }
 
     /// Makes the node silent towards the other nodes while `wait` runs, and towards its clients too if
