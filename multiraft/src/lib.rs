@@ -105,7 +105,8 @@ pub use counters::Counters;
 #[doc(inline)]
 pub use node::{
     Batch, BatchFuture, Builder, Codec, Context, Database, Error, ExportWriter, Forced, Machine, Members,
-    Node, NodeEvent, NodeEvents, Options, Placement, Raft, Removed, Session, StartError, decode, encode,
+    Metric, Node, NodeEvent, NodeEvents, Options, Placement, Raft, Removed, Session, StartError, decode,
+    encode,
 };
 pub use parts::fatal::{Cause, FatalError, FatalKind};
 pub use raft_core::{

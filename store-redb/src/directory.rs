@@ -10,7 +10,9 @@ use crate::store::{self, Store};
 use crate::worker::raft_storage::WorkerStorage;
 use crate::worker::state::WorkerState;
 use bytes::Bytes;
-use multiraft::parts::{Cause, FatalError, FatalHandler, OpenStorage, Opened, Owner, Rows, Storage, Visit};
+use multiraft::parts::{
+    Cause, FatalError, FatalHandler, Metric, OpenStorage, Opened, Owner, Rows, Storage, Visit,
+};
 use multiraft::{CompletionSink, CutId, EntryId, GroupId, RaftStorage, ReplicaId, SnapshotStaging};
 use std::fs::File;
 use std::io::Write;
@@ -212,6 +214,34 @@ impl OpenStorage for Open {
 
     fn last_record(&self) -> u64 {
         self.store.last_record()
+    }
+
+    fn metrics(&self) -> Vec<Metric> {
+        let stats = self.store.stats();
+        let figures = [
+            ("store_log_writes_total", stats.commits),
+            ("store_log_entries_total", stats.entries),
+            ("store_log_written_bytes_total", stats.log_bytes),
+            ("store_log_used_bytes", stats.ring_used_bytes),
+            ("store_log_capacity_bytes", stats.ring_bytes),
+            ("store_checkpoints_total", stats.checkpoints),
+            ("store_memtable_bytes", stats.memtable_bytes),
+            ("store_state_file_bytes", stats.redb_bytes),
+            ("store_disk_free_bytes", stats.free_bytes),
+            ("store_disk_needed_bytes", stats.needed_bytes),
+            ("store_scrub_errors_total", stats.scrub_errors),
+        ];
+        let metric = |(name, value)| Metric {
+            name,
+            peer: None,
+            value: value as f64,
+        };
+        // The free space is `u64::MAX` while it is unknown.
+        figures
+            .into_iter()
+            .filter(|(_, value)| *value != u64::MAX)
+            .map(metric)
+            .collect()
     }
 
     fn close(self: Box<Self>) {

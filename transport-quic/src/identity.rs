@@ -87,6 +87,9 @@ pub struct Credentials {
     /// The node or client to which this endpoint's certificate was issued. With a shared certificate, it is
     /// the node as which this endpoint acts.
     pub name: CertifiedName,
+    /// The files of the CA, the certificate and the key, from which [`Quic`](crate::Quic) reloads all fields. Set it
+    /// to `None` if the program changes another field, or deletes the files.
+    pub files: Option<crate::file_watch::Baseline>,
 }
 
 /// The error for a certificate or a string that holds no valid identity.

@@ -2,6 +2,7 @@
 
 pub use crate::bulk::BulkStats;
 pub use crate::calls::{CallError, ClientBudget, NotSent, Reply, ReservedMemory};
+pub use crate::file_watch::{Baseline, FileWatch};
 pub use crate::identity::{
     ANY_NODE, CLIENT_PREFIX, CLUSTER_PREFIX, NODE_PREFIX, SHARED_NODE_ID, SHARED_NODE_NAME, certified_name,
     certified_or_shared_name, client_name, cluster_of, is_shared, node_name,

@@ -41,6 +41,7 @@ mod bulk;
 mod calls;
 mod congestion;
 mod dial;
+mod file_watch;
 mod framing;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

@@ -4,6 +4,7 @@
 //! come up. Most programs need only [`Credentials::load`] or [`Credentials::from_pem`]. The functions of this
 //! module are their steps, for programs that report errors in their own way.
 
+use crate::file_watch::Baseline;
 use crate::identity::{Credentials, IdentityError, certified_name, cluster_of, node_name};
 use multiraft::NodeId;
 use rustls::RootCertStore;
@@ -49,17 +50,37 @@ pub enum PemError {
 
 impl Credentials {
     /// Loads `ca.crt`, `node-<id>.crt` and `node-<id>.key` from `directory`, as `flotilla cert` creates them.
+    /// A node reloads them as [`Credentials::from_files`] describes.
     ///
     /// # Errors
     ///
     /// Fails if a file cannot be read, or for any reason for which [`Credentials::from_pem`] fails.
     pub fn load(directory: impl AsRef<Path>, node: NodeId) -> Result<Credentials, CredentialsError> {
-        let read = |name: &str| {
-            let path = directory.as_ref().join(name);
-            std::fs::read(&path).map_err(|why| CredentialsError::Read(path, why))
-        };
-        let own = |extension| read(&format!("{}.{extension}", node_name(node)));
-        Credentials::from_pem(&read("ca.crt")?, &own("crt")?, &own("key")?)
+        let directory = directory.as_ref();
+        let own = |extension| directory.join(format!("{}.{extension}", node_name(node)));
+        Credentials::from_files(directory.join("ca.crt"), own("crt"), own("key"))
+    }
+
+    /// Loads the trusted CAs, a certificate with its intermediates, and its key from PEM files.
+    ///
+    /// A node that runs with the result reloads the files within a few seconds of a change, and renews its links
+    /// without losing messages. If the new files are unusable, it logs an error and keeps the old certificates.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read, or for any reason for which [`Credentials::from_pem`] fails.
+    pub fn from_files(
+        ca: impl AsRef<Path>,
+        certificate: impl AsRef<Path>,
+        key: impl AsRef<Path>,
+    ) -> Result<Credentials, CredentialsError> {
+        let paths = [ca.as_ref(), certificate.as_ref(), key.as_ref()];
+        let files = Some(Baseline::read(paths));
+        let read =
+            |path: &Path| std::fs::read(path).map_err(|why| CredentialsError::Read(path.to_owned(), why));
+        let [ca, certificate, key] = paths.map(read);
+        let credentials = Credentials::from_pem(&ca?, &certificate?, &key?)?;
+        Ok(Credentials { files, ..credentials })
     }
 
     /// Creates credentials from the trusted CAs, a certificate with its intermediates, and its key.
@@ -87,6 +108,7 @@ impl Credentials {
             key: Arc::new(key),
             roots,
             chain,
+            files: None,
         })
     }
 }

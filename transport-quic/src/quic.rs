@@ -2,14 +2,15 @@
 //! thread or on the program's runtime.
 
 use crate::calls::{CallError, NotSent, Reply};
+use crate::file_watch::{Baseline, FileWatch};
 use crate::identity::{CertifiedName, Credentials};
 use crate::limits::{BULK_THREADS_TIMEOUT, CALLING_TIME, INTRODUCTION_BYTES_MAX, REJECTION_POLL_INTERVAL};
 use crate::refusal::{MUST_END, PeerRejection};
-use crate::status::LinkState;
+use crate::status::{LinkState, LinkStats};
 use crate::transport::{CallSink, Client, ClientSink, Config, FrameSink, Gate, Options, Sinks, Transport};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use multiraft::parts::{Answer, Arrivals, CallFault, Caller, Cause, Network, OpenNetwork, Rejection};
+use multiraft::parts::{Answer, Arrivals, CallFault, Caller, Cause, Metric, Network, OpenNetwork, Rejection};
 use multiraft::{Bulk, BulkHandle, Lane, NodeId, Outgoing, RaftNetwork};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -166,7 +167,9 @@ impl Network for Quic {
 /// Starts the transport on the program's runtime. It does not wait for that runtime, because the caller may
 /// occupy its only thread.
 fn open_on_runtime(config: Config, arrivals: Arc<dyn Arrivals>, runtime: &Handle) -> Result<Open, Cause> {
+    let files = config.credentials.files.clone();
     let transport = Transport::start(config, runtime, sinks(&arrivals))?;
+    let certificates = files.map(|files| watch_certificates(files, &transport, runtime));
     let (alive, closed) = oneshot::channel();
     let guard = RuntimeGuard {
         transport: Arc::clone(&transport),
@@ -174,7 +177,7 @@ fn open_on_runtime(config: Config, arrivals: Arc<dyn Arrivals>, runtime: &Handle
     };
     transport.shared().tasks.spawn(async move {
         supervise(&guard.transport, &*guard.arrivals, closed).await;
-        drop(guard);
+        drop((guard, certificates));
     });
     Ok(Open {
         transport: Arc::downgrade(&transport),
@@ -233,7 +236,9 @@ fn run(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    let files = config.credentials.files.clone();
     let transport = Transport::start(config, runtime.handle(), sinks(arrivals))?;
+    let _certificates = files.map(|files| watch_certificates(files, &transport, runtime.handle()));
     let _ = started.send(Ok(Arc::downgrade(&transport)));
     runtime.block_on(supervise(&transport, &**arrivals, closed));
     let tasks = transport.shared().tasks.clone();
@@ -242,6 +247,24 @@ fn run(
     runtime.shutdown_background();
     tasks.wait_for_blocking(BULK_THREADS_TIMEOUT);
     Ok(())
+}
+
+/// Renews the certificates of `transport` whenever their `files` change, until the result is dropped.
+fn watch_certificates(files: Baseline, transport: &Arc<Transport>, runtime: &Handle) -> Arc<FileWatch> {
+    let paths = files.paths().to_vec();
+    let transport = Arc::downgrade(transport);
+    let renew = move || -> Result<(), Cause> {
+        let credentials = Credentials::from_files(&paths[0], &paths[1], &paths[2])?;
+        Ok(transport.upgrade().ok_or(CLOSED)?.renew(&credentials)?)
+    };
+    files.watch(runtime, move || {
+        renew()
+            .inspect(|()| tracing::info!("reloaded the certificates; reconnecting to other nodes with them"))
+            .inspect_err(
+                |error| tracing::error!(%error, "cannot reload the certificates; the old ones stay in use"),
+            )
+            .is_ok()
+    })
 }
 
 fn sinks(arrivals: &Arc<dyn Arrivals>) -> Sinks {
@@ -343,6 +366,11 @@ impl OpenNetwork for Open {
         });
     }
 
+    fn metrics(&self) -> Vec<Metric> {
+        let links = self.transport.upgrade().map(|transport| transport.links());
+        links.iter().flatten().flat_map(link_metrics).collect()
+    }
+
     fn close(&self) {
         let owner = self.owner.lock().take();
         match owner {
@@ -354,6 +382,30 @@ impl OpenNetwork for Open {
             None => {}
         }
     }
+}
+
+fn link_metrics(link: &LinkStats) -> [Metric; 7] {
+    let LinkStats { control, entries, .. } = link;
+    let figures = [
+        ("link_up", f64::from(matches!(link.state, LinkState::Up { .. }))),
+        ("link_round_trip_seconds", link.rtt.as_secs_f64()),
+        ("link_sent_bytes_total", link.sent_bytes as f64),
+        ("link_received_bytes_total", link.received_bytes as f64),
+        ("link_reconnects_total", link.reconnects as f64),
+        (
+            "link_queued_bytes",
+            (control.queued_bytes + entries.queued_bytes) as f64,
+        ),
+        (
+            "link_dropped_frames_total",
+            (control.dropped + entries.dropped) as f64,
+        ),
+    ];
+    figures.map(|(name, value)| Metric {
+        name,
+        peer: Some(link.peer),
+        value,
+    })
 }
 
 fn why_no_link(transport: &Weak<Transport>, node: NodeId) -> String {

@@ -64,7 +64,7 @@ mod unknown_fields;
 mod waits;
 mod write_lists;
 
-pub use crate::parts::{Cause, FatalError, FatalKind};
+pub use crate::parts::{Cause, FatalError, FatalKind, Metric};
 pub use adapter::Adapter;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use adapter::jobs::AdapterSlot;
@@ -180,6 +180,16 @@ impl<M: Machine> Node<M> {
     /// Returns each worker's counters since the node started.
     pub fn metrics(&self) -> Vec<Counters> {
         self.tallies.read()
+    }
+
+    /// Returns the current figures of the storage and of the link to each peer, or none once the node is closed.
+    pub fn io_metrics(&self) -> Vec<Metric> {
+        let mut metrics = self.shared.network.metrics();
+        // A close may be queued behind a write that hangs, and monitoring must not wait for it.
+        if let Some(storage) = self.shared.roster.storage.try_read() {
+            metrics.extend(storage.iter().flat_map(|storage| storage.metrics()));
+        }
+        metrics
     }
 
     /// Removes `node` from the cluster permanently. No node dials it afterwards, and if it connects, it is

@@ -10,6 +10,7 @@
 //! | a network | [`Network`] | [`OpenNetwork`], [`RaftNetwork`], the streams of [`bulk`] |
 
 pub(crate) mod fatal;
+mod metric;
 mod network;
 mod storage;
 
@@ -20,6 +21,7 @@ pub(crate) use fatal::park_forever;
 pub use fatal::{Cause, FatalError, FatalKind};
 #[cfg(feature = "node")]
 pub(crate) use fatal::{is_parked, panic_text};
+pub use metric::Metric;
 pub use network::{Answer, Arrivals, CallFault, Caller, Network, OpenNetwork, Rejection};
 pub use storage::{OpenStorage, Opened, Owner, Rows, Storage, Visit};
 

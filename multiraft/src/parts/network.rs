@@ -1,7 +1,7 @@
 //! Defines the traits for a node's network, which carries frames, snapshots and calls over links to admitted
 //! nodes.
 
-use super::Cause;
+use super::{Cause, Metric};
 use crate::bulk::BulkSink;
 use crate::network::RaftNetwork;
 use crate::types::NodeId;
@@ -86,6 +86,10 @@ pub trait OpenNetwork: RaftNetwork {
     /// Sends a request of up to [`PAYLOAD_BYTES_MAX`](crate::limits::PAYLOAD_BYTES_MAX) bytes to node `to`,
     /// which receives it at most once. Never blocks, and calls `answer` exactly once.
     fn call(&self, to: NodeId, payload: Bytes, answer: Answer);
+    /// Returns the figures of the links. Must not block. The default implementation returns none.
+    fn metrics(&self) -> Vec<Metric> {
+        Vec::new()
+    }
     /// Closes all links. After this returns, nothing more is delivered and the address is free.
     fn close(&self);
 }

@@ -1,7 +1,7 @@
 //! Defines the traits for a node's storage, which holds the logs of its workers, the rows of its groups and
 //! its roster of peers.
 
-use super::{Cause, FatalHandler};
+use super::{Cause, FatalHandler, Metric};
 use crate::snapshot::SnapshotStaging;
 use crate::storage::{CompletionSink, CutId, RaftStorage, RestoredGroup};
 use crate::types::{EntryId, GroupId, NodeId};
@@ -118,6 +118,10 @@ pub trait OpenStorage: Send + Sync {
     /// implementation returns 0, so that a copy made since the node's last start is not detected.
     fn last_record(&self) -> u64 {
         0
+    }
+    /// Returns the figures of the storage. Must not block. The default implementation returns none.
+    fn metrics(&self) -> Vec<Metric> {
+        Vec::new()
     }
     /// Closes the storage after the workers have stopped. When this returns, the storage can be opened again.
     fn close(self: Box<Self>);

@@ -382,6 +382,7 @@ pub fn load(ca: &Path, files: &Files, remedy: &'static str) -> Result<Credential
         key: Arc::new(key),
         cluster,
         name,
+        files: None,
     })
 }
 

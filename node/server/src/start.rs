@@ -19,7 +19,6 @@ mod dev;
 pub(crate) mod disk;
 mod elections;
 mod example_passwords;
-mod file_watch;
 mod gateways;
 mod node;
 mod node_id;
@@ -47,7 +46,6 @@ use crate::admin::exposures;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::Joins;
 use crate::cluster::old_releases;
-use file_watch::Baseline;
 use flotilla_config::exit::{Code, Failure, damage};
 use flotilla_config::options::{
     CertOptions, LogFormat, LogOptions, NodeOptions, StorageOptions, environment,
@@ -70,6 +68,7 @@ use std::time::Duration;
 use threads::Resources;
 use tracing::field::display;
 use tracing_subscriber::EnvFilter;
+use transport_quic::internal::Baseline;
 use transport_quic::{CertifiedName, Credentials};
 
 /// The maximum bytes of the log ring to prepare at a time.

@@ -142,3 +142,21 @@ async fn the_smallest_log_of_the_cluster_bounds_commands() {
         "{refused:?}"
     );
 }
+
+#[tokio::test]
+async fn a_node_reports_the_figures_of_its_store_until_it_is_closed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(1, Directory::new(dir.path()), &MemNetwork::new(), 1).unwrap();
+    let written = || {
+        let metrics = node.io_metrics().into_iter();
+        let mut bytes = metrics.filter(|metric| metric.name == "store_log_written_bytes_total");
+        bytes.next().map(|metric| metric.value)
+    };
+    let raft = node.raft(GROUP);
+    raft.found([NodeId(1)]).await.unwrap();
+    let before = written().unwrap();
+    raft.write("x".repeat(100_000)).await.unwrap();
+    assert!(written().unwrap() >= before + 100_000.0);
+    node.shutdown(Duration::from_secs(60)).await.unwrap();
+    assert_eq!(written(), None);
+}

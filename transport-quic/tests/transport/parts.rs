@@ -126,6 +126,7 @@ impl Ca {
             key: Arc::new(key),
             cluster: self.cluster,
             name,
+            files: None,
         }
     }
 }

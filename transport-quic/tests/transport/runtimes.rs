@@ -2,6 +2,7 @@
 
 use crate::logs;
 use crate::parts::{Ca, DEADLINE, run, within};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use multiraft::custom::CustomStorage;
 use multiraft::parts::{Arrivals, Caller, Cause, Network, OpenNetwork};
 use multiraft::testing::{MemDisk, MemStore};
@@ -9,10 +10,11 @@ use multiraft::{Builder, Context, GroupId, Machine, Node, NodeId, StartError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
-use transport_quic::Quic;
+use transport_quic::{Credentials, Quic};
 
 const GROUP: GroupId = GroupId(1);
 
@@ -260,4 +262,55 @@ fn a_custom_store_is_rejected_if_the_transport_shares_the_runtime() {
         .start()
         .unwrap_err();
     assert!(why.to_string().contains("`Quic::runtime`"), "{why}");
+}
+
+/// Writes the files that `Credentials::load` reads.
+fn write_certificates(directory: &Path, ca: &Ca, id: NodeId) {
+    let credentials = ca.node(id.0);
+    let write = |name: String, label: &str, der: &[u8]| {
+        let text = BASE64_STANDARD.encode(der);
+        let pem = format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n");
+        std::fs::write(directory.join(name), pem).unwrap();
+    };
+    write("ca.crt".to_owned(), "CERTIFICATE", &ca.certificate);
+    write(format!("node-{}.crt", id.0), "CERTIFICATE", &credentials.chain[0]);
+    write(
+        format!("node-{}.key", id.0),
+        "PRIVATE KEY",
+        credentials.key.secret_der(),
+    );
+}
+
+#[test]
+fn a_node_reloads_its_certificates_and_reports_its_links() {
+    run(async {
+        let ids = [1, 2].map(NodeId);
+        let cluster = Cluster::new(&ids);
+        let directory = tempfile::tempdir().unwrap();
+        write_certificates(directory.path(), &Ca::named("the old CA"), ids[0]);
+        let credentials = Credentials::load(&directory, ids[0]).unwrap();
+        let quic = Quic::new(credentials, cluster.addresses[&ids[0]]).peers(cluster.addresses.clone());
+        let network = PromptQuic(quic.runtime(Handle::current()));
+        let builder = Builder::new(ids[0], MemDisk::default(), network, |_| Counter(0));
+        let first = builder.start().unwrap();
+        let _second = cluster.start(ids[1]);
+        let link_up = || {
+            let metric = first
+                .io_metrics()
+                .into_iter()
+                .find(|metric| metric.name == "link_up");
+            metric.map(|metric| (metric.peer, metric.value))
+        };
+        let raft = first.raft(GROUP);
+        let impatient = raft.with_timeout(Duration::from_millis(500));
+        impatient
+            .found(ids)
+            .await
+            .expect_err("the nodes trust different CAs");
+        assert_eq!(link_up(), Some((Some(ids[1]), 0.0)));
+
+        write_certificates(directory.path(), &cluster.ca, ids[0]);
+        raft.with_timeout(DEADLINE).found(ids).await.unwrap();
+        assert_eq!(link_up(), Some((Some(ids[1]), 1.0)));
+    });
 }

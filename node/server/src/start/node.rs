@@ -36,6 +36,7 @@ use store_redb::internal::{Opened, Store};
 use tokio::sync::watch;
 use transport_quic::Credentials;
 use transport_quic::internal::Transport;
+use transport_quic::internal::{Baseline, FileWatch};
 
 /// The longest time that a shutdown waits for requests in flight, and for connections to close.
 const DRAIN: Duration = Duration::from_secs(3);

@@ -2,13 +2,13 @@
 
 use crate::gateway::tls::{Acceptor, Protocol};
 use crate::start::certificates::note_expiry_of;
-use crate::start::file_watch::{Baseline, FileWatch};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::{CertOptions, ClientCertificates, NodeOptions};
 use flotilla_config::tls::server::ServerConfigs;
 use flotilla_gateway::runtime::Runtime;
 use flotilla_telemetry::metrics::Metrics;
 use std::sync::Arc;
+use transport_quic::internal::{Baseline, FileWatch};
 
 /// The acceptors of the ports that use TLS, and the thread that runs their handshakes.
 #[derive(Default)]
