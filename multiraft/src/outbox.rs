@@ -60,14 +60,14 @@ impl Outbox {
 
     /// Adds a notice for node `to`.
     pub(crate) fn notify(&mut self, to: NodeId, notice: &Notice) {
-        let is_in_process = self.is_in_process;
-        let open = self.open(to, Lane::Control);
-        if is_in_process {
+        let place = self.open(to, Lane::Control);
+        let open = &mut self.open[place];
+        if self.is_in_process {
             open.contents.notices.push(notice.clone());
         } else {
             open.encoder.push_notice(notice);
         }
-        self.close_full(to, Lane::Control);
+        self.close_full(place);
     }
 
     /// Adds a node heartbeat for node `to`, in a frame of its own.
@@ -101,34 +101,36 @@ impl Outbox {
         self.is_short = is_short;
     }
 
-    /// Closes and returns all frames. Full frames come first. The others follow by node, with the control
-    /// lane first.
-    pub(crate) fn take_frames(&mut self) -> impl Iterator<Item = Outgoing> + '_ {
-        let is_short = self.is_short;
-        let begun = self.open.iter_mut().filter(|open| !open.is_empty());
-        self.full
-            .drain(..)
-            .chain(begun.map(move |open| open.close(is_short)))
+    /// Closes all frames, and passes them to `take`. Full frames come first. The others follow by node, with the
+    /// control lane first.
+    pub(crate) fn take_frames(&mut self, mut take: impl FnMut(Outgoing)) {
+        if !self.full.is_empty() {
+            self.full.drain(..).for_each(&mut take);
+        }
+        for open in self.open.iter_mut().filter(|open| !open.is_empty()) {
+            take(open.close(self.is_short));
+        }
     }
 
     /// Adds a message for node `to`.
     pub(crate) fn push(&mut self, to: NodeId, message: GroupMessage) {
         let lane = lane_of(&message.envelope.message);
-        let is_in_process = self.is_in_process;
-        let open = self.open(to, lane);
-        if is_in_process {
+        let place = self.open(to, lane);
+        let open = &mut self.open[place];
+        if self.is_in_process {
             open.push(message);
         } else {
             open.encoder.push(message.group, &message.envelope);
         }
-        self.close_full(to, lane);
+        self.close_full(place);
     }
 
-    fn open(&mut self, to: NodeId, lane: Lane) -> &mut OpenFrame {
+    /// Returns the position of the frame for `to` and `lane`, and opens that frame if necessary.
+    fn open(&mut self, to: NodeId, lane: Lane) -> usize {
         let place = self
             .open
             .binary_search_by_key(&(to, lane), |open| (open.to, open.lane));
-        let place = place.unwrap_or_else(|place| {
+        place.unwrap_or_else(|place| {
             let open = OpenFrame {
                 to,
                 lane,
@@ -138,16 +140,13 @@ impl Outbox {
             };
             self.open.insert(place, open);
             place
-        });
-        &mut self.open[place]
+        })
     }
 
-    fn close_full(&mut self, to: NodeId, lane: Lane) {
-        let is_short = self.is_short;
-        let open = self.open(to, lane);
+    fn close_full(&mut self, place: usize) {
+        let open = &mut self.open[place];
         if open.encoder.len() >= FRAME_BYTES_SOFT {
-            let frame = open.close(is_short);
-            self.full.push(frame);
+            self.full.push(open.close(self.is_short));
         }
     }
 }
@@ -213,7 +212,9 @@ mod tests {
                 saying: Saying::Gone,
             };
             outbox.notify(NodeId(2), &notice);
-            outbox.take_frames().collect::<Vec<_>>()
+            let mut frames = Vec::new();
+            outbox.take_frames(|frame| frames.push(frame));
+            frames
         });
         let [encoded, plain] = frames;
         assert_eq!(

@@ -263,7 +263,12 @@ impl FrameEncoder {
         let mark = if self.is_short { SHORT_MARK } else { 0 };
         self.buffer[1..HEADER_BYTES].copy_from_slice(&(self.messages | mark).to_le_bytes());
         self.room = self.buffer.len() + FRAME_ROOM_SPARE;
+        self.large_bytes = 0;
+        self.messages = 0;
         let buffer = Bytes::from(std::mem::take(&mut self.buffer));
+        if self.large.is_empty() {
+            return Frame::from(vec![buffer]);
+        }
         let mut chunks = Vec::with_capacity(2 * self.large.len() + 1);
         let mut from = 0;
         for (at, payload) in self.large.drain(..) {
@@ -276,8 +281,6 @@ impl FrameEncoder {
         if from < buffer.len() {
             chunks.push(buffer.slice(from..));
         }
-        self.large_bytes = 0;
-        self.messages = 0;
         Frame::from(chunks)
     }
 

@@ -275,9 +275,12 @@ impl Replica {
     /// the host wakes up less often. A heartbeat is never delayed.
     #[doc(hidden)]
     pub fn tick_ahead(&mut self, now: Instant, ahead: Duration) {
+        // After a commit at this very moment, the client's next write will probably carry the commit index.
+        let after_commit = self.options.commit_delay.map(|delay| now + delay);
         if let Role::Leader(leader) = &mut self.role
             && !leader.rests
             && leader.heartbeat_at <= now + ahead
+            && Some(leader.heartbeat_at) != after_commit
         {
             leader.heartbeat_at = leader.heartbeat_at.min(now);
         }

@@ -191,7 +191,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// appends to those peers.
     pub(super) fn report_unreachable(&mut self) {
         let now = self.moment.now;
-        for node in std::mem::take(&mut self.liveness.unreachable) {
+        while let Some(node) = self.liveness.unreachable.pop_first() {
             for (id, group) in &mut self.groups {
                 if !group.replica().is_leader() {
                     continue;

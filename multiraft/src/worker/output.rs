@@ -82,18 +82,18 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     pub(super) fn send(&mut self) {
-        for outgoing in self.output.sends.take_frames() {
+        self.output.sends.take_frames(|outgoing| {
             self.turn.has_sent = true;
             self.network.send(outgoing);
-        }
+        });
     }
 
     /// Submits the log batch, with the frames that wait for its fsync, unless it is empty.
     pub(super) fn submit(&mut self) {
+        let then_send = &mut self.output.batch.then_send;
         self.output
-            .batch
-            .then_send
-            .extend(self.output.after_fsync.take_frames());
+            .after_fsync
+            .take_frames(|outgoing| then_send.push(outgoing));
         if self.output.batch.is_empty() {
             assert!(
                 self.output.batch.then_send.is_empty(),

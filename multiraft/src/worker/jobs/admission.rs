@@ -140,8 +140,8 @@ impl Demand {
 #[derive(Debug, Default)]
 struct GroupDemand {
     cost: Option<CommandCost>,
-    /// The recent time of a job with one command. Unlike `cost`, it includes no queries.
-    command_time: Option<Duration>,
+    /// The recent seconds of a job with one command. Unlike `cost`, they include no queries.
+    command_time: Option<f64>,
     demand: Demand,
     /// The last time at which the group had unapplied entries.
     active_at: Instant,
@@ -195,17 +195,17 @@ impl AdmissionControl {
         }
     }
 
-    /// Records that a job of the group with only one command would have taken this `time`.
-    pub(super) fn record_command_time(&mut self, id: GroupId, time: Duration) {
+    /// Records that a job of the group with only one command would have taken this many `seconds`.
+    pub(super) fn record_command_time(&mut self, id: GroupId, seconds: f64) {
         let group = self.groups.entry(id).or_default();
-        let earlier = group.command_time.unwrap_or(time);
-        group.command_time = Some(earlier.mul_f64(COST_DECAY) + time.mul_f64(1.0 - COST_DECAY));
+        let earlier = group.command_time.unwrap_or(seconds);
+        group.command_time = Some(earlier * COST_DECAY + seconds * (1.0 - COST_DECAY));
     }
 
     /// Returns the recent time of a job with one command of the group, or zero if it is unknown.
     pub(super) fn command_time(&self, id: GroupId) -> Duration {
         let time = self.groups.get(&id).and_then(|group| group.command_time);
-        time.unwrap_or_default()
+        Duration::from_secs_f64(time.unwrap_or_default())
     }
 
     /// Returns `true` if an admitted proposal may be appended behind this many `appended` entries of its

@@ -269,8 +269,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
         for write in job.writes.iter().filter(|write| write.applied > 0) {
             let mut fixed = write.took.saturating_sub(write.commands.took);
             if write.commands.count > 0 {
-                let each = write.commands.took.div_f64(write.commands.count as f64);
-                admission.record_command_time(write.group, fixed + each);
+                let each = write.commands.took.as_secs_f64() / write.commands.count as f64;
+                admission.record_command_time(write.group, fixed.as_secs_f64() + each);
             }
             if write.applied < write.entries.len() {
                 // The remaining entries need further jobs, each of which evaluates reads first.
