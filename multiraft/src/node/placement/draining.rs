@@ -45,7 +45,10 @@ impl Shared {
             let remaining = BTreeSet::from_iter(coming.map(|(id, _)| *id).chain(hosted.map(|(id, _)| *id)));
             let obstacle = match survey.silent.first() {
                 _ if !remaining.is_empty() => {
-                    describe_remaining(node, &remaining, &(&survey.down - &catalog.drained))
+                    let mut down = &survey.down - &catalog.drained;
+                    let views = || remaining.iter().filter_map(|id| survey.groups.get(id));
+                    down.retain(|other| views().any(|view| view.has_member(*other)));
+                    describe_remaining(node, &remaining, &down)
                 }
                 // That node may have the only other replicas of a group.
                 Some(silent) => format!("{silent} has not reported its groups"),
