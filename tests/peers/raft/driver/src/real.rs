@@ -1,4 +1,4 @@
-//! Measures one group whose members run in three processes.
+//! Measures groups whose members run in three processes.
 //!
 //! Member 0 leads, and runs the writers and the verification. It requests the state and the CPU time of each
 //! follower through a Unix socket in the run's directory.
@@ -16,12 +16,11 @@ use tokio::net::{UnixListener, UnixStream};
 
 /// The time that a run may take for its start and its verification.
 const OVERHEAD_MAX: Duration = Duration::from_secs(120);
-/// The request for a follower's CPU time.
-const GET_CPU_TIME: u8 = 0;
-/// The request for a follower's state.
-const GET_TOTALS: u8 = 1;
+/// The request for a follower's CPU time. Any other number requests the state of that group.
+const GET_CPU_TIME: u64 = u64::MAX;
 
-/// The member that runs in this process. Its current directory is the temporary one that all members share.
+/// The member of one group that runs in this process. Its current directory is the temporary one that all
+/// members share.
 pub trait Replica: Send + Sync + 'static {
     /// Creates the files in `directory` that must exist before any member starts.
     fn prepare(_directory: &Path) {}
@@ -38,22 +37,22 @@ pub trait Replica: Send + Sync + 'static {
 
 /// Measures three processes, prints the result and exits. The exit code is 1 if the run fails.
 ///
-/// Each process calls `start` with the number of its member and the addresses of all members.
+/// Each process calls `start` with the number of its member and the addresses of all members. The result has its
+/// replica of each group.
 pub fn run_real<R, F>(plan: Plan, layout: Layout, start: impl FnOnce(usize, Vec<SocketAddr>) -> F) -> !
 where
     R: Replica,
-    F: Future<Output = R> + Send + 'static,
+    F: Future<Output = Vec<R>> + Send + 'static,
 {
     if let Some(member) = layout.member {
         processes::exit_on_failure();
-        crate::run(plan, join(member, start(member, layout.addresses())))
+        let groups = plan.groups;
+        crate::run(plan, join(member, groups, start(member, layout.addresses())))
     }
-    let result = if plan.groups == 1 && plan.batch.is_none() && plan.idle.is_zero() {
+    let result = if plan.batch.is_none() && plan.idle.is_zero() {
         processes::supervise(&layout, plan.seconds * 2 + OVERHEAD_MAX, R::prepare)
     } else {
-        Err(io::Error::other(
-            "--groups, --batch and --idle need an in-memory benchmark",
-        ))
+        Err(io::Error::other("--batch and --idle need an in-memory benchmark"))
     };
     if let Err(error) = &result {
         eprintln!("error: {error}");
@@ -62,18 +61,21 @@ where
 }
 
 /// Starts a member, and returns it as the leader if it is member 0. On a follower, this never returns.
-async fn join<R: Replica>(member: usize, start: impl Future<Output = R>) -> Leader<R> {
-    let replica = start.await;
+async fn join<R: Replica>(member: usize, groups: usize, start: impl Future<Output = Vec<R>>) -> Leader<R> {
+    let replicas = start.await;
+    assert_eq!(replicas.len(), groups, "this benchmark does not support --groups");
     if member != 0 {
-        let Err(error) = serve(member, &replica).await;
+        let Err(error) = serve(member, &replicas).await;
         panic!("member {member} cannot respond to the driver: {error}");
     }
     while !(1..MEMBERS).all(|follower| Path::new(&socket_of(follower)).exists()) {
         // pace: Poll until both followers have started. The supervisor enforces the timeout.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    replica.lead().await;
-    Leader(replica)
+    for replica in &replicas {
+        replica.lead().await;
+    }
+    Leader(replicas)
 }
 
 fn socket_of(member: usize) -> String {
@@ -81,30 +83,29 @@ fn socket_of(member: usize) -> String {
 }
 
 /// Responds to one request on each connection to this follower's socket.
-async fn serve(member: usize, replica: &impl Replica) -> io::Result<Infallible> {
+async fn serve(member: usize, replicas: &[impl Replica]) -> io::Result<Infallible> {
     let listener = UnixListener::bind(socket_of(member))?;
     loop {
         let (mut stream, _) = listener.accept().await?;
-        let response = match stream.read_u8().await? {
+        let response = match stream.read_u64().await? {
             GET_CPU_TIME => serde_json::to_vec(&usage::cpu_time())?,
-            GET_TOTALS => serde_json::to_vec(&replica.totals().await)?,
-            other => return Err(io::Error::other(format!("unknown request {other}"))),
+            group => serde_json::to_vec(&replicas[group as usize].totals().await)?,
         };
         stream.write_all(&response).await?;
     }
 }
 
 /// Sends `request` to a follower, and returns the response.
-async fn fetch<T: DeserializeOwned>(member: usize, request: u8) -> io::Result<T> {
+async fn fetch<T: DeserializeOwned>(member: usize, request: u64) -> io::Result<T> {
     let mut stream = UnixStream::connect(socket_of(member)).await?;
-    stream.write_u8(request).await?;
+    stream.write_u64(request).await?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response).await?;
     Ok(serde_json::from_slice(&response)?)
 }
 
-/// Member 0, through which the driver reaches the whole group.
-struct Leader<R>(R);
+/// Member 0, through which the driver reaches all groups.
+struct Leader<R>(Vec<R>);
 
 impl<R: Replica> Cluster for Leader<R> {
     type BatchWriter = Infallible;
@@ -113,16 +114,19 @@ impl<R: Replica> Cluster for Leader<R> {
         unreachable!("the supervisor rejects --batch")
     }
 
-    fn write(&self, _group: usize, command: Put) -> impl Future<Output = u64> + Send {
-        self.0.write(command)
+    fn write(&self, group: usize, command: Put) -> impl Future<Output = u64> + Send {
+        self.0[group].write(command)
     }
 
-    async fn totals(&self, _group: usize, member: usize) -> Totals {
+    async fn totals(&self, group: usize, member: usize) -> Totals {
         if member != 0 {
-            return fetch(member, GET_TOTALS).await.expect("the follower responds");
+            return fetch(member, group as u64).await.expect("the follower responds");
         }
-        assert!(self.0.is_leader().await, "the leader changed: raise --heartbeat");
-        self.0.totals().await
+        assert!(
+            self.0[group].is_leader().await,
+            "the leader changed: raise --heartbeat"
+        );
+        self.0[group].totals().await
     }
 
     async fn remote_cpu_time(&self) -> Duration {

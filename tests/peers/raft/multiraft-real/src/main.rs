@@ -1,5 +1,5 @@
 //! Measures multiraft as its guide sets it up: three processes, each with a node from [`Builder`] on
-//! [`Directory`] and [`Quic`]. Only the heartbeat interval and the election timeouts differ from the defaults.
+//! [`Directory`] and [`Quic`]. Only the timeouts differ from the defaults, and many groups may quiesce.
 
 mod certificates;
 
@@ -10,6 +10,7 @@ use multiraft::{GroupId, NodeId, ReadPolicy};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use store_redb::Directory;
 use transport_quic::{Credentials, Quic};
 
@@ -37,7 +38,16 @@ fn main() {
     } = Arguments::parse();
     let options = options(&plan);
     let leader = NodeId(if forwarded { 2 } else { 1 });
-    let start = |member, addresses| Server::start(member, addresses, options, shared, leader);
+    let groups = plan.groups as u64;
+    let start = |member, addresses| async move {
+        let node = Arc::new(start_node(member, addresses, options, shared));
+        let server = |group| Server {
+            raft: node.raft(GroupId(group)),
+            _node: Arc::clone(&node),
+            leader,
+        };
+        (1..=groups).map(server).collect()
+    };
     bench_driver::run_real(plan, layout, start)
 }
 
@@ -70,43 +80,30 @@ fn options(plan: &Plan) -> Options {
         options.raft.election_timeout_min,
         options.raft.election_timeout_max,
     ) = plan.election_timeouts();
+    options.raft.rests = plan.groups > 1;
     options
 }
 
-/// The node of this process, and its handle to the only group.
+/// The node of this process, and its handle to one group.
 struct Server {
-    _node: Node<State>,
+    _node: Arc<Node<State>>,
     raft: Raft<State>,
     /// The node that must lead during the measurement.
     leader: NodeId,
 }
 
-impl Server {
-    async fn start(
-        member: usize,
-        addresses: Vec<SocketAddr>,
-        options: Options,
-        is_shared: bool,
-        leader: NodeId,
-    ) -> Server {
-        let id = NodeId(member as u64 + 1);
-        let credentials = Credentials::load(".", id).expect("the certificates are valid");
-        let runtime = tokio::runtime::Handle::current();
-        let mut network = Quic::new(credentials, addresses[member]).peers(node_ids().zip(addresses));
-        if is_shared {
-            network = network.runtime(runtime.clone());
-        }
-        let storage = Directory::new(format!("data-{member}"));
-        let builder = Builder::new(id, storage, network, |_| State::default());
-        let builder = builder.runtime(runtime);
-        let node = builder.options(options).start().expect("the node starts");
-        let raft = node.raft(GroupId(1));
-        Server {
-            _node: node,
-            raft,
-            leader,
-        }
+fn start_node(member: usize, addresses: Vec<SocketAddr>, options: Options, is_shared: bool) -> Node<State> {
+    let id = NodeId(member as u64 + 1);
+    let credentials = Credentials::load(".", id).expect("the certificates are valid");
+    let runtime = tokio::runtime::Handle::current();
+    let mut network = Quic::new(credentials, addresses[member]).peers(node_ids().zip(addresses));
+    if is_shared {
+        network = network.runtime(runtime.clone());
     }
+    let storage = Directory::new(format!("data-{member}"));
+    let builder = Builder::new(id, storage, network, |_| State::default());
+    let builder = builder.runtime(runtime);
+    builder.options(options).start().expect("the node starts")
 }
 
 impl Replica for Server {

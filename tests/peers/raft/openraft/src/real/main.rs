@@ -36,7 +36,7 @@ struct Arguments {
 fn main() {
     let Arguments { plan, layout, eager } = Arguments::parse();
     let config = config(&plan, eager, KEPT_ENTRIES);
-    let start = |member, addresses| Server::start(member, addresses, config);
+    let start = |member, addresses| async move { vec![Server::start(member, addresses, config).await] };
     bench_driver::run_real(plan, layout, start)
 }
 
