@@ -130,7 +130,9 @@ impl Replica {
 impl Replica {
     /// Prepares a leader to append a command. It wakes up unless all its followers stay quiescent.
     pub(crate) fn begin_write(&mut self) {
-        let keeps_resting = self.holds_all_grants() || self.postpones_renewal();
+        // Only a leader that is awake has the heartbeat timer with which it sends its commit index after the delay.
+        let may_defer_commit = self.options.commit_delay.is_none();
+        let keeps_resting = may_defer_commit && (self.holds_all_grants() || self.postpones_renewal());
         let Role::Leader(leader) = &mut self.role else {
             return;
         };

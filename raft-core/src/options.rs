@@ -14,8 +14,8 @@ pub struct Options {
     /// The longest interval between a leader's heartbeats to each peer.
     pub heartbeat_interval: Duration,
     /// The time from the commit of a leader's last entry until it sends the commit index, unless an append
-    /// has carried it. This costs a round of heartbeats after each burst of writes. With `None`, followers
-    /// wait for the next regular heartbeat.
+    /// has carried it. This costs a round of heartbeats after each burst of writes, and a quiescent group
+    /// wakes up for each write. With `None`, followers wait for one or two heartbeat intervals.
     pub commit_delay: Option<Duration>,
     /// Enables leader leases. With each heartbeat response, a follower promises to support no other candidate
     /// for `election_timeout_min`. The leader serves lease reads while it holds such promises from a quorum.

@@ -152,6 +152,7 @@ impl Replica {
         reachable.peek().is_some()
             && reachable.all(|peer| peer.keeps_up(self.now, &self.options))
             && self.options.rests
+            && self.options.commit_delay.is_none()
             && self.marks.commit >= leader.first.max(self.memberships.effective_since())
             && !self.is_disk_hanging()
             && leader.transfer.is_none()

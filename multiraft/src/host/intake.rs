@@ -31,7 +31,6 @@ pub struct Intake {
     clock: HostClock,
     /// The failure detector that receives node heartbeats. It is set when the workers start.
     failure_detector: Arc<OnceLock<Arc<FailureDetector>>>,
-    pub(super) has_node_leases: bool,
     pub(super) terms: Option<Arc<Terms>>,
 }
 
@@ -66,17 +65,8 @@ impl Intake {
             homes: Arc::new(Homes::new(workers)),
             clock,
             failure_detector: Arc::default(),
-            has_node_leases: false,
             terms: None,
         }
-    }
-
-    /// Turns on [node leases](FailureDetector::with_node_leases) for the host that is started with the
-    /// result.
-    #[must_use]
-    pub fn with_node_leases(mut self) -> Intake {
-        self.has_node_leases = true;
-        self
     }
 
     /// Makes the workers of the host that is started with the result publish their replicas' terms in `terms`.

@@ -228,12 +228,9 @@ impl Host {
         let watches = Arc::new(Watches::new(Arc::clone(intake.homes())));
         // A node with quiescence turned off needs the failure detector too, to respond to node heartbeats.
         let incarnation = simulated::random();
-        let failure_detector = FailureDetector::new(incarnation, parts.len(), &options.replica);
-        let failure_detector = Arc::new(if intake.has_node_leases {
-            failure_detector.with_node_leases(intake.clock().now(), &options.replica)
-        } else {
-            failure_detector
-        });
+        let failure_detector = FailureDetector::new(incarnation, parts.len(), &options.replica)
+            .with_node_leases(intake.clock().now(), &options.replica);
+        let failure_detector = Arc::new(failure_detector);
         intake.watch(Arc::clone(&failure_detector));
         let (ends, ended) = mpsc::channel();
         let start = |(number, parts): (usize, WorkerParts<S, M>)| {

@@ -26,7 +26,6 @@ use crate::parts::{Caller, FatalHandler, FatalKind, Network, OpenNetwork, Owner,
 use crate::snapshot::SnapshotStaging;
 use crate::storage::{CompletionSink, RaftStorage, RestoredGroup};
 use crate::types::{GroupId, NodeId};
-use crate::worker::WorkerOptions;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
@@ -83,7 +82,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     ///
     /// [`Raft::create`](super::Raft::create) then places a new group. The cluster replaces the replicas of a lost
     /// node, fills a new node, [drains](Node::drain) one on request, and balances the leaders. It does so for all
-    /// groups, and undoes changes of their members that the program makes.
+    /// groups, and undoes changes of their members that the program makes. Placement turns on `options.raft.rests`.
     pub fn placement(self, placement: Placement) -> Builder<S, N, M> {
         Builder {
             placement: Some(placement),
@@ -207,12 +206,13 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         let id = self.id;
         let mut storage = self.storage;
         let network = self.network;
-        let options = self.options;
+        let options = self.options.for_placement(self.placement.is_some());
         let storage_uses_runtime = storage.may_use_runtime();
         if self.stops_on_fatal_error || storage_uses_runtime {
             storage.on_fatal(fatal.clone());
         }
         let mut disk = Disk::open(id, options.workers, storage, &network, self.overrides_rejection)?;
+        options.check_stored(&disk.groups)?;
         let common = common(fatal.clone(), self.database)?;
         let mut parts = match disk.load(&self.make, &common, &signals) {
             Err(StartError::Fatal(error)) if !self.stops_on_fatal_error => panic!("{error}"),
@@ -222,8 +222,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         let called_by = now() + network.calling_time();
         let defers = runtime.is_some() && network.shares_runtime();
         let (network, calls) = disk.connect(id, network, &intake, &signals)?;
-        let sinks = completion_sinks(&intake, &network, defers);
-        disk.start(sinks.collect());
+        disk.start(completion_sinks(&intake, &network, defers).collect());
         let tracker = Arc::new(Tracker::default());
         let tallies = Arc::new(Tallies::new(options.workers, Arc::clone(&tracker)));
         let export_requests = parts
@@ -231,7 +230,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             .map(|parts| Arc::clone(&parts.machine.adapter().export_requests))
             .collect();
         let way_out = Arc::new(network.clone());
-        let of_workers = worker_options(&options);
+        let of_workers = options.of_workers();
         let spawn = |number, worker| spawn(number, worker, runtime.as_ref(), &signals);
         let observers = (tallies.clone() as _, Some(fatal));
         let host = Host::start_with_jobs(intake.clone(), way_out, parts, &of_workers, observers, spawn);
@@ -476,13 +475,4 @@ fn completion_sinks(
             intake.sink(worker, network.clone())
         }
     })
-}
-
-fn worker_options(options: &Options) -> WorkerOptions {
-    WorkerOptions {
-        replica: options.raft.clone(),
-        patience: options.raft.election_timeout_max.saturating_mul(2),
-        seed: simulated::random(),
-        ..WorkerOptions::default()
-    }
 }

@@ -70,6 +70,7 @@ impl Shared {
         founders: &BTreeSet<NodeId>,
         timeout: Duration,
     ) -> Result<(), Error> {
+        self.options.check_group(group).map_err(Error::Invalid)?;
         self.check_founders(founders)?;
         let mut obstacle = "not all founders responded".to_owned();
         let attempts = async {
@@ -331,6 +332,7 @@ impl Shared {
         group: GroupId,
         founders: &BTreeSet<NodeId>,
     ) -> Result<(), Miss> {
+        self.options.check_group(group).map_err(Error::Invalid)?;
         self.promise(group, founders).await?;
         let voters = || (1..).map(ReplicaId).zip(founders.iter().copied());
         let own = voters().find(|(_, node)| *node == self.id);

@@ -1,8 +1,12 @@
 //! The settings of a node, and their validation.
 
 use super::StartError;
+use crate::host::simulated;
 use crate::limits::{APPEND_BYTES_MAX, MEMBERS_MAX};
-use crate::types::NodeId;
+use crate::storage::RestoredGroup;
+use crate::types::{GroupId, NodeId};
+use crate::worker::WorkerOptions;
+use raft_core::ReadPolicy;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -35,6 +39,50 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Turns quiescence on if the node `has_placement`, because such a cluster has many groups.
+    pub(super) fn for_placement(mut self, has_placement: bool) -> Options {
+        self.raft.rests |= has_placement;
+        self
+    }
+
+    /// Returns the options of the workers, whose replicas give lease grants whenever they may quiesce.
+    pub(super) fn of_workers(&self) -> WorkerOptions {
+        let mut replica = self.raft.clone();
+        // Node leases keep quiescent groups quiet beside slow and failed nodes, and limit the number of elections.
+        // They need lease grants, on which `read_policy` lets reads rely only if the program has asked for that.
+        replica.leases |= replica.rests;
+        WorkerOptions {
+            patience: replica.election_timeout_max.saturating_mul(2),
+            replica,
+            seed: simulated::random(),
+            ..WorkerOptions::default()
+        }
+    }
+
+    /// Returns the policy with which this node serves a read that has asked for `policy`.
+    pub(super) fn read_policy(&self, policy: ReadPolicy) -> ReadPolicy {
+        if policy == ReadPolicy::Lease && !self.raft.leases {
+            ReadPolicy::Confirmed
+        } else {
+            policy
+        }
+    }
+
+    /// Fails if `group` is the ID under which the nodes exchange their grants.
+    pub(super) fn check_group(&self, group: GroupId) -> Result<(), String> {
+        if self.raft.rests && group == GroupId::NODE_LEASES {
+            let fault = "the group ID u64::MAX is reserved while `rests` or placement is on: use another ID, or turn them off";
+            return Err(fault.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Fails if these options cannot run the `groups` that a storage holds.
+    pub(super) fn check_stored(&self, groups: &[RestoredGroup]) -> Result<(), StartError> {
+        let checked = groups.iter().try_for_each(|found| self.check_group(found.group));
+        checked.map_err(|fault| StartError::Options(vec![fault]))
+    }
+
     pub(super) fn check(&self, node: NodeId, placement: Option<&Placement>) -> Result<(), StartError> {
         let rules = [
             (node.0 > 0, "the node ID must be at least 1".to_owned()),

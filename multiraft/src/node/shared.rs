@@ -229,7 +229,10 @@ impl Shared {
                 let mut outcomes = self.propose(*group, vec![body.clone()], wait_max).await?;
                 unless_shed(outcomes.remove(0)?)
             }
-            Request::Read(group, policy) => Ok(self.rafts.of(*group).read_as(body.clone(), *policy).await?),
+            Request::Read(group, policy) => {
+                let policy = self.options.read_policy(*policy);
+                Ok(self.rafts.of(*group).read_as(body.clone(), policy).await?)
+            }
             // The other requests are boxed, because they would make the future of every read large.
             _ => Box::pin(self.answer_other(request, body, wait_max)).await,
         }

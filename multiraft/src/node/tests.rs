@@ -10,6 +10,7 @@ mod exports;
 mod failover;
 mod fatal;
 mod forwarding;
+mod leases;
 mod lifecycle;
 mod members;
 mod paused;

@@ -7,7 +7,7 @@
 //! A worker with patient node leases therefore has [`ELECTIONS_MAX`] places for elections. A replica takes one when its
 //! election timer expires, and keeps it until its group is quiescent, so a slow node starts fewer elections. The other
 //! replicas wait in a queue, where they cost nothing and can still vote. A leadership transfer needs no place, and
-//! neither does the meta group.
+//! neither does the meta group, whose ID is 1 in the server and 0 in the library.
 
 use super::{IdHasher, Worker};
 use crate::group::Group;
@@ -33,7 +33,7 @@ pub(super) struct Elections {
 impl Elections {
     /// Returns `true` if the worker may tick `group`, whose timer has fired. Otherwise the group joins the queue.
     pub(super) fn admit(&mut self, id: GroupId, group: &Group, now: Instant) -> bool {
-        if id == GroupId::META || !is_election_due(group, now) {
+        if id <= GroupId::META || !is_election_due(group, now) {
             return true;
         }
         if self.taken >= ELECTIONS_MAX {

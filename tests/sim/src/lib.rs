@@ -135,6 +135,7 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
     // Unrelated bugs need no node leases.
     if bug.is_none() {
         options.draw_node_leases(seed);
+        options.draw_commit_delay(seed);
     }
     options.hazards.provoke(bug);
     if bug == Some(Bug::MergeDropsTombstones) {

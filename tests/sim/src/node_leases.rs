@@ -15,6 +15,7 @@ use flotilla_history::rng::Rng;
 use multiraft::{GroupId, NodeId, ReplicaId};
 use raft_core::Message;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 const GRANTED: &str = "a majority has granted a lease until it ends";
 const REPLACED: &str = "a hung leader is replaced";
@@ -62,6 +63,12 @@ impl Options {
     pub(super) fn draw_node_leases(&mut self, seed: u64) {
         let mut rng = Rng::new(seed).fork("node leases");
         self.granting_nodes = rng.pick(&[0, self.nodes - 1, u64::MAX, u64::MAX, u64::MAX, u64::MAX]);
+    }
+
+    /// Gives some runs the library's default, with which a quiescent group wakes up for each write.
+    pub(super) fn draw_commit_delay(&mut self, seed: u64) {
+        let is_prompt = Rng::new(seed).fork("commit delay").chance(150);
+        self.raft.commit_delay = is_prompt.then_some(Duration::from_millis(2));
     }
 
     /// Spreads the requests and the faults of some runs over a longer time. Groups otherwise hardly ever come to

@@ -25,6 +25,7 @@ impl Shared {
         timeout: Duration,
     ) -> Result<(), Error> {
         self.placement()?;
+        self.options.check_group(group).map_err(Error::Invalid)?;
         let catalog = CatalogHandle::new(self, timeout);
         let mut entry = catalog.read(CatalogQuery::Group(group)).await?;
         let began = now();

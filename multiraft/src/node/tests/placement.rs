@@ -17,9 +17,10 @@ fn placement() -> Placement {
 
 /// Starts nodes 1 to `nodes`, and creates the groups 1 to `groups`.
 async fn placed(nodes: u64, groups: u64) -> Cluster {
-    let mut cluster = Cluster::default();
-    cluster.options.raft.rests = true;
-    cluster.placement = Some(placement());
+    let mut cluster = Cluster {
+        placement: Some(placement()),
+        ..Cluster::default()
+    };
     (1..=nodes).for_each(|id| cluster.start(id));
     create(&cluster, 1..=groups).await;
     cluster
@@ -454,5 +455,16 @@ fn a_list_with_a_wrong_node_leaves_the_id_unused() {
         assert_error(raft.create_on(ids([1, 2, 9])).await, "n9");
         pass(10_000).await;
         raft.create().await.unwrap();
+    });
+}
+
+#[test]
+fn placement_lets_groups_quiesce_and_refuses_the_id_of_the_grants() {
+    deterministic(1, async {
+        let cluster = placed(3, 2).await;
+        let node = &cluster.nodes[&1];
+        assert_error(node.raft(GroupId(u64::MAX)).create().await, "is reserved");
+        pass(20_000).await;
+        assert!(node.metrics()[0].resting >= 2);
     });
 }

@@ -341,7 +341,7 @@ fn order_births(view: &View, intake: &Intake, bootstrap: &mut Bootstrap) {
 /// Creates the inboxes of the workers, and the table in which they publish their terms.
 fn new_intake(workers: usize) -> (Intake, Arc<Terms>) {
     let terms = Arc::<Terms>::default();
-    let intake = Intake::new(workers, InboxLimits::default()).with_node_leases();
+    let intake = Intake::new(workers, InboxLimits::default());
     (intake.with_terms(terms.clone()), terms)
 }
 
