@@ -6,8 +6,9 @@ use flotilla_backup::format::fuzzing as backup;
 use flotilla_backup::lines::fuzzing as lines;
 use flotilla_backup::repository::fuzzing as repository;
 use flotilla_backup::share::fuzzing as share;
-use flotilla_cli::fuzzing::{RecoveryFiles, UserFiles};
+use flotilla_cli::fuzzing::UserFiles;
 use flotilla_client::fuzzing as client;
+use flotilla_recovery::fuzzing as recovery;
 use flotilla_script::fuzzing as script;
 use multiraft::custom::{network_fuzzing, storage_fuzzing};
 use multiraft::node::fuzzing as node;
@@ -219,12 +220,12 @@ pub const TARGETS: &[Target] = &[
         flotilla_placement::usage::fuzzing::usage_seeds,
     ),
     target("user_acl_file", UserFiles::acl, UserFiles::acl_seeds),
-    target("recovery_info", RecoveryFiles::info, RecoveryFiles::info_seeds),
+    target("recovery_info", recovery::info, recovery::info_seeds),
     Target {
         // Memory use is not bounded by the input, because a short recovery plan may ask for many log entries,
         // up to a fixed limit.
         bounded: false,
-        ..target("recovery_plan", RecoveryFiles::plan, RecoveryFiles::plan_seeds)
+        ..target("recovery_plan", recovery::plan, recovery::plan_seeds)
     },
     target(
         "forwarded",
@@ -277,8 +278,8 @@ pub const TARGETS: &[Target] = &[
     ),
     target(
         "import_spool",
-        flotilla_backup::follower::fuzzing::spool,
-        flotilla_backup::follower::fuzzing::spool_seeds,
+        flotilla_migrate::follower::fuzzing::spool,
+        flotilla_migrate::follower::fuzzing::spool_seeds,
     ),
     target(
         "rdb",

@@ -4,12 +4,12 @@
 //! at one moment, which the nodes keep until it is released.
 
 mod cluster;
-pub(crate) mod fences;
+pub mod fences;
 mod pages;
 mod scope;
 
 pub use cluster::Cluster;
-pub(crate) use cluster::wrong_response;
+pub use cluster::wrong_response;
 pub use pages::Pages;
 pub use scope::Scope;
 

@@ -64,7 +64,7 @@ impl Error {
     }
 
     /// Creates a conflict from which a follower recovers by copying all keys of its source again.
-    pub(crate) fn outdated_copy(message: impl Into<String>) -> Error {
+    pub fn outdated_copy(message: impl Into<String>) -> Error {
         Error {
             needs_new_copy: true,
             ..Error::new(ErrorKind::Conflict, message)
@@ -72,7 +72,7 @@ impl Error {
     }
 
     /// Returns `true` if the error comes from [`Error::outdated_copy`].
-    pub(crate) fn needs_new_copy(&self) -> bool {
+    pub fn needs_new_copy(&self) -> bool {
         self.needs_new_copy
     }
 

@@ -3,7 +3,7 @@
 mod encoder;
 mod sink;
 
-pub use encoder::Form;
+pub use encoder::{Encoder, Form};
 pub use sink::Sink;
 
 use crate::cut::{PinnedCut, Scope};
@@ -11,7 +11,6 @@ use crate::lines::Entry;
 use crate::merge::{Chain, Selection};
 use crate::pieces::Grouper;
 use crate::{Progress, Result};
-use encoder::Encoder;
 use flotilla_client::internal::protocol::spans::Record;
 use futures_util::future::LocalBoxFuture;
 

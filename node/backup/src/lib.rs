@@ -20,9 +20,7 @@
 //! The format knows keys, strings and the opaque members of collections, but no ranges or nodes.
 //! `docs/reference/backup-format.md` specifies it.
 //!
-//! [`import`] and [`export`] exchange keys with other systems, as JSON lines or as RDB files of Redis.
-//! [`source`] reads a running Redis, [`follower`] keeps an import up to date with it, and [`compare`] checks
-//! the result.
+//! [`export`] writes keys for other systems, as JSON lines or as an RDB file of Redis. `flotilla-migrate` imports them.
 //!
 //! This crate reaches a cluster only through `flotilla-client`, and prints nothing.
 //!
@@ -30,7 +28,6 @@
 //! `async fn` is compiled in the crate that awaits it, and the command line is compiled with little optimization.
 
 mod backlog;
-pub mod compare;
 pub mod create;
 pub mod cut;
 mod disk_size;
@@ -41,26 +38,21 @@ mod feed;
 mod findings;
 mod folder;
 pub mod follow;
-pub mod follower;
 pub mod format;
 mod full;
-pub mod import;
 pub mod inspection;
 mod job;
 pub mod lines;
 mod lock;
 pub mod merge;
-mod mirror;
 mod part;
-mod pieces;
+pub mod pieces;
 mod progress;
 pub mod prune;
 mod rate_limit;
 pub mod repository;
 pub mod restore;
-mod rows;
 pub mod share;
-pub mod source;
 mod span_set;
 mod stop;
 pub mod target;

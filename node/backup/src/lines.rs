@@ -17,7 +17,7 @@ mod reader;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use assembler::Assembler;
+pub use assembler::Assembler;
 pub use assembler::Item;
 pub use reader::{Place, ReadError, read};
 

@@ -12,9 +12,9 @@ use flotilla_kv::head::with_summary;
 use flotilla_kv::{CollectionChange, Content, Slice, members};
 
 /// The protocol's limit for the members of one request.
-pub(crate) const LOAD_MEMBERS_MAX: usize = 4096;
+pub const LOAD_MEMBERS_MAX: usize = 4096;
 /// The size of the members of one piece. Only a single member may exceed it.
-pub(crate) const PIECE_BYTES_MAX: usize = 512 << 10;
+pub const PIECE_BYTES_MAX: usize = 512 << 10;
 
 /// Collects the members of one collection at a time into pieces.
 #[derive(Debug, Default)]
@@ -91,7 +91,7 @@ impl Grouper {
 }
 
 /// Divides `members` into at least one group, each of which fits into a piece.
-pub(crate) fn divide<T>(members: impl IntoIterator<Item = T>, size_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+pub fn divide<T>(members: impl IntoIterator<Item = T>, size_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let mut groups = Vec::new();
     let mut group = Vec::new();
     let mut bytes = 0;
@@ -108,18 +108,18 @@ pub(crate) fn divide<T>(members: impl IntoIterator<Item = T>, size_of: impl Fn(&
 }
 
 /// Returns the number of members in `piece`, which is zero for a string.
-pub(crate) fn member_count(piece: Option<&Piece>) -> usize {
+pub fn member_count(piece: Option<&Piece>) -> usize {
     piece.map_or(0, |piece| piece.members.len())
 }
 
 /// Returns the size of a key with its value and its members. A piece that continues a collection counts only its members.
-pub(crate) fn size(key: &[u8], value: &[u8], piece: Option<&Piece>) -> u64 {
+pub fn size(key: &[u8], value: &[u8], piece: Option<&Piece>) -> u64 {
     let is_first = piece.is_none_or(|piece| piece.from.is_empty());
     (usize::from(is_first) * (key.len() + value.len()) + piece.map_or(0, Piece::bytes)) as u64
 }
 
 /// Returns the content that writes the string `value`, or the head `value` with the members of `piece`.
-pub(crate) fn content<'a>(value: &'a [u8], piece: Option<&'a Piece>) -> Content<'a> {
+pub fn content<'a>(value: &'a [u8], piece: Option<&'a Piece>) -> Content<'a> {
     let Some(piece) = piece else {
         return Content::String(Slice(value));
     };
@@ -132,13 +132,13 @@ pub(crate) fn content<'a>(value: &'a [u8], piece: Option<&'a Piece>) -> Content<
 }
 
 /// Returns `head` with the size that members with these `totals` have as rows of the stored `key`.
-pub(crate) fn sized_head(head: &[u8], key: &[u8], totals: PieceTotals) -> Bytes {
+pub fn sized_head(head: &[u8], key: &[u8], totals: PieceTotals) -> Bytes {
     let bytes = totals.bytes + totals.members * members::prefix(key, 0).len() as u64;
     with_summary(head, |summary| summary.member_bytes = bytes)
 }
 
 /// Returns the span from the key `first` up to and including the key `last`.
-pub(crate) fn span_of(first: &Bytes, last: &[u8]) -> KeySpan {
+pub fn span_of(first: &Bytes, last: &[u8]) -> KeySpan {
     KeySpan {
         start: first.clone(),
         end: Some([last, &[0]].concat().into()),
@@ -146,7 +146,7 @@ pub(crate) fn span_of(first: &Bytes, last: &[u8]) -> KeySpan {
 }
 
 /// Returns the request that loads those `records` that lie in `span` or after it. Without a `restore`, it imports them.
-pub(crate) fn request(
+pub fn request(
     span: KeySpan,
     restore: Option<&str>,
     records: &[Record],
@@ -170,7 +170,11 @@ pub(crate) fn request(
 }
 
 /// Checks that the cluster accepts collections from this client, with a request that changes nothing.
-pub(crate) async fn check_support(cluster: &Cluster) -> Result<(), SpanError> {
+///
+/// # Errors
+///
+/// Fails if the client is not an admin, or if the cluster does not respond.
+pub async fn check_support(cluster: &Cluster) -> Result<(), SpanError> {
     let empty = |span| request(span, None, &[], PieceTotals::default());
     cluster.write_span(None, span_of(&Bytes::new(), b""), empty).await
 }

@@ -16,8 +16,8 @@ pub use load::Tally;
 
 use crate::cut::Cluster;
 use crate::cut::fences::FencePart;
+use crate::cut::fences::unfinished_import;
 use crate::format::{BackupId, Criterion, Purpose, RestoreIdentity};
-use crate::import::fence::unfinished_import;
 use crate::merge::{Chain, Choice, Mapping, Section, Selection, doubts};
 use crate::share::Share;
 use crate::target::{ClusterClock, Limits, Routes};

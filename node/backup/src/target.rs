@@ -20,7 +20,7 @@ pub struct Limits {
 impl Limits {
     /// Returns the limits that a cluster needs to accept one key. If the key has a `piece`, `value` is the head of
     /// a collection, to which no limit applies. The libraries of functions need none either.
-    pub(crate) fn needed_by(database: u16, key: &[u8], value: &[u8], piece: Option<&Piece>) -> Limits {
+    pub fn needed_by(database: u16, key: &[u8], value: &[u8], piece: Option<&Piece>) -> Limits {
         if piece.is_some() && flotilla_rdb::functions::is_key(database, key) {
             return Limits::default();
         }
@@ -32,7 +32,7 @@ impl Limits {
     }
 
     /// Returns the larger of each limit.
-    pub(crate) fn max(self, other: Limits) -> Limits {
+    pub fn max(self, other: Limits) -> Limits {
         Limits {
             key_bytes: self.key_bytes.max(other.key_bytes),
             value_bytes: self.value_bytes.max(other.value_bytes),
@@ -41,7 +41,7 @@ impl Limits {
     }
 
     /// Describes the options that are below `needed`, or returns `None` if all suffice.
-    pub(crate) fn shortfall(self, needed: Limits) -> Option<String> {
+    pub fn shortfall(self, needed: Limits) -> Option<String> {
         let options = [
             ("limits.key_bytes_max", self.key_bytes, needed.key_bytes),
             ("limits.value_bytes_max", self.value_bytes, needed.value_bytes),
@@ -88,18 +88,22 @@ impl ClusterClock {
     }
 
     /// Returns the cluster's current time in milliseconds since 1970.
-    pub(crate) fn now_ms(self) -> u64 {
+    pub fn now_ms(self) -> u64 {
         self.time_ms
             .saturating_add(self.read_at.elapsed().as_millis() as u64)
     }
 }
 
 /// The ranges of a cluster at one time. Outdated routes make requests slower, but not wrong.
-pub(crate) struct Routes(Vec<RangeRow>);
+pub struct Routes(Vec<RangeRow>);
 
 impl Routes {
     /// Fetches the ranges that one of the nodes knows.
-    pub(crate) async fn fetch(cluster: &Cluster) -> Result<Routes, SpanError> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cluster does not respond.
+    pub async fn fetch(cluster: &Cluster) -> Result<Routes, SpanError> {
         let ranges = cluster.retry(None, async |client| Ok(client.ranges().await?));
         Ok(Routes(ranges.await?))
     }
@@ -115,7 +119,7 @@ impl Routes {
     }
 
     /// Returns the position of the range that holds a stored key, and the node that leads it if that is known.
-    pub(crate) fn locate(&self, key: &[u8]) -> (usize, Option<u64>) {
+    pub fn locate(&self, key: &[u8]) -> (usize, Option<u64>) {
         let after = self.0.partition_point(|range| range.start[..] <= *key);
         let position = after.saturating_sub(1);
         (position, self.0.get(position).and_then(|range| range.leader))
@@ -123,7 +127,7 @@ impl Routes {
 }
 
 /// Returns this machine's time in milliseconds since 1970.
-pub(crate) fn now_ms() -> u64 {
+pub fn now_ms() -> u64 {
     let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,13 +4,12 @@
 use super::output::{self, Align, Column, Format, KeyFormat, json_bytes, json_list};
 use clap::{Args, Subcommand, ValueEnum};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_kv::feature_level::CURRENT_LEVEL;
-use flotilla_server::cluster::cluster_file::ClusterFile;
-use multiraft::{GroupId, NodeId};
+use flotilla_recovery::store::{DAMAGED, failure, open};
+use multiraft::GroupId;
 use serde_json::{Map, Value};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use store_redb::internal::{Cell, Cells, Files, Offline, OpenError, Section};
+use store_redb::internal::{Cell, Cells, Files, Section};
 
 mod isolate;
 mod recover;
@@ -61,7 +60,7 @@ pub(super) struct FileArguments {
     log: LogDirectory,
 }
 
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 struct LogDirectory {
     /// The node's storage.log_dir, if that option is set.
     #[arg(long = "storage-log-dir", value_name = "DIR")]
@@ -183,48 +182,6 @@ fn check(files: &Files, output: Format) -> Result<(), Failure> {
     Ok(())
 }
 
-const DAMAGED: &str = "do not start a node on these files. If the log is in another directory, pass it with \
-     --storage-log-dir. If these are the node's own complete files, move them away and replace the node \
-     (docs/operating/runbooks.md)";
-
-fn open(files: &Files) -> Result<Offline, Failure> {
-    if files.unconverted().is_none() && matches!(files.state.try_exists(), Ok(false)) {
-        let message = format!("there is no state file {}", files.state.display());
-        return Err(Failure::new(Code::NotFound, message).hint("pass the data directory of a node"));
-    }
-    Offline::open_files(files).map_err(failure)
-}
-
-/// Opens the `cluster.json` of a stopped node in order to change it.
-fn open_cluster_file(data_dir: &Path, node: NodeId) -> Result<ClusterFile, Failure> {
-    let notes = ClusterFile::open(data_dir, node)?;
-    if !notes.belongs() {
-        let message = format!(
-            "there is no cluster.json in {}, or it is empty",
-            data_dir.display()
-        );
-        return Err(Failure::new(Code::Corruption, message).hint("restore it from a copy"));
-    }
-    if notes.needed_level() > CURRENT_LEVEL {
-        let message = "this data directory was used by a newer version of flotilla";
-        return Err(Failure::new(Code::NewerFormat, message).hint("use that version"));
-    }
-    Ok(notes)
-}
-
-fn failure(error: OpenError) -> Failure {
-    match &error {
-        OpenError::Locked(path) => {
-            let message = format!("a running node holds {}", path.display());
-            Failure::new(Code::Conflict, message)
-                .hint("stop the node first; while it runs, its scrubber checks the files")
-        }
-        OpenError::Corrupt(what) => Failure::new(Code::Corruption, what.clone()).hint(DAMAGED),
-        OpenError::NewerFormat { .. } => Failure::new(Code::NewerFormat, error.to_string()),
-        _ => Failure::new(Code::Failed, error.to_string()),
-    }
-}
-
 fn render_facts(kind: &str, found: &Cells, format: Format) -> String {
     match format {
         Format::Json => json_list(kind, vec![json(found)]),
@@ -341,7 +298,7 @@ mod tests {
         let files = Files::in_directory(directory.path());
         let identity = store_redb::internal::Identity {
             cluster: store_redb::internal::ClusterId([1; 16]),
-            node: NodeId(3),
+            node: multiraft::NodeId(3),
         };
         let options = store_redb::Options::new(1).with_ring(1 << 20);
         let opened = store_redb::internal::Store::open_files(&files, identity, options).expect("a new file");

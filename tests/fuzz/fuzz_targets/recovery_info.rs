@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla_cli::fuzzing::RecoveryFiles::info`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_recovery::fuzzing::info`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla_cli::fuzzing::RecoveryFiles::info(data);
+    flotilla_recovery::fuzzing::info(data);
 });

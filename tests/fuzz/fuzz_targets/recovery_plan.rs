@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla_cli::fuzzing::RecoveryFiles::plan`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_recovery::fuzzing::plan`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla_cli::fuzzing::RecoveryFiles::plan(data);
+    flotilla_recovery::fuzzing::plan(data);
 });

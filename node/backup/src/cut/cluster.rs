@@ -161,7 +161,11 @@ impl Cluster {
     }
 
     /// Sends `request` with retries, first to the `preferred` node, and returns the response.
-    pub(crate) async fn call(
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request is rejected for good, or if its retries run out.
+    pub async fn call(
         &self,
         preferred: Option<u64>,
         request: &SpanRequest,
@@ -171,7 +175,11 @@ impl Cluster {
     }
 
     /// Divides `spans` at the borders of the ranges, with retries, and returns the parts in order.
-    pub(crate) async fn divide(&self, spans: &[KeySpan]) -> Result<Vec<KeySpan>, SpanError> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request is rejected for good, or if its retries run out.
+    pub async fn divide(&self, spans: &[KeySpan]) -> Result<Vec<KeySpan>, SpanError> {
         let mut parts = Vec::new();
         for span in spans {
             let attempt = async |client: Client| Ok(client.divide(span).await?);
@@ -182,7 +190,11 @@ impl Cluster {
 
     /// Sends the request that `request` builds for `span`, and then for its rest, until all of it is covered. Each
     /// request is retried, beginning with the node `leader`.
-    pub(crate) async fn write_span(
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request is rejected for good, or if its retries run out.
+    pub async fn write_span(
         &self,
         leader: Option<u64>,
         span: KeySpan,
@@ -203,7 +215,11 @@ impl Cluster {
     ///
     /// After an error, no further range is begun, but the requests in flight are awaited. Otherwise one of
     /// them could take effect after the caller has undone the step.
-    pub(crate) async fn send_to_all(
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request is rejected for good, or if its retries run out.
+    pub async fn send_to_all(
         &self,
         spans: &[KeySpan],
         request: impl Fn(KeySpan) -> SpanRequest,
@@ -224,7 +240,11 @@ impl Cluster {
     }
 
     /// Fences `spans`, with retries.
-    pub(crate) async fn raise_fence(
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request is rejected for good, or if its retries run out.
+    pub async fn raise_fence(
         &self,
         spans: &[KeySpan],
         name: &str,
@@ -244,7 +264,11 @@ impl Cluster {
     }
 
     /// Returns the parts of the fences within `span` in key order, with retries.
-    pub(crate) async fn fences(&self, span: &KeySpan) -> Result<Vec<FencePart>, SpanError> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request is rejected for good, or if its retries run out.
+    pub async fn fences(&self, span: &KeySpan) -> Result<Vec<FencePart>, SpanError> {
         let attempt = |client: Client| async move { fences::list(&client, span).await };
         self.retry(None, attempt).await
     }
@@ -267,7 +291,7 @@ impl Cluster {
 }
 
 /// Returns the error for a response that does not fit its request.
-pub(crate) fn wrong_response() -> SpanError {
+pub fn wrong_response() -> SpanError {
     Error::Protocol("the response does not match the request".to_owned()).into()
 }
 

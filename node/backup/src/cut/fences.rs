@@ -4,6 +4,7 @@
 //! which for database 0 includes the other databases. Fences outside the scope are therefore always skipped.
 
 use super::Scope;
+use crate::ErrorKind;
 use crate::format::{LeftOut, Purpose, legacy};
 use crate::span_set::SpanSet;
 use flotilla_client::internal::protocol::spans::{
@@ -11,14 +12,20 @@ use flotilla_client::internal::protocol::spans::{
 };
 use flotilla_client::{Client, Error, SpanError};
 
+/// Returns the error for a command that finds the fence of an import in its way.
+pub fn unfinished_import(name: &str) -> crate::Error {
+    crate::Error::new(ErrorKind::Conflict, format!("some keys are fenced by the {name}"))
+        .with_hint("nothing was changed; let that import finish, repeat it, or run `flotilla import --abort`")
+}
+
 /// A part of a fence whose keys all have the same state.
 #[derive(Clone, Debug)]
-pub(crate) struct FencePart {
-    pub(crate) span: KeySpan,
+pub struct FencePart {
+    pub span: KeySpan,
     /// The name that operators see, and by which requests refer to the fence.
-    pub(crate) name: String,
-    pub(crate) state: FenceState,
-    pub(crate) purpose: Purpose,
+    pub name: String,
+    pub state: FenceState,
+    pub purpose: Purpose,
 }
 
 impl From<FencedSpan> for FencePart {

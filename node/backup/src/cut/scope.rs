@@ -35,7 +35,7 @@ impl Scope {
     }
 
     /// Returns the stored keys that FLUSHALL deletes, which are all but the libraries of functions.
-    pub(crate) fn visible_spans() -> Vec<KeySpan> {
+    pub fn visible_spans() -> Vec<KeySpan> {
         let spans = database::visible_spans().into_iter();
         spans.map(|(start, end)| KeySpan { start, end }).collect()
     }

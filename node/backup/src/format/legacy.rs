@@ -1,13 +1,13 @@
 //! Derives the purpose of a fence from its name, which is all that release 0.1.3 stores.
 //!
 //! This is needed for the fences and manifests of that release, and for fences that were raised below feature
-//! level 10. `restore/name.rs` and `import/fence.rs` write the names.
+//! level 10. `restore/name.rs` and `node/migrate/src/import/fence.rs` write the names.
 
 use super::purpose::{Criterion, Purpose, RestoreIdentity, RestoreTarget};
 use chrono::DateTime;
 
 /// Returns the purpose of a fence that has only this `name`.
-pub(crate) fn purpose_in_name(name: &str) -> Purpose {
+pub fn purpose_in_name(name: &str) -> Purpose {
     if name.starts_with("import of key ") {
         return Purpose::KeyImport;
     }

@@ -9,7 +9,7 @@ pub mod fuzzing;
 mod id;
 mod index;
 mod json;
-pub(crate) mod legacy;
+pub mod legacy;
 mod manifest;
 mod purpose;
 pub(crate) mod record;

@@ -62,18 +62,19 @@ pub(crate) struct RestoreTarget {
 
 impl Purpose {
     /// Returns the bytes that a range stores with the fence.
-    pub(crate) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         serde_json::to_vec(self)
             .expect("all keys of the JSON are strings")
             .into()
     }
 
     /// Decodes the bytes of a fence. Returns `None` if the fence has none.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Purpose> {
+    pub fn decode(bytes: &[u8]) -> Option<Purpose> {
         (!bytes.is_empty()).then(|| serde_json::from_slice(bytes).unwrap_or(Purpose::Unknown))
     }
 
-    pub(crate) fn is_import(&self) -> bool {
+    /// Returns `true` for the fence of an import, around one key or around whole databases.
+    pub fn is_import(&self) -> bool {
         matches!(self, Purpose::Import { .. } | Purpose::KeyImport)
     }
 

@@ -39,7 +39,7 @@ pub enum Item {
 
 /// The state of the key that is being read.
 #[derive(Default)]
-pub(crate) struct Assembler {
+pub struct Assembler {
     value_bytes_max: u64,
     key: Key,
     elements: Vec<Element>,
@@ -64,16 +64,19 @@ pub(super) fn needs_pieces(string: &[u8], value_bytes_max: u64) -> bool {
 
 impl Assembler {
     /// Returns an assembler that rejects collections with a string of more than `value_bytes_max` bytes.
-    pub(crate) fn new(value_bytes_max: u64) -> Assembler {
+    pub fn new(value_bytes_max: u64) -> Assembler {
         Assembler {
             value_bytes_max,
             ..Assembler::default()
         }
     }
 
-    /// Takes the next event, and appends the items that it completes to `out`. The error says why the key is
-    /// invalid.
-    pub(crate) fn take(&mut self, event: Event, out: &mut Vec<Item>) -> Result<(), String> {
+    /// Takes the next event, and appends the items that it completes to `out`.
+    ///
+    /// # Errors
+    ///
+    /// Fails with the reason why the key is invalid.
+    pub fn take(&mut self, event: Event, out: &mut Vec<Item>) -> Result<(), String> {
         match (event, self.unsupported) {
             (Event::Begin(key), _) => {
                 *self = Assembler {

@@ -3,7 +3,7 @@
 use super::fence::{self, Fence, Fences, Phase};
 use super::name;
 use crate::cut::Cluster;
-use crate::import::fence::unfinished_import;
+use crate::cut::fences::unfinished_import;
 use crate::merge::Mapping;
 use crate::{Error, ErrorKind};
 use flotilla_client::internal::protocol::spans::{KeySpan, SpanRequest};

@@ -6,11 +6,12 @@
 //! marker that overrides all of those addresses. The marker is stored in the data directory instead of being
 //! an option, so that no later start can omit it.
 
-use super::{LogDirectory, open, open_cluster_file};
+use super::LogDirectory;
 use crate::output::{self, Format, json_list};
 use clap::Args;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values::members;
+use flotilla_recovery::store::{open, open_cluster_file};
 use serde_json::json;
 use std::path::PathBuf;
 

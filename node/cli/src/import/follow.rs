@@ -7,16 +7,16 @@ use crate::bulk::{connect_cluster, interruptible, interruption};
 use crate::output::{self, Format, json_list};
 use flotilla_backup::Progress;
 use flotilla_backup::cut::Cluster;
-use flotilla_backup::follower::{
-    Follower, FollowerOptions, FollowerStatus, LATE_WRITES_TIME, LateWrites, Method, Phase, Spool,
-    Translation,
-};
-use flotilla_backup::import::Settings;
-use flotilla_backup::source::Source;
 use flotilla_backup::target::Limits;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_gateway::{RespOptions, Translator};
 use flotilla_kv::feature_level::CURRENT_LEVEL;
+use flotilla_migrate::follower::{
+    Follower, FollowerOptions, FollowerStatus, LATE_WRITES_TIME, LateWrites, Method, Phase, Spool,
+    Translation,
+};
+use flotilla_migrate::import::Settings;
+use flotilla_migrate::source::Source;
 use flotilla_placement::words::{counted, size};
 use serde_json::json;
 use tokio::runtime::Handle;

@@ -5,8 +5,8 @@ use crate::backup::{backup_failure, with_progress};
 use crate::bulk::connect_cluster;
 use crate::output::{Format, json_list};
 use flotilla_backup::Progress;
-use flotilla_backup::compare::{Depth, Verdict, compare};
 use flotilla_config::exit::Failure;
+use flotilla_migrate::compare::{Depth, Verdict, compare};
 use flotilla_placement::words::counted;
 use serde_json::json;
 

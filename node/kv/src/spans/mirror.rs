@@ -1,4 +1,4 @@
-//! Lets a client mirror the keys of another server behind a fence (`node/backup/src/follower.rs`).
+//! Lets a client mirror the keys of another server behind a fence (`node/migrate/src/follower.rs`).
 //!
 //! The client is the only writer of these keys. It reads their rows, runs the other server's commands itself,
 //! and sends the resulting changes in numbered *steps*. A change states the new rows, so repeating it is

@@ -1,4 +1,4 @@
-//! Imports large lists as staged pieces, as `node/backup/src/import/staging.rs` does, and checks `import_whole`.
+//! Imports large lists as staged pieces, as `node/migrate/src/import/staging.rs` does, and checks `import_whole`.
 //!
 //! Each key has one importer, which retries a request until it has a response. So the importer knows exactly
 //! which list the key must hold, and reads it through a random node after every step. It sometimes stalls for so

@@ -2,10 +2,10 @@
 
 use super::tools::Site;
 use flotilla_backup::cut::Cluster;
-use flotilla_backup::import::fence::ImportFence;
 use flotilla_client::internal::protocol::collections::{Member, Piece, PieceTotals};
 use flotilla_client::internal::protocol::spans::{FenceState, KeySpan, Record, SpanRefusal, SpanRequest};
 use flotilla_client::{Client, ClientOptions, SpanError, Tls, Transaction};
+use flotilla_migrate::import::fence::ImportFence;
 use flotilla_tests::cluster::WAIT_TIMEOUT;
 use futures_util::FutureExt;
 
