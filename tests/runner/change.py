@@ -12,7 +12,7 @@ from run import Command, Run, beside
 # The groups of tools that CI's tests need. tests/tools/groups.py defines them.
 TEST_TOOLS = [
     *["age", "curl", "git", "namespaces", "openssl", "script", "xz"],
-    *["haproxy", "node-clients", "php", "prometheus", "python-clients", "redis", "redis-8"],
+    *["haproxy", "node-clients", "php", "prometheus", "python-clients", "redis", "redis-8", "redis-exporter"],
 ]
 TOOLS = ["nextest", "lint", "helm", *TEST_TOOLS]
 

@@ -201,6 +201,12 @@ GROUPS = [
             "tls_ports::https_serves_probes",
         ),
     ),
+    Group(
+        "redis-exporter",
+        "Redis's exporter for Prometheus",
+        [Machine("prometheus-redis-exporter|redis_exporter", "prometheus-redis-exporter")],
+        tests("redis_exporter::"),
+    ),
     Group("s3", "SeaweedFS as an S3 server", [Conda("seaweedfs", "seaweedfs==4.18", "weed")], tests(S3_TEST)),
     Group(
         "python-clients",

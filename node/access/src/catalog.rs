@@ -199,6 +199,11 @@ impl CommandId {
         u16::try_from(index).ok().map(CommandId)
     }
 
+    /// Returns the command's position in [`Self::all`].
+    pub fn index(self) -> u16 {
+        self.0
+    }
+
     /// Returns the command's name in lower case.
     pub fn name(self) -> &'static str {
         COMMANDS[usize::from(self.0)].0

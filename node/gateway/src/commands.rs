@@ -41,6 +41,7 @@ pub(crate) mod server;
 pub(crate) mod set;
 pub(crate) mod sort;
 pub(crate) mod sorted_set;
+mod statistics;
 pub(crate) mod stream;
 pub(crate) mod string;
 pub(crate) mod table;

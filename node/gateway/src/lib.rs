@@ -13,7 +13,7 @@
 //!
 //! 1. [`limits`] has the fixed limits, `protocol` parses commands and writes replies, and `peer_call` lists
 //!    the kinds of calls between gateways.
-//! 2. `fairness` keeps one client or user from taking the whole node.
+//! 2. `fairness` keeps one client or user from taking the whole node, and `meters` counts calls and errors.
 //! 3. `database` maps the keys of the selected database to stored keys, and `fanout` spreads one command over
 //!    several ranges or steps.
 //! 4. `clients` holds what a node knows about its connections, such as the keys that they wait for or cache.
@@ -49,6 +49,7 @@ mod functions;
 pub mod fuzzing;
 pub mod limits;
 mod login;
+mod meters;
 pub mod native;
 mod node;
 mod peer_call;
@@ -68,10 +69,10 @@ mod tests;
 pub use commands::translator::Translator;
 pub use connection::port::{Handshake, Port};
 pub use connection::stream::Stream;
-pub use diagnostics::meters::{CallFigures, CommandFigures, Meters};
 pub use discovery::readiness::ClientReadiness;
 pub use discovery::sentinel::SentinelOptions;
 pub use flotilla_router::memory;
+pub use meters::{CallFigures, CommandFigures, Meters};
 pub use node::{RespCounters, RespOptions, RunningGateway};
 pub use pubsub::bus::registry::PubSubCounters;
 

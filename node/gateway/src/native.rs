@@ -8,7 +8,8 @@
 //! * A scan (`scan.rs`) and Redis commands (`commands.rs`) may need several requests, so they run as a task.
 //! * An admin request, or a request for a span, goes to an [`Admin`] (`checks.rs`, `admin.rs`).
 //!
-//! `usage.rs` limits what each user has in flight. The service handles routing, retries and timeouts, and
+//! `usage.rs` limits what each user has in flight, and `metering.rs` counts requests and errors.
+//! The service handles routing, retries and timeouts, and
 //! transport-quic handles framing and TLS.
 //!
 //! [`rejection`] converts a range's refusal into a client's error, and [`attribution`] records the user of an
@@ -23,6 +24,7 @@ mod checks;
 mod commands;
 mod connection;
 mod keys;
+mod metering;
 pub mod rejection;
 mod rights;
 mod scan;
@@ -88,7 +90,7 @@ impl Native {
                 databases: options.databases,
             },
             top: options.top.clone(),
-            usages: UsageTable::new(options.memory.clone()),
+            usages: UsageTable::new(options.memory.clone(), options.counters.meters.clone()),
         }))
     }
 
@@ -107,6 +109,7 @@ impl Native {
             Ok(envelope) => envelope,
             Err(unreadable) => return reply.send(unreadable.rejection()),
         };
+        reply.metering.identify(&envelope.action);
         let waited_ms = u32::try_from(waited.as_millis()).unwrap_or(u32::MAX);
         envelope.timeout_ms = envelope.timeout_ms.saturating_sub(waited_ms);
         let timeout = Duration::from_millis(envelope.timeout_ms.into());
@@ -119,7 +122,11 @@ impl Native {
             return drop(tokio::spawn(self.clone().hold(awaits_redis, timeout, reply)));
         }
         let principal = session.principal();
-        match self.prepare(&principal, &need, &envelope, payload, timeout) {
+        let handling = self.prepare(&principal, &need, &envelope, payload, timeout);
+        if handling.is_ok() {
+            reply.metering.begin(reply.usage.meter());
+        }
+        match handling {
             Ok(Handling::Translated(Translation::Request(request, asked))) => {
                 self.submit_in_turn(request, asked, reply);
             }

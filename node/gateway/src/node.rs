@@ -9,7 +9,6 @@ use crate::clients::tracking::Trackers;
 use crate::clients::waiters::Waiters;
 use crate::diagnostics::denials::Denials;
 use crate::diagnostics::key_counts::KeyCounts;
-use crate::diagnostics::meters::Meters;
 use crate::diagnostics::monitor::Monitors;
 use crate::discovery::readiness::ClientReadiness;
 use crate::discovery::sentinel::{Sentinel, SentinelOptions};
@@ -19,6 +18,7 @@ use crate::fanout::cursors::Cursors;
 use crate::functions::Functions;
 use crate::limits::REFUSAL_LOG_INTERVAL;
 use crate::memory::ClientMemory;
+use crate::meters::Meters;
 use crate::peer_call::PeerCallKind;
 use crate::protocol::spec::Spec;
 use crate::pubsub::bus::Bus;
@@ -36,7 +36,7 @@ use flotilla_router::programs::ProgramCounters;
 use flotilla_router::service::{Caller, Service};
 use flotilla_router::slow::SlowLog;
 use flotilla_router::{Router, RouterOptions};
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use pulse::Pulse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -142,8 +142,6 @@ pub struct RespCounters {
     pub connections_refused: AtomicU64,
     /// The number of connections closed because their input was not valid RESP.
     pub protocol_errors: AtomicU64,
-    /// The number of commands that the gateway rejected without sending a request to a range.
-    pub errors: AtomicU64,
     /// The number of bytes received from clients.
     pub bytes_in: AtomicU64,
     /// The number of bytes sent to clients.
@@ -162,12 +160,6 @@ impl RespCounters {
     /// Counts the encoded `answer` to a GET as a hit or a miss.
     pub(crate) fn looked_up(&self, answer: &[u8]) {
         self.lookups[usize::from(*answer != flotilla_kv::answer::nil())].fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Returns the name and the number of calls of each command in the command table. Unknown commands are
-    /// not counted, so clients cannot make the list grow.
-    pub fn commands(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        self.meters.totals().map(|(name, calls, _)| (name, calls))
     }
 }
 
@@ -193,6 +185,8 @@ pub(crate) struct Node {
     pub(crate) monitors: Arc<Monitors>,
     pub(crate) sentinel: Arc<Sentinel>,
     pub(crate) denials: Denials,
+    /// The values that the counters in the section `stats` of INFO had at the last CONFIG RESETSTAT.
+    pub(crate) stats_at_reset: Mutex<BTreeMap<&'static str, u64>>,
     /// The limit on the warnings about values that are too long.
     pub(crate) long_value_log: LogLimit,
     pub(crate) large_values: Arc<TurnQueue>,
@@ -237,6 +231,7 @@ impl Node {
             lobby: Arc::default(),
             monitors: Arc::default(),
             denials: Denials::default(),
+            stats_at_reset: Mutex::default(),
             long_value_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
             large_values: TurnQueue::new(1),
             started: Instant::now(),

@@ -59,6 +59,7 @@ mod sharing;
 mod sorted_set;
 mod splits;
 mod staging;
+mod statistics;
 mod stream;
 mod strict;
 mod tracking;
@@ -722,7 +723,7 @@ const DIFFERENCES_INTRODUCTION: &str = "
 ## Differences from Redis
 
 A command that the tables above do not list is missing. That includes `MIGRATE`, `SWAPDB`,
-the commands of replication, and the arrays and modules of Redis 8. No key is ever evicted.
+the commands of replication, and the modules of Redis 8. No key is ever evicted.
 
 | command | difference |
 |---|---|

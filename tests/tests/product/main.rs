@@ -56,6 +56,7 @@ mod recover;
 mod redis_blocking;
 mod redis_clients;
 mod redis_differential;
+mod redis_exporter;
 mod redis_functions;
 mod redis_logins;
 mod redis_pubsub;

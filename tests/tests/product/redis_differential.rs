@@ -10,6 +10,7 @@ mod functions;
 pub(crate) mod layouts;
 mod newer;
 mod races;
+mod statistics;
 mod transactions;
 
 use flotilla_gateway::RespOptions;

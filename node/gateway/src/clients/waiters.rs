@@ -135,6 +135,20 @@ impl Waiters {
         self.keys.lock().keys().cloned().collect()
     }
 
+    /// Returns the number of keys on which a command is blocked, and the number of those whose deletion would end one.
+    pub(crate) fn blocking_keys(&self) -> (usize, usize) {
+        let mut blocking = 0;
+        let mut ended_by_deletion = 0;
+        for queues in self.keys.lock().values() {
+            let has_blocked =
+                |(_, queue): &(&Demand, &Queue)| queue.values().any(|waiter| waiter.is_blocked());
+            let mut demands = queues.iter().filter(has_blocked).peekable();
+            blocking += usize::from(demands.peek().is_some());
+            ended_by_deletion += usize::from(demands.any(|(demand, _)| matches!(demand, Demand::Group(..))));
+        }
+        (blocking, ended_by_deletion)
+    }
+
     /// Wakes the first command of each queue of `key`, unless it has already seen the key in this `state`.
     pub(crate) fn wake(&self, key: &[u8], state: Option<&Bytes>) {
         let all = self.keys.lock();

@@ -19,6 +19,7 @@ use crate::fanout::part::answer_bytes;
 use crate::fanout::watch::Watch;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::login::Login;
+use crate::meters::TransactionMeter;
 use crate::node::Node;
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused, Reply};
@@ -743,6 +744,8 @@ pub(crate) struct Transaction {
     pub(crate) has_select: bool,
     /// Whether `Spec::may_expand` holds for a queued command.
     pub(crate) may_expand: bool,
+    /// The meters of the queued commands, if there are any.
+    pub(crate) meter: Option<TransactionMeter>,
 }
 
 /// A command that is queued until EXEC, with a copy of its arguments.

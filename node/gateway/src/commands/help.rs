@@ -120,6 +120,8 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
         &[
             "GET <pattern>",
             "    Return parameters matching the glob-like <pattern> and their values.",
+            "RESETSTAT",
+            "    Reset the statistics that INFO reports on this node.",
             "SET <directive> <value>",
             "    Set notify-keyspace-events on all nodes. Change other settings in flotilla.toml.",
         ],
@@ -127,6 +129,8 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
     (
         "latency",
         &[
+            "HISTOGRAM [<command> ...]",
+            "    Return a cumulative distribution of latencies for each command.",
             "HISTORY <event>",
             "    Return time-latency samples for the <event> class.",
             "LATEST",

@@ -1,33 +1,36 @@
 //! The command INFO. It leaves out the fields of Redis that the node cannot measure.
 
 use super::call::{Call, Outcome, Work};
+use super::statistics;
 use crate::clients::client::Client;
 use crate::discovery::readiness::ClientReadiness;
 use crate::fanout::gather::Join;
 use crate::fanout::keyspace::Info;
 use crate::node::COMPATIBLE_VERSION;
-use crate::pubsub::bus::wire;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 pub(super) fn info(call: &mut Call<'_>) -> Outcome {
-    let sections: [(&str, Section); 9] = [
+    let sections: [(&str, Section); 11] = [
         ("Server", server),
         ("Clients", clients),
         ("Memory", memory),
         ("Persistence", |_| "loading:0\r\nasync_loading:0\r\n".into()),
-        ("Stats", stats),
+        ("Stats", statistics::stats),
         ("Replication", super::sentinel::replication_section),
         ("CPU", |_| cpu().unwrap_or_default()),
-        ("Commandstats", command_stats),
+        ("Commandstats", statistics::command_stats),
+        ("Errorstats", statistics::error_stats),
+        ("Latencystats", statistics::latency_stats),
         ("Cluster", super::cluster::info_section),
     ];
     let asked = asked_sections(call, &sections);
     let is_asked = |names: &[&str]| names.iter().any(|name| asked.contains(name));
     let wants_default = call.arguments.len() == 1 || is_asked(&["default"]);
     let wanted_ones = sections.iter().filter(|(name, _)| {
-        (wants_default && *name != "Commandstats") || is_asked(&["all", "everything", name])
+        (wants_default && !matches!(*name, "Commandstats" | "Latencystats"))
+            || is_asked(&["all", "everything", name])
     });
     let texts = wanted_ones.map(|(name, text)| format!("# {name}\r\n{}", text(call)));
     let mut text = texts.collect::<Vec<_>>().join("\r\n");
@@ -88,9 +91,11 @@ fn clients(call: &Call<'_>) -> String {
     let is_blocked = |client: &&Arc<Client>| client.blocked().is_some();
     let blocked = call.node.clients().values().filter(is_blocked).count();
     let subscribers = options.counters.pubsub.subscribers.load(Ordering::Relaxed);
+    let (keys, ended_by_deletion) = call.node.waiters.blocking_keys();
     format!(
         "connected_clients:{open}\r\nmaxclients:{most}\r\nblocked_clients:{blocked}\r\n\
-         pubsub_clients:{subscribers}\r\ntracking_clients:{trackers}\r\n"
+         pubsub_clients:{subscribers}\r\ntracking_clients:{trackers}\r\n\
+         total_blocking_keys:{keys}\r\ntotal_blocking_keys_on_nokey:{ended_by_deletion}\r\n"
     )
 }
 
@@ -138,54 +143,9 @@ fn readable(bytes: u64) -> String {
     format!("{}.{:02}{unit}", hundredths / 100, hundredths % 100)
 }
 
-fn stats(call: &Call<'_>) -> String {
-    let counters = &call.node.options.counters;
-    let commands: u64 = counters.commands().map(|(_, count)| count).sum();
-    let now = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    let subscribed = |kind| call.node.bus.registry.lock().count(kind) as u64;
-    let journal = call.node.service.journal();
-    let (_, tracked_keys) = call.node.notifier.trackers.counts();
-    let pubsub = &counters.pubsub;
-    let fields = [
-        ("total_connections_received", now(&counters.connections)),
-        ("total_commands_processed", commands),
-        ("total_net_input_bytes", now(&counters.bytes_in)),
-        ("total_net_output_bytes", now(&counters.bytes_out)),
-        ("rejected_connections", now(&counters.connections_refused)),
-        ("total_error_replies", now(&counters.errors)),
-        ("expired_keys", journal.map_or(0, |it| now(&it.expired_keys))),
-        ("evicted_keys", 0),
-        ("tracking_total_keys", tracked_keys as u64),
-        ("keyspace_hits", now(&counters.lookups[1])),
-        ("keyspace_misses", now(&counters.lookups[0])),
-        ("pubsub_channels", subscribed(wire::Kind::Channel)),
-        ("pubsub_patterns", subscribed(wire::Kind::Pattern)),
-        ("pubsubshard_channels", subscribed(wire::Kind::Shard)),
-        ("pubsub_published_messages", now(&pubsub.published)),
-        ("pubsub_delivered_messages", now(&pubsub.delivered)),
-        ("pubsub_slow_disconnections", now(&pubsub.slow_disconnects)),
-        ("pubsub_gap_disconnections", now(&pubsub.gap_disconnects)),
-    ];
-    fields
-        .iter()
-        .map(|(name, value)| format!("{name}:{value}\r\n"))
-        .collect()
-}
-
 fn cpu() -> Option<String> {
     let stat = procfs::process::Process::myself().ok()?.stat().ok()?;
     let [user, system] =
         [stat.utime, stat.stime].map(|ticks| ticks as f64 / procfs::ticks_per_second() as f64);
     Some(format!("used_cpu_sys:{system:.6}\r\nused_cpu_user:{user:.6}\r\n"))
-}
-
-fn command_stats(call: &Call<'_>) -> String {
-    let line = |(name, calls, micros): (&str, u64, u64)| {
-        format!(
-            "cmdstat_{name}:calls={calls},usec={micros},usec_per_call={:.2}\r\n",
-            micros as f64 / calls as f64
-        )
-    };
-    let totals = call.node.options.counters.meters.totals();
-    totals.filter(|(_, calls, _)| *calls > 0).map(line).collect()
 }

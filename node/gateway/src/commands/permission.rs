@@ -150,6 +150,14 @@ pub(crate) fn resolve(spec: &Spec, id: CommandId, arguments: &Arguments<'_>) -> 
     Ok(spec.subcommand_id(subcommand_of(spec, arguments)?))
 }
 
+/// Returns the subcommand that `arguments` name even if their number is wrong, or `None` if it is unknown.
+pub(crate) fn named_subcommand(spec: &Spec, arguments: &Arguments<'_>) -> Option<CommandId> {
+    let given = arguments.iter().nth(1)?;
+    let mut subcommands = spec.subcommands.iter();
+    let (name, _) = subcommands.find(|(name, _)| given.eq_ignore_ascii_case(name.as_bytes()))?;
+    Some(spec.subcommand_id(name))
+}
+
 /// Returns the first right that `rights` lack for a command, or `None` if they permit it. `selected` is the
 /// connection's database, if it is known.
 pub(crate) fn denial<'a>(

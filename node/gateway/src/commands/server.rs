@@ -2,9 +2,9 @@
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use super::info::info;
-use super::security;
 use super::time::time;
 use super::tracking::reply_when_settled;
+use super::{security, statistics};
 use crate::database::Database;
 use crate::fanout::counts::count_database;
 use crate::fanout::flush::Flush;
@@ -17,8 +17,8 @@ use flotilla_kv::glob;
 
 /// The server commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "config" -2 [] (0 0 0) server "Read the configuration, or select keyspace notifications." => config, {
-        "get" -3 "help" 2 "set" -4
+    "config" -2 [] (0 0 0) server "Read the configuration, select keyspace notifications, or reset the statistics." => config, {
+        "get" -3 "help" 2 "resetstat" 2 "set" -4
     };
     "dbsize" 1 [readonly fast] (0 0 0) server "Count the keys of the database." => dbsize;
     "flushall" -1 [write] (0 0 0) server "Delete the keys of all databases." => |call| flush(call, None);
@@ -54,6 +54,7 @@ fn config(call: &mut Call<'_>) -> Outcome {
     match subcommand {
         "get" => {}
         "help" => return call.help(),
+        "resetstat" => return statistics::reset(call),
         "set" => return config_set(call, &settings),
         other => unreachable!("{other} is in the table"),
     }

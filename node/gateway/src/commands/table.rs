@@ -10,7 +10,6 @@ use super::{
     array, bitfield, bitmap, connection, dump, geo, hash, hyperloglog, keys, list, permission, script,
     sentinel, server, set, sort, sorted_set, stream, string, tools, transaction, users,
 };
-use crate::diagnostics::meters::Meters;
 use crate::limits::LISTED_NAMES_MAX;
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
@@ -311,12 +310,6 @@ fn acl_dryrun(call: &mut Call<'_>) -> Outcome {
         }
     }
     Ok(None)
-}
-
-impl Default for Meters {
-    fn default() -> Meters {
-        Meters::of(specs().map(|spec| spec.name))
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 
 use super::call::{Call, Handler, Outcome, commands, wrong_arity};
 use super::pop::POSITIVE;
-use super::security;
+use super::{security, statistics};
 use crate::protocol::reply::Reply;
 use flotilla_kv::number;
 use flotilla_router::slow::Slow;
@@ -12,8 +12,8 @@ use flotilla_router::slow::Slow;
 /// The commands for tools and client libraries, and their handlers. The macro `commands!` explains the
 /// columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "latency" -2 [] (0 0 0) server "List latency samples. The list is always empty." => latency, {
-        "help" 2 "history" 3 "latest" 2 "reset" -2
+    "latency" -2 [] (0 0 0) server "Return histograms of latencies. The list of events is always empty." => latency, {
+        "help" 2 "histogram" -2 "history" 3 "latest" 2 "reset" -2
     };
     "module" -2 [] (0 0 0) server "List modules. The list is always empty." => module, { "help" 2 "list" 2 };
     "slowlog" -2 [] (0 0 0) server "Inspect this node's log of slow requests." => slowlog, {
@@ -26,6 +26,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
 fn latency(call: &mut Call<'_>) -> Outcome {
     match call.subcommand()? {
         "help" => return call.help(),
+        "histogram" => return statistics::latency_histogram(call),
         "history" | "latest" => call.reply().array(0),
         "reset" => call.reply().integer(0),
         other => unreachable!("{other} is in the table"),

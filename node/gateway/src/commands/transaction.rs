@@ -158,6 +158,7 @@ fn exec(call: &mut Call<'_>) -> Outcome {
         prepare(call, &transaction.queued, watched)
     })
     .inspect_err(|_| call.session.select(previous))?;
+    exec.meter = transaction.meter;
     let was_executed = exec.was_executed.clone();
     let work = match program {
         Some(program) => Work::Task(program(exec)),

@@ -35,7 +35,6 @@ use super::slot::{ReplyFormat, Slot};
 use super::window::{Cost, REQUEST_WEIGHT, Windows};
 use crate::clients::client::Client;
 use crate::commands::call::Work;
-use crate::diagnostics::meters::{ConnectionMeter, TimedCall};
 use crate::dispatch::task::Class;
 use crate::fairness::long_work::{self, SHORT_BYTES_MAX};
 use crate::fairness::workload::WorkloadShare;
@@ -44,6 +43,7 @@ use crate::limits::{
     PIPELINE_COMMANDS_MAX, RESERVED_VALUE_BYTES_MAX,
 };
 use crate::memory::{Account, STALLED_AFTER, Turn};
+use crate::meters::{ConnectionMeter, TimedCall};
 use crate::node::Node;
 use crate::protocol::refusal::{invite_retry, is_refusal};
 use bytes::{Bytes, BytesMut};
@@ -445,14 +445,17 @@ impl Pipeline {
             self.first += 1;
             let kept = slot.kept();
             self.kept -= kept;
-            let name = slot.format.spec.name;
+            let format = slot.format;
             let start = out.len();
             long_work::run(kept > SHORT_BYTES_MAX, || slot.write(out));
             if self.burst == 1 && !has_input {
                 // A client that repeats its whole pipeline then repeats no command that has taken effect.
                 invite_retry(out, start);
             }
-            self.meter.note_reply(name, &out[start..]);
+            self.meter.note_reply(format.blame, &out[start..]);
+            if format.silent {
+                out.truncate(start);
+            }
         }
         if self.slots.is_empty() {
             // Replies that needed no request can have made the queue much longer than this.

@@ -19,7 +19,6 @@ use crate::commands::call::{
 use crate::commands::table::{self, COMMANDS, IDS};
 use crate::commands::transaction::{is_done_at_once, queue};
 use crate::commands::{cluster, permission, pubsub, users};
-use crate::diagnostics::meters::TimedCall;
 use crate::fairness::large_values::{SMALL_BYTES_MAX, ValueTurn};
 use crate::fairness::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
 use crate::limits::{
@@ -28,6 +27,7 @@ use crate::limits::{
     OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES, STALL_TIMEOUT,
 };
 use crate::login::Login;
+use crate::meters::{Blame, ConnectionMeter, MeterId, TimedCall};
 use crate::node::Node;
 use crate::protocol::codec::{Decoder, DiscardReason, INVALID_BULK_LENGTH, ProtocolError};
 use crate::protocol::refusal::{CLOSING, OVERLOADED, is_refusal};
@@ -138,7 +138,7 @@ impl Session {
             } else {
                 "WRONGPASS the client certificate was revoked"
             };
-            session.close_with(error.as_bytes());
+            session.close_with(MeterId::UNKNOWN, error.as_bytes());
         }
         session.state.login.report_certificate();
         session
@@ -612,24 +612,22 @@ impl Session {
     #[cold]
     fn discard(&mut self, input: &mut BytesMut) -> bool {
         if let Some(reason) = self.decoder.take_discard_reason() {
+            let found = self.decoder.arguments(input).iter().next().and_then(table::find);
             let error = match reason {
-                DiscardReason::TooLong(bytes) => self.length_error(input, bytes),
+                DiscardReason::TooLong(bytes) => self.length_error(found, bytes),
                 DiscardReason::NoMemory => OVERLOADED.into(),
             };
-            self.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
             self.state.replies = self.state.replies.of_next();
             self.state.fail_transaction();
-            self.reply_error(&error.0);
+            self.reject(MeterId::of(found.map(|at| IDS[at])), &error.0);
         }
         let discarded = self.decoder.discard(input);
         self.overdue_bytes = self.overdue_bytes.saturating_sub(discarded);
         discarded > 0
     }
 
-    /// Returns the error for the command at the front of `input`, whose long arguments have `bytes` bytes.
-    fn length_error(&self, input: &[u8], bytes: usize) -> Refused {
-        let arguments = self.decoder.arguments(input);
-        let found = arguments.iter().next().and_then(table::find);
+    /// Returns the error for the command with the index `found`, whose long arguments have `bytes` bytes.
+    fn length_error(&self, found: Option<usize>, bytes: usize) -> Refused {
         let spec = &found.map_or(&UNKNOWN_COMMAND, |at| COMMANDS[at]).spec;
         let limit = if spec.name == "restore" {
             ValueLimit::of_received(&self.node)
@@ -719,7 +717,7 @@ impl Session {
             self.state.monitor = None;
         } else if let Err(error) = monitor.write_lines(&mut reply, rights, OUTPUT_BYTES_SOFT) {
             self.state.monitor = None;
-            self.close_with(error.as_bytes());
+            self.close_with(MeterId::UNKNOWN, error.as_bytes());
         }
         self.pipeline.note_unsent(self.out.len());
     }
@@ -787,18 +785,22 @@ impl Session {
             let client = self.address();
             tracing::warn!(%client, "refused a value whose length is invalid or above 512 MiB");
         }
-        self.close_with(&[b"ERR Protocol error: ", &error.0[..]].concat());
+        self.close_with(
+            MeterId::UNKNOWN,
+            &[b"ERR Protocol error: ", &error.0[..]].concat(),
+        );
     }
 
     /// Stops executing commands, and sends `error` after the pending replies.
-    fn close_with(&mut self, error: &[u8]) {
+    fn close_with(&mut self, command: MeterId, error: &[u8]) {
         self.state.closing = true;
-        self.reply_error(error);
+        self.reject(command, error);
     }
 
-    /// Sends `error` after the pending replies.
-    fn reply_error(&mut self, error: &[u8]) {
+    /// Sends `error` after the pending replies, instead of executing `command`.
+    fn reject(&mut self, command: MeterId, error: &[u8]) {
         self.end_held_reads();
+        self.pipeline.meter.count_received(self.state.login.name());
         let mut reply = Reply::new(&mut self.scratch, self.state.protocol);
         reply.error(error);
         let silent = self.state.replies != Replies::On;
@@ -806,6 +808,7 @@ impl Session {
             spec: &UNKNOWN_COMMAND.spec,
             protocol: self.state.protocol,
             silent,
+            blame: Blame::Rejected(command),
         };
         self.pipeline.reply(format, take_reply(&mut self.scratch));
     }
@@ -816,14 +819,18 @@ impl Session {
         if arguments.len() == 0 {
             return;
         }
-        if let Some(error) = self.refusal {
-            return self.reply_error(error.as_bytes());
-        }
         let found = find_command(arguments.get(0), self.last_command);
         self.last_command = found;
         let handler = found.map_or(&UNKNOWN_COMMAND, |at| COMMANDS[at]);
         let spec = &handler.spec;
         self.last_id = found.and_then(|at| permission::resolve(spec, IDS[at], &arguments).ok());
+        let meter = MeterId::of(
+            self.last_id
+                .or_else(|| permission::named_subcommand(spec, &arguments)),
+        );
+        if let Some(error) = self.refusal {
+            return self.reject(meter, error.as_bytes());
+        }
         let mark = self.prepare_held_reads(spec);
         let arguments = self.decoder.arguments(input);
         if spec.name == "client" {
@@ -832,25 +839,15 @@ impl Session {
         if !self.node.admits(&self.state.client, spec) {
             // The node is cut off, so it closes the connection, after an error that redirects the client if possible.
             return match cluster::redirection(&self.node, &self.state.client, spec, &arguments) {
-                Some(error) => self.close_with(error.as_bytes()),
+                Some(error) => self.close_with(meter, error.as_bytes()),
                 None => self.close(),
             };
         }
-        if self.lease.postpones(spec) {
+        if self.postpones(spec, input) {
             return;
         }
-        if !self.pipeline.is_answered() && users::is_edit(spec, &arguments) {
-            self.edit = Some(EditProgress::Postponed);
-            return;
-        }
-        if !self.pipeline.is_empty() && affects_messages(spec, &self.state) {
-            self.pipeline.drain(&mut self.out, true);
-            self.awaits_replies = !self.pipeline.is_empty();
-            if self.awaits_replies {
-                return;
-            }
-        }
-        let timed = self.pipeline.meter.begin(found, self.state.login.name());
+        let arguments = self.decoder.arguments(input);
+        self.pipeline.meter.count_received(self.state.login.name());
         self.user_link
             .note_command(self.state.login.name(), spec.is_about_data());
         self.reads_left -= usize::from(self.user_link.is_node_shared() || spec.flags.contains(&"readonly"));
@@ -868,20 +865,45 @@ impl Session {
             direct: self.pipeline.is_empty().then_some(&self.held.replies),
             executor: None,
         };
-        let work = dispatch(&mut call, handler, found.map(|at| IDS[at]));
+        let mut metering = Metering {
+            connection: &self.pipeline.meter,
+            command: self.last_id,
+            blame: Blame::Rejected(meter),
+            timed: None,
+        };
+        let work = dispatch(&mut call, handler, found.map(|at| IDS[at]), &mut metering);
+        let Metering { blame, timed, .. } = metering;
         if let (Some(call::Work::Task(_)), Some(at)) = (&work, found) {
             let command = || QueuedCommand::new(handler, arguments.iter());
             self.blocked = BlockedCommand::of(&self.state, IDS[at], command);
         }
         self.state.has_opted &= spec.name == "client" || self.state.transaction.is_some();
-        if self.held.keep(mark, (handler, arguments), timed) {
+        if self.held.keep(mark, (handler, arguments), meter, timed) {
             return self.count_held_answers();
         }
         self.end_held_reads();
         self.time_command(timed, work.is_some());
-        self.queue_result(spec, work, direct.then_some(start));
+        self.queue_result(spec, blame, work, direct.then_some(start));
         let end = self.pipeline.unwritten().end;
         self.state.subscriptions.note_command(spec, end);
+    }
+
+    /// Returns `true` if the decoded command `spec` must stay in the input buffer, and records what it waits for.
+    #[inline]
+    fn postpones(&mut self, spec: &Spec, input: &BytesMut) -> bool {
+        if self.lease.postpones(spec) {
+            return true;
+        }
+        if !self.pipeline.is_answered() && users::is_edit(spec, &self.decoder.arguments(input)) {
+            self.edit = Some(EditProgress::Postponed);
+            return true;
+        }
+        if !self.pipeline.is_empty() && affects_messages(spec, &self.state) {
+            self.pipeline.drain(&mut self.out, true);
+            self.awaits_replies = !self.pipeline.is_empty();
+            return self.awaits_replies;
+        }
+        false
     }
 
     /// Ends the `timed` call of the command that was just executed, or lets the pipeline end it if the command `has_work`.
@@ -896,7 +918,13 @@ impl Session {
 
     /// Queues the `work` or the reply of the command `spec`. `start` is the position of the reply if it was
     /// written to `out`.
-    fn queue_result(&mut self, spec: &'static Spec, work: Option<call::Work>, start: Option<usize>) {
+    fn queue_result(
+        &mut self,
+        spec: &'static Spec,
+        blame: Blame,
+        work: Option<call::Work>,
+        start: Option<usize>,
+    ) {
         // As in Redis, CLIENT REPLY does not suppress the confirmations of subscriptions.
         let silent = matches!(self.state.replies, Replies::Off | Replies::Skip)
             && !pubsub::changes_subscriptions(spec);
@@ -904,6 +932,7 @@ impl Session {
             spec,
             protocol: self.state.protocol,
             silent,
+            blame,
         };
         if let Some(edit) = self.state.edit.take() {
             self.edit = Some(EditProgress::Started(format, edit));
@@ -916,12 +945,15 @@ impl Session {
                 }
                 self.pipeline.push(format, work);
             }
-            (None, Some(start)) if silent => self.out.truncate(start),
+            (None, Some(start)) if silent => {
+                self.pipeline.meter.note_reply(blame, &self.out[start..]);
+                self.out.truncate(start);
+            }
             // The pipeline chooses the code of a refusal, once it knows whether more commands follow.
             (None, Some(start)) if self.state.delayed_until.is_some() || is_refusal(&self.out[start..]) => {
                 self.pipeline.reply(format, self.out.split_off(start).freeze())
             }
-            (None, Some(start)) => self.pipeline.meter.note_reply(spec.name, &self.out[start..]),
+            (None, Some(start)) => self.pipeline.meter.note_reply(blame, &self.out[start..]),
             (None, None) => self.pipeline.reply(format, take_reply(&mut self.scratch)),
         }
     }
@@ -965,9 +997,43 @@ fn check_subscribed_mode(call: &Call<'_>, id: CommandId) -> Result<(), Refused> 
     .into())
 }
 
+/// The counting of one command, which depends on the result of its checks.
+struct Metering<'m> {
+    connection: &'m ConnectionMeter,
+    /// The command or subcommand, or `None` if it is unknown or its subcommand has the wrong number of arguments.
+    command: Option<CommandId>,
+    blame: Blame,
+    timed: Option<TimedCall>,
+}
+
+impl Metering<'_> {
+    /// Counts the command as executed. Without a valid name, it stays rejected although a handler writes its error.
+    fn begin(&mut self) {
+        if self.command.is_some() {
+            let meter = MeterId::of(self.command);
+            self.blame = Blame::Failed(meter);
+            self.timed = self.connection.begin(meter);
+        }
+    }
+
+    /// Makes EXEC count the command, which has just been added to the transaction of `state`.
+    fn note_queued(&self, state: &mut SessionState) {
+        let transaction = state.transaction.as_mut().expect("a transaction is open");
+        let meter = transaction
+            .meter
+            .get_or_insert_with(|| self.connection.for_transaction());
+        meter.push(MeterId::of(self.command));
+    }
+}
+
 /// Checks a command, and then runs or queues it. Returns its requests, or `None` if it needs none. `id` is the
 /// command's entry in the catalog, or `None` if the command is unknown.
-fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId>) -> Option<call::Work> {
+fn dispatch(
+    call: &mut Call<'_>,
+    handler: &'static Handler,
+    id: Option<CommandId>,
+    metering: &mut Metering<'_>,
+) -> Option<call::Work> {
     let start = call.out.len();
     let is_queued = call.session.transaction.is_some() && !is_done_at_once(call.spec);
     let checked = check(call, id);
@@ -979,8 +1045,9 @@ fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId
             show_to_monitors(call, id);
         }
         if is_queued && id.is_some() {
-            queue(call, handler)
+            queue(call, handler).inspect(|_| metering.note_queued(call.session))
         } else {
+            metering.begin();
             call.run(handler)
         }
     });
@@ -997,7 +1064,6 @@ fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId
         outcome
     };
     outcome.unwrap_or_else(|refused| {
-        call.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
         call.out.truncate(start);
         call.reply().error(&refused.0);
         if spoils {

@@ -7,6 +7,7 @@ use crate::fanout::exec::Exec;
 use crate::fanout::gather::Gather;
 use crate::fanout::part::payload_bytes;
 use crate::limits::{PARTS_MAX, PIPELINE_BYTES_MAX};
+use crate::meters::Blame;
 use crate::node::RespCounters;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::shape::{Shape, refusal_text, write_outcome};
@@ -28,6 +29,8 @@ pub(crate) struct ReplyFormat {
     pub(crate) protocol: Protocol,
     /// Whether CLIENT REPLY suppresses the reply.
     pub(crate) silent: bool,
+    /// The way in which an error counts.
+    pub(crate) blame: Blame,
 }
 
 /// A command whose reply has not been written.
@@ -224,10 +227,8 @@ impl Slot {
         }
     }
 
+    /// Writes the reply, even if it is silent, because its errors must be counted.
     pub(crate) fn write(self, out: &mut BytesMut) {
-        if self.format.silent {
-            return;
-        }
         let mut reply = Reply::new(out, self.format.protocol);
         match self.state {
             State::Ready(bytes) => reply.out.extend_from_slice(&bytes),

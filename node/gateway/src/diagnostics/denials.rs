@@ -2,13 +2,13 @@
 
 use crate::limits::{DENIALS_MAX, DENIALS_MERGE_TIME};
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 /// The facts that similar denials have in common. The names of the fields are those of ACL LOG.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Cause {
-    /// One of `auth`, `command`, `key` and `database`.
+    /// One of `auth`, `command`, `key`, `channel` and `database`.
     pub(crate) reason: &'static str,
     /// Either `multi` inside a transaction, or `toplevel`.
     pub(crate) context: &'static str,
@@ -29,14 +29,20 @@ pub(crate) struct Entry {
     pub(crate) client: String,
 }
 
-/// The entries of ACL LOG, newest first.
+/// The denials of one node.
 #[derive(Default)]
-pub(crate) struct Denials(Mutex<VecDeque<Entry>>);
+pub(crate) struct Denials {
+    /// The entries of ACL LOG, newest first.
+    entries: Mutex<VecDeque<Entry>>,
+    /// The number of denials for each reason. As in Redis, no command resets it.
+    counts: Mutex<BTreeMap<&'static str, u64>>,
+}
 
 impl Denials {
     /// Records a denial. It is merged with a recent entry that has the same cause.
     pub(crate) fn note(&self, cause: Cause, client: String) {
-        let mut entries = self.0.lock();
+        *self.counts.lock().entry(cause.reason).or_default() += 1;
+        let mut entries = self.entries.lock();
         let is_similar = |entry: &Entry| entry.cause == cause && entry.at.elapsed() < DENIALS_MERGE_TIME;
         let similar = entries
             .iter()
@@ -53,11 +59,16 @@ impl Denials {
 
     /// Returns the newest `count` entries.
     pub(crate) fn newest(&self, count: usize) -> Vec<Entry> {
-        self.0.lock().iter().take(count).cloned().collect()
+        self.entries.lock().iter().take(count).cloned().collect()
+    }
+
+    /// Returns the number of denials with this `reason` since the start.
+    pub(crate) fn count(&self, reason: &str) -> u64 {
+        self.counts.lock().get(reason).copied().unwrap_or(0)
     }
 
     /// Removes all entries.
     pub(crate) fn clear(&self) {
-        self.0.lock().clear();
+        self.entries.lock().clear();
     }
 }

@@ -12,6 +12,7 @@
 use super::gather::Gather;
 use super::reading::TOO_LONG;
 use crate::limits::GATHERED_BYTES_MAX;
+use crate::meters::TransactionMeter;
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::shape::{Shape, failure_text, refusal_text, unreadable_text, write_answer};
 use crate::protocol::spec::Spec;
@@ -84,6 +85,8 @@ pub(crate) struct Exec {
     bytes: usize,
     /// Set when the EXEC is complete, to `false` if its commands were certainly not executed.
     pub(crate) was_executed: Arc<OnceLock<bool>>,
+    /// The meters of the commands, which count when their replies are written.
+    pub(crate) meter: Option<TransactionMeter>,
 }
 
 const FLUSHED_ONLY: &str = "UNKNOWN the transaction failed after its FLUSHDB or FLUSHALL had deleted keys: its \
@@ -119,6 +122,7 @@ impl Exec {
             is_committed: false,
             bytes,
             was_executed: Arc::default(),
+            meter: None,
         }
     }
 
@@ -253,7 +257,8 @@ impl Exec {
             Some(Abort::Rejected(error) | Abort::Unknown(error)) => return reply.error(&error.0),
             None => reply.array(self.steps.len()),
         }
-        for step in self.steps {
+        for (at, step) in self.steps.into_iter().enumerate() {
+            let start = reply.out.len();
             match step {
                 StepReply::Ready(bytes) => reply.out.extend_from_slice(&bytes),
                 StepReply::Answered(spec, shape, answer) => write_answer(reply, spec, &shape, &answer),
@@ -264,6 +269,9 @@ impl Exec {
                 StepReply::Shaped(..) | StepReply::Awaited => {
                     unreachable!("written once all steps are answered")
                 }
+            }
+            if let Some(meter) = &self.meter {
+                meter.count_step(at, &reply.out[start..]);
             }
         }
     }

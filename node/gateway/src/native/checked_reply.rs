@@ -8,6 +8,7 @@
 //! may retry. The response to a write is dropped only if the budget is full, and the client then sees an unknown outcome.
 
 use super::keys::{KeyLimits, KeyTranslator};
+use super::metering::RequestMetering;
 use super::rights::Need;
 use super::session::{Principal, Session};
 use super::usage::{ConnectionUsage, UsageTable};
@@ -42,6 +43,7 @@ pub(super) struct CheckedReply<R> {
     pub(super) usage: Arc<ConnectionUsage>,
     /// The charge for `request`.
     pub(super) charge: Option<Charge>,
+    pub(super) metering: RequestMetering,
 }
 
 impl<R> CheckedReply<R> {
@@ -59,6 +61,7 @@ impl<R> CheckedReply<R> {
             principal: session.principal().clone(),
             usage: session.usage(usages).clone(),
             charge: None,
+            metering: RequestMetering::new(),
         }
     }
 
@@ -138,7 +141,9 @@ impl<R: Reply> Reply for CheckedReply<R> {
             Err(rejection) => Response::Rejected(rejection).encode(),
         };
         self.charge = None;
-        if let Some(payload) = self.charged(payload) {
+        let payload = self.charged(payload);
+        self.metering.end(self.usage.meter(), payload.as_deref());
+        if let Some(payload) = payload {
             self.inner.send(payload);
         }
     }

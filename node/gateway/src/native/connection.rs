@@ -1,5 +1,6 @@
 //! Connects a client's QUIC connection with its session and with the gateway.
 
+use super::metering::RequestMetering;
 use super::usage::ConnectionUsage;
 use super::{Native, Session};
 use bytes::Bytes;
@@ -75,7 +76,10 @@ impl ClientBudget for Connection {
     }
 
     fn reject(&self, _start: Bytes, reply: Reply) {
-        let response = Response::Rejected(Rejection::Refused(Reason::Overloaded));
-        reply.send(response.encode());
+        let response = Response::Rejected(Rejection::Refused(Reason::Overloaded)).encode();
+        if let Some(usage) = self.usage() {
+            RequestMetering::new().end(usage.meter(), Some(&response));
+        }
+        reply.send(response);
     }
 }

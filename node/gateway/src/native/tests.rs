@@ -3,6 +3,7 @@
 mod commands;
 mod databases;
 mod memory;
+mod metering;
 mod rights;
 mod transactions;
 

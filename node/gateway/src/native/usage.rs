@@ -8,6 +8,7 @@
 //! and would still admit one request of any size on each stream.
 
 use crate::memory::{Charge, ClientMemory, OwnerUsage};
+use crate::meters::{Meters, UserMeter};
 use flotilla_client::internal::protocol::{Reason, Rejection};
 use flotilla_router::sharing::UserLoad;
 use parking_lot::Mutex;
@@ -44,11 +45,13 @@ fn permits_for(bytes: usize) -> u32 {
 /// The usage of all users that have native connections.
 pub(super) struct UsageTable {
     pub(super) memory: Arc<ClientMemory>,
+    meters: Arc<Meters>,
     users: Mutex<HashMap<String, Arc<UserUsage>>>,
 }
 
 struct UserUsage {
     activity: Arc<UserLoad>,
+    meter: UserMeter,
     /// One permit for each of `SHARE_REQUESTS`.
     share: Arc<Semaphore>,
     bytes: OwnerUsage,
@@ -59,9 +62,10 @@ struct UserUsage {
 }
 
 impl UserUsage {
-    fn new(activity: Arc<UserLoad>) -> UserUsage {
+    fn new(activity: Arc<UserLoad>, meter: UserMeter) -> UserUsage {
         UserUsage {
             activity,
+            meter,
             share: Arc::new(Semaphore::new(*SHARE_REQUESTS)),
             bytes: OwnerUsage::default(),
             weight: AtomicUsize::new(0),
@@ -117,9 +121,10 @@ impl Drop for InFlightGuard {
 }
 
 impl UsageTable {
-    pub(super) fn new(memory: Arc<ClientMemory>) -> UsageTable {
+    pub(super) fn new(memory: Arc<ClientMemory>, meters: Arc<Meters>) -> UsageTable {
         UsageTable {
             memory,
+            meters,
             users: Mutex::default(),
         }
     }
@@ -128,9 +133,12 @@ impl UsageTable {
     pub(super) fn open(&self, name: &str) -> Arc<ConnectionUsage> {
         let mut users = self.users.lock();
         users.retain(|_, user| Arc::strong_count(user) > 1);
-        let user = users
-            .entry(name.to_owned())
-            .or_insert_with(|| Arc::new(UserUsage::new(self.memory.sharing.user_named(name))));
+        let user = users.entry(name.to_owned()).or_insert_with(|| {
+            Arc::new(UserUsage::new(
+                self.memory.sharing.user_named(name),
+                self.meters.user(name),
+            ))
+        });
         Arc::new(ConnectionUsage {
             memory: self.memory.clone(),
             bytes: OwnerUsage::default(),
@@ -158,6 +166,11 @@ impl ConnectionUsage {
         }
         self.user.paused_bytes.fetch_sub(bytes, Ordering::Relaxed);
         None
+    }
+
+    /// Returns the meter of the connection's user.
+    pub(super) fn meter(&self) -> &UserMeter {
+        &self.user.meter
     }
 
     /// Records that the user accesses keys.

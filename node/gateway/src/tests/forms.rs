@@ -51,6 +51,7 @@ const FORMS: &str = "
     acl cat; acl deluser u; acl dryrun default get a; acl genpass; acl getuser default; acl help; acl list; !acl load;
     acl log; acl save; acl setuser u; acl users; acl whoami; command; command count; command docs get x;
     command getkeys get a; command help; command info get x; command list; config get *; config help;
+    config resetstat; latency histogram get;
     config set maxmemory 0; dbsize; flushall; flushdb; info cluster; info keyspace; latency help; latency history x;
     latency latest; latency reset; memory help; memory usage a; module help; module list; role; slowlog get;
     slowlog help; slowlog len; slowlog reset; time;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const BACKLOG_BYTES_MIN: u64 = 64 << 20;
 
 /// Commands that replicas, Sentinels and operators send to Redis, and that a cluster does not need.
-const OPERATIONAL_COMMANDS: &str = "bgrewriteaof bgsave config|resetstat config|rewrite debug failover lastsave psync \
+const OPERATIONAL_COMMANDS: &str = "bgrewriteaof bgsave config|rewrite debug failover lastsave psync \
     replconf replicaof save shutdown slaveof sync migrate restore-asking cluster|addslots cluster|addslotsrange \
     cluster|failover cluster|forget cluster|meet cluster|nodes cluster|replicate cluster|reset cluster|set-config-epoch \
     cluster|setslot cluster|countkeysinslot cluster|getkeysinslot";

@@ -1,4 +1,4 @@
-//! The rates, errors and latencies of the Redis commands of the last minute, by command and by user.
+//! The rates, errors and latencies of the commands and native requests of the last minute, by command and by user.
 
 use flotilla_gateway::{CallFigures, CommandFigures};
 use serde_json::{Value, json};

@@ -12,8 +12,8 @@ use super::{Session, take_reply};
 use crate::commands::call::{Call, Handler, Replies};
 use crate::commands::direct_replies::DirectReplies;
 use crate::connection::slot::ReplyFormat;
-use crate::diagnostics::meters::TimedCall;
 use crate::limits::{BYTES_PER_READ, JOINED_MAX, OUTPUT_BYTES_SOFT, ROWS_PER_READ};
+use crate::meters::{Blame, MeterId, TimedCall};
 use crate::node::RespCounters;
 use crate::protocol::codec::Arguments;
 use crate::protocol::spec::Spec;
@@ -72,8 +72,10 @@ struct HeldRead {
     handler: &'static Handler,
     /// The position of the command's arguments in `HeldReads::ranges`.
     arguments: Range<usize>,
+    meter: MeterId,
     timed: Option<TimedCall>,
-    is_error: bool,
+    /// The position of the reply among the held replies, if it is an error.
+    error_at: Option<usize>,
 }
 
 /// The state of held reads that wait for their confirmation.
@@ -114,6 +116,7 @@ impl HeldReads {
         &mut self,
         mark: HeldMark,
         command: (&'static Handler, Arguments<'_>),
+        meter: MeterId,
         timed: Option<TimedCall>,
     ) -> bool {
         let replies = self.replies.get_mut();
@@ -130,8 +133,9 @@ impl HeldReads {
         self.commands.push(HeldRead {
             handler,
             arguments: first..self.ranges.len(),
+            meter,
             timed,
-            is_error: replies.bytes.get(mark.bytes) == Some(&b'-'),
+            error_at: (replies.bytes.get(mark.bytes) == Some(&b'-')).then_some(mark.bytes),
         });
         true
     }
@@ -237,7 +241,7 @@ impl Session {
             .held
             .commands
             .iter()
-            .any(|read| read.timed.is_some() || read.is_error);
+            .any(|read| read.timed.is_some() || read.error_at.is_some());
         self.held.awaited = Some(Awaited {
             may_lend: !is_metered && reply.bytes.len() <= LENT_BYTES_MAX,
             reply,
@@ -280,8 +284,10 @@ impl Session {
             read.timed
                 .into_iter()
                 .for_each(|call| self.pipeline.meter.end(call));
-            if read.is_error {
-                self.pipeline.meter.note_reply(read.handler.spec.name, b"-");
+            if let Some(at) = read.error_at {
+                self.pipeline
+                    .meter
+                    .note_reply(Blame::Failed(read.meter), &reply.bytes[at..]);
             }
         }
         self.held.clear();
@@ -302,6 +308,7 @@ impl Session {
                 spec,
                 protocol: self.state.protocol,
                 silent: false,
+                blame: Blame::Failed(read.meter),
             };
             let mut call = Call {
                 node: &self.node,
