@@ -13,6 +13,8 @@ use flotilla_config::options::values;
 use flotilla_files::text;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 /// The address at which a node listens by default.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
@@ -22,6 +24,11 @@ const DEFAULT_CERTS: &str = "./certs";
 /// The hint for a node whose certificate has expired.
 const RENEW_THE_NODE: &str = "unless this machine's clock is wrong, create a new certificate with `flotilla cert \
      node` and put it in place on the node, which loads it without a restart (docs/operating/certificates.md)";
+
+/// The advice for an endpoint that belongs to another protocol.
+const NEEDS_QUIC_PORT: &str = "pass a node's QUIC port (UDP, 7400 by default), as in --endpoints HOST:7400";
+/// The time for which a failed connection waits to learn whether its endpoint is a TCP port.
+const TCP_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The default of `--timeout`.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -103,6 +110,27 @@ impl ConnectArguments {
         Ok(options)
     }
 
+    /// Returns `true` if the user has named `endpoint`.
+    fn has_endpoint(&self, endpoint: &str) -> bool {
+        self.endpoints.iter().any(|given| given.trim() == endpoint)
+    }
+
+    /// Returns the failure of [`Self::cannot_connect`], with another hint if the first endpoint is a TCP port. QUIC uses
+    /// UDP, so the Redis port of a running node fails exactly as a node that is down does.
+    async fn diagnose(&self, error: ConnectError) -> Failure {
+        let is_silent = error.cause() == ConnectCause::Other && error.denial().is_none();
+        let first = error.0.first().map(|(endpoint, _)| endpoint.clone());
+        let failure = self.cannot_connect(error, Path::new(DEV_DIRECTORY));
+        if let Some(endpoint) = first.filter(|endpoint| is_silent && self.has_endpoint(endpoint))
+            && let Ok(Ok(_)) = timeout(TCP_PROBE_TIMEOUT, TcpStream::connect(&endpoint)).await
+        {
+            return failure.hint(format!(
+                "{endpoint} accepts TCP connections, so it is probably a Redis or HTTP port: {NEEDS_QUIC_PORT}"
+            ));
+        }
+        failure
+    }
+
     /// Converts a failed connection into a failure whose hint fits the cause. `dev_directory` is where the
     /// `dev` profile may be.
     fn cannot_connect(&self, mut error: ConnectError, dev_directory: &Path) -> Failure {
@@ -114,7 +142,14 @@ impl ConnectArguments {
             RENEW_THE_NODE.clone_into(&mut hint);
         } else if error.cause() != ConnectCause::Certificate {
             for (endpoint, why) in &mut error.0 {
-                if lacks_port(endpoint) && self.endpoints.iter().any(|given| given.trim() == endpoint) {
+                if let Some((scheme, _)) = endpoint.split_once("://") {
+                    // The rest of a URL may have a password.
+                    *endpoint = format!("{scheme}://...");
+                    "expected HOST:PORT, but found a URL".clone_into(why);
+                    hint = format!(
+                        "a redis:// URL is only for Redis clients and `flotilla import`: {NEEDS_QUIC_PORT}"
+                    );
+                } else if lacks_port(endpoint) && self.has_endpoint(endpoint) {
                     "the port is missing".clone_into(why);
                     let host = endpoint.trim_end_matches(':');
                     hint = format!("add the node's QUIC port, as in --endpoints {host}:7400");
@@ -141,9 +176,10 @@ pub(super) async fn connect_with(
     arguments: &ConnectArguments,
     options: ClientOptions,
 ) -> Result<Client, Failure> {
-    Client::connect(options)
-        .await
-        .map_err(|error| arguments.cannot_connect(error, Path::new(DEV_DIRECTORY)))
+    match Client::connect(options).await {
+        Ok(client) => Ok(client),
+        Err(error) => Err(arguments.diagnose(error).await),
+    }
 }
 
 /// Connects to one specific node. This uses the address that the node advertises to its peers, so that
@@ -181,9 +217,10 @@ pub(super) async fn connect_pool(
     options: ClientOptions,
     count: usize,
 ) -> Result<Pool, Failure> {
-    Pool::connect(options, count)
-        .await
-        .map_err(|error| arguments.cannot_connect(error, Path::new(DEV_DIRECTORY)))
+    match Pool::connect(options, count).await {
+        Ok(pool) => Ok(pool),
+        Err(error) => Err(arguments.diagnose(error).await),
+    }
 }
 
 /// Returns `true` if `endpoint` is a host name, an IPv4 address or a bracketed IPv6 address without a port.
@@ -357,6 +394,32 @@ mod tests {
                 "{endpoint}"
             );
         }
+    }
+
+    #[test]
+    fn a_url_is_named_without_its_password() {
+        let url = "redis://me:S3CRET@db:6379";
+        let failure = arguments(url, None).cannot_connect(error(url, url), Path::new(""));
+        assert!(
+            failure.message.contains("found a URL") && !failure.message.contains("S3CRET"),
+            "{failure}"
+        );
+        assert!(failure.hint.unwrap().contains("QUIC port"));
+    }
+
+    #[test]
+    fn a_tcp_port_is_named() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        let names_tcp = |why| {
+            let arguments = arguments(&endpoint, Some("f"));
+            let failure = runtime()
+                .unwrap()
+                .block_on(arguments.diagnose(error(&endpoint, why)));
+            failure.hint.unwrap().contains("accepts TCP connections")
+        };
+        assert!(names_tcp("timed out"));
+        assert!(!names_tcp("invalid peer certificate: UnknownIssuer"));
     }
 
     #[test]

@@ -312,8 +312,24 @@ fn without_login(word: &OsStr) -> Option<String> {
 
 fn parse(words: impl Iterator<Item = OsString>) -> Result<Arguments, clap::Error> {
     let mut command = without_blanks(help::for_terminal(Arguments::command()));
-    let matches = command.try_get_matches_from_mut(words)?;
+    let words: Vec<OsString> = words.collect();
+    let matches = command.try_get_matches_from_mut(&words);
+    let matches = matches.map_err(|error| detached_wait(&mut command, &words).unwrap_or(error))?;
     Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+}
+
+/// Returns an error if the only mistake in `words` is `--wait 10s` for `--wait=10s`. The duration is optional, so clap
+/// takes a separate word for another argument.
+fn detached_wait(command: &mut clap::Command, words: &[OsString]) -> Option<clap::Error> {
+    let at = words.iter().position(|word| word == "--wait")?;
+    let duration = words.get(at + 1)?.to_str()?;
+    let joined = format!("--wait={duration}");
+    let mut corrected = words.to_vec();
+    corrected.splice(at..at + 2, [OsString::from(&joined)]);
+    command.try_get_matches_from_mut(corrected).ok()?;
+    let message =
+        format!("the duration '{duration}' must be attached to --wait\n\n  tip: write '{joined}'\n");
+    Some(clap::Error::raw(ErrorKind::NoEquals, message))
 }
 
 /// Makes `command` and its subcommands treat blank environment variables as unset, as the node's options do.

@@ -32,6 +32,17 @@ fn parse(line: &str) -> Result<Arguments, clap::Error> {
 }
 
 #[test]
+fn a_duration_that_is_detached_from_wait_gets_the_right_form() {
+    for line in ["node drain 3 --wait 10s", "node drain --wait 10s 3"] {
+        let error = parse(line).map(drop).unwrap_err();
+        assert_eq!(misused(&error).hint.unwrap(), "tip: write '--wait=10s'", "{line}");
+    }
+    assert!(parse("node drain --wait 3").is_ok());
+    let error = parse("node drain 3 --wait soon").map(drop).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::UnknownArgument);
+}
+
+#[test]
 fn only_panics_of_redb_are_taken_for_damage() {
     for file in [
         "/home/u/.cargo/registry/src/index.registry-1949cf8c6b5b557f/redb-4.6.0/src/tree_store/btree.rs",

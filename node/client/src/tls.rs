@@ -76,24 +76,38 @@ impl<'a> Pem<'a> {
 
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         match CertificateDer::pem_slice_iter(&self.text).collect::<Result<Vec<_>, _>>() {
-            Ok(none) if none.is_empty() => Err(wrong(self.name, pem::Error::NoItemsFound)),
+            Ok(none) if none.is_empty() => Err(self.lacks("a certificate")),
             found => found.map_err(|error| wrong(self.name, error)),
         }
     }
 
+    /// Returns the error for data that does not contain the `expected` item.
+    fn lacks(&self, expected: &str) -> TlsError {
+        let found = if self.has("PRIVATE KEY-----") {
+            "a private key"
+        } else if self.has("CERTIFICATE-----") {
+            "a certificate"
+        } else {
+            "neither a certificate nor a private key"
+        };
+        wrong(
+            self.name,
+            format!("expected {expected} in PEM format, but found {found}"),
+        )
+    }
+
+    fn has(&self, text: &str) -> bool {
+        String::from_utf8_lossy(&self.text).contains(text)
+    }
+
     fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        // An encrypted key contains the word `ENCRYPTED`, both in PKCS #8 and in OpenSSL's traditional
-        // format.
-        let is_encrypted = || String::from_utf8_lossy(&self.text).contains("ENCRYPTED");
-        PrivateKeyDer::from_pem_slice(&self.text).map_err(|error| if is_encrypted() {
-wrong(
-                self.name,
-                "the key is encrypted with a passphrase; remove the passphrase with `openssl pkey -in OLD \
-                 -out NEW`",
-            )
-} else {
-wrong(self.name, error)
-})
+        const ENCRYPTED: &str = "the key is encrypted with a passphrase; remove the passphrase with `openssl pkey -in OLD -out NEW`";
+        PrivateKeyDer::from_pem_slice(&self.text).map_err(|error| match error {
+            // An encrypted key contains this word, both in PKCS #8 and in OpenSSL's traditional format.
+            _ if self.has("ENCRYPTED") => wrong(self.name, ENCRYPTED),
+            pem::Error::NoItemsFound => self.lacks("a private key"),
+            other => wrong(self.name, other),
+        })
     }
 }
 

@@ -774,7 +774,14 @@ fn errors_for_pem_in_memory_name_the_invalid_part() {
     let why = |ca, cert, key| Tls::from_pem(ca, cert, key).unwrap_err().to_string();
     assert!(why(key, cert, key).starts_with("<ca>: "));
     assert!(why(cert, "", key).starts_with("<cert>: "));
-    assert!(why(cert, cert, cert).starts_with("<key>: "));
+    assert_eq!(
+        why(cert, key, key),
+        "<cert>: expected a certificate in PEM format, but found a private key"
+    );
+    assert_eq!(
+        why(cert, cert, cert),
+        "<key>: expected a private key in PEM format, but found a certificate"
+    );
     let encrypted = key.replace("PRIVATE", "ENCRYPTED PRIVATE");
     assert!(why(cert, cert, &encrypted).contains("passphrase"));
 }
