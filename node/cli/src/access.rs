@@ -3,22 +3,68 @@
 use super::access_client::{self, edit, report, warn_if_stale};
 use super::admin_request::RequestArguments;
 use super::connect::{ConnectArguments, unhealthy, with_client};
-use super::output::{self, Align, Column, Format, json_list};
+use super::inquire;
+use super::layout::Part::{Each, Line, TableOr};
+use super::layout::{Column, Layout, Style, left, right};
+use super::output::Format;
 use clap::Subcommand;
 use flotilla_access::protocol::{Identity, NodeAccess, TableCopy};
 use flotilla_access::{Applied, Edit};
 use flotilla_client::Client;
 use flotilla_config::exit::Failure;
-use flotilla_placement::words::{counted, named};
+use flotilla_placement::words::named;
+use flotilla_server::admin::documents::Document;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use transport_quic::internal::CLIENT_PREFIX;
 
-const UNNAMED_COLUMNS: [Column; 3] = [
-    ("CERTIFICATE", Align::Left),
-    ("NODE", Align::Right),
-    ("CLIENT ADDRESS", Align::Left),
+const STRICT: Layout = &[
+    Line(
+        "{dryRun?}access would be strict: only the certificates of users and nodes work|\
+         access is now strict: only the certificates of users and nodes work",
+    ),
+    Line(
+        "{dryRun?}your certificate would be the admin {newAdmin}|your certificate is now the admin {newAdmin}",
+    ),
+    Line(
+        "{unnamed?}{dryRun?}these certificates have connected since the nodes started, and would be refused:|\
+         {unnamed?}these certificates have connected since the nodes started, and are now refused:",
+    ),
+    TableOr("unnamed", UNNAMED, &[Line(NONE_UNNAMED)]),
+    Line("{unnamed?}to admit one, run `flotilla user add NAME --cert-name NAME --role ROLE --no-password`"),
+    Each(
+        "silentNodes",
+        &[Line("node {} did not respond, so certificates may be missing")],
+    ),
+    Line("{dryRun?}dry run: nothing was changed"),
 ];
+
+const NONE_UNNAMED: &str = "no other unnamed certificate has connected since the nodes started";
+
+const UNNAMED: &[Column] = &[
+    left("CERTIFICATE", "{certificate}"),
+    right("NODE", "{node}"),
+    left("CLIENT ADDRESS", "{address}"),
+];
+
+const STATUS: Layout = &[
+    Line("access    {strict:access}"),
+    Line("version   {version}, with {users:count user}"),
+    Each("nodes", &[Line(NODE_VERSION)]),
+    Each(
+        "revoked",
+        &[Line(
+            "{note?}revoked   {fingerprint} {note}|revoked   {fingerprint}",
+        )],
+    ),
+    Each(
+        "retiredCertificates",
+        &[Line("refused   the certificate {}, which no longer has a user")],
+    ),
+];
+
+const NODE_VERSION: &str =
+    "node      {node} has version {version}|node      {node} does not respond, or is too old for users";
 
 type Nodes = BTreeMap<u64, Option<NodeAccess>>;
 
@@ -60,88 +106,26 @@ pub(super) fn run(command: &AccessCommand, format: Format) -> Result<(), Failure
     }
 }
 
-/// The effects of making access strict.
-#[derive(Debug)]
-struct StrictPlan {
-    /// The name of the caller's certificate, if it becomes an admin.
-    new_admin: Option<String>,
-    /// The other unnamed certificates that nodes have seen, each with a node and the client's address.
-    refused: Vec<(String, u64, String)>,
-    /// The nodes that did not report their certificates.
-    silent: Vec<u64>,
-}
-
-impl StrictPlan {
-    fn new(identity: &Identity, nodes: &Nodes) -> StrictPlan {
-        let own = identity.certificate.strip_prefix(CLIENT_PREFIX);
-        let mut refused = Vec::new();
-        for (node, access) in nodes {
-            let seen = access.iter().flat_map(|access| &access.unnamed);
-            let seen = seen.filter(|(name, _)| own != Some(name));
-            refused.extend(seen.map(|(name, address)| (name.clone(), *node, address.clone())));
-        }
-        refused.sort();
-        let silent = nodes.iter().filter(|(_, access)| access.is_none());
-        StrictPlan {
-            new_admin: own.filter(|_| identity.user.is_none()).map(str::to_owned),
-            refused,
-            silent: silent.map(|(node, _)| *node).collect(),
-        }
+/// Returns the effects of making access strict: whether the caller's certificate becomes an admin, and which other
+/// unnamed certificates the nodes have seen.
+fn strict_plan(identity: &Identity, nodes: &Nodes, is_dry: bool) -> Value {
+    let own = identity.certificate.strip_prefix(CLIENT_PREFIX);
+    let mut refused = Vec::new();
+    for (node, access) in nodes {
+        let seen = access.iter().flat_map(|access| &access.unnamed);
+        let seen = seen.filter(|(name, _)| own != Some(name));
+        refused.extend(seen.map(|(name, address)| (name, node, address)));
     }
-
-    fn json(&self, is_dry: bool) -> Value {
-        let item =
-            |(name, node, address): &_| json!({ "certificate": name, "node": node, "address": address });
-        json!({
-            "strict": true,
-            "dryRun": is_dry,
-            "newAdmin": self.new_admin,
-            "unnamed": self.refused.iter().map(item).collect::<Vec<_>>(),
-            "silentNodes": self.silent,
-        })
-    }
-
-    fn text(&self, is_dry: bool) -> String {
-        let (is, are) = if is_dry {
-            ("would be", "would be")
-        } else {
-            ("is now", "are now")
-        };
-        let mut lines = vec![format!(
-            "access {is} strict: only the certificates of users and nodes work"
-        )];
-        lines.extend(
-            self.new_admin
-                .iter()
-                .map(|name| format!("your certificate {is} the admin {name}")),
-        );
-        if self.refused.is_empty() {
-            lines.push("no other unnamed certificate has connected since the nodes started".to_owned());
-        } else {
-            let row = |(name, node, address): &(String, u64, String)| {
-                vec![name.clone(), node.to_string(), address.clone()]
-            };
-            lines.push(format!(
-                "these certificates have connected since the nodes started, and {are} refused:"
-            ));
-            lines.push(output::table(
-                &UNNAMED_COLUMNS,
-                self.refused.iter().map(row).collect(),
-            ));
-            lines.push(
-                "to admit one, run `flotilla user add NAME --cert-name NAME --role ROLE --no-password`"
-                    .to_owned(),
-            );
-        }
-        if !self.silent.is_empty() {
-            lines.push(format!(
-                "{} did not respond, so certificates may be missing",
-                named("node", &self.silent)
-            ));
-        }
-        lines.extend(is_dry.then(|| "dry run: nothing was changed".to_owned()));
-        lines.join("\n")
-    }
+    refused.sort();
+    let item = |(name, node, address)| json!({ "certificate": name, "node": node, "address": address });
+    let silent = nodes.iter().filter(|(_, access)| access.is_none());
+    json!({
+        "strict": true,
+        "dryRun": is_dry,
+        "newAdmin": own.filter(|_| identity.user.is_none()),
+        "unnamed": Value::from_iter(refused.into_iter().map(item)),
+        "silentNodes": Value::from_iter(silent.map(|(node, _)| *node)),
+    })
 }
 
 async fn strict(client: &Client, is_dry: bool, format: Format) -> Result<(), Failure> {
@@ -150,7 +134,7 @@ async fn strict(client: &Client, is_dry: bool, format: Format) -> Result<(), Fai
         access_client::table(client),
         access_client::nodes(client)
     )?;
-    let plan = StrictPlan::new(&identity, &nodes);
+    let plan = strict_plan(&identity, &nodes, is_dry);
     let applied = if is_dry {
         Applied {
             version: copy.table.version,
@@ -162,9 +146,9 @@ async fn strict(client: &Client, is_dry: bool, format: Format) -> Result<(), Fai
     let text = if copy.table.strict && applied.count == 0 {
         "access is already strict: nothing was changed".to_owned()
     } else {
-        plan.text(is_dry)
+        Style::from(Format::Table).render(&plan, STRICT)
     };
-    report(&applied, &text, plan.json(is_dry), format);
+    report(&applied, &text, plan, format);
     Ok(())
 }
 
@@ -172,79 +156,47 @@ async fn status(client: &Client, format: Format) -> Result<(), Failure> {
     // The table comes first, so that a concurrent edit cannot make a node seem behind.
     let copy = access_client::table(client).await?;
     let nodes = access_client::nodes(client).await?;
-    output::print(&render_status(&copy, &nodes, format));
     if format != Format::Json {
         warn_if_stale(&copy);
     }
-    let version = copy.table.version;
-    let behind = nodes
-        .iter()
-        .filter(|(_, access)| access.as_ref().is_none_or(|it| it.version < version));
-    match &behind.map(|(node, _)| *node).collect::<Vec<_>>()[..] {
-        [] => Ok(()),
-        behind => {
-            let message = format!("{} did not confirm version {version}", named("node", behind));
-            Err(unhealthy(message))
-        }
-    }
+    inquire::print(status_document(&copy, &nodes), &[Each("items", STATUS)], format)
 }
 
-/// Returns a phrase for the mode, as `status`, `access status` and `user whoami` show it.
-pub(super) fn mode(is_strict: bool) -> &'static str {
-    if is_strict {
-        "strict: certificates that no user names are denied"
-    } else {
-        "open: certificates that no user names are admins"
-    }
-}
-
-fn render_status(copy: &TableCopy, nodes: &Nodes, format: Format) -> String {
+/// Returns the document of `access status`, which fails if a node lacks the newest version.
+fn status_document(copy: &TableCopy, nodes: &Nodes) -> Document {
     let table = &copy.table;
     let versions = nodes
         .iter()
-        .map(|(node, access)| (node, access.as_ref().map(|it| it.version)));
-    if format == Format::Json {
-        let revoked = table
-            .revoked
-            .iter()
-            .map(|(key, note)| json!({ "fingerprint": key, "note": note }));
-        let item = json!({
-            "strict": table.strict,
-            "version": table.version,
-            "current": copy.is_current,
-            "users": table.users.len(),
-            "nodes": versions.map(|(node, version)| json!({ "node": node, "version": version })).collect::<Vec<_>>(),
-            "revoked": revoked.collect::<Vec<_>>(),
-            "retiredCertificates": table.retired,
-        });
-        return json_list("AccessStatusList", vec![item]);
-    }
-    let mut lines = vec![
-        format!("access    {}", mode(table.strict)),
-        format!(
-            "version   {}, with {}",
-            table.version,
-            counted(table.users.len(), "user")
-        ),
-    ];
-    lines.extend(versions.map(|(node, version)| match version {
-        Some(version) => format!("node      {node} has version {version}"),
-        None => format!("node      {node} does not respond, or is too old for users"),
-    }));
+        .map(|(node, access)| (*node, access.as_ref().map(|it| it.version)));
     let revoked = table
         .revoked
         .iter()
-        .map(|(key, note)| format!("revoked   {key} {note}"));
-    lines.extend(revoked.map(|line| line.trim_end().to_owned()));
-    let retired = table.retired.iter();
-    lines.extend(retired.map(|name| format!("refused   the certificate {name}, which no longer has a user")));
-    lines.join("\n")
+        .map(|(key, note)| json!({ "fingerprint": key, "note": note }));
+    let item = json!({
+        "strict": table.strict,
+        "version": table.version,
+        "current": copy.is_current,
+        "users": table.users.len(),
+        "nodes": Value::from_iter(versions.clone().map(|(node, version)| json!({ "node": node, "version": version }))),
+        "revoked": Value::from_iter(revoked),
+        "retiredCertificates": table.retired,
+    });
+    let behind = versions.filter(|(_, version)| *version < Some(table.version));
+    let behind = Vec::from_iter(behind.map(|(node, _)| node));
+    let failure = || {
+        unhealthy(format!(
+            "{} did not confirm version {}",
+            named("node", &behind),
+            table.version
+        ))
+    };
+    Document::new("AccessStatusList", [item]).failing((!behind.is_empty()).then(failure))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::golden;
+    use crate::tests::{golden, rendered};
     use flotilla_access::Table;
 
     #[test]
@@ -268,18 +220,25 @@ mod tests {
             rules: None,
             strict: false,
         };
-        let plan = StrictPlan::new(&identity, &nodes);
+        let plan = |is_dry, format: Format| {
+            Style::from(format).render(&strict_plan(&identity, &nodes, is_dry), STRICT)
+        };
         let copy = TableCopy {
             table,
             is_current: true,
             has_hashes: true,
         };
         let texts = [
-            plan.text(true),
-            plan.text(false),
-            plan.json(true).to_string(),
-            render_status(&copy, &nodes, Format::Table),
-            render_status(&copy, &nodes, Format::Json),
+            plan(true, Format::Table),
+            plan(false, Format::Table),
+            plan(true, Format::Json),
+            rendered(
+                &status_document(&copy, &nodes),
+                &[Each("items", STATUS)],
+                Format::Table,
+                0,
+            ),
+            rendered(&status_document(&copy, &nodes), &[], Format::Json, 0),
         ];
         golden("access.txt", &texts.join("\n\n"));
     }

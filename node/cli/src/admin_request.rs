@@ -5,23 +5,32 @@
 //! complete.
 
 use super::connect::{ConnectArguments, failure, with_client};
-use super::health::{GLANCE, cluster_state, state_with_health};
-use super::meta::not_understood;
+use super::inquire::source;
 use super::output::{self, Format, json_list};
 use clap::Args;
+use flotilla_client::internal::protocol::RangeRow;
 use flotilla_client::{Client, Error};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
-use flotilla_meta::{Answer, Command};
+use flotilla_meta::record::MANUAL_REASON;
+use flotilla_meta::{Answer, Command, OperationKind};
 use flotilla_placement::ClusterState;
 use flotilla_placement::admin::{
     AdminRequest, Change, Channel, SubmittedRequest, operation_of, submit, weigh,
 };
+use flotilla_server::admin::documents::{GLANCE, not_understood};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// The time for which `--wait` keeps polling while it gets only retryable errors.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The pause between two reads of a cluster state that is about to change.
+const SETTLE_PAUSE: Duration = Duration::from_millis(50);
+/// The longest wait for a change of a range that is known to be under way.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The wait for a range that the connected node does not know either. It may have been split off on another node.
+const NEW_RANGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub(super) struct RequestArguments {
@@ -46,15 +55,13 @@ impl WaitArguments {
         self.wait.is_some()
     }
 
-    /// Calls `look` every `pause` until it returns a result. Fails if the time limit of `--wait` expires or
-    /// the user presses Ctrl-C. The error then says that `what` continues, and carries `hint`.
+    /// Calls `look` every `pause` until it returns a result, the time limit of `--wait` expires, or the user
+    /// presses Ctrl-C. Fails if `look` does, unless a retry soon succeeds.
     pub(super) async fn until<T>(
         &self,
-        what: &str,
-        hint: String,
         pause: Duration,
         mut look: impl AsyncFnMut() -> Result<Option<T>, Failure>,
-    ) -> Result<T, Failure> {
+    ) -> Result<Result<T, WaitEnd>, Failure> {
         let looking = async {
             let mut heard = Instant::now();
             loop {
@@ -76,12 +83,31 @@ impl WaitArguments {
                 None => std::future::pending().await,
             }
         };
-        let (code, why) = tokio::select! {
-            end = looking => return end,
-            () = limit => (Code::TimedOut, "has not finished yet, and continues in the background"),
-            _ = tokio::signal::ctrl_c() => (Code::Interrupted, "continues in the background; only the wait was interrupted"),
-        };
-        Err(Failure::new(code, format!("{what} {why}")).hint(hint))
+        tokio::select! {
+            end = looking => end.map(Ok),
+            () = limit => Ok(Err(WaitEnd::TimedOut)),
+            _ = tokio::signal::ctrl_c() => Ok(Err(WaitEnd::Interrupted)),
+        }
+    }
+}
+
+/// The reason why `--wait` has ended before the change was complete.
+#[derive(Clone, Copy)]
+pub(super) enum WaitEnd {
+    TimedOut,
+    Interrupted,
+}
+
+impl WaitEnd {
+    /// Returns the failure that gives this reason, followed by the `consequence` for the change.
+    pub(super) fn failure(self, consequence: &str) -> Failure {
+        match self {
+            WaitEnd::TimedOut => Failure::new(Code::TimedOut, format!("the wait timed out: {consequence}")),
+            WaitEnd::Interrupted => Failure::new(
+                Code::Interrupted,
+                format!("the wait was interrupted: {consequence}"),
+            ),
+        }
     }
 }
 
@@ -141,14 +167,9 @@ impl Channel for ClientChannel<'_> {
     type Error = Failure;
 
     async fn cluster_state(&self) -> Result<ClusterState, Failure> {
-        match self.request {
-            // Skip the health report, because checking a leadership transfer does not need it, and it takes
-            // seconds while a link is down.
-            AdminRequest::Range {
-                change: Change::Lead { .. },
-                ..
-            } => cluster_state(self.client).await,
-            _ => state_with_health(self.client).await,
+        match *self.request {
+            AdminRequest::Range { range, change, .. } => settled_state(self.client, range, change).await,
+            _ => source(self.client).state_with_health().await,
         }
     }
 
@@ -158,6 +179,54 @@ impl Channel for ClientChannel<'_> {
 
     async fn record(&self, refusal: &Command) {
         let _ = tokio::time::timeout(GLANCE, self.send(refusal)).await;
+    }
+}
+
+/// Returns the cluster state against which a `change` of the range `id` is checked. It first waits briefly for
+/// conditions that end by themselves, and that would make the request fail.
+pub(super) async fn settled_state(client: &Client, id: u64, change: Change) -> Result<ClusterState, Failure> {
+    let begun = Instant::now();
+    loop {
+        let routes = client.ranges().await.map_err(failure)?;
+        let state = match change {
+            // A leadership transfer does not need the health report, which takes seconds while a link is down.
+            Change::Lead { .. } => source(client).cluster_state().await?,
+            _ => source(client).state_with_health().await?,
+        };
+        if begun.elapsed() >= settling_time(&state, &routes, id, change) {
+            return Ok(state);
+        }
+        // pace: The meta group is about to learn of the change, so wait before reading its state again.
+        tokio::time::sleep(SETTLE_PAUSE).await;
+    }
+}
+
+/// Returns how long a `change` of the range `id` should wait for a newer `state`. The meta group learns of a split or
+/// a move only after the node's `routes` show it, and the balancer may be transferring a leadership.
+fn settling_time(state: &ClusterState, routes: &[RangeRow], id: u64, change: Change) -> Duration {
+    let count = if change == Change::Merge { 2 } else { 1 };
+    let involved = Vec::from_iter(routes.iter().skip_while(|row| row.id != id).take(count));
+    let is_outdated = |row: &&RangeRow| {
+        state
+            .ranges
+            .get(&row.id)
+            .is_none_or(|known| known.generation < row.generation)
+    };
+    let is_balancing = state
+        .running
+        .iter()
+        .map(|operation| &operation.planned)
+        .any(|planned| {
+            let is_automatic_transfer =
+                planned.kind == OperationKind::TransferLeader && !planned.reason.starts_with(MANUAL_REASON);
+            is_automatic_transfer && involved.iter().any(|row| row.id == planned.group.0)
+        });
+    if is_balancing || involved.iter().any(is_outdated) {
+        SETTLE_TIMEOUT
+    } else if state.ranges.contains_key(&id) {
+        Duration::ZERO
+    } else {
+        NEW_RANGE_TIMEOUT
     }
 }
 
@@ -232,6 +301,44 @@ fn render(given: &AcceptedRequest, outcome: Option<&str>, output: Format) -> Str
 mod tests {
     use super::*;
     use crate::tests::golden;
+
+    #[test]
+    fn a_request_waits_until_the_meta_group_knows_a_split_and_the_balancer_has_finished() {
+        let mut state = flotilla_placement::testing::cluster(3, 3);
+        let generation = state.ranges[&3].generation;
+        let row = |id, generation| RangeRow {
+            id,
+            generation,
+            ..RangeRow::default()
+        };
+        let lead = Change::Lead { to: None };
+        let routes = [row(3, generation), row(4, generation)];
+        assert_eq!(settling_time(&state, &routes, 3, Change::Merge), Duration::ZERO);
+        assert_eq!(settling_time(&state, &routes, 99, lead), NEW_RANGE_TIMEOUT);
+        let split = [row(3, generation + 1), row(99, generation + 1)];
+        assert_eq!(settling_time(&state, &split, 3, Change::Merge), SETTLE_TIMEOUT);
+        assert_eq!(settling_time(&state, &split, 99, lead), SETTLE_TIMEOUT);
+
+        state.running.push(flotilla_meta::Operation {
+            id: 1,
+            planned: flotilla_meta::Planned {
+                kind: OperationKind::TransferLeader,
+                group: multiraft::GroupId(4),
+                generation,
+                node: multiraft::NodeId(1),
+                inputs: String::new(),
+                reason: "node 1 leads the fewest ranges".to_owned(),
+            },
+            state: flotilla_meta::OperationState::Running,
+            step: String::new(),
+            begun: 0,
+            changed: 0,
+        });
+        assert_eq!(settling_time(&state, &routes, 3, Change::Merge), SETTLE_TIMEOUT);
+        assert_eq!(settling_time(&state, &routes, 3, lead), Duration::ZERO);
+        MANUAL_REASON.clone_into(&mut state.running[0].planned.reason);
+        assert_eq!(settling_time(&state, &routes, 3, Change::Merge), Duration::ZERO);
+    }
 
     #[test]
     fn output_matches_the_golden_file() {

@@ -1,24 +1,10 @@
-//! Reads and changes the meta group's record of the backups in each repository. `flotilla status`, the metrics and
+//! Changes the meta group's record of the backups in each repository. `flotilla status`, the metrics and
 //! the alerts about backups are based on this record.
 
-use super::health::GLANCE;
-use super::{admin_request, meta};
+use super::admin_request;
 use flotilla_client::Client;
 use flotilla_config::exit::Failure;
-use flotilla_meta::{Answer, BackupFault, BackupState, Command, Query};
-
-/// Returns the state of each repository, or `None` if the meta group does not respond promptly.
-pub(super) async fn fetch_quickly(client: &Client) -> Option<Vec<BackupState>> {
-    tokio::time::timeout(GLANCE, recorded(client)).await.ok()?.ok()
-}
-
-/// Returns the state of each repository.
-pub(super) async fn recorded(client: &Client) -> Result<Vec<BackupState>, Failure> {
-    match meta::ask(client, &Query::BackupStates).await? {
-        Answer::BackupStates(states) => Ok(states),
-        _ => Err(meta::not_understood()),
-    }
-}
+use flotilla_meta::{BackupFault, BackupState, Command};
 
 async fn send(client: &Client, command: &Command) -> Result<(), Failure> {
     admin_request::send(client, command).await.map(drop)

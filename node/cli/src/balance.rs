@@ -2,22 +2,58 @@
 //! moves.
 
 use super::admin_request::{self, RequestArguments};
-use super::connect::with_client;
-use super::health::cluster_state;
+use super::inquire;
+use super::layout::Part::{Each, Line, Stack, TableOr};
+use super::layout::{Column, Layout, left, right};
 use super::node::labels;
-use super::ops;
-use super::output::{self, Align, Format, json_list, table};
+use super::output::Format;
 use super::watch::WatchArguments;
 use clap::{Args, Subcommand};
 use flotilla_config::exit::Failure;
 use flotilla_config::options::values;
-use flotilla_meta::{NodeState, Planned, Settings};
-use flotilla_placement::admin::{AdminRequest, NodeAction, Rules, after, format_duration, weigh};
-use flotilla_placement::words::counted;
-use flotilla_placement::{Blocked, ClusterState, Health, Node, plan};
-use multiraft::GroupId;
-use serde_json::{Value, json};
+use flotilla_placement::admin::{AdminRequest, NodeAction, Rules};
+use flotilla_server::admin::documents::Query;
 use std::collections::BTreeMap;
+
+const RULES: Layout = &[
+    Line("replicas   {replicas}"),
+    Line("{spread?}spread     {spread}|spread     -"),
+    Line("{require?}require    {require}|require    -"),
+    Line("{paused?}balancing  paused; lost replicas are still replaced|balancing  on"),
+    Line("merging    only while the cluster has more than {ranges:count range}, and more than 8 per node"),
+];
+
+const STATUS: Layout = &[
+    Each("", RULES),
+    Line("under way  {operations:count operation}"),
+    Line("on hold    {hold}"),
+    Line(""),
+    Stack(&[("nodes", NODES), ("average", NODES)]),
+];
+
+/// The columns of a node, and of the average, which has no ID.
+const NODES: &[Column] = &[
+    right("NODE", "{id}|average"),
+    right("REPLICAS", "{id?}{replicas}|{replicas:fixed 1}"),
+    right("LEADS", "{id?}{leads}|{leads:fixed 1}"),
+    left("REMARKS", "{remarks:list}"),
+];
+
+const PLAN: Layout = &[
+    Each("assumed", &[Line("assuming: {}")]),
+    Line("on hold    {hold}"),
+    TableOr("steps", STEPS, &[Line("no operation is planned")]),
+    Each("blocked", &[Line("range {range} is blocked: {why}")]),
+];
+
+const STEPS: &[Column] = &[
+    left("KIND", "{kind}"),
+    right("RANGE", "{range}"),
+    right("FROM", "{from}"),
+    right("NODE", "{node}"),
+    left("REASON", "{reason}"),
+    left("GIVEN", "{given}").wide(),
+];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BalanceCommand {
@@ -116,15 +152,14 @@ pub(super) fn run(command: &BalanceCommand, output: Format) -> Result<(), Failur
         })
     };
     match command {
-        BalanceCommand::Status(watch) => watch.run(output, || {
-            let cluster_state = with_client(&watch.connection, cluster_state)?;
-            output::print(&render_status(&cluster_state, output));
-            Ok(())
-        }),
+        BalanceCommand::Status(watch) => watch.show(&Query::BalanceStatus, &[Each("items", STATUS)], output),
         BalanceCommand::Pause(arguments) => admin_request::run(&pause(true), arguments, output),
         BalanceCommand::Resume(arguments) => admin_request::run(&pause(false), arguments, output),
         BalanceCommand::Rules(arguments) => rules(arguments, output),
-        BalanceCommand::Plan(arguments) => arguments.watch.run(output, || show_plan(arguments, output)),
+        BalanceCommand::Plan(PlanArguments { supposed, watch }) => {
+            let assumed = supposed.clone();
+            watch.show(&Query::BalancePlan { assumed }, &[Each("items", PLAN)], output)
+        }
     }
 }
 
@@ -133,262 +168,30 @@ fn rules(arguments: &RulesArguments, output: Format) -> Result<(), Failure> {
     let rules = Rules {
         replicas: arguments.replicas,
         spread: arguments.spread.as_ref().map(named),
-        require: arguments.require.as_ref().map(|labels| {
-            labels
-                .iter()
-                .flatten()
-                .map(|(name, value)| (name.clone(), value.clone()))
-                .collect()
-        }),
+        require: (arguments.require.clone()).map(|labels| labels.into_iter().flatten().collect()),
         is_paused: None,
         ranges: arguments.ranges,
     };
     if rules != Rules::default() {
         return admin_request::run(&AdminRequest::Rules(rules), &arguments.request, output);
     }
-    let cluster_state = with_client(&arguments.request.connection, cluster_state)?;
-    output::print(&match output {
-        Format::Json => json_list("BalanceRulesList", vec![settings_json(&cluster_state.settings)]),
-        _ => settings_lines(&cluster_state.settings).join("\n"),
-    });
-    Ok(())
-}
-
-fn settings_lines(settings: &Settings) -> Vec<String> {
-    let or_none = |list: Vec<String>| {
-        if list.is_empty() {
-            "-".to_owned()
-        } else {
-            list.join(",")
-        }
-    };
-    let require = settings
-        .require
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"));
-    let balancing = if settings.is_paused {
-        "paused; lost replicas are still replaced"
-    } else {
-        "on"
-    };
-    vec![
-        format!("replicas   {}", settings.replicas),
-        format!("spread     {}", or_none(settings.spread.clone())),
-        format!("require    {}", or_none(require.collect())),
-        format!("balancing  {balancing}"),
-        format!(
-            "merging    only while the cluster has more than {}, and more than 8 per node",
-            counted(settings.ranges as usize, "range")
-        ),
-    ]
-}
-
-fn settings_json(settings: &Settings) -> Value {
-    json!({
-        "replicas": settings.replicas,
-        "spread": settings.spread,
-        "require": settings.require,
-        "paused": settings.is_paused,
-        "ranges": settings.ranges,
-    })
-}
-
-/// Returns the number of replicas and the number of leaders on `node`, not counting the meta group.
-fn load(cluster_state: &ClusterState, node: u64) -> [usize; 2] {
-    let ranges = cluster_state
-        .ranges
-        .iter()
-        .filter(|(id, _)| GroupId(**id) != GroupId::META);
-    let replicas = ranges.clone().filter(|(_, range)| range.homes.contains(&node));
-    let leads = ranges.filter(|(_, range)| range.leader == Some(node));
-    [replicas.count(), leads.count()]
-}
-
-/// Returns the average numbers of replicas and leaders over the nodes that are meant to hold replicas.
-fn average(cluster_state: &ClusterState) -> [f64; 2] {
-    let serving = cluster_state.nodes.iter().filter(|(_, node)| node.state.serves());
-    let loads: Vec<[usize; 2]> = serving.map(|(id, _)| load(cluster_state, *id)).collect();
-    [0, 1].map(|at| {
-        let sum: usize = loads.iter().map(|load| load[at]).sum();
-        sum as f64 / loads.len().max(1) as f64
-    })
-}
-
-/// Returns the entries of a node's REMARKS cell: any unusual membership state, maintenance, unreachability or
-/// fault.
-fn remarks(cluster_state: &ClusterState, id: u64, node: &Node) -> Vec<String> {
-    let maintenance = cluster_state
-        .maintenance_left(id)
-        .map(|left| format!("maintenance ends in {}", format_duration(left)));
-    let state = (node.state != NodeState::Joined).then(|| node.state.to_string());
-    let health = match node.health {
-        Health::Live => None,
-        Health::Silent(seconds) => Some(format!("unreachable for {seconds} s")),
-        Health::Dead => Some("unreachable (lost)".to_owned()),
-    };
-    let unfit = Some(node.unfit.clone()).filter(|unfit| !unfit.is_empty());
-    [state, maintenance, health, unfit]
-        .into_iter()
-        .flatten()
-        .collect()
-}
-
-fn render_status(cluster_state: &ClusterState, output: Format) -> String {
-    let nodes = cluster_state
-        .nodes
-        .iter()
-        .filter(|(_, node)| node.state != NodeState::Left);
-    let average = average(cluster_state);
-    if output == Format::Json {
-        let node = |(id, node): (&u64, &Node)| {
-            let [replicas, leads] = load(cluster_state, *id);
-            json!({ "id": id, "replicas": replicas, "leads": leads, "state": node.state.to_string(), "live": node.health == Health::Live, "remarks": remarks(cluster_state, *id, node), "maintenanceUntil": cluster_state.maintenance.get(id) })
-        };
-        let mut item = settings_json(&cluster_state.settings);
-        item["hold"] = hold(cluster_state).into();
-        item["operations"] = cluster_state.running.iter().map(ops::operation_json).collect();
-        item["nodes"] = nodes.map(node).collect();
-        item["average"] = json!({ "replicas": average[0], "leads": average[1] });
-        return json_list("BalanceStatusList", vec![item]);
-    }
-    let columns = [
-        ("NODE", Align::Right),
-        ("REPLICAS", Align::Right),
-        ("LEADS", Align::Right),
-        ("REMARKS", Align::Left),
-    ];
-    let cells = |(id, node): (&u64, &Node)| {
-        let [replicas, leads] = load(cluster_state, *id);
-        vec![
-            id.to_string(),
-            replicas.to_string(),
-            leads.to_string(),
-            remarks(cluster_state, *id, node).join(", "),
-        ]
-    };
-    let last = [
-        "average".to_owned(),
-        format!("{:.1}", average[0]),
-        format!("{:.1}", average[1]),
-        String::new(),
-    ];
-    let mut lines = settings_lines(&cluster_state.settings);
-    lines.push(format!(
-        "under way  {}",
-        counted(cluster_state.running.len(), "operation")
-    ));
-    lines.extend(hold_line(cluster_state));
-    lines.push(String::new());
-    lines.push(table(&columns, nodes.map(cells).chain([last.to_vec()]).collect()));
-    lines.join("\n")
-}
-
-/// Returns the reason why all moves are on hold, or `None` if they are not.
-fn hold(cluster_state: &ClusterState) -> Option<&str> {
-    Some(&cluster_state.hold[..]).filter(|hold| !hold.is_empty())
-}
-
-fn hold_line(cluster_state: &ClusterState) -> Option<String> {
-    hold(cluster_state).map(|hold| format!("on hold    {hold}"))
-}
-
-fn show_plan(arguments: &PlanArguments, output: Format) -> Result<(), Failure> {
-    let mut cluster_state = with_client(&arguments.watch.connection, cluster_state)?;
-    for request in &arguments.supposed {
-        let decision = weigh(&cluster_state, request)?;
-        // Print the effect of the assumed request too, because not every effect is an operation in the plan.
-        // For example, a drained node transfers its leaderships by itself.
-        if output != Format::Json {
-            output::print(&format!("assuming: {}", decision.says));
-        }
-        if let Some(command) = decision.command {
-            cluster_state = after(&cluster_state, &command);
-        }
-    }
-    let plan = plan(&cluster_state);
-    output::print(&render_plan(&cluster_state, &plan.steps, &plan.blocked, output));
-    Ok(())
-}
-
-fn render_plan(
-    cluster_state: &ClusterState,
-    steps: &[Planned],
-    blocked: &[Blocked],
-    output: Format,
-) -> String {
-    if output == Format::Json {
-        let item = json!({
-            "hold": hold(cluster_state),
-            "steps": steps.iter().map(step_json).collect::<Vec<_>>(),
-            "blocked": blocked.iter().map(|blocked| json!({ "range": blocked.range, "why": blocked.why })).collect::<Vec<_>>(),
-        });
-        return json_list("BalancePlanList", vec![item]);
-    }
-    let mut lines: Vec<String> = hold_line(cluster_state).into_iter().collect();
-    match steps {
-        [] => lines.push("no operation is planned".to_owned()),
-        steps => lines.push(steps_table(steps, output)),
-    }
-    let blocked = blocked.iter();
-    lines.extend(blocked.map(|blocked| format!("range {} is blocked: {}", blocked.range, blocked.why)));
-    lines.join("\n")
-}
-
-fn steps_table(steps: &[Planned], output: Format) -> String {
-    let columns = [
-        ("KIND", Align::Left),
-        ("RANGE", Align::Right),
-        ("FROM", Align::Right),
-        ("NODE", Align::Right),
-        ("REASON", Align::Left),
-        ("GIVEN", Align::Left),
-    ];
-    let shown = if output == Format::Wide { 6 } else { 5 };
-    let cells = |step: &Planned| {
-        let from = ops::origin(step).map(|from| from.to_string());
-        let mut cells = vec![
-            step.kind.to_string(),
-            step.group.0.to_string(),
-            from.unwrap_or_default(),
-            step.node.0.to_string(),
-            step.reason.clone(),
-            step.inputs.clone(),
-        ];
-        cells.truncate(shown);
-        cells
-    };
-    table(&columns[..shown], steps.iter().map(cells).collect())
-}
-
-fn step_json(step: &Planned) -> Value {
-    json!({
-        "kind": step.kind.to_string(),
-        "range": step.group.0,
-        "from": ops::origin(step),
-        "node": step.node.0,
-        "given": step.inputs,
-        "reason": step.reason,
-    })
+    inquire::show(
+        &arguments.request.connection,
+        &Query::BalanceRules,
+        &[Each("items", RULES)],
+        output,
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::golden;
-    use flotilla_meta::OperationKind;
+    use crate::tests::{golden, rendered};
+    use flotilla_meta::{NodeState, OperationKind, Planned};
+    use flotilla_placement::Blocked;
     use flotilla_placement::testing::{cluster, put_down};
-    use multiraft::NodeId;
-
-    #[test]
-    fn the_time_left_of_a_maintenance_does_not_depend_on_the_wall_clock() {
-        let mut cluster_state = cluster(3, 3);
-        cluster_state.maintenance = BTreeMap::from([(2, 7_201_000)]);
-        cluster_state.meta_clock = 1_000;
-        assert_eq!(
-            remarks(&cluster_state, 2, &cluster_state.nodes[&2]),
-            ["maintenance ends in 2h"]
-        );
-    }
+    use flotilla_server::admin::documents::balance::{planned, status};
+    use multiraft::{GroupId, NodeId};
 
     #[test]
     fn output_matches_the_golden_file() {
@@ -416,10 +219,15 @@ mod tests {
         held.hold = "only 1 of 4 nodes responded recently, but a majority is required".to_owned();
         let faces = [Format::Table, Format::Wide, Format::Json].map(|output| {
             [
-                render_status(&cluster_state, output),
-                render_status(&held, output),
-                render_plan(&cluster_state, &steps, &blocked, output),
-                render_plan(&held, &[], &[], output),
+                rendered(&status(&cluster_state), &[Each("items", STATUS)], output, 0),
+                rendered(&status(&held), &[Each("items", STATUS)], output, 0),
+                rendered(
+                    &planned(&cluster_state, &[], &steps, &blocked),
+                    &[Each("items", PLAN)],
+                    output,
+                    0,
+                ),
+                rendered(&planned(&held, &[], &[], &[]), &[Each("items", PLAN)], output, 0),
             ]
             .join("\n\n")
         });

@@ -1,20 +1,32 @@
 //! Implements `flotilla range ls` and `node ls`, and dispatches the other `range` and `node` subcommands.
 
-use super::connect::{failure, require_role, with_client};
+use super::layout::Part::Table;
+use super::layout::{Column, Layout, left, right};
 use super::moves::{self, MoveCommand};
 use super::node::{self, NodeAdminCommand};
-use super::output::{self, Align, Format, KeyFormat, json_list, table};
-use super::range_table::render_ranges;
+use super::output::{Format, KeyFormat};
+use super::range_table::RANGES;
 use super::stats::{self, StatsCommand};
 use super::watch::WatchArguments;
-use super::{check, explain, health, hot, inspect, safe_to_stop, split};
+use super::{check, explain, hot, inspect, safe_to_stop, split};
 use clap::Subcommand;
-use flotilla_client::internal::protocol::NodeRow;
 use flotilla_config::exit::Failure;
-use flotilla_meta::NodeState;
-use flotilla_placement::health::NodeFacts;
-use serde_json::json;
-use std::collections::BTreeMap;
+use flotilla_server::admin::documents::Query;
+
+const RANGE_LIST: Layout = &[Table("items", RANGES)];
+const NODE_LIST: Layout = &[Table("items", NODES)];
+
+const NODES: &[Column] = &[
+    right("NODE", "{id}"),
+    left("ADDRESS", "{address}"),
+    left("STATE", "{lost?}{state} (lost)|{state}"),
+    right("REPLICAS", "{replicas}"),
+    right("LEADS", "{leads}"),
+    left("VERSION", "{version}").wide(),
+    left("LABELS", "{labels}").wide(),
+    left("MEMBER", "{member=joined?}|{member}").optional(),
+    left("HTTP", "{http}|-"),
+];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RangeCommand {
@@ -71,13 +83,9 @@ pub(super) enum NodeCommand {
 
 pub(super) fn ranges(command: &RangeCommand, output: Format) -> Result<(), Failure> {
     match command {
-        RangeCommand::Ls { key_format, watch } => watch.run(output, || {
-            let ranges = with_client(&watch.connection, async |client| {
-                client.ranges().await.map_err(failure)
-            })?;
-            output::print(&render_ranges(&ranges, *key_format, output));
-            Ok(())
-        }),
+        RangeCommand::Ls { key_format, watch } => {
+            watch.show(&Query::Ranges, RANGE_LIST, output.with_keys(*key_format))
+        }
         RangeCommand::Show(arguments) => inspect::show(arguments, output),
         RangeCommand::Locate(arguments) => inspect::locate(arguments, output),
         RangeCommand::Split(arguments) => split::run(arguments, output),
@@ -91,15 +99,7 @@ pub(super) fn ranges(command: &RangeCommand, output: Format) -> Result<(), Failu
 
 pub(super) fn nodes(command: &NodeCommand, output: Format) -> Result<(), Failure> {
     match command {
-        NodeCommand::Ls(watch) => watch.run(output, || {
-            let (nodes, states) = with_client(&watch.connection, async |client| {
-                require_role(client).await?;
-                let (nodes, members) = tokio::join!(client.nodes(), health::members(client));
-                Ok((nodes.map_err(failure)?, members))
-            })?;
-            output::print(&render_nodes(&nodes, &states, output));
-            Ok(())
-        }),
+        NodeCommand::Ls(watch) => watch.show(&Query::Nodes, NODE_LIST, output),
         NodeCommand::Show(arguments) => inspect::show_node(arguments, output),
         NodeCommand::Explain(arguments) => explain::node(arguments, output),
         NodeCommand::SafeToStop(arguments) => safe_to_stop::run(arguments, output),
@@ -108,93 +108,15 @@ pub(super) fn nodes(command: &NodeCommand, output: Format) -> Result<(), Failure
     }
 }
 
-/// Renders the output of `node ls`. `states` holds the membership state and HTTP address of each node for
-/// which they are known.
-fn render_nodes(nodes: &[NodeRow], states: &BTreeMap<u64, NodeFacts>, output: Format) -> String {
-    if output == Format::Json {
-        let items = nodes.iter().map(|node| node_json(node, states.get(&node.id)));
-        return json_list("NodeList", items.collect());
-    }
-    let mut columns = vec![
-        ("NODE", Align::Right),
-        ("ADDRESS", Align::Left),
-        ("STATE", Align::Left),
-        ("REPLICAS", Align::Right),
-        ("LEADS", Align::Right),
-        ("VERSION", Align::Left),
-        ("LABELS", Align::Left),
-    ];
-    let shown = if output == Format::Wide { 7 } else { 5 };
-    columns.truncate(shown);
-    let special = |node: &NodeRow| {
-        states
-            .get(&node.id)
-            .map(|facts| &facts.state)
-            .filter(|state| **state != NodeState::Joined)
-    };
-    let any_special = nodes.iter().any(|node| special(node).is_some());
-    columns.extend(any_special.then_some(("MEMBER", Align::Left)));
-    columns.push(("HTTP", Align::Left));
-    let cells = |node: &NodeRow| {
-        let facts = states.get(&node.id);
-        let lost = if is_lost(node, facts) { " (lost)" } else { "" };
-        let mut cells = vec![
-            node.id.to_string(),
-            node.address.clone(),
-            format!("{}{lost}", reached(node)),
-            node.replicas.to_string(),
-            node.leads.to_string(),
-            node.version.clone(),
-            labels(node),
-        ];
-        cells.truncate(shown);
-        cells.extend(any_special.then(|| special(node).map_or_else(String::new, NodeState::to_string)));
-        cells.push(http(facts).unwrap_or("-").to_owned());
-        cells
-    };
-    table(&columns, nodes.iter().map(cells).collect())
-}
-
-fn reached(node: &NodeRow) -> &'static str {
-    if node.live { "live" } else { "unreachable" }
-}
-
-/// Returns `true` if the node has been unreachable for so long that the cluster replaces its replicas.
-fn is_lost(node: &NodeRow, facts: Option<&NodeFacts>) -> bool {
-    !node.live && facts.is_some_and(|facts| facts.replaced_in_seconds == Some(0))
-}
-
-fn http(facts: Option<&NodeFacts>) -> Option<&str> {
-    facts
-        .map(|facts| facts.http.as_str())
-        .filter(|http| !http.is_empty())
-}
-
-fn node_json(node: &NodeRow, facts: Option<&NodeFacts>) -> serde_json::Value {
-    json!({
-        "id": node.id,
-        "address": node.address,
-        "state": reached(node),
-        "lost": is_lost(node, facts),
-        "http": http(facts),
-        "member": facts.map(|facts| facts.state.to_string()),
-        "replicas": node.replicas,
-        "leads": node.leads,
-        "version": node.version,
-        "labels": node.labels.iter().cloned().collect::<BTreeMap<_, _>>(),
-    })
-}
-
-fn labels(node: &NodeRow) -> String {
-    let labels = node.labels.iter().map(|(name, value)| format!("{name}={value}"));
-    labels.collect::<Vec<_>>().join(",")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::golden;
-    use flotilla_client::internal::protocol::RangeRow;
+    use crate::tests::{golden, rendered};
+    use flotilla_client::internal::protocol::{NodeRow, RangeRow};
+    use flotilla_meta::NodeState;
+    use flotilla_placement::health::NodeFacts;
+    use flotilla_server::admin::documents;
+    use std::collections::BTreeMap;
 
     fn sample_ranges() -> Vec<RangeRow> {
         let first = RangeRow {
@@ -250,9 +172,14 @@ mod tests {
         let text = [Format::Table, Format::Wide, Format::Json]
             .map(|output| {
                 [
-                    render_ranges(&sample_ranges(), KeyFormat::Escaped, output),
-                    render_nodes(&nodes, &BTreeMap::new(), output),
-                    render_nodes(&nodes, &states, output),
+                    rendered(&documents::ranges::list(&sample_ranges()), RANGE_LIST, output, 0),
+                    rendered(
+                        &documents::nodes::listed(&nodes, &BTreeMap::new()),
+                        NODE_LIST,
+                        output,
+                        0,
+                    ),
+                    rendered(&documents::nodes::listed(&nodes, &states), NODE_LIST, output, 0),
                 ]
                 .join("\n\n")
             })

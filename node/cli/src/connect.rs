@@ -6,11 +6,11 @@
 use super::profile::{DEV_DIRECTORY, Profile};
 use clap::Args;
 use flotilla_backup::{TOO_OLD, TOO_OLD_HINT};
-use flotilla_client::internal::protocol::NodeRow;
 use flotilla_client::{Client, ClientOptions, ConnectCause, ConnectError, Error, Pool, Reason, Tls};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use flotilla_files::text;
+pub(super) use flotilla_server::admin::documents::{no_such, unhealthy};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -182,35 +182,6 @@ pub(super) async fn connect_with(
     }
 }
 
-/// Connects to one specific node. This uses the address that the node advertises to its peers, so that
-/// address must be reachable from this machine.
-pub(super) async fn connect_to(arguments: &ConnectArguments, node: &NodeRow) -> Result<Client, Failure> {
-    let mut options = arguments.resolve()?;
-    options.endpoints = vec![node.address.clone()];
-    let client = connect_with(arguments, options).await?;
-    // Another node may have taken over the address of a node that is down.
-    if !node.live
-        && let Ok(status) = client.status().await
-        && status.node != node.id
-    {
-        let why = format!("node {} answers at its address, {}", status.node, node.address);
-        return Err(Failure::new(Code::CannotConnect, why));
-    }
-    Ok(client)
-}
-
-/// Connects to `node` as [`connect_to`] does, and sends `requests`. The error says why there is no response.
-pub(super) async fn ask_node<T>(
-    arguments: &ConnectArguments,
-    node: &NodeRow,
-    requests: impl AsyncFnOnce(&Client) -> Result<T, Error>,
-) -> Result<T, String> {
-    let client = connect_to(arguments, node)
-        .await
-        .map_err(|failure| failure.message)?;
-    requests(&client).await.map_err(|error| failure(error).message)
-}
-
 /// Opens `count` connections, using the endpoints in turn.
 pub(super) async fn connect_pool(
     arguments: &ConnectArguments,
@@ -258,15 +229,6 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     runtime.map_err(|error| Failure::new(Code::Failed, format!("cannot start a runtime: {error}")))
 }
 
-/// Fails if the client has no role. A command that tolerates the errors of single requests calls this, because it
-/// would otherwise report a denial as a node that does not respond.
-pub(super) async fn require_role(client: &Client) -> Result<(), Failure> {
-    match client.audits().await {
-        Err(error) if error.is_denied() => Err(failure(error)),
-        _ => Ok(()),
-    }
-}
-
 /// Returns the failure for a request that lacks a role or a rule. `why` names it.
 pub(super) fn denied(why: String) -> Failure {
     let login = if why.starts_with("NOPERM") {
@@ -275,17 +237,6 @@ pub(super) fn denied(why: String) -> Failure {
         "certificate with --cert and --key"
     };
     Failure::new(Code::Denied, why).hint(format!("use another {login}, or ask an admin for access"))
-}
-
-/// Returns the failure for a range or a node that does not exist. `kind` is `range` or `node`.
-pub(super) fn no_such(kind: &str, id: u64) -> Failure {
-    Failure::new(Code::NotFound, format!("there is no {kind} {id}"))
-        .hint(format!("run `flotilla {kind} ls` to list the {kind}s"))
-}
-
-/// Returns the failure for a problem of the cluster that `flotilla status` explains.
-pub(super) fn unhealthy(message: impl Into<String>) -> Failure {
-    Failure::new(Code::NotHealthy, message).hint("run `flotilla status` to see what is wrong")
 }
 
 /// Converts a client error into a failure with the matching exit code and hint.

@@ -1,16 +1,38 @@
 //! `flotilla range explain` and `node explain`: show the reasons for the current placement, and the next
 //! planned moves.
 
-use super::connect::{ConnectArguments, no_such, with_client};
-use super::health;
+use super::connect::ConnectArguments;
+use super::inquire;
+use super::layout::Part::{Each, Line, Stack};
+use super::layout::{Column, Layout, left, right};
 use super::node_name::NodeName;
-use super::output::{self, Align, Format, table};
+use super::output::Format;
 use clap::Args;
 use flotilla_config::exit::Failure;
-use flotilla_placement::explain::{Next, NodeStory, RangeStory, Reason};
-use flotilla_placement::{ClusterState, explain_node, explain_range};
-use serde::Serialize;
-use serde_json::json;
+use flotilla_server::admin::documents::Query;
+
+const RANGE: Layout = &[
+    Line("range     {range}, led by node {leader}|range     {range}, led by no node"),
+    Line("replicas  {live} of {wanted} available"),
+    Line("next      {next.state}: {next.why}"),
+    Line(""),
+    Stack(&[("homes", &reasons("yes")), ("others", &reasons("no"))]),
+];
+
+const fn reasons(has_replica: &'static str) -> [Column; 3] {
+    [
+        right("NODE", "{node}"),
+        left("REPLICA", has_replica),
+        left("WHY", "{why}"),
+    ]
+}
+
+const NODE: Layout = &[
+    Line("node      {node}: {outlook}"),
+    Line("replicas  {replicas} (the average is {replicas_average})"),
+    Line("leads     {leaders} (the average is {leaders_average})"),
+    Each("kept_by", &[Line("range {range}: {next.state}: {next.why}")]),
+];
 
 #[derive(Debug, Args)]
 pub(super) struct ExplainArguments {
@@ -30,103 +52,48 @@ pub(super) struct NodeExplainArguments {
     connection: ConnectArguments,
 }
 
-pub(super) fn range(arguments: &ExplainArguments, output: Format) -> Result<(), Failure> {
-    print_explanation(
-        (arguments.id, &arguments.connection),
+pub(super) fn range(
+    ExplainArguments { id, connection }: &ExplainArguments,
+    output: Format,
+) -> Result<(), Failure> {
+    inquire::show(
+        connection,
+        &Query::RangeExplanation { id: *id },
+        &[Each("items", RANGE)],
         output,
-        ("range", "RangeExplanationList"),
-        explain_range,
-        range_text,
     )
 }
 
 pub(super) fn node(arguments: &NodeExplainArguments, output: Format) -> Result<(), Failure> {
-    print_explanation(
-        (
-            arguments.node.resolve(&arguments.connection)?,
-            &arguments.connection,
-        ),
+    let id = arguments.node.resolve(&arguments.connection)?;
+    inquire::show(
+        &arguments.connection,
+        &Query::NodeExplanation { id },
+        &[Each("items", NODE)],
         output,
-        ("node", "NodeExplanationList"),
-        explain_node,
-        node_text,
     )
 }
 
-fn print_explanation<T: Serialize>(
-    (id, connection): (u64, &ConnectArguments),
-    output: Format,
-    (what, kind): (&str, &str),
-    explain: fn(&ClusterState, u64) -> Option<T>,
-    text: fn(&T) -> String,
-) -> Result<(), Failure> {
-    let cluster_state = with_client(connection, health::state_with_health)?;
-    let story = explain(&cluster_state, id).ok_or_else(|| no_such(what, id))?;
-    output::print(&output.render(&text(&story), kind, json!(story)));
-    Ok(())
-}
+#[test]
+fn explanations_match_the_golden_file() {
+    use crate::tests::{golden, rendered};
+    use flotilla_server::admin::documents::balance::{node_story, range_story};
 
-fn range_text(story: &RangeStory) -> String {
-    let leader = story
-        .leader
-        .map_or("no node".to_owned(), |node| format!("node {node}"));
-    let row = |has: &str, reason: &Reason| vec![reason.node.to_string(), has.to_owned(), reason.why.clone()];
-    let homes = story.homes.iter().map(|reason| row("yes", reason));
-    let others = story.others.iter().map(|reason| row("no", reason));
-    let columns = [
-        ("NODE", Align::Right),
-        ("REPLICA", Align::Left),
-        ("WHY", Align::Left),
+    let mut state = flotilla_placement::testing::cluster(4, 3);
+    state.nodes.get_mut(&2).unwrap().state = flotilla_meta::NodeState::Leaving;
+    let texts = [
+        rendered(
+            &range_story(&state, 3).unwrap(),
+            &[Each("items", RANGE)],
+            Format::Table,
+            0,
+        ),
+        rendered(
+            &node_story(&state, 2).unwrap(),
+            &[Each("items", NODE)],
+            Format::Table,
+            0,
+        ),
     ];
-    [
-        format!("range     {}, led by {leader}", story.range),
-        format!("replicas  {} of {} available", story.live, story.wanted),
-        format!("next      {}", next(&story.next)),
-        String::new(),
-        table(&columns, homes.chain(others).collect()),
-    ]
-    .join("\n")
-}
-
-fn node_text(story: &NodeStory) -> String {
-    let beside = |count, average| format!("{count} (the average is {average})");
-    let mut lines = vec![
-        format!("node      {}: {}", story.node, story.outlook),
-        format!("replicas  {}", beside(story.replicas, story.replicas_average)),
-        format!("leads     {}", beside(story.leaders, story.leaders_average)),
-    ];
-    let kept = story.kept_by.iter();
-    lines.extend(kept.map(|kept| format!("range {}: {}", kept.range, next(&kept.next))));
-    lines.join("\n")
-}
-
-fn next(next: &Next) -> String {
-    let state = serde_json::to_value(next.state).ok();
-    let state = state
-        .as_ref()
-        .and_then(|state| state.as_str())
-        .unwrap_or_default();
-    format!("{state}: {}", next.why)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use flotilla_placement::testing::cluster;
-
-    #[test]
-    fn explanations_name_every_node_and_the_next_step() {
-        let cluster_state = cluster(4, 3);
-        let id = *cluster_state.ranges.keys().last().expect("ranges");
-        let text = range_text(&explain_range(&cluster_state, id).expect("it is there"));
-        for node in cluster_state.nodes.keys() {
-            assert!(
-                text.lines()
-                    .any(|line| line.trim_start().starts_with(&format!("{node}  "))),
-                "{text}"
-            );
-        }
-        assert!(text.contains("next      "), "{text}");
-        assert!(node_text(&explain_node(&cluster_state, 1).expect("it is there")).contains("the average is"));
-    }
+    golden("explain.txt", &texts.join("\n\n"));
 }

@@ -1,18 +1,32 @@
 //! `flotilla feed`: adds, lists and removes the feeds whose changes `flotilla kv watch` reads.
 
 use super::connect::{ConnectArguments, failure, with_client};
-use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::inquire;
+use super::layout::Part::Table;
+use super::layout::{Column, left, right};
+use super::output::{self, Format, KeyFormat, json_bytes};
 use clap::{Args, Subcommand};
 use flotilla_client::internal::protocol::spans::SpanRefusal;
-use flotilla_client::{Feed, FeedError, FeedOptions, FeedStatus, SpanError};
+use flotilla_client::{FeedError, FeedOptions, FeedStatus, SpanError};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
-use flotilla_placement::words::size;
+use flotilla_server::admin::documents::Document;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The maximum length of a feed's name, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 256;
+
+const COLUMNS: &[Column] = &[
+    left("NAME", "{name}"),
+    right("DATABASE", "{database}|all"),
+    left("PREFIX", "{prefix.utf8=?}''|{prefix:key}"),
+    right("KEEP", "{keepMs:interval}"),
+    right("LIMIT", "{maxBytes:size}"),
+    right("RANGES", "{ranges}"),
+    right("KEPT", "{keptBytes:size}"),
+    left("STATE", "{complete?}complete|incomplete"),
+];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FeedCommand {
@@ -118,7 +132,11 @@ fn default_name(database: u16, prefix: &[u8]) -> String {
 fn not_added(error: FeedError, key_format: KeyFormat) -> Failure {
     match error {
         FeedError::NameTaken(other) => {
-            let [database, prefix] = scope(&other, key_format);
+            let database = other
+                .database
+                .map_or("all".to_owned(), |number| number.to_string());
+            let prefix = Some(key_format.show(&other.prefix)).filter(|prefix| !prefix.is_empty());
+            let prefix = prefix.as_deref().unwrap_or("''");
             let message = format!(
                 "feed {} already exists, for prefix {prefix} in database {database}",
                 other.name
@@ -157,18 +175,13 @@ fn list(key_format: KeyFormat, connection: &ConnectArguments, output: Format) ->
     let feeds = with_client(connection, async |client| {
         client.feeds().await.map_err(span_failure)
     })?;
-    if output == Format::Json {
-        output::print(&json_list("FeedList", feeds.iter().map(feed_json).collect()));
-        return Ok(());
-    }
-    output::print(&render_table(&feeds, key_format));
+    let mut document = Document::new("FeedList", feeds.iter().map(feed_json));
     if feeds.iter().any(|status| !status.is_complete()) {
-        output::remark(
-            "an incomplete feed covers only a part of its prefix; repeat `flotilla feed add`, or remove it with \
-             `flotilla feed rm`",
-        );
+        let remark = "an incomplete feed covers only a part of its prefix; repeat `flotilla feed add`, or remove it with \
+                      `flotilla feed rm`";
+        document.remarks.push(remark.to_owned());
     }
-    Ok(())
+    inquire::print(document, &[Table("items", COLUMNS)], output.with_keys(key_format))
 }
 
 fn remove(name: &str, connection: &ConnectArguments, output: Format) -> Result<(), Failure> {
@@ -185,58 +198,6 @@ fn remove(name: &str, connection: &ConnectArguments, output: Format) -> Result<(
 fn render_change(name: &str, change: &str, output: Format) -> String {
     let item = json!({ "name": name, "change": change });
     output.render(&format!("{change} feed {name}"), "FeedChangeList", item)
-}
-
-fn render_table(feeds: &[FeedStatus], key_format: KeyFormat) -> String {
-    let columns = [
-        ("NAME", Align::Left),
-        ("DATABASE", Align::Right),
-        ("PREFIX", Align::Left),
-        ("KEEP", Align::Right),
-        ("LIMIT", Align::Right),
-        ("RANGES", Align::Right),
-        ("KEPT", Align::Right),
-        ("STATE", Align::Left),
-    ];
-    let cells = |status: &FeedStatus| {
-        let [database, prefix] = scope(&status.feed, key_format);
-        let state = if status.is_complete() {
-            "complete"
-        } else {
-            "incomplete"
-        };
-        vec![
-            status.feed.name.clone(),
-            database,
-            prefix,
-            exact_duration(status.feed.keep_ms),
-            size(status.feed.bytes_max),
-            status.ranges.to_string(),
-            size(status.history_bytes),
-            state.to_owned(),
-        ]
-    };
-    table(&columns, feeds.iter().map(cells).collect())
-}
-
-/// Returns the database and the prefix of a feed as text.
-fn scope(feed: &Feed, key_format: KeyFormat) -> [String; 2] {
-    let database = feed
-        .database
-        .map_or("all".to_owned(), |number| number.to_string());
-    if feed.prefix.is_empty() {
-        [database, "''".to_owned()]
-    } else {
-        [database, key_format.show(&feed.prefix)]
-    }
-}
-
-/// Formats milliseconds in the largest unit that divides them, so that the text can be passed to `--keep-changes`.
-fn exact_duration(ms: u64) -> String {
-    let units = [("h", 3_600_000), ("m", 60_000), ("s", 1000)];
-    let fitting = units.into_iter().find(|(_, factor)| ms.is_multiple_of(*factor));
-    let (unit, factor) = fitting.unwrap_or(("ms", 1));
-    format!("{}{unit}", ms / factor)
 }
 
 fn feed_json(status: &FeedStatus) -> Value {
@@ -261,12 +222,6 @@ mod tests {
         let names = [(0, &b"cart:"[..]), (2, b"cart:"), (0, b""), (0, b"\n")];
         let names = names.map(|(database, prefix)| default_name(database, prefix));
         assert_eq!(names, ["cart:", "db2:cart:", "db0:", "\\n"]);
-    }
-
-    #[test]
-    fn durations_are_shown_as_they_can_be_typed() {
-        let shown = [7_200_000, 5_400_000, 90_000, 1500].map(exact_duration);
-        assert_eq!(shown, ["2h", "90m", "90s", "1500ms"]);
     }
 
     #[test]

@@ -1,60 +1,93 @@
-//! Sends a query to all nodes through the connected node. The server side is in `admin/inquiry.rs`.
+//! Asks the connected node for documents and for the facts behind them, and prints documents. The server side is in
+//! `admin/documents.rs`.
 
 use super::connect::{ConnectArguments, failure, with_client};
+use super::layout::{Layout, Style};
+use super::output;
 use flotilla_client::Client;
-use flotilla_config::exit::{Code, Failure};
-use flotilla_server::admin::inquiry::{Question, Responses, Silence};
+use flotilla_config::exit::Failure;
+use flotilla_server::admin::documents::{
+    Document, DocumentRequest, Query, RemoteSource, Source, not_understood,
+};
+use flotilla_server::admin::inquiry::{Question, Responses};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use std::time::Duration;
 
-pub(super) fn all<T: DeserializeOwned>(
-    connection: &ConnectArguments,
-    question: &Question,
-) -> Result<Responses<T>, Failure> {
-    with_client(connection, async |client| through(client, question).await)
+/// The time that a node may need for a document beyond two requests in a row, for example in order to confirm a
+/// problem or to see whether a removed replica disappears.
+const BUILD_TIME_MAX: Duration = Duration::from_secs(7);
+
+/// Returns the source of the facts that the connected node knows.
+pub(super) fn source(client: &Client) -> Source {
+    Source::Remote(RemoteSource {
+        client: client.clone(),
+        failure,
+        tls: None,
+    })
 }
 
+/// Sends `question` to all nodes through the connected one, and returns their responses.
 pub(super) async fn through<T: DeserializeOwned>(
     client: &Client,
     question: &Question,
 ) -> Result<Responses<T>, Failure> {
-    let older = || {
-        Failure::new(
-            Code::Failed,
-            "the connected node runs a different version that does not support this request",
-        )
-        .hint("use --endpoints to connect to a node with the same version as this command")
+    source(client).inquire(question).await
+}
+
+/// Returns the connected node's answer to `query`.
+pub(super) async fn fetch(
+    client: &Client,
+    connection: &ConnectArguments,
+    query: &Query,
+) -> Result<Document, Failure> {
+    let request = DocumentRequest {
+        document: query.clone(),
+        timeout: connection.timeout,
     };
-    let question = serde_json::to_vec(question).expect("plain data always has a JSON form");
-    match client.inquire(&question).await {
-        Ok(told) => serde_json::from_slice(&told)
-            .map(decode_each)
-            .map_err(|_| older()),
-        Err(error) if error.is_unsupported() => Err(older()),
+    let json = serde_json::to_vec(&request).expect("plain data always has a JSON form");
+    let patient = client.with_timeout(
+        connection
+            .timeout
+            .saturating_mul(2)
+            .saturating_add(BUILD_TIME_MAX),
+    );
+    match patient.inquire(&json).await {
+        Ok(response) => serde_json::from_slice(&response).map_err(|_| not_understood())?,
+        // During a rolling upgrade, the node may be older than this command, and still provide all the facts.
+        Err(error) if error.is_unsupported() => {
+            let tls = Some(connection.resolve()?.tls);
+            let source = Source::Remote(RemoteSource {
+                client: client.clone(),
+                failure,
+                tls,
+            });
+            request.document.answer(&source).await
+        }
         Err(error) => Err(failure(error)),
     }
 }
 
-/// Deserializes each node's response separately, so that one malformed response does not invalidate the
-/// others.
-pub(super) fn decode_each<T: DeserializeOwned>(told: Responses<Value>) -> Responses<T> {
-    let read = |answer: Value| serde_json::from_value(answer).map_err(|_| Silence::NotUnderstood);
-    told.into_iter()
-        .map(|(node, answer)| (node, answer.and_then(read)))
-        .collect()
+/// Connects, and prints the answer to `query`.
+pub(super) fn show(
+    connection: &ConnectArguments,
+    query: &Query,
+    layout: Layout,
+    style: impl Into<Style>,
+) -> Result<(), Failure> {
+    let document = with_client(connection, async |client| fetch(client, connection, query).await)?;
+    print(document, layout, style)
 }
 
-/// Returns an error that names the nodes that did not respond, if there are any. Callers print the other
-/// nodes' responses first.
-pub(super) fn complete<T>(told: &Responses<T>) -> Result<(), Failure> {
-    let silent = told
-        .iter()
-        .filter_map(|(node, answer)| Some(format!("node {node} {}", answer.as_ref().err()?)));
-    match silent.collect::<Vec<_>>().join("; ") {
-        none if none.is_empty() => Ok(()),
-        some => Err(Failure::new(
-            Code::NotHealthy,
-            format!("not all nodes responded: {some}"),
-        )),
+/// Prints `document` with its remarks, and returns its failure if it has one.
+pub(super) fn print(document: Document, layout: Layout, style: impl Into<Style>) -> Result<(), Failure> {
+    let style = style.into();
+    let text = style.render(&document.json, layout);
+    if !text.is_empty() {
+        output::print(&text);
     }
+    document
+        .remarks
+        .iter()
+        .for_each(|remark| style.format.remark(remark));
+    document.failure.map_or(Ok(()), Err)
 }

@@ -6,7 +6,7 @@
 
 use super::admin_request::{self, AcceptedRequest, WaitArguments};
 use super::connect::failure;
-use super::health::cluster_state;
+use super::inquire::source;
 use super::ops;
 use super::output::Format;
 use flotilla_client::internal::limits::PARTS_MAX;
@@ -26,7 +26,7 @@ const SPLIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time for which a step is retried. The meta group learns of a split late, and the scheduler may move a new part.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of times that the merge of one part is repeated after it has failed, as it does when a leader dies.
-const RETRIES_MAX: u32 = 2;
+pub(super) const RETRIES_MAX: u32 = 2;
 
 /// A merge of one or more ranges into the range on their left.
 pub(super) struct StepwiseMerge<'a> {
@@ -59,7 +59,7 @@ impl<'a> StepwiseMerge<'a> {
         through: Option<u64>,
         waits: bool,
     ) -> Result<Option<StepwiseMerge<'a>>, Failure> {
-        let mut state = cluster_state(client).await?;
+        let mut state = admin_request::settled_state(client, left, Change::Merge).await?;
         let ranges = ranges_from(client, left).await?;
         let count = match through {
             None => 1,
@@ -141,9 +141,9 @@ impl<'a> StepwiseMerge<'a> {
             Err(why) if why.code == Code::Conflict && self.progressed.elapsed() < STEP_TIMEOUT => Ok(None),
             result => result.map(|is_done| is_done.then_some(())),
         };
-        let ended = wait
-            .until("the current step", String::new(), ops::LOOK, step)
-            .await;
+        let ended = wait.until(ops::LOOK, step).await;
+        let ended = ended
+            .and_then(|ended| ended.map_err(|end| end.failure("the merge stops after its current step")));
         ended.map_err(|why| self.explain(why))?;
         accepted.operation = self.operation;
         accepted.show_end(&format!("merged {what} into range {left}"), output);
@@ -157,7 +157,7 @@ impl<'a> StepwiseMerge<'a> {
     async fn step(&mut self, output: Format) -> Result<bool, Failure> {
         let failed = |why| Failure::new(Code::Failed, why);
         if let Some(id) = self.operation {
-            let operation = ops::one(self.client, id).await?;
+            let operation = source(self.client).operation(id).await?;
             if operation.state == OperationState::Running {
                 return Ok(false);
             }
@@ -218,10 +218,7 @@ impl<'a> StepwiseMerge<'a> {
     }
 
     /// Says in an error how to continue the merge.
-    fn explain(&self, mut why: Failure) -> Failure {
-        if matches!(why.code, Code::Interrupted | Code::TimedOut) {
-            why.message = "the merge stops after its current step".to_owned();
-        }
+    fn explain(&self, why: Failure) -> Failure {
         let command = format!("flotilla range merge {} --through", self.left);
         why.hint(match self.last {
             Some(last) => format!("continue with `{command} {last}`"),

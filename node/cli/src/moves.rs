@@ -3,14 +3,15 @@
 
 use super::admin_request::{self, RequestArguments, WaitArguments};
 use super::connect::with_client;
-use super::merge::StepwiseMerge;
+use super::inquire::source;
+use super::merge::{RETRIES_MAX, StepwiseMerge};
 use super::node_name::NodeName;
 use super::ops;
 use super::output::Format;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use flotilla_config::exit::Failure;
-use flotilla_meta::OperationState;
+use flotilla_meta::{Ending, OperationState};
 use flotilla_placement::admin::{AdminRequest, Change};
 
 #[derive(Debug, Subcommand)]
@@ -78,52 +79,41 @@ pub(super) struct MoveArguments {
     request: RequestArguments,
 }
 
-impl MoveArguments {
-    fn node(&self, name: &NodeName) -> Result<u64, Failure> {
-        name.resolve(&self.request.connection)
-    }
-
-    fn target(&self, name: Option<&NodeName>) -> Result<Option<u64>, Failure> {
-        name.map(|name| self.node(name)).transpose()
-    }
-}
-
 pub(super) fn run(command: &MoveCommand, output: Format) -> Result<(), Failure> {
-    let (arguments, change) = match command {
-        MoveCommand::AddReplica { node, range } => (
-            range,
-            Change::Add {
-                to: range.target(node.as_ref())?,
+    use MoveCommand::{AddReplica, Merge, MoveReplica, RemoveReplica, TransferLeader};
+    let (AddReplica { range, .. }
+    | RemoveReplica { range, .. }
+    | MoveReplica { range, .. }
+    | Merge { range, .. }
+    | TransferLeader { range, .. }) = command;
+    with_client(&range.request.connection, async |client| {
+        let target = async |name: &Option<NodeName>| match name {
+            Some(name) => name.find(client).await.map(Some),
+            None => Ok(None),
+        };
+        let change = match command {
+            AddReplica { node, .. } => Change::Add {
+                to: target(node).await?,
             },
-        ),
-        MoveCommand::RemoveReplica { node, range } => (
-            range,
-            Change::Remove {
-                from: range.node(node)?,
+            RemoveReplica { node, .. } => Change::Remove {
+                from: node.find(client).await?,
             },
-        ),
-        MoveCommand::MoveReplica { from, to, range } => {
-            let from = range.node(from)?;
-            let to = range.target(to.as_ref())?;
-            (range, Change::Move { from, to })
-        }
-        MoveCommand::Merge { range, .. } => (range, Change::Merge),
-        MoveCommand::TransferLeader { to, range } => (
-            range,
-            Change::Lead {
-                to: range.target(to.as_ref())?,
+            MoveReplica { from, to, .. } => Change::Move {
+                from: from.find(client).await?,
+                to: target(to).await?,
             },
-        ),
-    };
-    with_client(&arguments.request.connection, async |client| {
-        if let MoveCommand::Merge { through, .. } = command {
-            let left = (arguments.range, arguments.generation);
-            let wait = &arguments.wait;
-            if let Some(merge) = StepwiseMerge::plan(client, left, *through, wait.is_asked()).await? {
-                return merge.run(wait, arguments.request.dry_run, output).await;
+            TransferLeader { to, .. } => Change::Lead {
+                to: target(to).await?,
+            },
+            Merge { through, .. } => {
+                let left = (range.range, range.generation);
+                match StepwiseMerge::plan(client, left, *through, range.wait.is_asked()).await? {
+                    Some(merge) => return merge.run(&range.wait, range.request.dry_run, output).await,
+                    None => Change::Merge,
+                }
             }
-        }
-        begin(client, arguments, change, output).await
+        };
+        begin(client, range, change, output).await
     })
 }
 
@@ -138,15 +128,27 @@ async fn begin(
         generation: arguments.generation,
         change,
     };
-    let given = admin_request::submit_request(client, &request, arguments.request.dry_run).await?;
+    let mut given = admin_request::submit_request(client, &request, arguments.request.dry_run).await?;
     let awaited = given.operation.filter(|_| arguments.wait.is_asked());
     given.show(awaited.is_some(), output);
-    let Some(id) = awaited else {
+    let Some(mut id) = awaited else {
         return Ok(());
     };
+    // A merge fails without an effect if a split or a move has just changed one of its ranges.
+    let mut retries = if change == Change::Merge { RETRIES_MAX } else { 0 };
     let mut shown = None;
     let look = async || {
-        let operation = ops::one(client, id).await?;
+        let operation = source(client).operation(id).await?;
+        if operation.state == OperationState::Ended(Ending::Failed) && retries > 0 {
+            retries -= 1;
+            output.remark(&format!(
+                "operation {id} failed, and is repeated: {}",
+                operation.step_text()
+            ));
+            given = admin_request::submit_request(client, &request, false).await?;
+            id = given.operation.unwrap_or(id);
+            return Ok(None);
+        }
         let remark = operation.space_remark();
         if let Some(remark) = remark.as_ref().filter(|_| remark != shown) {
             output.remark(remark);
@@ -154,13 +156,18 @@ async fn begin(
         shown = remark;
         Ok((operation.state != OperationState::Running).then_some(operation))
     };
-    let what = format!("operation {id}");
-    let hint =
-        format!("run `flotilla ops wait {id}` to keep waiting, or `flotilla ops cancel {id}` to cancel it");
-    let ended = arguments.wait.until(&what, hint, ops::LOOK, look).await?;
+    let ended = arguments.wait.until(ops::LOOK, look).await?.map_err(|stop| {
+        let hint = format!(
+            "run `flotilla ops wait {id}` to keep waiting, or `flotilla ops cancel {id}` to cancel it"
+        );
+        stop.failure(&format!(
+            "operation {id} has not finished yet, and continues in the background"
+        ))
+        .hint(hint)
+    })?;
     ops::check(&ended)?;
     given.show_end(
-        &format!("{what} is {}: {}", ended.state, ended.step_text()),
+        &format!("operation {id} is {}: {}", ended.state, ended.step_text()),
         output,
     );
     Ok(())

@@ -4,7 +4,7 @@
 use super::admin_request::{self, RequestArguments, WaitArguments};
 use super::confirm;
 use super::connect::with_client;
-use super::health;
+use super::inquire::source;
 use super::node_name::NodeName;
 use super::output::Format;
 use clap::{Args, Subcommand};
@@ -138,7 +138,7 @@ pub(super) fn run(command: &NodeAdminCommand, output: Format) -> Result<(), Fail
     };
     let connection = &arguments.node.request.connection;
     if matches!(command, NodeAdminCommand::Replace { yes: false, .. }) && !arguments.node.request.dry_run {
-        let cluster_state = with_client(connection, health::cluster_state)?;
+        let cluster_state = with_client(connection, async |client| source(client).cluster_state().await)?;
         let warning = replace_warning(&cluster_state, node)?;
         let warning = warning.as_deref().unwrap_or(NO_RETURN);
         confirm::yes_or_no(
@@ -196,7 +196,7 @@ async fn begin(
     }
     let mut shown = String::new();
     let look = async || {
-        let cluster_state = health::cluster_state(client).await?;
+        let cluster_state = source(client).cluster_state().await?;
         let short = cluster_state
             .running
             .iter()
@@ -221,9 +221,10 @@ async fn begin(
         ),
         _ => ("removing", "has left the cluster and can be shut down"),
     };
-    let hint = unfinished_hint(node, action);
-    wait.until(&format!("{what} node {node}"), hint, LOOK, look)
-        .await?;
+    let continues = format!("{what} node {node} has not finished yet, and continues in the background");
+    wait.until(LOOK, look)
+        .await?
+        .map_err(|end| end.failure(&continues).hint(unfinished_hint(node, action)))?;
     if action != NodeAction::Drain {
         super::access_client::await_refusal(client, node).await;
     }

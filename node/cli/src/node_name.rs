@@ -1,6 +1,7 @@
 //! Lets commands name a node by its ID or by the host that it advertises.
 
 use super::connect::{ConnectArguments, failure, with_client};
+use flotilla_client::Client;
 use flotilla_client::internal::protocol::NodeRow;
 use flotilla_config::exit::{Code, Failure};
 use std::net::IpAddr;
@@ -33,10 +34,15 @@ impl NodeName {
     pub(super) fn resolve(&self, connection: &ConnectArguments) -> Result<u64, Failure> {
         match self {
             NodeName::Id(id) => Ok(*id),
-            NodeName::Host(host) => {
-                let nodes = with_client(connection, async |client| client.nodes().await.map_err(failure))?;
-                find(host, &nodes)
-            }
+            NodeName::Host(_) => with_client(connection, async |client| self.find(client).await),
+        }
+    }
+
+    /// Returns the ID of the node in the cluster of `client`.
+    pub(super) async fn find(&self, client: &Client) -> Result<u64, Failure> {
+        match self {
+            NodeName::Id(id) => Ok(*id),
+            NodeName::Host(host) => find(host, &client.nodes().await.map_err(failure)?),
         }
     }
 }

@@ -7,6 +7,8 @@ use comfy_table::{CellAlignment, Table, presets};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_kv::database;
 use flotilla_router::slow::{escape, escape_key};
+use flotilla_server::admin::documents::Document;
+pub(crate) use flotilla_server::admin::documents::json_bytes;
 use serde_json::{Value, json};
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
@@ -160,17 +162,9 @@ fn unescape(text: &str) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Encodes bytes for JSON: `{"utf8":...}` if they are valid UTF-8, and `{"hex":...}` otherwise.
-pub(crate) fn json_bytes(bytes: &[u8]) -> Value {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => json!({ "utf8": text }),
-        Err(_) => json!({ "hex": hex::encode(bytes) }),
-    }
-}
-
 /// Returns the JSON document for a result, which is a list of `items` of the given `kind`.
 pub(crate) fn json_list(kind: &str, items: Vec<Value>) -> String {
-    json!({ "apiVersion": "v1", "kind": kind, "items": items }).to_string()
+    Document::new(kind, items).json.to_string()
 }
 
 /// The header and the alignment of a table column.

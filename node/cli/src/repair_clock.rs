@@ -3,10 +3,13 @@
 
 use super::connect::{ConnectArguments, failure, no_such, with_client};
 use super::inquire;
-use super::output::{self, Align, Format, json_list, table};
+use super::layout::Part::{Line, TableOr};
+use super::layout::{Column, Layout, left, right};
+use super::output::Format;
 use clap::Args;
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
+use flotilla_server::admin::documents::Document;
 use flotilla_server::admin::inquiry::Question;
 use flotilla_server::cluster::range_clocks::{RangeClock, RangeClocks};
 use multiraft::GroupId;
@@ -16,6 +19,17 @@ use std::time::{Duration, Instant};
 
 /// The pause between two polls of the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+const LAYOUT: Layout = &[TableOr(
+    "items",
+    COLUMNS,
+    &[Line("no clock needs a repair: nothing was changed")],
+)];
+const COLUMNS: &[Column] = &[
+    right("RANGE", "{range}"),
+    left("CLOCK", "{aheadMs:skew}"),
+    left("REPAIRED", "{repaired}"),
+];
 
 #[derive(Debug, Args)]
 pub(super) struct RepairClockArguments {
@@ -70,12 +84,12 @@ pub(super) fn run(arguments: &RepairClockArguments, output: Format) -> Result<()
             // pace: The leaders repair the clocks in the background, so wait before polling them again.
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let is_repaired = |range: &u64| !arguments.dry_run && !last.open.contains(range);
-        let rows = wrong
-            .iter()
-            .map(|(range, ahead_ms)| (*range, *ahead_ms, is_repaired(range)));
+        let items = wrong.iter().map(|(range, ahead_ms)| {
+            let is_repaired = !arguments.dry_run && !last.open.contains(range);
+            json!({ "range": range, "aheadMs": ahead_ms, "repaired": is_repaired })
+        });
         if last.open.is_empty() || !wrong.is_empty() {
-            output::print(&render(&rows.collect::<Vec<_>>(), output));
+            inquire::print(Document::new("RangeClockList", items), LAYOUT, output)?;
         }
         unfinished(&last).map_or(Ok(()), Err)
     })
@@ -123,29 +137,4 @@ fn unfinished(survey: &Survey) -> Option<Failure> {
     let hint = "the range needs a leader, and must have no running merge and no stuck transaction; check \
          `flotilla status` and `flotilla txn ls`, and run the command again";
     Some(Failure::new(Code::NotHealthy, why).hint(hint))
-}
-
-/// Renders the ranges whose clock was wrong: the ID, how far the clock was ahead, and whether it is repaired.
-fn render(rows: &[(u64, i64, bool)], output: Format) -> String {
-    if output == Format::Json {
-        let item = |&(range, ahead_ms, is_repaired): &(u64, i64, bool)| json!({ "range": range, "aheadMs": ahead_ms, "repaired": is_repaired });
-        return json_list("RangeClockList", rows.iter().map(item).collect());
-    }
-    if rows.is_empty() {
-        return "no clock needs a repair: nothing was changed".to_owned();
-    }
-    let cells = |&(range, ahead_ms, is_repaired): &(u64, i64, bool)| {
-        let direction = if ahead_ms > 0 { "ahead" } else { "behind" };
-        vec![
-            range.to_string(),
-            format!("{} s {direction}", (ahead_ms.abs() + 500) / 1000),
-            if is_repaired { "yes" } else { "no" }.to_owned(),
-        ]
-    };
-    let columns = [
-        ("RANGE", Align::Right),
-        ("CLOCK", Align::Left),
-        ("REPAIRED", Align::Left),
-    ];
-    table(&columns, rows.iter().map(cells).collect())
 }

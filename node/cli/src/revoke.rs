@@ -3,7 +3,7 @@
 use super::access_client::{edit, report};
 use super::connect::{ConnectArguments, with_client};
 use super::output::{self, Format};
-use super::{health, inquire, small_file};
+use super::{inquire, small_file};
 use clap::Args;
 use flotilla_access::{Edit, Fingerprint};
 use flotilla_client::Client;
@@ -104,7 +104,7 @@ async fn check_nodes(client: &Client, subject: &Subject) -> Result<Option<u64>, 
     }
     let message = match holders(&keys, subject.key)[..] {
         [] => return Ok(None),
-        [node] if health::verdict(client).await?.may_stop(node) => return Ok(Some(node)),
+        [node] if inquire::source(client).verdict(true).await?.may_stop(node) => return Ok(Some(node)),
         [node] => format!("node {node} uses this key, and the cluster cannot do without that node"),
         ref nodes => format!("{} use this key, and would be cut off", named("node", nodes)),
     };

@@ -1,21 +1,47 @@
 //! `flotilla range split`: splits ranges at given keys, or splits one range into equal parts or at the keys
 //! that an automatic split would choose.
 
-use super::connect::{
-    ConnectArguments, DEFAULT_TIMEOUT, connect, connect_to, failure, no_such, runtime, unhealthy,
-};
-use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
-use super::range_table::{bound, bound_json};
+use super::connect::{ConnectArguments, DEFAULT_TIMEOUT, failure, no_such, with_client};
+use super::inquire;
+use super::layout::Part::{Each, Line, Stack};
+use super::layout::{Column, Layout, left, right};
+use super::output::{self, Format, KeyFormat};
 use clap::{ArgGroup, Args, ValueEnum};
 use flotilla_client::internal::protocol::{PartRow, SplitBy, SplitOrder, SplitReport};
-use flotilla_client::{Client, Error, Reason};
+use flotilla_client::{Error, Reason};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_placement::words::size;
+use flotilla_server::admin::documents::{Document, bound_json, json_bytes};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The timeout for a split whose range is too large to read within the default timeout.
 const LARGE_RANGE_TIMEOUT: Duration = Duration::from_secs(480);
+
+const LAYOUT: Layout = &[
+    Each(
+        "items.0.alreadyBoundaries",
+        &[Line("{:bound} is already a boundary")],
+    ),
+    Each(
+        "items where before",
+        &[Stack(&[
+            ("before", &parts("before")),
+            ("after", &parts("{dryRun?}would be|after")),
+        ])],
+    ),
+];
+
+const fn parts(when: &'static str) -> [Column; 7] {
+    [
+        left("", when),
+        right("RANGE", "{id}|new"),
+        left("START", "{start:bound}"),
+        left("END", "{end:bound}|-"),
+        right("GENERATION", "{generation}"),
+        right("KEYS", "{keys}"),
+        right("BYTES", "{bytes:size}"),
+    ]
+}
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("method").required(true).args(["at", "parts", "by"])))]
@@ -66,14 +92,26 @@ pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Fail
             SplitCriterion::Load => SplitBy::Load,
         }),
     };
-    let report = runtime()?.block_on(async {
-        let client = connect_for_split(&arguments.connection, &order).await?;
+    let report = with_client(&arguments.connection, async |client| {
+        if let Some(id) = order.range
+            && !client
+                .ranges()
+                .await
+                .map_err(failure)?
+                .iter()
+                .any(|range| range.id == id)
+        {
+            return Err(no_such("range", id));
+        }
         let attempt = async |timeout| client.with_timeout(timeout).split(&order).await;
         let report = with_enough_time(arguments.connection.timeout, attempt).await;
         report.map_err(|error| split_failure(error, &order))
     })?;
-    output::print(&render(&report, arguments.dry_run, arguments.key_format, output));
-    Ok(())
+    inquire::print(
+        document(&report, order.dry_run),
+        LAYOUT,
+        output.with_keys(arguments.key_format),
+    )
 }
 
 /// Attempts the split. If `timeout` equals the default and is too short to read the range, attempts the split
@@ -117,85 +155,25 @@ fn split_failure(error: Error, order: &SplitOrder) -> Failure {
     }
 }
 
-/// Connects to a node that can execute the split. Any node can, except that a split by load needs the range's
-/// leader, because only the leader knows the load.
-async fn connect_for_split(connection: &ConnectArguments, order: &SplitOrder) -> Result<Client, Failure> {
-    let client = connect(connection).await?;
-    let Some(id) = order.range else {
-        return Ok(client);
+fn document(report: &SplitReport, is_dry: bool) -> Document {
+    let part = |row: &PartRow| {
+        json!({
+            "id": (row.id > 0).then_some(row.id),
+            "start": bound_json(&row.start),
+            "end": row.end.as_deref().map(bound_json),
+            "generation": row.generation,
+            "keys": row.keys,
+            "bytes": row.bytes,
+            "dryRun": is_dry,
+        })
     };
-    let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
-    let range = ranges.iter().find(|range| range.id == id);
-    let range = range.ok_or_else(|| no_such("range", id))?;
-    if order.by != Some(SplitBy::Load) {
-        return Ok(client);
-    }
-    let leader = nodes.iter().find(|node| range.leader == Some(node.id));
-    let leader = leader.ok_or_else(|| unhealthy(format!("range {id} currently has no leader")))?;
-    connect_to(connection, leader).await
-}
-
-fn render(report: &SplitReport, dry_run: bool, key_format: KeyFormat, output: Format) -> String {
-    if output == Format::Json {
-        let rows = |rows: &[PartRow]| rows.iter().map(row_json).collect::<Vec<Value>>();
-        return json_list(
-            "RangeSplitList",
-            vec![json!({
-                "dryRun": dry_run,
-                "before": rows(&report.before),
-                "after": rows(&report.after),
-                "alreadyBoundaries": report.borders.iter().map(|key| json_bytes(key)).collect::<Vec<Value>>(),
-            })],
-        );
-    }
-    let mut lines: Vec<String> = report
-        .borders
-        .iter()
-        .map(|key| format!("{} is already a boundary", bound(Some(key), key_format)))
-        .collect();
-    if !report.before.is_empty() {
-        let after = if dry_run { "would be" } else { "after" };
-        let before = report.before.iter().map(|row| cells("before", row, key_format));
-        let after = report.after.iter().map(|row| cells(after, row, key_format));
-        let columns = [
-            ("", Align::Left),
-            ("RANGE", Align::Right),
-            ("START", Align::Left),
-            ("END", Align::Left),
-            ("GENERATION", Align::Right),
-            ("KEYS", Align::Right),
-            ("BYTES", Align::Right),
-        ];
-        lines.push(table(&columns, before.chain(after).collect()));
-    }
-    lines.join("\n")
-}
-
-fn cells(when: &str, row: &PartRow, key_format: KeyFormat) -> Vec<String> {
-    let id = match row.id {
-        0 => "new".to_owned(),
-        id => id.to_string(),
-    };
-    vec![
-        when.to_owned(),
-        id,
-        bound(Some(&row.start), key_format),
-        bound(row.end.as_deref(), key_format),
-        row.generation.to_string(),
-        row.keys.to_string(),
-        size(row.bytes),
-    ]
-}
-
-fn row_json(row: &PartRow) -> Value {
-    json!({
-        "id": (row.id > 0).then_some(row.id),
-        "start": bound_json(&row.start),
-        "end": row.end.as_deref().map(bound_json),
-        "generation": row.generation,
-        "keys": row.keys,
-        "bytes": row.bytes,
-    })
+    let item = json!({
+        "dryRun": is_dry,
+        "before": Value::from_iter(report.before.iter().map(part)),
+        "after": Value::from_iter(report.after.iter().map(part)),
+        "alreadyBoundaries": Value::from_iter(report.borders.iter().map(|key| json_bytes(key))),
+    });
+    Document::new("RangeSplitList", [item])
 }
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 //! for the tests of all commands.
 
 use super::*;
+use crate::layout::{Layout, Style};
 use clap::CommandFactory;
+use flotilla_server::admin::documents::Document;
 
 /// Asserts that `text` equals the file `name` in node/cli/golden. `UPDATE_GOLDENFILES=1` rewrites the file.
 pub(super) fn golden(name: &str, text: &str) {
@@ -21,6 +23,15 @@ pub(super) fn golden(name: &str, text: &str) {
         "{} differs; UPDATE_GOLDENFILES=1 rewrites it",
         path.display()
     );
+}
+
+/// Returns the text of `document` in `format`, as a command prints it at the time `now`.
+pub(super) fn rendered(document: &Document, layout: Layout, format: Format, now: u64) -> String {
+    let style = Style {
+        now: Some(now),
+        ..format.into()
+    };
+    style.render(&document.json, layout)
 }
 
 fn parse(line: &str) -> Result<Arguments, clap::Error> {

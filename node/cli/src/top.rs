@@ -1,13 +1,43 @@
 //! `flotilla top`: shows the keys, tags and clients with the most requests, summed over all nodes.
 
-use super::inquire;
-use super::output::{self, Align, Format, escape_direction_marks, json_list, table};
+use super::layout::Part::{Line, TableOr};
+use super::layout::{Column, Layout, left, right};
+use super::output::Format;
 use super::watch::WatchArguments;
 use clap::Args;
 use flotilla_config::exit::Failure;
-use flotilla_router::load::top::{Hot, Hottest};
-use flotilla_server::admin::inquiry::Question;
-use serde_json::json;
+use flotilla_server::admin::documents::Query;
+
+const LAYOUT: Layout = &[
+    Line("commands with a key: {keyedPerSecond:fixed} per second, sampled over the last 10 s"),
+    Line(""),
+    TableOr(
+        "items where kind=key",
+        &columns("KEY"),
+        &[Line("no key stands out")],
+    ),
+    Line(""),
+    TableOr(
+        "items where kind=tag",
+        &columns("TAG"),
+        &[Line("no tag stands out")],
+    ),
+    Line(""),
+    TableOr(
+        "items where kind=client",
+        &columns("CLIENT"),
+        &[Line("no client stands out")],
+    ),
+];
+
+const fn columns(kind: &'static str) -> [Column; 4] {
+    [
+        right("SHARE", "{share:percent 1}"),
+        right("READS/S", "{readsPerSecond:fixed 1}"),
+        right("WRITES/S", "{writesPerSecond:fixed 1}"),
+        left(kind, "{name}"),
+    ]
+}
 
 #[derive(Debug, Args)]
 pub(super) struct TopArguments {
@@ -27,67 +57,6 @@ pub(super) fn run(arguments: &TopArguments, output: Format) -> Result<(), Failur
     } else {
         arguments.watch.on_terminal()
     };
-    watch.run(output, || {
-        let told = inquire::all::<Hottest>(&arguments.watch.connection, &Question::Top)?;
-        let each: Vec<&Hottest> = told.values().flatten().collect();
-        output::print(&render(&Hottest::sum(&each, arguments.limit as usize), output));
-        inquire::complete(&told)
-    })
-}
-
-fn render(hottest: &Hottest, output: Format) -> String {
-    let kinds = [
-        ("KEY", &hottest.keys),
-        ("TAG", &hottest.tags),
-        ("CLIENT", &hottest.clients),
-    ];
-    let share = |hot: &Hot| hot.requests() / hottest.all;
-    if output == Format::Json {
-        let items = kinds
-            .into_iter()
-            .flat_map(|(kind, all)| all.iter().map(move |hot| (kind, hot)));
-        let item = |(kind, hot): (&str, &Hot)| {
-            json!({
-                "kind": kind.to_lowercase(),
-                "name": hot.name,
-                "readsPerSecond": hot.reads,
-                "writesPerSecond": hot.writes,
-                "share": share(hot),
-            })
-        };
-        return json_list("HotList", items.map(item).collect());
-    }
-    let list = |(kind, all): (&'static str, &Vec<Hot>)| {
-        let columns = [
-            ("SHARE", Align::Right),
-            ("READS/S", Align::Right),
-            ("WRITES/S", Align::Right),
-            (kind, Align::Left),
-        ];
-        let cells = |hot: &Hot| {
-            let figures = [
-                format!("{:.1}%", share(hot) * 100.0),
-                format!("{:.1}", hot.reads),
-                format!("{:.1}", hot.writes),
-            ];
-            figures
-                .into_iter()
-                .chain([escape_direction_marks(&hot.name)])
-                .collect()
-        };
-        if all.is_empty() {
-            format!("no {} stands out", kind.to_lowercase())
-        } else {
-            table(&columns, all.iter().map(cells).collect())
-        }
-    };
-    let all = format!(
-        "commands with a key: {:.0} per second, sampled over the last 10 s",
-        hottest.all
-    );
-    [all]
-        .into_iter()
-        .chain(kinds.map(list))
-        .collect::<Vec<_>>()
-        .join("\n\n")
+    let limit = arguments.limit as usize;
+    watch.show(&Query::Top { limit }, LAYOUT, output)
 }

@@ -1,18 +1,31 @@
-//! `flotilla txn`: lists the transactions across ranges that have not finished. The server side is in
-//! `admin/transactions.rs`.
-//!
-//! Operators need this list most when nodes are down, so a node that does not respond is only reported.
+//! `flotilla txn`: lists the transactions across ranges that have not finished.
 
-use super::inquire;
-use super::meta::age;
-use super::output::{self, Align, Format, KeyFormat, json_bytes, table};
+use super::layout::Part::{Line, TableOr};
+use super::layout::{Column, Layout, left, right};
+use super::output::{Format, KeyFormat};
 use super::watch::WatchArguments;
 use clap::{Args, Subcommand};
 use flotilla_config::exit::Failure;
-use flotilla_server::admin::inquiry::{Question, Responses};
-use flotilla_server::admin::transactions::{TransactionList, TransactionRow};
-use serde_json::json;
-use std::cmp::Reverse;
+use flotilla_server::admin::documents::Query;
+
+const LAYOUT: Layout = &[TableOr(
+    "items",
+    COLUMNS,
+    &[Line("no open transactions were reported")],
+)];
+
+const COLUMNS: &[Column] = &[
+    right("AGE", "{ageMs:milliseconds}"),
+    left("TRANSACTION", "{id}"),
+    left("STATE", "{state}"),
+    right("RANGE", "{range}"),
+    right("LEADER", "{leader}"),
+    right("HOME", "{home}"),
+    right("COORDINATOR", "{coordinator}"),
+    right("KEYS", "{keys}"),
+    right("WAITERS", "{waiters}"),
+    left("FIRST KEY", "{firstKey:key}"),
+];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TxnCommand {
@@ -37,136 +50,20 @@ pub(super) struct ListArguments {
 
 pub(super) fn run(TxnCommand::Ls(arguments): &TxnCommand, output: Format) -> Result<(), Failure> {
     let limit = arguments.limit as usize;
-    arguments.watch.run(output, || {
-        let responses = inquire::all(&arguments.watch.connection, &Question::Transactions { limit })?;
-        let listing = Listing::of(&responses, limit);
-        if output == Format::Json {
-            output::print(&listing.json());
-        } else {
-            output::print(&listing.table(arguments.key_format));
-            listing.remarks().iter().for_each(|remark| output::remark(remark));
-        }
-        Ok(())
-    })
-}
-
-/// The responses of all nodes, merged into one list.
-struct Listing<'a> {
-    /// The oldest rows, each with the node that reported it.
-    rows: Vec<(u64, &'a TransactionRow)>,
-    /// The number of rows beyond the limit.
-    omitted: usize,
-    /// The nodes that did not respond, each with the reason.
-    missing: Vec<(u64, String)>,
-}
-
-impl<'a> Listing<'a> {
-    fn of(responses: &'a Responses<TransactionList>, limit: usize) -> Listing<'a> {
-        let mut rows = Vec::new();
-        let mut total = 0;
-        let mut missing = Vec::new();
-        for (node, response) in responses {
-            match response {
-                Ok(list) => {
-                    rows.extend(list.oldest.iter().map(|row| (*node, row)));
-                    total += list.total;
-                }
-                Err(silence) => missing.push((*node, silence.to_string())),
-            }
-        }
-        rows.sort_by_key(|(_, row)| Reverse(row.age_ms));
-        rows.truncate(limit);
-        Listing {
-            omitted: total.saturating_sub(rows.len()),
-            rows,
-            missing,
-        }
-    }
-
-    fn table(&self, keys: KeyFormat) -> String {
-        if self.rows.is_empty() {
-            return "no open transactions were reported".to_owned();
-        }
-        let columns = [
-            ("AGE", Align::Right),
-            ("TRANSACTION", Align::Left),
-            ("STATE", Align::Left),
-            ("RANGE", Align::Right),
-            ("LEADER", Align::Right),
-            ("HOME", Align::Right),
-            ("COORDINATOR", Align::Right),
-            ("KEYS", Align::Right),
-            ("WAITERS", Align::Right),
-            ("FIRST KEY", Align::Left),
-        ];
-        let cells = |(leader, row): &(u64, &TransactionRow)| {
-            vec![
-                match row.age_ms {
-                    ms @ 0..1000 => format!("{ms}ms"),
-                    ms => age(0, ms),
-                },
-                row.id.clone(),
-                state(row).to_owned(),
-                row.range.to_string(),
-                leader.to_string(),
-                row.home.to_string(),
-                row.coordinator.to_string(),
-                row.keys.to_string(),
-                row.waiters.to_string(),
-                keys.show(&row.first_key),
-            ]
-        };
-        table(&columns, self.rows.iter().map(cells).collect())
-    }
-
-    /// Returns the notes that say in which ways the table is incomplete.
-    fn remarks(&self) -> Vec<String> {
-        let missing = self.missing.iter();
-        let missing = missing
-            .map(|(node, why)| format!("node {node} {why}, so any ranges that it leads are not listed"));
-        let omitted = (self.omitted > 0).then(|| format!("younger rows beyond --limit: {}", self.omitted));
-        missing.chain(omitted).collect()
-    }
-
-    fn json(&self) -> String {
-        let item = |(leader, row): &(u64, &TransactionRow)| {
-            json!({
-                "id": row.id,
-                "state": state(row),
-                "ageMs": row.age_ms,
-                "range": row.range,
-                "leader": leader,
-                "home": row.home,
-                "coordinator": row.coordinator,
-                "keys": row.keys,
-                "waiters": row.waiters,
-                "firstKey": json_bytes(&row.first_key),
-            })
-        };
-        let missing = self
-            .missing
-            .iter()
-            .map(|(node, why)| json!({ "node": node, "reason": why }));
-        json!({
-            "apiVersion": "v1",
-            "kind": "TransactionList",
-            "items": self.rows.iter().map(item).collect::<Vec<_>>(),
-            "omitted": self.omitted,
-            "missingNodes": missing.collect::<Vec<_>>(),
-        })
-        .to_string()
-    }
-}
-
-fn state(row: &TransactionRow) -> &'static str {
-    if row.is_committed { "committed" } else { "locked" }
+    arguments.watch.show(
+        &Query::Transactions { limit },
+        LAYOUT,
+        output.with_keys(arguments.key_format),
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::golden;
-    use flotilla_server::admin::inquiry::Silence;
+    use crate::tests::{golden, rendered};
+    use flotilla_server::admin::documents::requests::oldest_transactions;
+    use flotilla_server::admin::inquiry::{Responses, Silence};
+    use flotilla_server::admin::transactions::{TransactionList, TransactionRow};
 
     #[test]
     fn the_oldest_rows_come_first_and_silent_nodes_are_named() {
@@ -188,11 +85,12 @@ mod tests {
             (3, Err(Silence::Unreachable)),
             (4, Err(Silence::NotUnderstood)),
         ]);
-        let listing = Listing::of(&responses, 2);
+        let document = oldest_transactions(&responses, 2);
+        assert_eq!(document.failure, None);
         let parts = [
-            listing.table(KeyFormat::Escaped),
-            listing.remarks().join("\n"),
-            listing.json(),
+            rendered(&document, LAYOUT, Format::Table, 0),
+            document.remarks.join("\n"),
+            rendered(&document, LAYOUT, Format::Json, 0),
         ];
         golden("txn.txt", &parts.join("\n\n"));
     }

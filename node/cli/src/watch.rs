@@ -1,10 +1,13 @@
 //! The `--watch` flag, which repeats a command until it is interrupted or its stdout is closed.
 
 use super::connect::ConnectArguments;
-use super::output::{self, Format};
+use super::inquire;
+use super::layout::{Layout, Style};
+use super::output;
 use clap::Args;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
+use flotilla_server::admin::documents::Query;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -31,9 +34,11 @@ impl WatchArguments {
         }
     }
 
-    /// Calls `once` a single time, or repeatedly if `--watch` was given. While watching, a failure is printed
+    /// Prints the answer to `query` once, or repeatedly if `--watch` was given. While watching, a failure is printed
     /// and the loop continues, because the failure may be transient. Only a denial ends the loop.
-    pub(super) fn run(&self, output: Format, once: impl Fn() -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(super) fn show(&self, query: &Query, layout: Layout, style: impl Into<Style>) -> Result<(), Failure> {
+        let style = style.into();
+        let once = || inquire::show(&self.connection, query, layout, style);
         let Some(pause) = self.watch else {
             return once();
         };
@@ -44,7 +49,7 @@ impl WatchArguments {
             match once() {
                 Ok(()) => {}
                 Err(failure) if failure.code == Code::Denied => return Err(failure),
-                Err(failure) => output::print_failure(&failure, output),
+                Err(failure) => output::print_failure(&failure, style.format),
             }
             if let Some(ended) = output::ended() {
                 return ended;

@@ -11,13 +11,14 @@ pub mod damage;
 pub mod directory;
 
 use flotilla_placement::admin::{self, AdminError};
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::{self, ErrorKind};
 
 /// An exit code other than success. The numbers are a stable interface, because scripts and supervisors
 /// depend on them. Codes 70 to 75 need an operator, but a restart after them must be safe, because Kubernetes
 /// and Compose restart a node after every code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Code {
     /// The operation failed.
@@ -93,7 +94,7 @@ impl Code {
 }
 
 /// An error that exits the process, with an exit code, a message and optional advice for the user.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     /// The exit code.
     pub code: Code,

@@ -34,6 +34,7 @@ mod transaction;
 mod usage;
 
 pub use admin::{Admin, ResponseCallback};
+pub use borders::hide_in_ranges;
 pub use checked_reply::Reply;
 pub use connection::Connection;
 pub use session::{Principal, Session};

@@ -20,6 +20,7 @@ pub use error::{AdminError, ErrorKind};
 use flotilla_meta::{Command, JournalKind, NodeState, Refused, Settings};
 use multiraft::GroupId;
 use multiraft_planner::{META_REPLICAS, USUAL_REPLICAS};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ const NAMED_MAX: usize = 8;
 const BY_HAND: &str = flotilla_meta::record::MANUAL_REASON;
 
 /// A change that an operator requests.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminRequest {
     /// Changes the replicas or the leader of a range, or merges it with its neighbour.
     Range {
@@ -72,7 +73,7 @@ pub enum AdminRequest {
 }
 
 /// A change to one range. If `to` is `None`, the best target node is chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a replica.
     Add {
@@ -107,7 +108,7 @@ pub enum Change {
 }
 
 /// A change to the membership state of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeAction {
     /// Transfers all leadership away from the node, so that it can be stopped for a while.
     Drain,

@@ -6,6 +6,7 @@ pub mod backups;
 mod client_readiness;
 mod commands;
 mod disk_growth;
+pub mod documents;
 pub mod exposures;
 pub mod feeds;
 mod health;
@@ -13,6 +14,7 @@ mod heat;
 pub(crate) mod history;
 pub mod inquiry;
 pub(crate) mod monitor;
+pub mod node_view;
 pub(crate) mod page;
 mod redaction;
 pub(crate) mod refresh;
@@ -32,12 +34,12 @@ use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::heartbeats::Heartbeater;
 use crate::cluster::join::{self, Reception};
 use crate::meta_client::{Ids, MetaClient};
-use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use crate::ranges::split::{SplitJob, SplitPoints};
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::Reason;
 use crate::scheduler::gather::Gatherer;
 use bytes::Bytes;
+use documents::DocumentRequest;
 use flotilla_access::{Actor, EventKind, Guard, KeyNames, Right};
 use flotilla_client::internal::protocol::spans::SpanRequest;
 use flotilla_client::internal::protocol::{
@@ -180,6 +182,75 @@ impl Overview {
         let transport = self.transport.upgrade();
         node == self.node || transport.is_some_and(|transport| transport.is_up(node))
     }
+
+    /// Answers a client's `request`, which is the JSON of a `DocumentRequest` or of a `Question`.
+    async fn serve_inquiry(
+        self: Arc<Self>,
+        principal: &Principal,
+        request: &[u8],
+    ) -> Result<Vec<u8>, Rejection> {
+        let names = principal.key_names();
+        if let Ok(request) = serde_json::from_slice::<DocumentRequest>(request) {
+            self.admit(principal, request.document.need())?;
+            let document = self.document(request, names).await;
+            return Ok(serde_json::to_vec(&document).expect("plain data always has a JSON form"));
+        }
+        let mut question: Question =
+            serde_json::from_slice(request).map_err(|_| Rejection::BadRequest(UNSUPPORTED.to_owned()))?;
+        self.admit(principal, question.need())?;
+        if let Question::Space { query } = &mut question
+            && !names.shows_all()
+        {
+            query.with_keys = false;
+            // The size of a prefix would reveal whether its keys exist.
+            if !query.within.is_empty() {
+                principal.require(Right::Snapshot, "measure a prefix")?;
+            }
+        }
+        Ok(match question {
+            Question::Access { request } => self.serve_access(principal, request).await.encode(),
+            question => self.inquiry_json(&question, &names).await,
+        })
+    }
+
+    /// Returns `job` with a key instead of the criterion of load. The key comes from the range's leader, because only
+    /// that node sees the requests.
+    async fn with_split_key(self: &Arc<Self>, mut job: SplitJob) -> Result<SplitJob, Rejection> {
+        if let (SplitPoints::Load, Some(range)) = (&job.at, job.range) {
+            let leader = self
+                .view
+                .leader(range)
+                .ok_or(Rejection::Refused(Refusal::NoLeader))?;
+            let question = Question::SplitKey {
+                range: range.0,
+                within: job.timeout / 2,
+            };
+            let response = self
+                .ask_one::<Result<Vec<u8>, Rejection>>(leader, &question, job.timeout)
+                .await;
+            let key = response.map_err(|silence| {
+                Rejection::BadRequest(format!(
+                    "only node {} knows the load of range {}, and it {silence}: nothing was changed. Try again, or \
+                     connect to that node with --endpoints",
+                    leader.0, range.0
+                ))
+            })??;
+            job.at = SplitPoints::Keys([key.into()].into());
+        }
+        Ok(job)
+    }
+
+    /// Checks that `principal` has `right`, and records an `action` that changes something in the security log.
+    fn admit(&self, principal: &Principal, (right, action): (Right, &str)) -> Result<(), Rejection> {
+        principal.require(right, action)?;
+        if right == Right::Operate {
+            if self.is_table_missing() {
+                return Err(Rejection::Refused(Refusal::NoLeader));
+            }
+            principal.record(EventKind::Order, action);
+        }
+        Ok(())
+    }
 }
 
 impl Admin for Overview {
@@ -209,42 +280,14 @@ impl Admin for Overview {
         }
     }
 
-    fn ranges(&self, done: ResponseCallback) {
-        let barred = self.audits.barred();
-        // Request all statuses before waiting for the first one.
-        let ranges = self.known_ranges();
-        let asked = ranges.iter().map(|range| {
-            let here = range
-                .replica_on(self.node)
-                .filter(|_| !barred.contains_key(&range.group))
-                .map(|_| self.rafts.of(range.group).metrics());
-            (self.range_row(range), here)
-        });
-        let asked: Vec<_> = asked.collect();
-        let until = Instant::now() + STATUS_TIMEOUT;
-        self.runtime.spawn(async move {
-            let mut rows = Vec::with_capacity(asked.len());
-            for (row, here) in asked {
-                rows.push(match await_status(here, until).await {
-                    Some(status) => replica_row::known_here(row, &status),
-                    None => row,
-                });
-            }
-            done(Response::Ranges(rows));
-        });
+    fn ranges(self: Arc<Self>, done: ResponseCallback) {
+        let runtime = self.runtime.clone();
+        runtime.spawn(async move { done(Response::Ranges(self.range_rows().await)) });
     }
 
-    fn replica(&self, range: GroupId, done: ResponseCallback) {
-        let is_barred = self.audits.barred().contains_key(&range);
-        let known = self.view.of(range).filter(|_| !is_barred);
-        let state = known.as_ref().map(|_| self.rafts.of(range).metrics());
-        let until = Instant::now() + STATUS_TIMEOUT;
-        let generation = known.map_or(0, |known| known.generation);
-        self.runtime.spawn(async move {
-            let status = await_status(state, until).await;
-            let row = status.map(|status| replica_row::row(&status, generation));
-            done(Response::Replica(row));
-        });
+    fn replica(self: Arc<Self>, range: GroupId, done: ResponseCallback) {
+        let runtime = self.runtime.clone();
+        runtime.spawn(async move { done(Response::Replica(self.replica_row(range).await)) });
     }
 
     /// Returns the routes without querying any worker, because every pooled client requests them once a
@@ -311,40 +354,9 @@ impl Admin for Overview {
     }
 
     fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: ResponseCallback) {
-        let Ok(mut question) = serde_json::from_slice::<Question>(&question) else {
-            return done(Response::Rejected(Rejection::BadRequest(UNSUPPORTED.to_owned())));
-        };
-        let (right, action) = question.need();
-        if let Err(denied) = principal.require(right, action) {
-            return done(Response::Rejected(denied));
-        }
-        if let Question::Space { query } = &mut question
-            && !principal.key_names().shows_all()
-        {
-            query.with_keys = false;
-            // The size of a prefix would reveal whether its keys exist.
-            if !query.within.is_empty()
-                && let Err(denied) = principal.require(Right::Snapshot, "measure a prefix")
-            {
-                return done(Response::Rejected(denied));
-            }
-        }
-        if right == Right::Operate {
-            if self.is_table_missing() {
-                return done(Response::Rejected(Rejection::Refused(Refusal::NoLeader)));
-            }
-            principal.record(EventKind::Order, action);
-        }
         self.runtime.clone().spawn(async move {
-            let told = match question {
-                Question::Access { request } => Ok(self.serve_access(&principal, request).await.encode()),
-                // The client's user may have been deleted while this node was cut off.
-                question if !self.guard.is_current() => self.inquiry_json(&question, &KeyNames::None).await,
-                question => self.inquiry_json(&question, &principal.key_names()).await,
-            };
-            done(Response::Inquired(
-                told.expect("plain data always has a JSON form"),
-            ));
+            let response = self.serve_inquiry(&principal, &question).await;
+            done(response.map_or_else(Response::Rejected, Response::Inquired));
         });
     }
 
@@ -387,18 +399,16 @@ impl Admin for Overview {
         rows
     }
 
-    fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback) {
-        let part_bytes = self.auto_split.part_bytes();
-        let job = match split_job(order, &actor.user, part_bytes, timeout) {
-            Ok(job) => job,
-            Err(rejection) => return done(Response::Rejected(rejection)),
-        };
-        let auto_split = self.auto_split.clone();
-        self.runtime.spawn(async move {
-            done(match auto_split.run_manual_split(job).await {
-                Ok(report) => Response::Split(report),
-                Err(rejection) => Response::Rejected(rejection),
-            });
+    fn split(self: Arc<Self>, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback) {
+        let job = split_job(order, &actor.user, self.auto_split.part_bytes(), timeout);
+        self.runtime.clone().spawn(async move {
+            let report = async {
+                self.auto_split
+                    .splitter
+                    .run(self.with_split_key(job?).await?)
+                    .await
+            };
+            done(report.await.map_or_else(Response::Rejected, Response::Split));
         });
     }
 
@@ -412,9 +422,8 @@ impl Admin for Overview {
                 .for_each(|home| *replicas.entry(*home).or_default() += 1);
             *leads.entry(self.view.leader(range.group)).or_default() += 1;
         }
-        // The command line connects to the reported addresses. So a node that runs on a copied data directory
-        // (`flotilla debug isolate`) must report the addresses of the copies, not those of the original
-        // nodes.
+        // Clients connect to the reported addresses. So a node that runs on a copied data directory
+        // (`flotilla debug isolate`) must report the addresses of the copies, not those of the original nodes.
         let copies = self.cluster_file.isolated();
         let row = |member: Member| NodeRow {
             id: member.node.0,

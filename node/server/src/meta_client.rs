@@ -267,7 +267,13 @@ impl MetaClient {
         self.ask(Kind::Write, command.encode()).await
     }
 
-    async fn read(&self, query: &Query) -> Result<Answer, Failed> {
+    /// Returns a client whose requests time out after `timeout`.
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> MetaClient {
+        MetaClient::new(self.service.clone(), timeout)
+    }
+
+    /// Sends `query`, and returns the answer without interpreting it.
+    pub(crate) async fn read(&self, query: &Query) -> Result<Answer, Failed> {
         self.ask(Kind::Read, query.encode()).await
     }
 

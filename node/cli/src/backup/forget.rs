@@ -2,6 +2,7 @@
 
 use crate::backup_note;
 use crate::connect::{ConnectArguments, with_client};
+use crate::inquire::source;
 use crate::output::{self, Format};
 use clap::Args;
 use flotilla_config::exit::{Code, Failure};
@@ -20,7 +21,7 @@ pub(crate) struct ForgetArguments {
 
 pub(super) fn run(arguments: &ForgetArguments, format: Format) -> Result<(), Failure> {
     let repository = with_client(&arguments.connection, async |client| {
-        let state = find(&backup_note::recorded(client).await?, &arguments.name)?;
+        let state = find(&source(client).backups().await?, &arguments.name)?;
         backup_note::forget(client, &state).await?;
         Ok(state.last.repository)
     })?;

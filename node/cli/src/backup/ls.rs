@@ -3,28 +3,29 @@
 use super::{RepositoryArguments, kind};
 use crate::backup::backup_failure;
 use crate::connect::runtime;
-use crate::output::{self, Align, Column, Format, json_bytes, json_list};
+use crate::inquire;
+use crate::layout::Part::TableOr;
+use crate::layout::{Column, left, right};
+use crate::output::{Format, json_bytes};
 use clap::Args;
 use flotilla_backup::format::{BackupId, Manifest, format_time};
 use flotilla_config::exit::Failure;
-use indicatif::HumanBytes;
+use flotilla_server::admin::documents::Document;
 use serde_json::{Value, json};
 
-const COLUMNS: [Column; 11] = [
-    ("ID", Align::Left),
-    ("TIME", Align::Left),
-    ("KIND", Align::Left),
-    ("RECORDS", Align::Right),
-    ("STORED", Align::Right),
-    ("ENCRYPTED", Align::Left),
-    ("SCOPE", Align::Left),
-    ("PARTS", Align::Right),
-    ("PARENT", Align::Left),
-    ("CLUSTER", Align::Left),
-    ("RECIPIENTS", Align::Left),
+const COLUMNS: &[Column] = &[
+    left("ID", "{id}"),
+    left("TIME", "{time}"),
+    left("KIND", "{kind}"),
+    right("RECORDS", "{records}|-"),
+    right("STORED", "{stored_bytes:bytes}|-"),
+    left("ENCRYPTED", "{error?}-|{recipients?}yes|no"),
+    left("SCOPE", "{scope}|(the manifest cannot be read)"),
+    right("PARTS", "{parts}").wide(),
+    left("PARENT", "{error?}|{parent}|-").wide(),
+    left("CLUSTER", "{cluster_id}").wide(),
+    left("RECIPIENTS", "{recipients}").wide(),
 ];
-/// The number of columns without `-o wide`.
-const NARROW: usize = 7;
 
 #[derive(Debug, Args)]
 pub(crate) struct LsArguments {
@@ -52,45 +53,21 @@ pub(super) fn run(arguments: &LsArguments, format: Format) -> Result<(), Failure
         })
         .map_err(backup_failure)?;
     let backups: Vec<Backup> = backups.into_iter().collect();
-    match format {
-        Format::Json => output::print(&json_list("Backup", backups.iter().map(item).collect())),
-        _ if backups.is_empty() => output::remark(&format!("{} has no backup", repository.location())),
-        _ => {
-            let width = if format == Format::Wide {
-                COLUMNS.len()
-            } else {
-                NARROW
-            };
-            let rows = backups
-                .iter()
-                .map(|backup| row(backup).into_iter().take(width).collect());
-            output::print(&output::table(&COLUMNS[..width], rows.collect()));
-        }
+    let mut document = Document::new("Backup", backups.iter().map(item));
+    if backups.is_empty() {
+        document
+            .remarks
+            .push(format!("{} has no backup", repository.location()));
     }
-    backups
+    let failure = backups
         .into_iter()
-        .try_for_each(|(_, manifest)| manifest.map(drop).map_err(backup_failure))
-}
-
-fn row((id, manifest): &Backup) -> Vec<String> {
-    let mut row = vec![id.to_string(), format_time(id.time_ms()), kind(id).to_owned()];
-    match manifest {
-        Ok(manifest) => row.extend([
-            manifest.contents.counts.records.to_string(),
-            HumanBytes(manifest.contents.stored_bytes()).to_string(),
-            if manifest.is_encrypted() { "yes" } else { "no" }.to_owned(),
-            manifest.scope.to_string(),
-            manifest.contents.parts.len().to_string(),
-            manifest
-                .parent
-                .as_ref()
-                .map_or("-".to_owned(), BackupId::to_string),
-            manifest.cluster.clone(),
-            manifest.recipients.join(","),
-        ]),
-        Err(_) => row.extend(["-", "-", "-", "(the manifest cannot be read)"].map(str::to_owned)),
-    }
-    row
+        .find_map(|(_, manifest)| manifest.err())
+        .map(backup_failure);
+    inquire::print(
+        document.failing(failure),
+        &[TableOr("items", COLUMNS, &[])],
+        format,
+    )
 }
 
 pub(super) fn item((id, manifest): &Backup) -> Value {
@@ -101,6 +78,7 @@ pub(super) fn item((id, manifest): &Backup) -> Value {
             "id": id, "time": time, "time_ms": time_ms, "kind": kind(id), "error": null,
             "parent": manifest.parent,
             "cluster_id": manifest.cluster,
+            "scope": manifest.scope.to_string(),
             "database": manifest.scope.database,
             "prefix": json_bytes(&manifest.scope.prefix),
             "recipients": manifest.recipients,

@@ -6,7 +6,7 @@
 
 use crate::backup_note;
 use crate::connect::failure;
-use crate::meta::now;
+use crate::inquire::source;
 use crate::output;
 use flotilla_backup::follow::FollowEvent;
 use flotilla_backup::format::{BackupId, CLOCK_TOLERANCE_MS, format_time, is_future};
@@ -16,10 +16,13 @@ use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_meta::BackupFault::{Chains, Clock, Damaged, Unreachable, Unusable};
 use flotilla_meta::{BackupFault, BackupState};
+use flotilla_range::time::wall_clock as now;
+use flotilla_server::admin::documents::GLANCE;
 use std::collections::BTreeSet;
 use std::path::{Component, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::timeout;
 
 /// Chains keep breaking if two of them have broken within this time.
 const BREAKS_WINDOW: Duration = Duration::from_secs(24 * 3600);
@@ -91,7 +94,9 @@ impl Reporter {
                 let seen = Observations::of_full_backup(time_ms, self.expect_every_ms.is_some());
                 self.report_and_warn(&client, &seen).await;
             }
-            Err(failure) if is_unrelated(failure) || backup_note::fetch_quickly(&client).await.is_none() => {}
+            Err(failure)
+                if is_unrelated(failure)
+                    || !matches!(timeout(GLANCE, source(&client).backups()).await, Ok(Ok(_))) => {}
             // The command prints its own failure, which explains more than the warnings.
             Err(_) => {
                 let seen = Observations {
@@ -154,7 +159,7 @@ impl Reporter {
         seen: &Observations,
     ) -> Result<Option<Vec<String>>, Failure> {
         // The record is read before the repository is listed, so a recorded backup that the listing lacks is lost.
-        let mut all = backup_note::recorded(client).await?.into_iter();
+        let mut all = source(client).backups().await?.into_iter();
         // A scheduled job that fails from its first run on needs a record too, or no alert would fire.
         let needs_record = seen.completed_ms.is_some() || (seen.has_failed && self.expect_every_ms.is_some());
         let old = match all.find(|state| state.last.repository == self.name) {

@@ -1,8 +1,14 @@
 //! Tests the output of `range show`, `range locate` and `node show`, and the lookup of a key's range.
 
 use super::*;
-use crate::tests::golden;
-use flotilla_client::internal::protocol::MemberRow;
+use crate::tests::{golden, rendered};
+use flotilla_access::KeyNames;
+use flotilla_client::internal::protocol::{
+    AuditRow, AuditVerdict, LoadRow, MemberRow, NodeRow, RangeRow, ReplicaRole, ReplicaRow, Status,
+};
+use flotilla_range::view::FrozenRange;
+use flotilla_server::admin::documents::{nodes, ranges};
+use flotilla_server::admin::node_view::NodeView;
 
 fn range(id: u64, start: &str, end: Option<&str>) -> RangeRow {
     RangeRow {
@@ -40,7 +46,7 @@ fn replica(id: u64, role: ReplicaRole) -> ReplicaRow {
     }
 }
 
-fn seen() -> Vec<MemberDetails> {
+fn seen() -> Vec<(u64, Result<NodeView, String>)> {
     let load = LoadRow {
         range: 2,
         reads: 30_000,
@@ -49,15 +55,19 @@ fn seen() -> Vec<MemberDetails> {
         unsplit: "82 % of its requests are for the key \"k\"".to_owned(),
         ..LoadRow::default()
     };
-    let seen = |node, replica, verdict: Option<AuditVerdict>| MemberDetails {
-        node,
-        audit: verdict.map(|verdict| AuditRow {
+    let seen = |node, replica: Result<_, String>, verdict: Option<AuditVerdict>| {
+        let audit = |verdict| AuditRow {
             range: 2,
             at: 60_000,
             verdict,
-        }),
-        replica,
-        load: (node == 1).then(|| load.clone()),
+        };
+        let view = replica.map(|replica| NodeView {
+            audits: Vec::from_iter(verdict.map(audit)),
+            loads: Vec::from_iter((node == 1).then(|| load.clone())),
+            replica,
+            ..NodeView::default()
+        });
+        (node, view)
     };
     let same = Some(AuditVerdict::Same);
     vec![
@@ -69,18 +79,6 @@ fn seen() -> Vec<MemberDetails> {
     ]
 }
 
-fn node_details(own: Result<Status, String>) -> NodeDetails {
-    NodeDetails {
-        row: NodeRow {
-            id: 1,
-            address: "a:7400".to_owned(),
-            ..NodeRow::default()
-        },
-        ranges: vec![range(2, "", Some("m")), range(3, "m", None)],
-        own,
-    }
-}
-
 #[test]
 fn details_match_the_golden_file() {
     let status = Status {
@@ -90,11 +88,13 @@ fn details_match_the_golden_file() {
         ..Status::default()
     };
     let ranges = [range(2, "", Some("m")), range(3, "m", None)];
-    let found = [b"a", b"m"].map(|key| (&key[..], holder(&ranges, key)));
-    let looked = [
-        node_details(Ok(status)),
-        node_details(Err("timed out".to_owned())),
-    ];
+    let found = ranges::locate(&ranges, &[b"a".into(), b"m".into()], &KeyNames::All).unwrap();
+    let node = NodeRow {
+        id: 1,
+        address: "a:7400".to_owned(),
+        ..NodeRow::default()
+    };
+    let looked = [Some(&status), None].map(|own| nodes::details(&node, &ranges, own));
     let frozen = FrozenRange {
         range: 2,
         into: 7,
@@ -103,17 +103,15 @@ fn details_match_the_golden_file() {
     };
     let text = [Format::Table, Format::Json].map(|output| {
         [
-            render_range(
-                &ranges[0],
-                &seen(),
-                Some(frozen),
-                180_000,
-                KeyFormat::Escaped,
+            rendered(
+                &ranges::details(&ranges[0], &seen(), Some(frozen), 180_000),
+                &[Each("items", RANGE)],
                 output,
+                180_000,
             ),
-            render_found(&found, KeyFormat::Escaped, output),
-            render_node(&looked[0], KeyFormat::Escaped, output),
-            render_node(&looked[1], KeyFormat::Escaped, output),
+            rendered(&found, &[Table("items", LOCATIONS)], output, 0),
+            rendered(&looked[0], &[Each("items", NODE)], output, 0),
+            rendered(&looked[1], &[Each("items", NODE)], output, 0),
         ]
         .join("\n\n")
     });
@@ -123,7 +121,12 @@ fn details_match_the_golden_file() {
 #[test]
 fn a_key_is_held_by_the_range_it_lies_in_and_by_none_in_a_gap() {
     let ranges = [range(2, "b", Some("d")), range(3, "e", None)];
-    let id = |key: &str| holder(&ranges, key.as_bytes()).map(|range| range.id);
+    let id = |key: &str| {
+        let document = ranges::locate(&ranges, &[key.into()], &KeyNames::All).unwrap();
+        let id = document.json["items"][0]["range"]["id"].as_u64();
+        assert_eq!(document.failure.is_some(), id.is_none());
+        id
+    };
     let found = ["a", "b", "c", "d", "e", "z"].map(id);
     assert_eq!(found, [None, Some(2), Some(2), None, Some(3), Some(3)]);
 }

@@ -1,27 +1,47 @@
 //! `flotilla user ls`, `show` and `whoami`. None of them prints the hash of a password.
 
-use crate::access;
 use crate::access_client::{self, warn_if_stale};
 use crate::connect::{ConnectArguments, with_client};
-use crate::output::{self, Align, Column, Format, escape_direction_marks, json_list};
-use flotilla_access::protocol::Identity;
-use flotilla_access::{DEFAULT_USER, Role, Table, User};
+use crate::inquire;
+use crate::layout::Part::{Each, Line, Table};
+use crate::layout::{Column, Layout, Style, left, right};
+use crate::output::Format;
+use flotilla_access::{DEFAULT_USER, User};
 use flotilla_config::exit::{Code, Failure};
+use flotilla_server::admin::documents::Document;
 use serde_json::{Value, json};
 
-const COLUMNS: [Column; 6] = [
-    ("NAME", Align::Left),
-    ("STATE", Align::Left),
-    ("PASSWORDS", Align::Right),
-    ("ROLE", Align::Left),
-    ("CERTIFICATE", Align::Left),
-    ("RULES", Align::Left),
+const COLUMNS: &[Column] = &[
+    left("NAME", "{name}"),
+    left("STATE", "{enabled?}on|off"),
+    right("PASSWORDS", "{nopass?}nopass|{passwords}"),
+    left("ROLE", "{role}|-"),
+    left("CERTIFICATE", "{certificate}|-"),
+    left("RULES", "{rules}"),
 ];
+
+const USER: Layout = &[
+    Line("name         {name}"),
+    Line("{enabled?}state        on|state        off"),
+    Line("{nopass?}passwords    nopass|passwords    {passwords}"),
+    Line("role         {role}|role         -"),
+    Line("certificate  {certificate}|certificate  -"),
+    Line("rules        {rules}"),
+];
+
+const IDENTITY: Layout = &[
+    Line("user         {user}|user         -"),
+    Line("certificate  {certificate}"),
+    Line("role         {role}|role         -"),
+    Line("rules        {rules}"),
+    Line("access       {strict:access}"),
+];
+
 const DEFAULT_FROM_OPTIONS: &str =
     "the user default is not stored, so each node's options resp.password and resp.default_user define it";
 
 /// Returns the table, and warns if it may be out of date.
-fn read(connection: &ConnectArguments) -> Result<Table, Failure> {
+fn read(connection: &ConnectArguments) -> Result<flotilla_access::Table, Failure> {
     let copy = with_client(connection, access_client::table)?;
     warn_if_stale(&copy);
     Ok(copy.table)
@@ -29,28 +49,24 @@ fn read(connection: &ConnectArguments) -> Result<Table, Failure> {
 
 pub(super) fn list(connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
     let table = read(connection)?;
-    output::print(&render_list(&table, format));
-    if format != Format::Json && !table.users.contains_key(DEFAULT_USER) {
-        output::remark(DEFAULT_FROM_OPTIONS);
+    let mut document = Document::new(
+        "UserList",
+        table.users.iter().map(|(name, user)| item(name, user)),
+    );
+    if !table.users.contains_key(DEFAULT_USER) {
+        document.remarks.push(DEFAULT_FROM_OPTIONS.to_owned());
     }
-    Ok(())
-}
-
-fn render_list(table: &Table, format: Format) -> String {
-    let users = table.users.iter();
-    match format {
-        Format::Json => json_list("UserList", users.map(|(name, user)| item(name, user)).collect()),
-        Format::Table | Format::Wide => {
-            output::table(&COLUMNS, users.map(|(name, user)| row(name, user)).collect())
-        }
-    }
+    inquire::print(document, &[Table("items", COLUMNS)], format)
 }
 
 pub(super) fn show(name: &str, connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
     let table = read(connection)?;
     let user = table.users.get(name).ok_or_else(|| no_such_user(name))?;
-    output::print(&format.render(&details(name, user), "UserList", item(name, user)));
-    Ok(())
+    inquire::print(
+        Document::new("UserList", [item(name, user)]),
+        &[Each("items", USER)],
+        format,
+    )
 }
 
 pub(super) fn no_such_user(name: &str) -> Failure {
@@ -61,28 +77,9 @@ pub(super) fn no_such_user(name: &str) -> Failure {
     }
 }
 
-/// Returns the values of `COLUMNS`.
-fn row(name: &str, user: &User) -> Vec<String> {
-    let passwords = if user.nopass {
-        "nopass".to_owned()
-    } else {
-        user.passwords.len().to_string()
-    };
-    vec![
-        escape_direction_marks(name),
-        if user.enabled { "on" } else { "off" }.to_owned(),
-        passwords,
-        user.role.map_or("-", Role::name).to_owned(),
-        escape_direction_marks(user.certificate.as_deref().unwrap_or("-")),
-        escape_direction_marks(&user.rights.to_string()),
-    ]
-}
-
 /// Describes a user with one line for each column of the list.
 pub(super) fn details(name: &str, user: &User) -> String {
-    let fields = COLUMNS.iter().zip(row(name, user));
-    let lines = fields.map(|((label, _), value)| format!("{:13}{value}", label.to_lowercase()));
-    lines.collect::<Vec<_>>().join("\n")
+    Style::from(Format::Table).render(&item(name, user), USER)
 }
 
 fn item(name: &str, user: &User) -> Value {
@@ -99,38 +96,48 @@ fn item(name: &str, user: &User) -> Value {
 
 pub(super) fn whoami(connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
     let identity = with_client(connection, access_client::identity)?;
-    output::print(&render_identity(&identity, format));
-    Ok(())
-}
-
-fn render_identity(identity: &Identity, format: Format) -> String {
-    if format == Format::Json {
-        return json_list("IdentityList", vec![json!(identity)]);
-    }
-    let mut lines = vec![
-        format!("user         {}", identity.user.as_deref().unwrap_or("-")),
-        format!("certificate  {}", identity.certificate),
-        format!("role         {}", identity.role.map_or("-", Role::name)),
-    ];
-    lines.extend(identity.rules.iter().map(|rules| format!("rules        {rules}")));
-    lines.push(format!("access       {}", access::mode(identity.strict)));
-    escape_direction_marks(&lines.join("\n"))
+    inquire::print(
+        Document::new("IdentityList", [json!(identity)]),
+        &[Each("items", IDENTITY)],
+        format,
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::golden;
+    use crate::tests::{golden, rendered};
     use crate::user::rules;
+    use flotilla_access::Role;
+    use flotilla_access::protocol::Identity;
+
+    fn render_list(table: &flotilla_access::Table, format: Format) -> String {
+        let items = table.users.iter().map(|(name, user)| item(name, user));
+        rendered(
+            &Document::new("UserList", items),
+            &[Table("items", COLUMNS)],
+            format,
+            0,
+        )
+    }
+
+    fn render_identity(identity: &Identity, format: Format) -> String {
+        rendered(
+            &Document::new("IdentityList", [json!(identity)]),
+            &[Each("items", IDENTITY)],
+            format,
+            0,
+        )
+    }
 
     #[test]
     fn direction_marks_are_escaped_except_in_json() {
         let name = "a\u{202e}b";
         let mut user = User::default();
         rules::apply(&mut user, &["~\u{202e}*"]).unwrap();
-        let table = Table {
+        let table = flotilla_access::Table {
             users: [(name.to_owned(), user.into())].into(),
-            ..Table::default()
+            ..Default::default()
         };
         let text = render_list(&table, Format::Table);
         assert!(text.is_ascii() && text.contains(r"a\xe2\x80\xaeb"), "{text}");
@@ -149,13 +156,13 @@ mod tests {
         .unwrap();
         oncall.role = Some(Role::Operator);
         oncall.certificate = Some("oncall".to_owned());
-        let table = Table {
+        let table = flotilla_access::Table {
             users: [
                 ("app".to_owned(), app.into()),
                 ("oncall".to_owned(), oncall.into()),
             ]
             .into(),
-            ..Table::default()
+            ..Default::default()
         };
         let identity = Identity {
             user: Some("oncall".to_owned()),

@@ -8,6 +8,18 @@ use crate::client::{Client, keep_slice, unexpected};
 use crate::error::Error;
 use bytes::Bytes;
 
+/// Sends a request, and returns the field of the variant of `Response` that answers it.
+macro_rules! call {
+    ($client:expr, $request:expr, $variant:path) => {
+        $client
+            .call($request, |_, response| match response {
+                $variant(field) => Ok(field),
+                other => unexpected(&other),
+            })
+            .await
+    };
+}
+
 #[doc(hidden)]
 impl Client {
     /// Returns a summary of the cluster, as the connected node sees it.
@@ -16,11 +28,7 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn status(&self) -> Result<Status, Error> {
-        self.call(Request::Status, |_, response| match response {
-            Response::Status(status) => Ok(status),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::Status, Response::Status)
     }
 
     /// Returns all ranges in key order, as the connected node sees them.
@@ -29,11 +37,7 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn ranges(&self) -> Result<Vec<RangeRow>, Error> {
-        self.call(Request::RangeLs, |_, response| match response {
-            Response::Ranges(ranges) => Ok(ranges),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::RangeLs, Response::Ranges)
     }
 
     /// Returns all nodes in ID order, as the connected node sees them.
@@ -42,11 +46,7 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn nodes(&self) -> Result<Vec<NodeRow>, Error> {
-        self.call(Request::NodeLs, |_, response| match response {
-            Response::Nodes(nodes) => Ok(nodes),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::NodeLs, Response::Nodes)
     }
 
     /// Returns the status of the connected node's replica of `range`, or `None` if it has none.
@@ -55,12 +55,7 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn replica(&self, range: u64) -> Result<Option<ReplicaRow>, Error> {
-        let request = Request::ReplicaShow { range };
-        self.call(request, |_, response| match response {
-            Response::Replica(replica) => Ok(replica),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::ReplicaShow { range }, Response::Replica)
     }
 
     /// Returns the size and load of each range that the connected node leads.
@@ -69,11 +64,7 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn loads(&self) -> Result<Vec<LoadRow>, Error> {
-        self.call(Request::RangeLoads, |_, response| match response {
-            Response::Loads(loads) => Ok(loads),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::RangeLoads, Response::Loads)
     }
 
     /// Returns the result of the latest audit (consistency check) of each replica on the connected node.
@@ -82,11 +73,7 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn audits(&self) -> Result<Vec<AuditRow>, Error> {
-        self.call(Request::Audits, |_, response| match response {
-            Response::Audits(audits) => Ok(audits),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::Audits, Response::Audits)
     }
 
     /// Returns the offsets between the nodes' wall clocks, as measured by the connected node.
@@ -95,11 +82,7 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn clocks(&self) -> Result<Vec<ClockRow>, Error> {
-        self.call(Request::Clocks, |_, response| match response {
-            Response::Clocks(clocks) => Ok(clocks),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::Clocks, Response::Clocks)
     }
 
     /// Sends a query to the meta group, and returns its response. Both use an internal encoding of the
@@ -124,11 +107,7 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn picture(&self) -> Result<Vec<u8>, Error> {
-        self.call(Request::Picture, |_, response| match response {
-            Response::Picture(picture) => Ok(picture),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::Picture, Response::Picture)
     }
 
     /// Asks the connected node to send `question` to all nodes, and returns their responses. Both use an
@@ -139,11 +118,7 @@ impl Client {
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn inquire(&self, question: &[u8]) -> Result<Vec<u8>, Error> {
         let question = Slice(question);
-        self.call(Request::Inquire { question }, |_, response| match response {
-            Response::Inquired(told) => Ok(told),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::Inquire { question }, Response::Inquired)
     }
 
     /// Sends an administrative command to the meta group, and returns its response. Both use an internal
@@ -173,11 +148,7 @@ impl Client {
     /// Returns [`Error::Unknown`] if the request may have taken effect, for example because its response was
     /// lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn init(&self) -> Result<bool, Error> {
-        self.call(Request::Init, |_, response| match response {
-            Response::Founded(is_new) => Ok(is_new),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::Init, Response::Founded)
     }
 
     /// Asks the cluster to admit the node whose certificate this client uses, and returns the response. Both
@@ -203,20 +174,11 @@ impl Client {
     /// Fails if the node rejects the request or does not respond in time. Splits that completed before the
     /// error remain, and it is safe to repeat the request.
     pub async fn split(&self, order: &SplitOrder) -> Result<SplitReport, Error> {
-        self.call(Request::RangeSplit(order.clone()), |_, response| match response {
-            Response::Split(report) => Ok(report),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::RangeSplit(order.clone()), Response::Split)
     }
 
     /// Returns the connected node's ID and, if `with_ranges` is set, its view of each range's leader.
     pub(crate) async fn routes(&self, with_ranges: bool) -> Result<Routes, Error> {
-        let request = Request::Routes { with_ranges };
-        self.call(request, |_, response| match response {
-            Response::Routes(routes) => Ok(routes),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::Routes { with_ranges }, Response::Routes)
     }
 }

@@ -636,6 +636,7 @@ pub struct AuditRow {
     /// The range's ID.
     pub range: u64,
     /// The time of the audit, in milliseconds since the Unix epoch.
+    #[serde(rename = "atMs")]
     pub at: u64,
     /// The audit's result for this replica.
     pub verdict: AuditVerdict,
@@ -643,6 +644,7 @@ pub struct AuditRow {
 
 /// The result of an audit for one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum AuditVerdict {
     /// The replica's state matches that of the majority.
     Same,
@@ -655,6 +657,7 @@ pub enum AuditVerdict {
 
 /// The offset of a node's wall clock from the others, as measured by the responding node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ClockRow {
     /// The node's ID.
     pub node: u64,
@@ -666,6 +669,7 @@ pub struct ClockRow {
 
 /// The assessment of a node's wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum ClockVerdict {
     /// The clock is close to those of a majority of the nodes.
     Right,
@@ -677,8 +681,10 @@ pub enum ClockVerdict {
 
 /// The Raft status of a replica, as its own node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ReplicaRow {
     /// The replica's ID.
+    #[serde(rename = "replica")]
     pub id: u64,
     /// The replica's role in its Raft group.
     pub role: ReplicaRole,
@@ -707,6 +713,7 @@ pub struct ReplicaRow {
 
 /// The role of a replica in its Raft group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum ReplicaRole {
     /// The replica follows a leader, or waits for one.
     #[default]
@@ -719,20 +726,9 @@ pub enum ReplicaRole {
     Leader,
 }
 
-impl ReplicaRole {
-    /// Returns the role's name in lower case.
-    pub fn name(self) -> &'static str {
-        match self {
-            ReplicaRole::Follower => "follower",
-            ReplicaRole::PreCandidate => "pre-candidate",
-            ReplicaRole::Candidate => "candidate",
-            ReplicaRole::Leader => "leader",
-        }
-    }
-}
-
 /// A member of a Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct MemberRow {
     /// The member's replica ID.
     pub replica: u64,

@@ -28,14 +28,14 @@ pub trait Admin: Send + Sync {
     /// Returns a summary of the cluster's status.
     fn status(&self) -> Status;
     /// Lists all ranges in key order. `done` is called exactly once, from any thread.
-    fn ranges(&self, done: ResponseCallback);
+    fn ranges(self: Arc<Self>, done: ResponseCallback);
     /// Returns the routing information that clients need to find leaders. It includes the ranges only if
     /// `with_ranges` is set.
     fn routes(&self, with_ranges: bool) -> Routes;
     /// Returns all nodes, sorted by ID.
     fn nodes(&self) -> Vec<NodeRow>;
     /// Passes a description of this node's replica of `range` to `done`.
-    fn replica(&self, range: GroupId, done: ResponseCallback);
+    fn replica(self: Arc<Self>, range: GroupId, done: ResponseCallback);
     /// Returns the load of each range that this node leads.
     fn loads(&self) -> Vec<LoadRow>;
     /// Returns the result of the latest audit of each range on this node.
@@ -50,7 +50,7 @@ pub trait Admin: Send + Sync {
     /// it has one.
     fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: ResponseCallback);
     /// Splits ranges as `order` specifies, and reports the result to `done` within `timeout`.
-    fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback);
+    fn split(self: Arc<Self>, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback);
     /// Serves a request for a span of keys, and passes the encoded response to `done`.
     fn span(
         self: Arc<Self>,

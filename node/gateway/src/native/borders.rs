@@ -25,7 +25,7 @@ pub(super) fn hide(names: &KeyNames, response: &mut Response<'_>) {
 
 /// Hides the borders of `ranges`, which are in key order. A gap or an overlap between two ranges stays visible,
 /// because `flotilla range check` reports it.
-fn hide_in_ranges(names: &KeyNames, ranges: &mut [RangeRow]) {
+pub fn hide_in_ranges(names: &KeyNames, ranges: &mut [RangeRow]) {
     let mut follows_gap = false;
     let mut ranges = ranges.iter_mut().peekable();
     while let Some(range) = ranges.next() {

@@ -143,7 +143,7 @@ impl Admin for StubAdmin {
         }
     }
 
-    fn ranges(&self, done: ResponseCallback) {
+    fn ranges(self: Arc<Self>, done: ResponseCallback) {
         if let Some(kept) = &mut *self.kept.lock() {
             kept.push(Box::new(move |_: Bytes| done(Response::Done)));
             return;
@@ -197,7 +197,7 @@ impl Admin for StubAdmin {
         done(Response::Received(newcomer.to_vec()));
     }
 
-    fn replica(&self, range: GroupId, done: ResponseCallback) {
+    fn replica(self: Arc<Self>, range: GroupId, done: ResponseCallback) {
         let row = ReplicaRow {
             id: 70,
             ..ReplicaRow::default()
@@ -205,7 +205,7 @@ impl Admin for StubAdmin {
         done(Response::Replica((range == GroupId(2)).then_some(row)));
     }
 
-    fn split(&self, _: &Actor, order: SplitOrder, _timeout: Duration, done: ResponseCallback) {
+    fn split(self: Arc<Self>, _: &Actor, order: SplitOrder, _timeout: Duration, done: ResponseCallback) {
         done(Response::Split(SplitReport {
             borders: order.keys,
             ..SplitReport::default()

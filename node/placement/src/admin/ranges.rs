@@ -131,6 +131,10 @@ impl TargetRange<'_> {
 
     fn merge(&self) -> Result<Decision, AdminError> {
         let id = self.id;
+        if GroupId(id) == GroupId::META {
+            let why = format!("range {id} is the meta group, which holds no keys and cannot be merged");
+            return Err(conflict(why).hint("`flotilla range ls` lists the ranges in key order"));
+        }
         let cluster_state = self.cluster_state;
         let next = self
             .range

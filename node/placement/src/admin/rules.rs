@@ -5,10 +5,11 @@ use crate::cluster_state::{ClusterState, Node};
 use crate::words::named;
 use flotilla_meta::limits::{LABELS_MAX, SPREAD_MAX};
 use flotilla_meta::{Command, Settings};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A change to the placement settings. A field that is `None` keeps its current value.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules {
     /// The number of replicas of each range.
     pub replicas: Option<u8>,

@@ -96,7 +96,7 @@ fn describe(fault: BackupFault, repository: &str) -> String {
 }
 
 /// Formats milliseconds without rounding, in the largest unit up to hours that divides them.
-fn interval(milliseconds: u64) -> String {
+pub fn interval(milliseconds: u64) -> String {
     let units = [("h", 3_600_000), ("m", 60_000), ("s", 1000)];
     let exact = units
         .into_iter()

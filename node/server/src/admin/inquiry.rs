@@ -5,6 +5,7 @@
 //! know.
 
 use super::Overview;
+use super::node_view::ViewQuery;
 use super::redaction::{hide_hot_keys, hide_locked_keys, hide_slow_keys};
 use super::space::SpaceQuery;
 use super::transactions::TransactionList;
@@ -12,10 +13,12 @@ use crate::access::node_keys;
 use crate::cluster::ANSWER_TIMEOUT;
 use bytes::Bytes;
 use flotilla_access::{KeyNames, Right, protocol};
+use flotilla_placement::health::Verdict;
 use flotilla_router::call_kind::CallKind;
 use flotilla_router::load::top::Hottest;
 use flotilla_router::slow::Slow;
 use flotilla_telemetry::log;
+use futures_util::future::join_all;
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,7 +26,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use transport_quic::internal::CallError;
 
 /// The request rate per second below which a range counts as idle. A threshold is needed because rates decay
@@ -81,6 +83,11 @@ pub enum Question {
     Commands,
     /// Requests the events that the node knows from the time `since_ms` on, as `Vec<TimelineEntry>`.
     Timeline { since_ms: u64 },
+    /// Requests the node's `NodeView`.
+    View { query: ViewQuery },
+    /// Requests the key that divides the load of a range that the node leads, as `Result<Vec<u8>, Rejection>`. The
+    /// node samples requests at most for the time `within`.
+    SplitKey { range: u64, within: Duration },
 }
 
 impl Question {
@@ -91,6 +98,8 @@ impl Question {
                 request: request @ protocol::Request::Edit { .. },
             } => (request.right(), "change access"),
             Question::Access { request } => (request.right(), "list the users"),
+            // Only nodes send these, so the keys in the responses are not hidden.
+            Question::View { .. } | Question::SplitKey { .. } => (Right::Administer, "send this query"),
             Question::Slow { reset: true } => (Right::Operate, "clear the slow log"),
             Question::Upgrade { finalize: true } => (Right::Operate, "finalize the upgrade"),
             Question::LogLevel { filter: Some(_), .. } => (Right::Operate, "set the log level"),
@@ -142,25 +151,38 @@ pub type Responses<T> = BTreeMap<u64, Result<T, Silence>>;
 impl Overview {
     /// Answers a client's question with the JSON form of a [`Responses`], which has only the keys that `names`
     /// shows.
-    pub(super) async fn inquiry_json(
-        self: &Arc<Self>,
-        question: &Question,
-        names: &KeyNames,
-    ) -> serde_json::Result<Vec<u8>> {
-        let verdict = match question {
-            Question::Health { fresh: true } => self.collect_health(Duration::ZERO, true).await,
-            Question::Health { fresh: false } => self.monitor.recent().await,
-            Question::Slow { .. } => return serde_json::to_vec(&self.slow_requests(question, names).await),
-            Question::Top => return serde_json::to_vec(&self.hottest(names).await),
+    pub(super) async fn inquiry_json(self: &Arc<Self>, question: &Question, names: &KeyNames) -> Vec<u8> {
+        // The client's user may have been deleted while this node was cut off.
+        let names = if self.guard.is_current() {
+            names
+        } else {
+            &KeyNames::None
+        };
+        let json = match question {
+            Question::Health { fresh } => {
+                let verdict = self.health_verdict(*fresh).await;
+                serde_json::to_vec(&Responses::from([(self.node.0, Ok(&verdict.facts))]))
+            }
+            Question::Slow { .. } => serde_json::to_vec(&self.slow_requests(question, names).await),
+            Question::Top => serde_json::to_vec(&self.hottest(names).await),
             Question::Transactions { .. } => {
                 let mut responses = self.ask_all::<TransactionList>(question).await;
                 let lists = responses.values_mut().flatten();
                 lists.for_each(|list| hide_locked_keys(names, list));
-                return serde_json::to_vec(&responses);
+                serde_json::to_vec(&responses)
             }
-            _ => return serde_json::to_vec(&self.ask_all::<serde_json::Value>(question).await),
+            _ => serde_json::to_vec(&self.ask_all::<serde_json::Value>(question).await),
         };
-        serde_json::to_vec(&Responses::from([(self.node.0, Ok(&verdict.facts))]))
+        json.expect("plain data always has a JSON form")
+    }
+
+    /// Returns the verdict from a new health report if `fresh` is set, and otherwise one of the last seconds.
+    pub(super) async fn health_verdict(self: &Arc<Self>, fresh: bool) -> Arc<Verdict> {
+        if fresh {
+            self.collect_health(Duration::ZERO, true).await
+        } else {
+            self.monitor.recent().await
+        }
     }
 
     /// Returns the slow log of each node, with only the keys that `names` shows.
@@ -182,8 +204,7 @@ impl Overview {
         responses
     }
 
-    /// Sends `question` to all nodes and waits up to one second. Responses may be long, so they are built and
-    /// decoded in Tokio's blocking pool.
+    /// Sends `question` to all nodes and waits up to one second.
     pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         question: &Question,
@@ -197,38 +218,46 @@ impl Overview {
         question: &Question,
         timeout: Duration,
     ) -> Responses<T> {
-        let mut asked = JoinSet::new();
-        for member in self.members() {
-            let answer = self.clone().ask(member.node, encode(question));
-            let node = member.node;
-            let peers = self.monitor.peers.clone();
-            asked.spawn(async move {
-                let answer = peers.await_response(node, timeout, answer).await;
-                (node.0, answer.unwrap_or(Err(Silence::NoAnswer)))
-            });
-        }
-        let mut told = Responses::new();
-        while let Some(answer) = asked.join_next().await {
-            told.extend(answer);
-        }
-        let read =
-            |(node, answer): (u64, Result<Bytes, Silence>)| (node, answer.and_then(|answer| decode(&answer)));
-        let read = tokio::task::spawn_blocking(move || told.into_iter().map(read).collect());
-        read.await.unwrap_or_default()
+        let nodes = Vec::from_iter(self.members().into_iter().map(|member| member.node));
+        let responses = join_all(nodes.iter().map(|node| self.ask_one(*node, question, timeout))).await;
+        nodes.iter().map(|node| node.0).zip(responses).collect()
+    }
+
+    /// Asks `node`, which may be this one, and waits up to `timeout` unless it is silent. Responses may be long, so
+    /// they are decoded in Tokio's blocking pool.
+    pub(super) async fn ask_one<T: DeserializeOwned + Send + 'static>(
+        self: &Arc<Self>,
+        node: NodeId,
+        question: &Question,
+        timeout: Duration,
+    ) -> Result<T, Silence> {
+        let response = self.clone().ask(node, encode(question));
+        let response = self.monitor.peers.await_response(node, timeout, response).await;
+        let response = response.ok_or(Silence::NoAnswer)??;
+        let decoded = tokio::task::spawn_blocking(move || decode(&response)).await;
+        decoded.unwrap_or(Err(Silence::NoAnswer))
     }
 
     /// Answers an encoded admin query from another node or from this one, and passes the response to `reply`.
     pub(crate) fn respond(self: Arc<Self>, question: Bytes, reply: impl FnOnce(Bytes) + Send + 'static) {
-        if let Ok(Question::Report { max_age_ms }) = decode(&question) {
-            let runtime = self.runtime.clone();
-            runtime
-                .spawn(async move { reply(encode(&*self.report(Duration::from_millis(max_age_ms)).await)) });
-            return;
-        }
-        let answer = move |this: Arc<Self>| decode(&question).map(|question| this.answer(&question));
-        self.runtime
-            .clone()
-            .spawn_blocking(move || reply(answer(self).unwrap_or_default()));
+        self.runtime.clone().spawn(async move {
+            reply(match decode(&question) {
+                Ok(Question::Report { max_age_ms }) => {
+                    encode(&*self.report(Duration::from_millis(max_age_ms)).await)
+                }
+                Ok(Question::View { query }) => encode(&self.node_view(query).await),
+                Ok(Question::SplitKey { range, within }) => {
+                    let key = self.auto_split.find_half(GroupId(range), within).await;
+                    encode(&key.map(Vec::from))
+                }
+                // The other responses may be long, so they are built in Tokio's blocking pool.
+                Ok(question) => {
+                    let response = tokio::task::spawn_blocking(move || self.answer(&question));
+                    response.await.unwrap_or_default()
+                }
+                Err(_) => Bytes::new(),
+            });
+        });
     }
 
     async fn ask(self: Arc<Self>, node: NodeId, question: Bytes) -> Result<Bytes, Silence> {
@@ -253,9 +282,10 @@ impl Overview {
     fn answer(self: &Arc<Self>, question: &Question) -> Bytes {
         match question {
             Question::Stats => encode(&self.stats()),
-            // These queries must wait for other nodes, so `inquiry_json`, `respond` and `serve_access` answer them
+            // These queries must wait, so `inquiry_json`, `respond` and `serve_access` answer them
             // instead.
             Question::Health { .. } | Question::Report { .. } | Question::Access { .. } => Bytes::new(),
+            Question::View { .. } | Question::SplitKey { .. } => Bytes::new(),
             Question::NodeAccess => encode(&self.node_access()),
             Question::Space { query } => encode(&self.measured_space(query)),
             Question::Commands => encode(&self.history.lock().commands.rates()),

@@ -12,7 +12,9 @@ use crate::requests::{ask_until, empty_batch};
 use bytes::Bytes;
 use flotilla_access::KeyNames;
 use flotilla_client::internal::limits::RESPONSE_BYTES_MAX;
-use flotilla_client::internal::protocol::spans::{CutId, KeySpan, SpanRefusal, SpanRequest, SpanResponse};
+use flotilla_client::internal::protocol::spans::{
+    CutId, KeySpan, Segment, SpanRefusal, SpanRequest, SpanResponse,
+};
 use flotilla_client::internal::protocol::{Reason, Rejection, Response, VERSION};
 use flotilla_gateway::native::spans as convert;
 use flotilla_kv::spans::protocol::{Body, Reply};
@@ -30,6 +32,8 @@ use tokio::sync::oneshot;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The longest time for which a pinned cut waits for the checkpoints that precede it.
 const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The number of ranges that are asked for their segments concurrently.
+const RANGES_AT_ONCE: usize = 64;
 
 impl Overview {
     /// Serves a request that the gateway has checked, and returns the encoded response. It has only the keys and
@@ -83,6 +87,25 @@ impl Overview {
                 .map(|response| self.encode(&response)),
         };
         served.unwrap_or_else(|rejection| Response::Rejected(rejection).encode())
+    }
+
+    /// Returns the segments of all ranges that respond within `timeout`.
+    pub(super) async fn segments(&self, timeout: Duration) -> Vec<Segment> {
+        let deadline = Instant::now() + timeout;
+        let mut all = Vec::new();
+        for ranges in self.known_ranges().chunks(RANGES_AT_ONCE) {
+            let spans = ranges.iter().map(|range| KeySpan {
+                start: range.start.clone(),
+                end: range.end.clone(),
+            });
+            let requests = Vec::from_iter(spans.map(SpanRequest::Describe));
+            for response in join_all(requests.iter().map(|request| self.ask_range(request, deadline))).await {
+                if let Ok(SpanResponse::Segments { segments, .. }) = response {
+                    all.extend(segments);
+                }
+            }
+        }
+        all
     }
 
     /// Encodes a response. If it has a position, the report of starts follows it. The report is taken after the read,

@@ -6,6 +6,7 @@
 //! own name resolve to a loopback address (DNS rebinding).
 
 use crate::admin::Overview;
+use crate::admin::documents::Query;
 use crate::admin::page::Visitor;
 use axum::extract::{ConnectInfo, RawQuery, Request, State};
 use axum::http::uri::Authority;
@@ -58,6 +59,7 @@ pub(super) fn routes(page: Page) -> Router {
         .route("/ui/requests.json", get(requests))
         .route("/ui/space.json", get(space))
         .route("/ui/timeline.json", get(timeline))
+        .route("/ui/status.json", get(status))
         .route_layer(from_fn_with_state(page.access, guard))
         .with_state(page.source)
 }
@@ -107,6 +109,20 @@ fn refusal(access: PageAccess, caller: IpAddr, host: Option<&str>) -> Option<&'s
 }
 
 type PageState = State<Option<Arc<Overview>>>;
+
+/// Serves the document that `flotilla status -o json` prints.
+async fn status(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
+    json(source, async |source| {
+        Some(
+            source
+                .page_document(Query::Status, visitor)
+                .await
+                .ok()?
+                .to_string(),
+        )
+    })
+    .await
+}
 
 async fn cluster(State(source): PageState) -> Response {
     json(source, Overview::cluster_json).await

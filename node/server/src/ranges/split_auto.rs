@@ -315,15 +315,6 @@ impl AutoSplit {
             .unwrap_or_default()
     }
 
-    /// Carries out a manual split. A split by load works only on the range's leader.
-    pub(crate) async fn run_manual_split(&self, mut job: SplitJob) -> Result<SplitReport, Rejection> {
-        if let (SplitPoints::Load, Some(range)) = (&job.at, job.range) {
-            let key = self.find_half(range, job.until).await?;
-            job.at = SplitPoints::Keys(BTreeSet::from([key]));
-        }
-        self.splitter.run(job).await
-    }
-
     /// Splits a range that is about to be merged, so that it keeps only its first `bytes` or somewhat more. Returns
     /// `false` if it cannot be divided, because it holds a single collection or tag.
     pub(crate) async fn split_for_merge(&self, group: GroupId, bytes: u64) -> Result<bool, String> {
@@ -631,18 +622,15 @@ impl AutoSplit {
 
     /// Returns the key that divides the range's load in half. Samples requests first if there are too few
     /// samples.
-    async fn find_half(&self, group: GroupId, until: Instant) -> Result<Bytes, Rejection> {
+    pub(crate) async fn find_half(&self, group: GroupId, within: Duration) -> Result<Bytes, Rejection> {
         let bad = Rejection::BadRequest;
         let Some((range, _)) = self.view.of(group).zip(self.view.leads(group)) else {
             let id = group.0;
             let node = self.node.0;
-            let why = format!(
-                "node {node} does not lead range {id}, and only the leader knows its load: find the leader \
-                 with `flotilla range show {id}`"
-            );
+            let why = format!("node {node} no longer leads range {id}: nothing was changed, so try again");
             return Err(bad(why));
         };
-        let enough = until.min(Instant::now() + LISTEN);
+        let enough = Instant::now() + within.min(LISTEN);
         self.loads.draw(group, enough + LOOK);
         while self.loads.drawn(group) < ENOUGH && Instant::now() + SOON < enough {
             // pace: There are too few samples, so wait for more requests to arrive.

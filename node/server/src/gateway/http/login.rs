@@ -42,6 +42,7 @@ pub(super) const ROUTES: &[(&str, Option<Right>)] = &[
     ("/ui/requests.json", Some(Right::Inspect)),
     ("/ui/space.json", Some(Right::Inspect)),
     ("/ui/timeline.json", Some(Right::Inspect)),
+    ("/ui/status.json", Some(Right::Inspect)),
 ];
 
 /// Whether the HTTP port requires a login, and the users who can log in.

@@ -1,9 +1,10 @@
 //! Asks all nodes for frozen ranges and for replicas that are no longer members, for `range show` and `range check`.
 
-use super::inquire;
-use flotilla_client::Client;
+use super::document::responded;
+use super::source::Source;
+use crate::admin::inquiry::Question;
+use flotilla_config::exit::Failure;
 use flotilla_range::view::{FrozenRange, Stuck};
-use flotilla_server::admin::inquiry::Question;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -22,33 +23,30 @@ pub(super) struct StuckReplicas {
 
 impl StuckReplicas {
     /// Queries all nodes once. Nodes that do not respond, or that run an older version, are skipped.
-    pub(super) async fn ask(client: &Client) -> StuckReplicas {
-        let answers = inquire::through::<Stuck>(client, &Question::Stuck).await;
+    pub(super) async fn ask(source: &Source) -> Result<StuckReplicas, Failure> {
         let mut all = StuckReplicas::default();
-        for (node, stuck) in answers.unwrap_or_default() {
-            all.add(node, stuck.unwrap_or_default());
-        }
-        all
+        responded(&source.inquire(&Question::Stuck).await?).for_each(|(node, stuck)| all.add(node, stuck));
+        Ok(all)
     }
 
     /// Queries all nodes, and keeps only the removed replicas that still exist after `REMOVAL_TIMEOUT`. Every
     /// move and merge leaves such replicas behind for a moment.
-    pub(super) async fn ask_lasting(client: &Client) -> StuckReplicas {
-        let mut stuck = StuckReplicas::ask(client).await;
+    pub(super) async fn ask_lasting(source: &Source) -> Result<StuckReplicas, Failure> {
+        let mut stuck = StuckReplicas::ask(source).await?;
         let deadline = Instant::now() + REMOVAL_TIMEOUT;
         while !stuck.removed.is_empty() && Instant::now() < deadline {
             // pace: The nodes need time to delete their removed replicas, so wait before asking them again.
             tokio::time::sleep(POLL_INTERVAL).await;
-            let removed = StuckReplicas::ask(client).await.removed;
+            let removed = StuckReplicas::ask(source).await?.removed;
             stuck.removed.retain(|replica| removed.contains(replica));
         }
-        stuck
+        Ok(stuck)
     }
 
-    pub(super) fn add(&mut self, node: u64, stuck: Stuck) {
+    pub(super) fn add(&mut self, node: u64, stuck: &Stuck) {
         self.removed
             .extend(stuck.removed.iter().map(|range| (node, *range)));
-        for frozen in stuck.frozen {
+        for &frozen in &stuck.frozen {
             let known = self.frozen.entry(frozen.range).or_insert(frozen);
             if (frozen.generation, frozen.frozen_ms) > (known.generation, known.frozen_ms) {
                 *known = frozen;

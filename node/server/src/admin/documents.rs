@@ -1,0 +1,195 @@
+//! Answers each question of an operator with one JSON document.
+//!
+//! The connected node builds the document, so a client needs to reach only that node. `-o json` prints it
+//! unchanged, the HTTP port serves it to the status page, and the command line renders its tables from it.
+//! A field of a document is therefore never removed or renamed.
+//!
+//! The builders read the cluster only through a [`Source`], which has already hidden the keys that the reader
+//! may not see.
+
+pub mod balance;
+pub mod check;
+mod document;
+pub mod meta;
+pub mod nodes;
+pub mod ranges;
+pub mod requests;
+mod source;
+pub mod status;
+mod stuck;
+
+pub use document::{Document, bound_json, json_bytes, no_such, unhealthy};
+pub use source::{GLANCE, RemoteSource, Source, not_understood};
+
+use super::Overview;
+use super::inquiry::Question;
+use super::page::Visitor;
+use flotilla_access::{KeyNames, Right};
+use flotilla_config::exit::Failure;
+use flotilla_placement::admin::AdminRequest;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use source::LocalSource;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest time for which a node waits for one of the requests from which it builds a document.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// The timeout of those requests if the status page asks.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A question of an operator. Each variant has the arguments of one command, whose help describes the answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "name", rename_all = "camelCase")]
+pub enum Query {
+    Status,
+    Ranges,
+    Range {
+        id: u64,
+    },
+    Locate {
+        keys: Vec<Vec<u8>>,
+    },
+    HotRanges {
+        limit: usize,
+        by: ranges::Measure,
+    },
+    RangeCheck,
+    RangeExplanation {
+        id: u64,
+    },
+    Nodes,
+    Node {
+        id: u64,
+    },
+    NodeExplanation {
+        id: u64,
+    },
+    NodeStats,
+    Options {
+        all: bool,
+    },
+    LogLevel {
+        filter: Option<String>,
+        node: Option<u64>,
+    },
+    SafeToStop {
+        id: u64,
+    },
+    Slow {
+        limit: usize,
+        slowest: bool,
+        reset: bool,
+    },
+    Top {
+        limit: usize,
+    },
+    Transactions {
+        limit: usize,
+    },
+    MetaStatus {
+        decisions: u32,
+    },
+    MetaMembers,
+    Operations,
+    Operation {
+        id: u64,
+    },
+    BalanceStatus,
+    BalanceRules,
+    BalancePlan {
+        assumed: Vec<AdminRequest>,
+    },
+}
+
+/// The JSON in a client's `Inquire` that asks for a document. The response is a `Result<Document, Failure>`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DocumentRequest {
+    pub document: Query,
+    /// The timeout of each request that the node sends in order to build the document.
+    pub timeout: Duration,
+}
+
+impl Query {
+    /// Returns the right that a client needs for this query, and the action that a denial names.
+    pub(super) fn need(&self) -> (Right, &'static str) {
+        match self.clone() {
+            // These documents have only what every client may learn in order to find its keys.
+            Query::Ranges | Query::Locate { .. } | Query::Node { .. } => (Right::Connect, "connect"),
+            Query::LogLevel { filter, node } => Question::LogLevel { filter, node }.need(),
+            Query::Slow { reset, .. } => Question::Slow { reset }.need(),
+            _ => (Right::Inspect, "inspect the cluster"),
+        }
+    }
+
+    /// Builds the document that answers this query.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is nothing to show, for example because the range does not exist. A document that is
+    /// incomplete, or that shows a problem, has a failure of its own instead.
+    pub async fn answer(self, source: &Source) -> Result<Document, Failure> {
+        match self {
+            Query::Status => Ok(status::read(source).await?.document()),
+            Query::Ranges => Ok(ranges::list(&source.ranges().await?)),
+            Query::Range { id } => ranges::show(source, id).await,
+            Query::Locate { keys } => ranges::locate(&source.ranges().await?, &keys, source.names()),
+            Query::HotRanges { limit, by } => ranges::hot(source, by, limit).await,
+            Query::RangeCheck => check::run(source).await,
+            Query::RangeExplanation { id } => balance::range_story(&source.state_with_health().await?, id),
+            Query::Nodes => nodes::list(source).await,
+            Query::Node { id } => nodes::show(source, id).await,
+            Query::NodeExplanation { id } => balance::node_story(&source.state_with_health().await?, id),
+            Query::NodeStats => nodes::stats(source).await,
+            Query::Options { all } => nodes::options(source, all).await,
+            Query::LogLevel { filter, node } => nodes::log_level(source, filter, node).await,
+            Query::SafeToStop { id } => nodes::safe_to_stop(source, id).await,
+            Query::Slow {
+                limit,
+                slowest,
+                reset,
+            } => requests::slow(source, limit, slowest, reset).await,
+            Query::Top { limit } => requests::top(source, limit).await,
+            Query::Transactions { limit } => requests::transactions(source, limit).await,
+            Query::MetaStatus { decisions } => Ok(meta::status(&meta::overview(source, decisions).await?)),
+            Query::MetaMembers => meta::members(source).await,
+            Query::Operations => Ok(meta::operation_list(&source.operations(None).await?)),
+            Query::Operation { id } => Ok(meta::operation_list(&[source.operation(id).await?])),
+            Query::BalanceStatus => Ok(balance::status(&source.cluster_state().await?)),
+            Query::BalanceRules => Ok(balance::rules(&source.cluster_state().await?)),
+            Query::BalancePlan { assumed } => balance::plan_after(source.cluster_state().await?, &assumed),
+        }
+    }
+}
+
+impl Overview {
+    /// Answers the request of a native client, who may see `names`.
+    pub(super) async fn document(
+        self: Arc<Self>,
+        request: DocumentRequest,
+        names: KeyNames,
+    ) -> Result<Document, Failure> {
+        let source = Source::Local(LocalSource {
+            overview: self,
+            names,
+            timeout: request.timeout.min(TIMEOUT_MAX),
+            is_fresh: true,
+        });
+        request.document.answer(&source).await
+    }
+
+    /// Answers a query of the status page, which must change nothing. Returns the JSON that `-o json` prints.
+    pub(crate) async fn page_document(
+        self: Arc<Self>,
+        query: Query,
+        visitor: Visitor,
+    ) -> Result<Value, Failure> {
+        let source = Source::Local(LocalSource {
+            names: self.key_names(&visitor),
+            overview: self,
+            timeout: PAGE_TIMEOUT,
+            is_fresh: false,
+        });
+        Ok(query.answer(&source).await?.json)
+    }
+}
