@@ -6,7 +6,9 @@
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::inquire::source;
-use super::output::{self, Format, json_list};
+use super::layout::Part::{Each, Line};
+use super::layout::{Layout, Style};
+use super::output::{self, Format};
 use clap::Args;
 use flotilla_client::internal::protocol::RangeRow;
 use flotilla_client::{Client, Error};
@@ -18,7 +20,8 @@ use flotilla_placement::ClusterState;
 use flotilla_placement::admin::{
     AdminRequest, Change, Channel, SubmittedRequest, operation_of, submit, weigh,
 };
-use flotilla_server::admin::documents::{GLANCE, not_understood};
+use flotilla_server::admin::documents::{Document, GLANCE, not_understood};
+use serde::Serialize;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -31,6 +34,12 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The wait for a range that the connected node does not know either. It may have been split off on another node.
 const NEW_RANGE_TIMEOUT: Duration = Duration::from_millis(500);
+
+const ACCEPTED: Layout = &[
+    Line("{says}"),
+    Line("{dryRun?}{hasEffect?}dry run: nothing was changed"),
+    Line("started operation {operation}"),
+];
 
 #[derive(Debug, Args)]
 pub(super) struct RequestArguments {
@@ -112,14 +121,17 @@ impl WaitEnd {
 }
 
 /// The result of an admin request that was accepted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct AcceptedRequest {
-    says: String,
-    is_dry: bool,
+    pub(super) says: String,
+    pub(super) dry_run: bool,
     /// Whether the request changes anything, or would do so if it were not a dry run.
-    has_effect: bool,
+    pub(super) has_effect: bool,
     /// The ID of the operation that the request started, if any.
     pub(super) operation: Option<u64>,
+    /// The end of the change, once `--wait` has seen it.
+    pub(super) outcome: Option<String>,
 }
 
 /// Submits an admin request and prints the result, without waiting for the change to complete.
@@ -131,7 +143,7 @@ pub(super) fn run(
     let given = with_client(&arguments.connection, async |client| {
         submit_request(client, request, arguments.dry_run).await
     })?;
-    output::print(&render(&given, None, output));
+    given.show(false, output);
     Ok(())
 }
 
@@ -153,8 +165,9 @@ pub(super) async fn submit_request(
     Ok(AcceptedRequest {
         has_effect: decision.command.is_some(),
         says: decision.says,
-        is_dry,
+        dry_run: is_dry,
         operation,
+        outcome: None,
     })
 }
 
@@ -249,52 +262,23 @@ async fn propose(client: &Client, command: &Command) -> Result<Answer, Failure> 
 }
 
 impl AcceptedRequest {
-    /// Creates the result of a change that the command carries out itself.
-    pub(super) fn new(says: String, is_dry: bool) -> AcceptedRequest {
-        AcceptedRequest {
-            says,
-            is_dry,
-            has_effect: true,
-            operation: None,
-        }
-    }
-
     /// Prints the result. JSON output must be a single document, so if `will_wait` is set, `show_end` prints
     /// it instead.
     pub(super) fn show(&self, will_wait: bool, output: Format) {
         if output != Format::Json || !will_wait {
-            output::print(&render(self, None, output));
+            output::print(&self.render(&[Each("items", ACCEPTED)], output));
         }
     }
 
     /// Prints the outcome after `--wait` has completed.
-    pub(super) fn show_end(&self, outcome: &str, output: Format) {
-        match output {
-            Format::Json => output::print(&render(self, Some(outcome), output)),
-            _ => output::print(outcome),
-        }
+    pub(super) fn show_end(mut self, outcome: String, output: Format) {
+        self.outcome = Some(outcome);
+        output::print(&self.render(&[Line("{items.0.outcome}")], output));
     }
-}
 
-fn render(given: &AcceptedRequest, outcome: Option<&str>, output: Format) -> String {
-    if output == Format::Json {
-        let item = json!({
-            "says": given.says,
-            "dryRun": given.is_dry,
-            "hasEffect": given.has_effect,
-            "operation": given.operation,
-            "outcome": outcome,
-        });
-        return json_list("OrderList", vec![item]);
+    fn render(&self, layout: Layout, output: Format) -> String {
+        Style::from(output).render(&Document::new("OrderList", [json!(self)]).json, layout)
     }
-    let mut text = given.says.clone();
-    if given.is_dry && given.has_effect {
-        text.push_str("\ndry run: nothing was changed");
-    }
-    if let Some(id) = given.operation {
-        text.push_str(&format!("\nstarted operation {id}"));
-    }
-    text
 }
 
 #[cfg(test)]
@@ -342,11 +326,12 @@ mod tests {
 
     #[test]
     fn output_matches_the_golden_file() {
-        let given = |is_dry, has_effect, operation| AcceptedRequest {
+        let given = |dry_run, has_effect, operation| AcceptedRequest {
             says: "a replica of range 7 moves from node 1 to node 4".to_owned(),
-            is_dry,
+            dry_run,
             has_effect,
             operation,
+            outcome: None,
         };
         let all = [
             given(true, true, None),
@@ -354,14 +339,17 @@ mod tests {
             given(false, true, Some(12)),
         ];
         let text = [Format::Table, Format::Json].map(|output| {
-            let shown = all.iter().map(|given| render(given, None, output));
+            let shown = all
+                .iter()
+                .map(|given| given.render(&[Each("items", ACCEPTED)], output));
             shown.collect::<Vec<_>>().join("\n\n")
         });
-        let ended = render(
-            &all[2],
-            Some("operation 12 is done: added as a voter"),
-            Format::Json,
-        );
+        let outcome = Some("operation 12 is done: added as a voter".to_owned());
+        let ended = AcceptedRequest {
+            outcome,
+            ..given(false, true, Some(12))
+        }
+        .render(&[], Format::Json);
         golden(
             "admin_request.txt",
             &[&text[0], &text[1], &ended].map(String::as_str).join("\n\n"),

@@ -15,22 +15,17 @@ mod balance;
 mod bench;
 mod bulk;
 mod cert;
-mod check;
-mod cluster;
 mod confirm;
 mod connect;
 mod debug;
-mod explain;
 mod export;
 mod feed;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod help;
-mod hot;
 mod import;
 mod init;
 mod inquire;
-mod inspect;
 mod kv;
 mod layout;
 mod merge;
@@ -38,9 +33,11 @@ mod meta;
 mod moves;
 mod node;
 mod node_name;
+mod nodes;
 mod ops;
 mod output;
 mod profile;
+mod range;
 mod range_table;
 mod repair_clock;
 mod restore;
@@ -52,7 +49,6 @@ mod small_file;
 mod space;
 mod split;
 mod start;
-mod stats;
 mod status;
 mod top;
 mod txn;
@@ -133,10 +129,10 @@ enum Command {
     Txn(txn::TxnCommand),
     /// Inspect, split and merge ranges, and move their replicas.
     #[command(subcommand)]
-    Range(cluster::RangeCommand),
+    Range(range::RangeCommand),
     /// Inspect, drain, label and remove nodes.
     #[command(subcommand)]
-    Node(cluster::NodeCommand),
+    Node(nodes::NodeCommand),
     /// Inspect and configure the placement of replicas.
     #[command(subcommand)]
     Balance(balance::BalanceCommand),
@@ -389,8 +385,8 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Top(arguments) => top::run(&arguments, output),
         Command::Space(arguments) => space::run(&arguments, output),
         Command::Txn(command) => txn::run(&command, output),
-        Command::Range(command) => cluster::ranges(&command, output),
-        Command::Node(command) => cluster::nodes(&command, output),
+        Command::Range(command) => range::run(command, output),
+        Command::Node(command) => nodes::run(command, output),
         Command::Balance(command) => balance::run(&command, output),
         Command::Meta(command) => meta::run(&command, output),
         Command::Upgrade(command) => upgrade::run(&command, output),

@@ -129,10 +129,12 @@ impl<'a> StepwiseMerge<'a> {
             counted(self.sizes.len(), "range"),
             size(self.sizes.values().sum())
         );
-        let mut accepted = AcceptedRequest::new(
-            format!("{what} will be merged into range {left} in steps"),
-            is_dry,
-        );
+        let mut accepted = AcceptedRequest {
+            says: format!("{what} will be merged into range {left} in steps"),
+            dry_run: is_dry,
+            has_effect: true,
+            ..AcceptedRequest::default()
+        };
         accepted.show(!is_dry, output);
         if is_dry {
             return Ok(());
@@ -146,7 +148,7 @@ impl<'a> StepwiseMerge<'a> {
             .and_then(|ended| ended.map_err(|end| end.failure("the merge stops after its current step")));
         ended.map_err(|why| self.explain(why))?;
         accepted.operation = self.operation;
-        accepted.show_end(&format!("merged {what} into range {left}"), output);
+        accepted.show_end(format!("merged {what} into range {left}"), output);
         Ok(())
     }
 

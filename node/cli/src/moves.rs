@@ -167,7 +167,7 @@ async fn begin(
     })?;
     ops::check(&ended)?;
     given.show_end(
-        &format!("operation {id} is {}: {}", ended.state, ended.step_text()),
+        format!("operation {id} is {}: {}", ended.state, ended.step_text()),
         output,
     );
     Ok(())

@@ -228,7 +228,7 @@ async fn begin(
     if action != NodeAction::Drain {
         super::access_client::await_refusal(client, node).await;
     }
-    given.show_end(&format!("node {node} {outcome}"), output);
+    given.show_end(format!("node {node} {outcome}"), output);
     Ok(())
 }
 

@@ -42,7 +42,7 @@ pub(super) struct SlowArguments {
 
 pub(super) fn run(arguments: &SlowArguments, output: Format) -> Result<(), Failure> {
     let query = Query::Slow {
-        limit: arguments.limit as usize,
+        limit: arguments.limit,
         slowest: arguments.slowest,
         reset: arguments.reset,
     };

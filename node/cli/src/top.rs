@@ -57,6 +57,11 @@ pub(super) fn run(arguments: &TopArguments, output: Format) -> Result<(), Failur
     } else {
         arguments.watch.on_terminal()
     };
-    let limit = arguments.limit as usize;
-    watch.show(&Query::Top { limit }, LAYOUT, output)
+    watch.show(
+        &Query::Top {
+            limit: arguments.limit,
+        },
+        LAYOUT,
+        output,
+    )
 }

@@ -2,9 +2,9 @@
 
 use super::layout::Part::{Line, TableOr};
 use super::layout::{Column, Layout, left, right};
-use super::output::{Format, KeyFormat};
-use super::watch::WatchArguments;
-use clap::{Args, Subcommand};
+use super::output::Format;
+use super::watch::ListArguments;
+use clap::Subcommand;
 use flotilla_config::exit::Failure;
 use flotilla_server::admin::documents::Query;
 
@@ -33,28 +33,17 @@ pub(super) enum TxnCommand {
     ///
     /// A transaction has a row for each range in which it locks keys or keeps its commit record. Each range is
     /// reported by its leader. Nodes that do not respond are named, and do not make the command fail.
-    Ls(ListArguments),
+    Ls {
+        /// Show at most this many rows.
+        #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+        limit: u32,
+        #[command(flatten)]
+        list: ListArguments,
+    },
 }
 
-#[derive(Debug, Args)]
-pub(super) struct ListArguments {
-    /// Show at most this many rows.
-    #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
-    limit: u32,
-    /// The encoding of keys in the table.
-    #[arg(long, value_enum, default_value_t)]
-    key_format: KeyFormat,
-    #[command(flatten)]
-    watch: WatchArguments,
-}
-
-pub(super) fn run(TxnCommand::Ls(arguments): &TxnCommand, output: Format) -> Result<(), Failure> {
-    let limit = arguments.limit as usize;
-    arguments.watch.show(
-        &Query::Transactions { limit },
-        LAYOUT,
-        output.with_keys(arguments.key_format),
-    )
+pub(super) fn run(TxnCommand::Ls { limit, list }: &TxnCommand, output: Format) -> Result<(), Failure> {
+    list.show(&Query::Transactions { limit: *limit }, LAYOUT, output)
 }
 
 #[cfg(test)]

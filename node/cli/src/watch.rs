@@ -3,7 +3,7 @@
 use super::connect::ConnectArguments;
 use super::inquire;
 use super::layout::{Layout, Style};
-use super::output;
+use super::output::{self, Format, KeyFormat};
 use clap::Args;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
@@ -22,6 +22,23 @@ pub(super) struct WatchArguments {
     watch: Option<Duration>,
     #[command(flatten)]
     pub(super) connection: ConnectArguments,
+}
+
+/// The flags of such a command if its output has keys.
+#[derive(Debug, Args)]
+pub(super) struct ListArguments {
+    /// The encoding of keys in the output.
+    #[arg(long, value_enum, default_value_t)]
+    key_format: KeyFormat,
+    #[command(flatten)]
+    pub(super) watch: WatchArguments,
+}
+
+impl ListArguments {
+    /// Prints the answer to `query` as [`WatchArguments::show`] does, with the chosen encoding of keys.
+    pub(super) fn show(&self, query: &Query, layout: Layout, output: Format) -> Result<(), Failure> {
+        self.watch.show(query, layout, output.with_keys(self.key_format))
+    }
 }
 
 impl WatchArguments {

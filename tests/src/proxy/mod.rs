@@ -93,6 +93,11 @@ impl Proxy {
         }
     }
 
+    /// Drops the packets of all clients from now on, except those that send from one of `ports`, as a firewall does.
+    pub fn admit_only(&self, ports: &[u16]) {
+        lock(&self.lines).admitted = Some(ports.to_vec());
+    }
+
     /// Drops all packets in both directions from now on.
     pub fn cut(&self) {
         self.set_both(Faults::cut());

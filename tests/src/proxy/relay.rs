@@ -26,6 +26,8 @@ pub(super) struct Lines {
     up: Line,
     down: Line,
     flows: u64,
+    /// The only ports from which packets are accepted, if there is such a rule.
+    pub(super) admitted: Option<Vec<u16>>,
 }
 
 impl Lines {
@@ -35,6 +37,7 @@ impl Lines {
             up: Line::new(rng.fork("up")),
             down: Line::new(rng.fork("down")),
             flows: 0,
+            admitted: None,
         }))
     }
 
@@ -157,7 +160,9 @@ impl Relay {
                 // The socket is empty, or reported an error from a closed client, which the next read skips.
                 return;
             };
-            if self.open_flow(client).is_ok() {
+            let admitted = |ports: &Vec<u16>| ports.contains(&client.port());
+            let is_admitted = lock(&self.lines).admitted.as_ref().is_none_or(admitted);
+            if is_admitted && self.open_flow(client).is_ok() {
                 self.take(Direction::Up, client, length);
             }
         }

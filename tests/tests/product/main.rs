@@ -46,6 +46,7 @@ mod migration;
 mod native_client;
 mod native_protocol;
 mod native_transactions;
+mod one_address;
 mod orders;
 mod page;
 mod placement;

@@ -170,6 +170,7 @@ fn use_http(node: &Node, texts: &mut Texts) -> Vec<String> {
     let paths = [
         "/metrics",
         "/readyz?verbose",
+        "/ui/status.json",
         "/ui/cluster.json",
         "/ui/ranges.json",
         "/ui/requests.json",

@@ -51,7 +51,7 @@ pub enum Query {
         keys: Vec<Vec<u8>>,
     },
     HotRanges {
-        limit: usize,
+        limit: u32,
         by: ranges::Measure,
     },
     RangeCheck,
@@ -77,15 +77,15 @@ pub enum Query {
         id: u64,
     },
     Slow {
-        limit: usize,
+        limit: u32,
         slowest: bool,
         reset: bool,
     },
     Top {
-        limit: usize,
+        limit: u32,
     },
     Transactions {
-        limit: usize,
+        limit: u32,
     },
     MetaStatus {
         decisions: u32,
@@ -112,7 +112,7 @@ pub struct DocumentRequest {
 
 impl Query {
     /// Returns the right that a client needs for this query, and the action that a denial names.
-    pub(super) fn need(&self) -> (Right, &'static str) {
+    pub(crate) fn need(&self) -> (Right, &'static str) {
         match self.clone() {
             // These documents have only what every client may learn in order to find its keys.
             Query::Ranges | Query::Locate { .. } | Query::Node { .. } => (Right::Connect, "connect"),
@@ -134,7 +134,7 @@ impl Query {
             Query::Ranges => Ok(ranges::list(&source.ranges().await?)),
             Query::Range { id } => ranges::show(source, id).await,
             Query::Locate { keys } => ranges::locate(&source.ranges().await?, &keys, source.names()),
-            Query::HotRanges { limit, by } => ranges::hot(source, by, limit).await,
+            Query::HotRanges { limit, by } => ranges::hot(source, by, limit as usize).await,
             Query::RangeCheck => check::run(source).await,
             Query::RangeExplanation { id } => balance::range_story(&source.state_with_health().await?, id),
             Query::Nodes => nodes::list(source).await,
@@ -148,9 +148,9 @@ impl Query {
                 limit,
                 slowest,
                 reset,
-            } => requests::slow(source, limit, slowest, reset).await,
-            Query::Top { limit } => requests::top(source, limit).await,
-            Query::Transactions { limit } => requests::transactions(source, limit).await,
+            } => requests::slow(source, limit as usize, slowest, reset).await,
+            Query::Top { limit } => requests::top(source, limit as usize).await,
+            Query::Transactions { limit } => requests::transactions(source, limit as usize).await,
             Query::MetaStatus { decisions } => Ok(meta::status(&meta::overview(source, decisions).await?)),
             Query::MetaMembers => meta::members(source).await,
             Query::Operations => Ok(meta::operation_list(&source.operations(None).await?)),

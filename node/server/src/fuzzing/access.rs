@@ -1,9 +1,11 @@
 //! Fuzz targets for the table of users and the messages that carry it.
 
 use crate::access::exchange::Message;
+use crate::admin::documents::{Document, DocumentRequest};
 use crate::admin::inquiry::Question;
 use flotilla_access::protocol::{Request, Response, TableCopy};
 use flotilla_access::{Actor, DefaultUser, Edit, Policy, Port, Role, Setting, Table, UserChange};
+use flotilla_config::exit::Failure;
 
 /// Decodes a message between nodes, which contains a table in the form that the meta group and `access.json` store.
 pub fn access_exchange(data: &[u8]) -> bool {
@@ -26,8 +28,19 @@ pub fn access_request(data: &[u8]) -> bool {
             true
         }
         Ok(_) => true,
-        Err(_) => Response::decode(data).is_ok(),
+        Err(_) => Response::decode(data).is_ok() || document_message(data),
     }
+}
+
+/// Decodes the request for a document, or the response. A request must need the same right after a round trip.
+fn document_message(data: &[u8]) -> bool {
+    let Ok(request) = serde_json::from_slice::<DocumentRequest>(data) else {
+        return serde_json::from_slice::<Result<Document, Failure>>(data).is_ok();
+    };
+    let again: DocumentRequest =
+        serde_json::from_value(serde_json::json!(request)).expect("it was just encoded");
+    assert_eq!(again.document.need(), request.document.need());
+    true
 }
 
 /// Returns valid inputs for [`access_exchange`].
@@ -57,6 +70,11 @@ pub fn access_request_seeds() -> Vec<Vec<u8>> {
     requests
         .map(|request| request.encode())
         .chain([Response::Table(copy).encode()])
+        .chain([
+            br#"{"document":{"name":"slow","limit":9,"slowest":false,"reset":true},"timeout":[5,0]}"#
+                .to_vec(),
+            br#"{"Ok":{"json":{"items":[]},"remarks":[],"failure":null}}"#.to_vec(),
+        ])
         .collect()
 }
 

@@ -23,7 +23,7 @@ use crate::scheduler::cpu_load::{CpuLoad, CpuMeter};
 use crate::scheduler::gather::Gatherer;
 use bytes::Bytes;
 use flotilla_client::Error;
-use flotilla_client::internal::protocol::{self, Rejection, SplitReport};
+use flotilla_client::internal::protocol::{self, Rejection};
 use flotilla_config::options::SplitOptions;
 use flotilla_kv::Touch;
 use flotilla_meta::descriptor::RangeDescriptor;
