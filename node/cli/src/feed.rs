@@ -20,7 +20,7 @@ pub(super) const NAME_BYTES_MAX: usize = 256;
 const COLUMNS: &[Column] = &[
     left("NAME", "{name}"),
     right("DATABASE", "{database}|all"),
-    left("PREFIX", "{prefix.utf8=?}''|{prefix:key}"),
+    left("PREFIX", "{prefix.utf8=?}''|{prefix:data}"),
     right("KEEP", "{keepMs:interval}"),
     right("LIMIT", "{maxBytes:size}"),
     right("RANGES", "{ranges}"),

@@ -6,10 +6,12 @@ mod txn;
 mod watch;
 
 use super::connect::{ConnectArguments, failure, with_client};
+use super::inquire;
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use collections::{ListedPage, Omitted};
+use flotilla_client::internal::protocol::spans::prefix_end;
 use flotilla_client::{Client, Condition, Error, Found, Swapped};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::counted;
@@ -237,21 +239,13 @@ impl Span {
     fn bounds(&self, shared: &Shared) -> Result<(Vec<u8>, Option<Vec<u8>>), Failure> {
         if let Some(prefix) = &self.prefix {
             let prefix = shared.key(prefix)?;
-            let end = after_prefix(&prefix);
+            let end = prefix_end(&prefix);
             return Ok((prefix, end));
         }
         let start = self.start.as_ref().map(|key| shared.key(key)).transpose()?;
         let end = self.end.as_ref().map(|key| shared.key(key)).transpose()?;
         Ok((start.unwrap_or_default(), end))
     }
-}
-
-/// Returns the smallest key that is greater than every key with `prefix`, or `None` if there is no such key.
-fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    Some(end)
 }
 
 fn get(key: &[u8], raw: bool, shared: &Shared, output: Format) -> Result<(), Failure> {
@@ -581,13 +575,11 @@ fn transact(words: &[String], shared: &Shared, output: Format) -> Result<(), Fai
     };
     let outcome =
         shared.with_client(async |client| client.transact(&plan.transaction).await.map_err(failure))?;
-    let text = plan.render(&outcome, shared.key_format, output);
-    if !text.is_empty() {
-        output::print(&text);
-    }
-    outcome.failed.map_or(Ok(()), |failed| {
-        Err(plan.conflict(failed.index, failed.version, shared.key_format))
-    })
+    let failure = outcome
+        .failed
+        .map(|failed| plan.conflict(failed.index, failed.version, shared.key_format));
+    let document = plan.document(&outcome).failing(failure);
+    inquire::print(document, txn::LAYOUT, output.with_keys(shared.key_format))
 }
 
 #[cfg(test)]
@@ -663,10 +655,10 @@ mod tests {
 
     #[test]
     fn a_prefix_ends_before_the_next_one() {
-        assert_eq!(after_prefix(b"ab"), Some(b"ac".to_vec()));
-        assert_eq!(after_prefix(b"a\xff\xff"), Some(b"b".to_vec()));
-        assert_eq!(after_prefix(b"\xff"), None);
-        assert_eq!(after_prefix(b""), None);
+        assert_eq!(prefix_end(b"ab"), Some(b"ac".to_vec()));
+        assert_eq!(prefix_end(b"a\xff\xff"), Some(b"b".to_vec()));
+        assert_eq!(prefix_end(b"\xff"), None);
+        assert_eq!(prefix_end(b""), None);
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub(crate) enum Part {
     Table(&'static str, &'static [Column]),
     /// A table, or the given layout if it would have no rows.
     TableOr(&'static str, &'static [Column], Layout),
-    /// Several tables under the header of the first one.
+    /// Several tables under the header of the first one, or nothing if they have no rows.
     Stack(&'static [(&'static str, &'static [Column])]),
 }
 
@@ -133,6 +133,10 @@ impl Style {
                 Part::Table(path, columns) | Part::TableOr(path, columns, _) => {
                     lines.push(self.table(scope, &[(path, columns)]))
                 }
+                Part::Stack(tables)
+                    if tables
+                        .iter()
+                        .all(|(path, _)| select(scope, path).next().is_none()) => {}
                 Part::Stack(tables) => lines.push(self.table(scope, tables)),
             }
         }
@@ -208,13 +212,9 @@ impl Style {
             ("skew", _) if real > 0.0 => format!("{} s ahead", (real / 1000.0).round()),
             ("skew", _) => format!("{} s behind", (-real / 1000.0).round()),
             ("bound", _) if value["utf8"] == "" => "-".to_owned(),
-            ("key" | "bound", _) => match value["utf8"].as_str() {
-                Some(placeholder) if value["hidden"] == true => placeholder.to_owned(),
-                Some(text) => self.keys.show_stored(text.as_bytes()),
-                None => self
-                    .keys
-                    .show_stored(&hex::decode(plain(&value["hex"], "")).unwrap_or_default()),
-            },
+            ("key" | "bound", _) if value["hidden"] == true => plain(&value["utf8"], ""),
+            ("key" | "bound", _) => self.keys.show_stored(&bytes(value)),
+            ("data", _) => self.keys.show(&bytes(value)),
             _ => unreachable!("a template has the unknown style `{style}`"),
         }
     }
@@ -233,6 +233,14 @@ fn plain(value: &Value, separator: &str) -> String {
             .collect(),
     };
     texts.join(separator)
+}
+
+/// Returns the bytes that `json_bytes` has encoded as `value`.
+fn bytes(value: &Value) -> Vec<u8> {
+    match value["utf8"].as_str() {
+        Some(text) => text.into(),
+        None => hex::decode(plain(&value["hex"], "")).unwrap_or_default(),
+    }
 }
 
 /// Returns the value at `path`, whose steps are separated by dots, unless it is null.

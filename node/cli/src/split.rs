@@ -23,7 +23,7 @@ const LAYOUT: Layout = &[
         &[Line("{:bound} is already a boundary")],
     ),
     Each(
-        "items where before",
+        "items",
         &[Stack(&[
             ("before", &parts("before")),
             ("after", &parts("{dryRun?}would be|after")),

@@ -1,6 +1,8 @@
 //! Tests that the admin commands work through the address of one node, as they must behind a load balancer or a
 //! forwarded port. The addresses that the nodes advertise are proxies that drop the packets of the command line.
 
+use flotilla_client::{Client, ClientOptions, Tls};
+use flotilla_server::admin::documents::{Query, RemoteSource, Source, unhealthy};
 use flotilla_tests::cluster::{Cluster, ask, command_for, flotilla, get, wait_until};
 use flotilla_tests::proxy::Proxy;
 use serde_json::Value;
@@ -164,4 +166,41 @@ fn a_range_can_be_changed_right_after_a_split() {
         "{}",
         errors(&refused)
     );
+}
+
+/// The command line builds a document itself if its node runs 0.1.4. The stage `upgrade` tests that with such a node.
+#[test]
+fn a_client_builds_the_same_documents_from_the_requests_of_older_nodes() {
+    let cluster = Cluster::start(3, 2, &[]);
+    let file = |name: &str| cluster.dir.path().join(name);
+    let tls =
+        Tls::from_files(&file("ca.crt"), &file("client.crt"), &file("client.key")).expect("certificates");
+    let options = ClientOptions::new([format!("127.0.0.1:{}", cluster.nodes[0].quic_port)], tls.clone());
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let source = Source::Remote(RemoteSource {
+        client: runtime.block_on(Client::connect(options)).expect("a connection"),
+        failure: |error| unhealthy(error.to_string()),
+        tls: Some(tls),
+    });
+    for (query, line, field) in [
+        (Query::Status, "status", "/items/0/replicas"),
+        (Query::RangeCheck, "range check", "/checkedRanges"),
+        (Query::SafeToStop { id: 2 }, "node safe-to-stop 2", "/items"),
+        (
+            Query::Range { id: 2 },
+            "range show 2",
+            "/items/0/replicas/2/replica",
+        ),
+        (Query::MetaMembers, "meta members", "/items"),
+    ] {
+        wait_until(line, || {
+            let Ok(built) = runtime.block_on(query.clone().answer(&source)) else {
+                return false;
+            };
+            let printed = run(&cluster, &format!("{line} -o json")).stdout;
+            let printed: Value = serde_json::from_slice(&printed).unwrap_or_default();
+            let value = built.json.pointer(field);
+            built.failure.is_none() && value.is_some() && value == printed.pointer(field)
+        });
+    }
 }

@@ -5,7 +5,10 @@ use super::report::Observations;
 use super::{RepositoryArguments, with_progress};
 use crate::confirm;
 use crate::connect::{ConnectArguments, connect, runtime};
-use crate::output::{self, Align, Column, Format, json_list};
+use crate::inquire;
+use crate::layout::Part::{Line, TableOr};
+use crate::layout::{Column, Layout, left, right};
+use crate::output::Format;
 use clap::Args;
 use flotilla_backup::format::{format_time, is_future};
 use flotilla_backup::prune::Plan;
@@ -15,17 +18,27 @@ use flotilla_config::exit::Failure;
 use flotilla_config::options::values;
 use flotilla_placement::words::counted;
 use flotilla_range::time::wall_clock as now;
-use indicatif::HumanBytes;
+use flotilla_server::admin::documents::Document;
 use serde_json::json;
 use std::time::Duration;
 
 /// The retention below which the command needs a confirmation, because the unit is probably a mistake.
 const KEEP_USUAL_MIN: Duration = Duration::from_secs(3600);
 
-const COLUMNS: [Column; 3] = [
-    ("NAME", Align::Left),
-    ("KIND", Align::Left),
-    ("STORED", Align::Right),
+const LAYOUT: Layout = &[
+    TableOr(
+        "items",
+        COLUMNS,
+        &[Line("nothing to delete; backups kept: {kept}")],
+    ),
+    Line("{items.0.deleted?}deleted {stored_bytes:bytes}; backups kept: {kept}"),
+    Line("{items.0.deleted=no?}would delete {stored_bytes:bytes}; backups kept: {kept}"),
+];
+
+const COLUMNS: &[Column] = &[
+    left("NAME", "{name}"),
+    left("KIND", "{kind}"),
+    right("STORED", "{stored_bytes:bytes}"),
 ];
 
 #[derive(Debug, Args)]
@@ -90,7 +103,7 @@ async fn prune(
         let deleting = plan.apply(repository, &deleted);
         with_progress("deleting", &deleted, deleting).await?;
     }
-    output::print(&render(&plan, arguments.dry_run, format));
+    inquire::print(document(&plan, arguments.dry_run), LAYOUT, format)?;
     Ok(())
 }
 
@@ -188,25 +201,10 @@ fn entries(plan: &Plan) -> Vec<(String, &'static str, u64)> {
     entries
 }
 
-fn render(plan: &Plan, is_dry_run: bool, format: Format) -> String {
-    let entries = entries(plan).into_iter();
-    if format == Format::Json {
-        let items = entries.map(|(name, kind, bytes)| json!({ "name": name, "kind": kind, "stored_bytes": bytes, "deleted": !is_dry_run }));
-        return json_list("PrunedBackup", items.collect());
-    }
-    let rows: Vec<_> = entries
-        .map(|(name, kind, bytes)| vec![name, kind.to_owned(), HumanBytes(bytes).to_string()])
-        .collect();
-    if rows.is_empty() {
-        return format!("nothing to delete; backups kept: {}", plan.kept);
-    }
-    let verb = if is_dry_run { "would delete" } else { "deleted" };
-    format!(
-        "{}\n{verb} {}; backups kept: {}",
-        output::table(&COLUMNS, rows),
-        HumanBytes(plan.bytes()),
-        plan.kept
-    )
+fn document(plan: &Plan, is_dry_run: bool) -> Document {
+    let item = |(name, kind, bytes)| json!({ "name": name, "kind": kind, "stored_bytes": bytes, "deleted": !is_dry_run });
+    Document::new("PrunedBackup", entries(plan).into_iter().map(item))
+        .with(json!({ "stored_bytes": plan.bytes(), "kept": plan.kept }))
 }
 
 #[cfg(test)]

@@ -3,10 +3,13 @@
 //! A step is a verb followed by a fixed number of operands, so the command line needs no separators and keeps
 //! the order of the writes. JSON input uses the same words, with one list for each step.
 
-use crate::output::{Align, Format, KeyFormat, json_bytes, json_list, table};
-use flotilla_client::{Condition, Found, Transaction, TransactionOutcome};
+use crate::layout::Part::{Each, Line, Stack};
+use crate::layout::{Column, Layout, left, right};
+use crate::output::{KeyFormat, json_bytes};
+use flotilla_client::{Condition, Transaction, TransactionOutcome};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
+use flotilla_server::admin::documents::Document;
 use serde_json::{Value, json};
 use std::str::FromStr;
 
@@ -22,6 +25,27 @@ const VERBS: [(&str, &[&str]); 9] = [
     ("del", &["KEY"]),
     ("incr", &["KEY", "N"]),
 ];
+
+/// The layout of an outcome, which shows the reads and the new values of the counters.
+pub(super) const LAYOUT: Layout = &[
+    Each(
+        "items",
+        &[Stack(&[
+            ("reads", &steps("get", "{version}|absent")),
+            ("sums", &steps("incr", "-")),
+        ])],
+    ),
+    Line("{items.0.committed?}committed"),
+];
+
+const fn steps(verb: &'static str, version: &'static str) -> [Column; 4] {
+    [
+        left("STEP", verb),
+        left("KEY", "{key:data}"),
+        right("VERSION", version),
+        left("VALUE", "{value:data}|{sum}"),
+    ]
+}
 
 /// A transaction, with the keys that are needed to describe its outcome.
 #[derive(Debug, Default, PartialEq)]
@@ -139,42 +163,8 @@ impl Plan {
         Ok(self)
     }
 
-    /// Renders the reads and the new values of the counters. Returns an empty text if a table would show nothing.
-    pub(super) fn render(
-        &self,
-        outcome: &TransactionOutcome,
-        key_format: KeyFormat,
-        output: Format,
-    ) -> String {
-        if output == Format::Json {
-            return json_list("TransactionList", vec![self.json(outcome)]);
-        }
-        let show = |bytes: &[u8]| key_format.show(bytes);
-        let reads = self
-            .reads
-            .iter()
-            .zip(&outcome.reads)
-            .map(|(key, found)| match found {
-                Some(Found { value, version }) => {
-                    vec!["get".to_owned(), show(key), version.to_string(), show(value)]
-                }
-                None => vec!["get".to_owned(), show(key), "absent".to_owned(), String::new()],
-            });
-        let sums = self.counters.iter().zip(&outcome.sums);
-        let sums = sums.map(|(key, sum)| vec!["incr".to_owned(), show(key), "-".to_owned(), sum.to_string()]);
-        let rows: Vec<Vec<String>> = reads.chain(sums).collect();
-        let columns = [
-            ("STEP", Align::Left),
-            ("KEY", Align::Left),
-            ("VERSION", Align::Right),
-            ("VALUE", Align::Left),
-        ];
-        let listed = (!rows.is_empty()).then(|| table(&columns, rows));
-        let committed = outcome.is_committed().then(|| "committed".to_owned());
-        listed.into_iter().chain(committed).collect::<Vec<_>>().join("\n")
-    }
-
-    fn json(&self, outcome: &TransactionOutcome) -> Value {
+    /// Returns the document of `outcome`.
+    pub(super) fn document(&self, outcome: &TransactionOutcome) -> Document {
         let reads = self.reads.iter().zip(&outcome.reads).map(|(key, found)| {
             let value = found.as_ref().map(|found| json_bytes(&found.value));
             let version = found.as_ref().map(|found| found.version);
@@ -186,12 +176,13 @@ impl Plan {
             let key = self.conditions.get(failed.index).map(|(_, key)| json_bytes(key));
             json!({ "index": failed.index, "key": key, "version": failed.version })
         });
-        json!({
+        let item = json!({
             "committed": outcome.is_committed(),
             "failedCondition": failed,
             "reads": reads.collect::<Vec<_>>(),
             "sums": sums.collect::<Vec<_>>(),
-        })
+        });
+        Document::new("TransactionList", [item])
     }
 
     /// Returns the failure for the condition at `index`, whose key has `version`.
@@ -226,7 +217,9 @@ fn invalid(step: usize, why: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::golden;
+    use crate::output::Format;
+    use crate::tests::{golden, rendered};
+    use flotilla_client::Found;
     use std::time::Duration;
 
     fn parse(line: &str) -> Result<Plan, Failure> {
@@ -286,8 +279,8 @@ mod tests {
         outcome.reads = vec![None, Some(Found { value, version: 3 })];
         outcome.sums = vec![8];
         let texts = [
-            plan.render(&outcome, KeyFormat::Escaped, Format::Table),
-            plan.render(&outcome, KeyFormat::Escaped, Format::Json),
+            rendered(&plan.document(&outcome), LAYOUT, Format::Table, 0),
+            rendered(&plan.document(&outcome), LAYOUT, Format::Json, 0),
             plan.conflict(1, Some(4), KeyFormat::Escaped).to_string(),
         ];
         golden("kv_txn.txt", &texts.join("\n\n"));

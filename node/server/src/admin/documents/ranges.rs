@@ -5,7 +5,9 @@ use super::source::Source;
 use super::stuck::StuckReplicas;
 use crate::admin::node_view::{NodeView, ViewQuery};
 use flotilla_access::{HiddenBorder, KeyNames};
-use flotilla_client::internal::protocol::{AuditVerdict, LoadRow, RangeRow, ReplicaRole, ReplicaRow};
+use flotilla_client::internal::protocol::{
+    AuditVerdict, LoadRow, MemberRow, RangeRow, ReplicaRole, ReplicaRow,
+};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_range::time::wall_clock;
 use flotilla_range::view::FrozenRange;
@@ -96,16 +98,23 @@ pub fn details(range: &RangeRow, views: &Views, frozen: Option<FrozenRange>, now
 }
 
 fn replica_fields(replica: &ReplicaRow, leader: Option<&ReplicaRow>) -> Value {
-    let mut fields = json!(replica);
-    for (index, member) in replica.members.iter().enumerate() {
-        let json = &mut fields["members"][index];
-        json["matched"] = json!(member.progress.map(|(matched, _)| matched));
-        json["silentMs"] = json!(member.progress.map(|(_, silent)| silent));
-    }
-    // A replica that is not among the members that it knows has been removed.
-    fields["member"] = json!(replica.members.iter().find(|member| member.replica == replica.id));
-    fields["behind"] = json!(leader.map(|leader| leader.last.saturating_sub(replica.durable)));
-    fields
+    let member = |member: &MemberRow| {
+        json!({
+            "replica": member.replica,
+            "node": member.node,
+            "votes": member.votes,
+            "votesOutgoing": member.votes_outgoing,
+            "matched": member.progress.map(|(matched, _)| matched),
+            "silentMs": member.progress.map(|(_, silent)| silent),
+        })
+    };
+    let derived = json!({
+        "members": Value::from_iter(replica.members.iter().map(member)),
+        // A replica that is not among the members that it knows has been removed.
+        "member": replica.members.iter().find(|member| member.replica == replica.id).map(member),
+        "behind": leader.map(|leader| leader.last.saturating_sub(replica.durable)),
+    });
+    merged(json!(replica), derived)
 }
 
 fn load_fields(load: &LoadRow) -> Value {
