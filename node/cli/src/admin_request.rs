@@ -181,7 +181,11 @@ impl Channel for ClientChannel<'_> {
 
     async fn cluster_state(&self) -> Result<ClusterState, Failure> {
         match *self.request {
-            AdminRequest::Range { range, change, .. } => settled_state(self.client, range, change).await,
+            AdminRequest::Range { range, change, .. } => {
+                // A leadership transfer does not need the health report, which takes seconds while a link is down.
+                let with_health = !matches!(change, Change::Lead { .. });
+                settled_state(self.client, range, change, with_health).await
+            }
             _ => source(self.client).state_with_health().await,
         }
     }
@@ -197,14 +201,19 @@ impl Channel for ClientChannel<'_> {
 
 /// Returns the cluster state against which a `change` of the range `id` is checked. It first waits briefly for
 /// conditions that end by themselves, and that would make the request fail.
-pub(super) async fn settled_state(client: &Client, id: u64, change: Change) -> Result<ClusterState, Failure> {
+pub(super) async fn settled_state(
+    client: &Client,
+    id: u64,
+    change: Change,
+    with_health: bool,
+) -> Result<ClusterState, Failure> {
     let begun = Instant::now();
     loop {
         let routes = client.ranges().await.map_err(failure)?;
-        let state = match change {
-            // A leadership transfer does not need the health report, which takes seconds while a link is down.
-            Change::Lead { .. } => source(client).cluster_state().await?,
-            _ => source(client).state_with_health().await?,
+        let state = if with_health {
+            source(client).state_with_health().await?
+        } else {
+            source(client).cluster_state().await?
         };
         if begun.elapsed() >= settling_time(&state, &routes, id, change) {
             return Ok(state);

@@ -59,7 +59,7 @@ impl<'a> StepwiseMerge<'a> {
         through: Option<u64>,
         waits: bool,
     ) -> Result<Option<StepwiseMerge<'a>>, Failure> {
-        let mut state = admin_request::settled_state(client, left, Change::Merge).await?;
+        let mut state = admin_request::settled_state(client, left, Change::Merge, false).await?;
         let ranges = ranges_from(client, left).await?;
         let count = match through {
             None => 1,

@@ -140,12 +140,14 @@ async fn begin(
     let look = async || {
         let operation = source(client).operation(id).await?;
         if operation.state == OperationState::Ended(Ending::Failed) && retries > 0 {
-            retries -= 1;
             output.remark(&format!(
                 "operation {id} failed, and is repeated: {}",
                 operation.step_text()
             ));
+            // A request whose response is lost must not be repeated, because that could merge a further range.
+            let remaining = std::mem::take(&mut retries) - 1;
             given = admin_request::submit_request(client, &request, false).await?;
+            retries = remaining;
             id = given.operation.unwrap_or(id);
             return Ok(None);
         }

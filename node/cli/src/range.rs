@@ -29,7 +29,7 @@ pub(super) enum RangeCommand {
     },
     /// Find the ranges that hold the given keys.
     Locate {
-        /// The keys to locate. They do not have to exist.
+        /// The keys to locate, at most 10,000. They do not have to exist.
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
         /// The encoding of keys in the arguments and the table.

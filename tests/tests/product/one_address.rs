@@ -72,6 +72,19 @@ fn assert_unreachable(cluster: &Cluster, proxies: &[Proxy]) {
     assert_eq!(direct.status.code(), Some(6), "{}", errors(&direct));
 }
 
+/// Checks that the HTTP port serves the document of `status`.
+fn assert_status_is_served(cluster: &Cluster) {
+    let printed = &items(cluster, "status")[0];
+    let (_, served) = get(cluster.nodes[0].http_port, "/ui/status.json").expect("the port is open");
+    let served: Value = serde_json::from_str(&served).expect("one JSON document");
+    let fields = |item: &Value| {
+        item.as_object()
+            .map(|fields| Vec::from_iter(fields.keys().cloned()))
+    };
+    assert_eq!(fields(&served["items"][0]), fields(printed));
+    assert_eq!(served["items"][0]["clusterId"], printed["clusterId"]);
+}
+
 #[test]
 fn every_question_is_answered_through_one_address() {
     let (mut cluster, proxies) = firewalled_cluster();
@@ -125,15 +138,14 @@ fn every_question_is_answered_through_one_address() {
         );
     }
 
-    let printed = &items(&cluster, "status")[0];
-    let (_, served) = get(cluster.nodes[0].http_port, "/ui/status.json").expect("the port is open");
-    let served: Value = serde_json::from_str(&served).expect("one JSON document");
-    let fields = |item: &Value| {
-        item.as_object()
-            .map(|fields| Vec::from_iter(fields.keys().cloned()))
-    };
-    assert_eq!(fields(&served["items"][0]), fields(printed));
-    assert_eq!(served["items"][0]["clusterId"], printed["clusterId"]);
+    let too_many = run(&cluster, &format!("range locate{}", " k".repeat(10_001)));
+    assert!(
+        errors(&too_many).contains("10001, but the limit is 10000"),
+        "{}",
+        errors(&too_many)
+    );
+
+    assert_status_is_served(&cluster);
 
     cluster.nodes[2].kill();
     for line in ["range check", "range hot", "node show 3"] {

@@ -25,7 +25,7 @@ use super::Overview;
 use super::inquiry::Question;
 use super::page::Visitor;
 use flotilla_access::{KeyNames, Right};
-use flotilla_config::exit::Failure;
+use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::admin::AdminRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -37,6 +37,10 @@ use std::time::Duration;
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// The timeout of those requests if the status page asks.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most keys that one query may locate. The document repeats a range for each.
+const KEYS_MAX: usize = 10_000;
+/// The most requests that one plan may assume. Each copies the cluster state.
+const ASSUMED_MAX: usize = 100;
 
 /// A question of an operator. Each variant has the arguments of one command, whose help describes the answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -130,6 +134,10 @@ impl Query {
     /// incomplete, or that shows a problem, has a failure of its own instead.
     pub async fn answer(self, source: &Source) -> Result<Document, Failure> {
         match self {
+            Query::Locate { keys } if keys.len() > KEYS_MAX => Err(too_many("keys", keys.len(), KEYS_MAX)),
+            Query::BalancePlan { assumed } if assumed.len() > ASSUMED_MAX => {
+                Err(too_many("actions", assumed.len(), ASSUMED_MAX))
+            }
             Query::Status => Ok(status::read(source).await?.document()),
             Query::Ranges => Ok(ranges::list(&source.ranges().await?)),
             Query::Range { id } => ranges::show(source, id).await,
@@ -160,6 +168,11 @@ impl Query {
             Query::BalancePlan { assumed } => balance::plan_after(source.cluster_state().await?, &assumed),
         }
     }
+}
+
+fn too_many(what: &str, count: usize, limit: usize) -> Failure {
+    let message = format!("too many {what}: {count}, but the limit is {limit}");
+    Failure::new(Code::Usage, message).hint(format!("give fewer {what}"))
 }
 
 impl Overview {

@@ -90,7 +90,11 @@ fn each_command_needs_its_role_and_no_more() {
     }
     user("app").fails("status --watch 1s", 77, "viewer, operator, backup or admin");
     user("app").fails("kv watch '' --limit 1", 77, "~PREFIX*");
-    user("app").fails("kv put other a --database 1", 77, "no rule");
+    user("app").fails(
+        "kv put other a --database 1",
+        77,
+        "no permissions to access one of the keys",
+    );
 }
 
 #[test]
