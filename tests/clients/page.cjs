@@ -1,12 +1,13 @@
-// The node's page in Chromium: `node page.cjs fresh|few|many HTTP_PORT RESP_PORT`, run by tests/tests/product/page.rs. FLOTILLA_BINARY names
+// The node's page in Chromium: `node page.cjs fresh|few|many|faults|login HTTP_PORT RESP_PORT`, run by tests/tests/product/page.rs. FLOTILLA_BINARY names
 // the command line, whose own variables name the cluster. A printed line `do VERB NODE` asks the test to do that to a node.
 // With FLOTILLA_PAGE_PICTURES=DIRECTORY it leaves screenshots there.
 const assert = require('node:assert/strict')
+const { randomBytes } = require('node:crypto')
 const { existsSync } = require('node:fs')
 const { delimiter, join } = require('node:path')
 const { setTimeout: pause } = require('node:timers/promises')
 const execFile = require('node:util').promisify(require('node:child_process').execFile)
-const { Redis } = require('ioredis')
+const Redis = require('ioredis')
 const { chromium } = require('playwright-core')
 
 const [, , scene, httpPort, respPort] = process.argv
@@ -15,6 +16,7 @@ const PATIENCE = 90_000 // a loaded machine is slow; never a measurement
 const MARKUP = '<img src=x onerror=alert(1)>'
 const complaints = []
 let nodeIsGone = false
+let isBugPlanted = false
 
 // Repeats a check until it holds: the page and the cluster both take their time.
 async function until(what, check) {
@@ -30,6 +32,9 @@ async function until(what, check) {
   }
 }
 
+const nodePorts = process.env.FLOTILLA_PAGE_PORTS.split(',').map((ports) => ports.split('/').map(Number)) // [HTTP, Redis] of each node
+const pageOf = (id) => `http://127.0.0.1:${nodePorts[id - 1][0]}/ui/`
+
 async function flotilla(...words) {
   const run = execFile(process.env.FLOTILLA_BINARY, [...words, '-o', 'json'], { maxBuffer: 1 << 26 })
   // `status` answers with code 5 if something is wrong.
@@ -40,6 +45,10 @@ async function flotilla(...words) {
 // Runs in the page before its own script.
 function watch() {
   addEventListener('securitypolicyviolation', (event) => console.error(`policy: ${event.violatedDirective}`))
+  setInterval(() => {
+    const isSilent = /no answer|unreachable/.test(document.querySelector('#nodes tbody')?.textContent)
+    if (isSilent && document.body.dataset.state === 'well') console.error('the page is green above a node that does not answer')
+  }, 50)
   const [real, open] = [fetch, new Set()]
   window.asked = 0
   window.fetch = (url, options) => {
@@ -50,10 +59,11 @@ function watch() {
   }
 }
 
-async function open(browser) {
-  const page = await browser.newPage({ colorScheme: 'light', viewport: { width: 1440, height: 1000 } })
+async function open(browser, httpCredentials) {
+  const permissions = ['clipboard-read', 'clipboard-write']
+  const page = await browser.newPage({ colorScheme: 'light', viewport: { width: 1440, height: 1000 }, permissions, httpCredentials })
   page.setDefaultTimeout(PATIENCE)
-  page.on('pageerror', (error) => complaints.push(`thrown: ${error.stack}`))
+  page.on('pageerror', (error) => isBugPlanted || complaints.push(`thrown: ${error.stack}`))
   page.on('console', (message) => {
     const expected = nodeIsGone && message.text().includes('net::ERR_')
     if (message.type() === 'error' && !expected) complaints.push(`console: ${message.text()}`)
@@ -65,7 +75,7 @@ async function open(browser) {
   await page.addInitScript(watch)
   const answer = await page.goto(ORIGIN)
   assert.match(answer.headers()['content-security-policy'], /default-src 'none'/)
-  page.on('framenavigated', () => complaints.push('the page was loaded again'))
+  page.on('load', () => complaints.push('the page was loaded again'))
   return page
 }
 
@@ -98,9 +108,12 @@ async function rangesAgree(page, count, part = (all) => all) {
 
 // Not "all is well": a busy machine may really have a slow disk.
 async function healthAgrees(page) {
-  const [{ problems }] = await flotilla('status')
-  assert.equal(await page.locator('#problems li').count(), problems.length)
-  assert.equal(await state(page), problems.length ? 'wrong' : 'well')
+  const [status] = await flotilla('status')
+  const shown = (selector) => page.locator(selector).allTextContents()
+  const { healthProblems: problems, warnings } = status
+  assert.deepEqual(await shown('#problems b'), problems.map((problem) => problem.replaceAll('`', '')).sort((a, b) => /cut off/.test(b) - /cut off/.test(a)))
+  assert.equal((await shown('#warnings li')).length, warnings.length)
+  assert.equal(await state(page), problems.length ? 'wrong' : warnings.length ? 'warned' : 'well')
   const nodes = (await flotilla('node', 'ls')).map((node) => [`${node.id} · ${node.address}`, node.replicas.toLocaleString('en')])
   assert.deepEqual((await rows(page, 'nodes')).map(([node, , replicas]) => [node, replicas]), nodes)
 }
@@ -108,7 +121,7 @@ async function healthAgrees(page) {
 async function finds(page, keys) {
   for (const key of keys) {
     await page.fill('#search', key)
-    assert.deepEqual(await ids(page), [await until(`${key} is located`, () => locate(key))], key)
+    await until(`${key} is found where the command line locates it`, async () => assert.deepEqual(await ids(page), [await locate(key)]))
   }
   await page.fill('#search', '')
 }
@@ -153,9 +166,12 @@ async function looks(page) {
   await until('it is dark, the heat map too', async () => assert.ok((await brightness()) < 50 && (await legend()) !== light))
   await picture(page, 'dark')
   const wide = page.viewportSize()
-  await page.setViewportSize({ width: 380, height: 800 })
+  await page.setViewportSize({ width: 320, height: 700 })
   assert.ok(await page.$eval('html', (all) => all.scrollWidth <= all.clientWidth), 'a narrow page does not scroll sideways')
   await picture(page, 'narrow')
+  await page.getByRole('link', { name: 'Ranges' }).click()
+  const [header, section] = await Promise.all(['header', '#of-ranges'].map((selector) => page.locator(selector).boundingBox()))
+  assert.ok(section.y >= header.height && section.y < 700, 'a link leads to its section, below the header')
   await page.setViewportSize(wide)
 }
 
@@ -197,7 +213,7 @@ async function requestsShow(page) {
   })
 }
 
-const eventTexts = async (page) => (await rows(page, 'events')).map((row) => row[3])
+const eventTexts = async (page) => (await rows(page, 'events')).map((row) => row[2])
 
 // A user with few rights sends commands that succeed, that the gateway denies, and that the range rejects.
 async function commandsAndUsersShow(page) {
@@ -229,9 +245,9 @@ async function linksAndDisksShow(page) {
     assert.equal(cells.filter((cell) => /^[\d.]+ (µs|ms|s)$/.test(cell)).length, 6)
   })
   // A forecast needs ten minutes, so the page is given one.
-  await page.route('**/cluster.json', async (route) => {
+  await page.route('**/stats.json', async (route) => {
     const json = await (await route.fetch()).json()
-    Object.assign(json.nodes[0].stats ?? {}, { roomBytes: 90 * 2 ** 30, diskGrowthBytesPerDay: 10 * 2 ** 30 })
+    Object.assign(json.items[0], { roomBytes: 90 * 2 ** 30, diskGrowthBytesPerDay: 10 * 2 ** 30 })
     await route.fulfill({ json })
   })
   await until('a disk has the days until it is full', async () => assert.ok((await rows(page, 'nodes'))[0].includes('9 d')))
@@ -239,10 +255,9 @@ async function linksAndDisksShow(page) {
 }
 
 async function lossIsInTheTimeline(page) {
-  await choose(page, 'Nodes')
   await until('the timeline has the loss, and still the start of the lost node', async () => {
     const texts = await eventTexts(page)
-    assert.ok(texts.includes('node 3 became unreachable') && texts.some((text) => text.startsWith('node 3 started')))
+    assert.ok(texts.some((text) => /^node 3 (cannot be reached|does not answer)$/.test(text)) && texts.some((text) => text.startsWith('node 3 started')))
     assert.equal((await rows(page, 'round-trips'))[0][3], 'no link')
   })
   await choose(page, 'Elections')
@@ -265,10 +280,10 @@ async function filtersAndSorts(page) {
   await page.getByRole('button', { name: 'From' }).click()
   // As an id it is one range, as a key in another.
   await page.fill('#search', '12')
-  assert.deepEqual(await ids(page), [3, 12])
+  await until('both are found', async () => assert.deepEqual(await ids(page), [3, 12]))
   await page.fill('#search', 'a\\q')
+  await until('a malformed key is explained', async () => assert.match(await page.textContent('#found'), /backslash/))
   assert.deepEqual(await ids(page), [])
-  assert.match(await page.textContent('#found'), /backslash/)
   await page.fill('#search', '')
 }
 
@@ -276,8 +291,8 @@ async function splitsShow(page) {
   await split([MARKUP, '\\x80', '～'])
   await until('the new ranges show', () => rangesAgree(page, 19))
   await until('the heat map has the border', async () => assert.ok((await page.locator('#keys span').allTextContents()).includes(MARKUP)))
-  await until('the split is an operation, with its reason', async () => {
-    assert.ok((await rows(page, 'operations')).some((row) => row[1] === 'split-range' && row.at(-1) === 'requested by an operator [by cli]'))
+  await until('the timeline has the split, with its key and its reason', async () => {
+    assert.match(await page.locator('#events tr', { hasText: `at ${MARKUP}` }).textContent({ timeout: 100 }), /split range \d+ at <.*\[by cli\].*done/)
   })
   assert.equal(await page.locator('img').count(), 0)
   // Compared as JavaScript's strings, the first three would be found elsewhere.
@@ -286,22 +301,14 @@ async function splitsShow(page) {
 
 // Ordinary keys lie in two of the cluster's sixteen ranges.
 async function dataComesFirst(page) {
-  await until('a cluster without keys has only folded ranges', async () => {
-    assert.equal(await page.textContent('#fold'), 'Show 16 empty ranges')
-    assert.deepEqual(await ids(page), [])
-  })
+  await until('a cluster without keys lists its ranges', async () => assert.equal((await ids(page)).length, 16))
   await until('two keys are written', () => Promise.all([flotilla('kv', 'put', 'cart:1', 'x'), flotilla('kv', 'put', 'user:1', 'x'.repeat(1000))]))
   const [small, large] = await until('the keys are located', () => Promise.all(['cart:1', 'user:1'].map(locate)))
-  await until('only the ranges with data show, the larger one first', async () => {
-    assert.deepEqual(await ids(page), [large, small])
-    assert.equal(await page.textContent('#fold'), 'Show 14 empty ranges')
-  })
+  const firstTwo = async () => (await ids(page)).slice(0, 2)
+  await until('the ranges with data come first, the larger one first', async () => assert.deepEqual(await firstTwo(), [large, small]))
   const stop = load('cart:1', 'cart:2')
-  await until('the busy range comes before the large one', async () => assert.deepEqual(await ids(page), [small, large]))
+  await until('the busy range comes before the large one', async () => assert.deepEqual(await firstTwo(), [small, large]))
   await stop()
-  await page.click('#fold')
-  assert.equal((await ids(page)).length, 16)
-  assert.equal(await page.textContent('#fold'), 'Hide 14 empty ranges')
 }
 
 // A real cluster logs a forwarded write only by chance, so the table is given one.
@@ -340,26 +347,116 @@ async function spaceShows(page) {
   await picture(page, 'space')
   await page.getByRole('button', { name: 'shop:', exact: true }).click()
   await until('a prefix is divided', async () => assert.deepEqual(await counts('prefixes'), [['shop:order:', '1'], ['shop:cart:', '2']]))
-  await page.getByRole('button', { name: 'All keys' }).click()
-  await until('all prefixes are back', async () => assert.deepEqual(await counts('prefixes'), prefixes))
+  for (const leave of [() => page.goBack(), () => page.getByRole('button', { name: 'All keys' }).click()]) {
+    await leave()
+    await until('all prefixes are back', async () => assert.deepEqual(await counts('prefixes'), prefixes))
+    await page.getByRole('button', { name: 'shop:', exact: true }).click()
+  }
+  await page.goBack()
 }
 
-// A user who may not see keys gets placeholders for the borders. A login would need another cluster, so the page is given them.
-async function hiddenBordersLeaveTheIds(page) {
-  const id = await until('the key is located', () => locate('user:1'))
-  await page.route('**/ranges.json', async (route) => {
-    const { ranges } = await (await route.fetch()).json()
-    const hidden = ranges.map((range) => ({ ...range, start: range.start && '(hidden)', end: range.end && '(hidden)' }))
-    await route.fulfill({ json: { ranges: hidden, showsKeys: false } })
-  })
-  await until('the heat map names ranges', async () => assert.match(await page.textContent('#keys'), /^(range \d+)+$/))
-  for (const [text, found] of [['user:1', []], [`${id}`, [id]]]) {
-    await page.fill('#search', text)
-    assert.deepEqual(await ids(page), found)
+// Both large keys compress to almost nothing, and lie in the middle of more keys than an estimate would read.
+async function largestKeysAreExact(page) {
+  const redis = new Redis({ port: Number(respPort) })
+  for (let batch = 0; batch < 24; batch++) {
+    const pairs = Array.from({ length: 500 }, (_, at) => [`doc:${batch}:${at}`, randomBytes(3900)])
+    await until(`batch ${batch} is written`, () => redis.mset(pairs.flat()))
   }
+  for (let batch = 0; batch < 14; batch++) await redis.rpush('doc:7:list', Array(1024).fill('x'.repeat(1024)))
+  await redis.set('doc:8:text', 'x'.repeat(1 << 20))
+  const expected = [['doc:7:list', 14], ['doc:8:text', 1]]
+  const [report] = await until('the command line has measured', () => flotilla('space'))
+  assert.deepEqual(report.largestKeys.slice(0, 2).map(({ key, bytes }) => [key, bytes >> 20]), expected)
+  assert.deepEqual([report.estimated, report.keys], [false, (await redis.dbsize()) + 1]) // one key is in database 3
+  const measure = async () => {
+    await page.click('#measure')
+    await page.waitForSelector('#sizes:not([inert])')
+    return (await rows(page, 'largest')).map(([key, , , size]) => [key, parseInt(size)])
+  }
+  assert.deepEqual((await measure()).slice(0, 2), expected)
+  await redis.del('doc:7:list')
+  assert.deepEqual((await measure())[0], expected[1], 'the figures are from after the click')
+  redis.disconnect()
+  // An estimate needs half a GiB, so the page is given one.
+  await page.route('**/space.json*', async (route) => {
+    const { space } = await (await route.fetch()).json()
+    await route.fulfill({ json: { space: space && { ...space, estimated: true } } })
+  })
+  await until('every figure of an estimate is marked', async () => {
+    assert.match(await page.textContent('#largest th'), /larger ones may exist/)
+    for (const [, keys, size] of [...(await rows(page, 'prefixes')), ...(await rows(page, 'databases'))]) assert.match(keys + size, /^≈.*≈/)
+  })
+  await page.unrouteAll({ behavior: 'wait' })
+}
+
+async function databasesAreSearched(page) {
+  await split(['session:2', '\\db3:biglist', '\\db3:cart:5', '\\db12:', `long:${'x'.repeat(1000)}`])
+  await until('the new ranges are listed, although they are empty', async () => assert.equal((await ids(page)).length, 21))
+  await finds(page, ['session:2500', '\\db3:cart:7', '\\db3:a', '\\db3:biglist', '\\db2:z', '\\db12:a', '\\db0:cart:1', '\\xff\\xff', '\\\\db3:cart:7'])
+  await until('the heat map has a row for each range', async () => assert.equal(await page.getAttribute('#heat', 'height'), '21'))
+  const listed = await flotilla('range', 'ls')
+  for (const [row, { id }] of listed.entries()) {
+    await page.locator('#plot').scrollIntoViewIfNeeded()
+    const plot = await page.locator('#plot').boundingBox()
+    await page.mouse.move(plot.x + 5, plot.y + ((row + 0.5) * plot.height) / listed.length)
+    const tip = await page.locator('#tip').boundingBox()
+    assert.ok(tip.y >= plot.y && tip.y + tip.height <= plot.y + plot.height, `the tip of row ${row} is inside the map`)
+    await page.mouse.down()
+    await page.mouse.up()
+    assert.deepEqual(await ids(page), [id])
+  }
+  await page.click('#reset')
+}
+
+// Copies each snippet that this test can run, and runs it. `secrets` replaces their placeholders.
+async function snippetsConnect(page, secrets = {}) {
+  const copied = async (name) => {
+    await page.getByRole('button', { name: `Copy: ${name}` }).click()
+    const text = await page.evaluate(() => navigator.clipboard.readText())
+    return text.replace(/\b(USER|PASSWORD)\b/g, (word) => secrets[word] ?? assert.fail(`${word} in ${text}`))
+  }
+  assert.equal(await copied('Sentinels'), nodePorts.map(([, port]) => `127.0.0.1:${port}`).join(','))
+  const clients = [new Redis(await copied('URL of one node'))]
+  await choose(page, 'ioredis')
+  for (const mode of ['Sentinel mode', 'Cluster mode']) clients.push(new Function('Redis', `${await copied(mode)}; return client`)(Redis))
+  await choose(page, 'Any client')
+  for (const client of clients) {
+    await until('a client with the copied settings reads', async () => assert.equal(await client.get('team:none'), null))
+    client.disconnect()
+  }
+}
+
+async function longNamesFit(page) {
+  const name = 'W'.repeat(64)
+  const admin = new Redis({ port: Number(respPort) })
+  await until('a user is added', () => admin.acl('SETUSER', name, 'on', '>secret', '~*', '+@all'))
+  const user = new Redis({ port: Number(respPort), username: name, password: 'secret' })
+  await until('the user and the prefix show', async () => {
+    await user.set(`${'W'.repeat(60)}:1`, 'x')
+    assert.ok((await rows(page, 'users')).some(([shown]) => shown === name) && (await rows(page, 'prefixes')).some(([shown]) => shown.startsWith('WW')))
+  })
+  for (const redis of [admin, user]) redis.disconnect()
+  for (const table of ['users', 'prefixes', 'events']) {
+    assert.ok(await page.$eval(`#${table}`, ({ parentNode }) => parentNode.scrollWidth <= parentNode.clientWidth), `all columns of ${table} are in view`)
+  }
+}
+
+async function focusStaysVisible(page) {
   await page.focus('#plot')
-  await page.keyboard.press('Enter')
-  assert.equal(await page.textContent('#found'), '1 of 16 ranges')
+  for (let step = 0; step < 40 && (await page.evaluate(() => !document.activeElement.closest('header'))); step++) {
+    const covered = await page.evaluate(() => document.querySelector('header').offsetHeight - document.activeElement.getBoundingClientRect().bottom)
+    assert.ok(covered < -8, `the focus is under the header after ${step} steps`)
+    await page.keyboard.press('Shift+Tab')
+  }
+}
+
+async function aBugIsNotBlamedOnTheNode(page) {
+  isBugPlanted = true
+  await page.route('**/heat.json*', (route) => route.fulfill({ json: { rows: null } }))
+  await until('the page admits its bug', async () => assert.match(await page.textContent('#fault'), /This page has a bug/))
+  const pulse = await page.textContent('#pulse')
+  await until('it stays current', async () => assert.notEqual(await page.textContent('#pulse'), pulse))
+  assert.notEqual(await state(page), 'stale')
   await page.unrouteAll({ behavior: 'wait' })
 }
 
@@ -367,17 +464,122 @@ async function fresh(page) {
   await dataComesFirst(page)
   await forwardedWritesAreInWords(page)
   await spaceShows(page)
-  await hiddenBordersLeaveTheIds(page)
+  await databasesAreSearched(page)
+  await longNamesFit(page)
+  await focusStaysVisible(page)
+  await largestKeysAreExact(page)
+  await aBugIsNotBlamedOnTheNode(page)
 }
 
-async function unfoldInKeyOrder(page) {
-  await page.click('#fold')
-  await page.getByRole('button', { name: 'From' }).click()
+// The node has `http.login`. A viewer sees no key, and a user with a rule sees and locates the keys that it covers.
+async function login(browser) {
+  const add = async (name, ...rights) => {
+    const [{ password }] = await until(`${name} is added`, () => flotilla('user', 'add', name, '--role', 'viewer', ...rights))
+    return { username: name, password }
+  }
+  const watcher = await add('watcher')
+  const team = await add('team', '--rules', '~team:* +@all')
+  await until('a password is required', () => flotilla('user', 'set', 'default', '--rules', 'off'))
+  await split(['secret:5', 'team:5'])
+  assert.equal((await fetch(`${ORIGIN}/ui/locate.json?key=YQ`)).status, 401)
+
+  let page = await open(browser, watcher)
+  const id = await locate('secret:7')
+  await until('the heat map names ranges', async () => assert.match(await page.textContent('#keys'), /^(range \d+)+$/))
+  await until('the timeline hides the key of a split', async () => assert.match((await eventTexts(page)).join('\n'), /^split range \d+ at \(hidden\)$/m))
+  assert.doesNotMatch(await page.textContent('body'), /secret|team:/)
+  await page.fill('#search', 'secret:7')
+  await until('a key is not located', async () => assert.match(await page.textContent('#found'), /permission denied/))
+  assert.deepEqual(await ids(page), [])
+  await page.fill('#search', `${id}`)
+  assert.deepEqual(await ids(page), [id])
+  await page.focus('#plot')
+  await page.keyboard.press('Enter')
+  assert.equal(await page.textContent('#found'), '1 of 18 ranges')
+  await picture(page, 'viewer')
+  await page.close()
+
+  page = await open(browser, team)
+  await finds(page, ['team:4', 'team:7'])
+  assert.doesNotMatch(await page.textContent('body'), /secret/)
+  await snippetsConnect(page, { USER: team.username, PASSWORD: team.password })
 }
+
+// The start, the text and the end of the timeline's rows whose text matches `pattern`.
+async function eventsLike(page, pattern) {
+  return (await rows(page, 'events')).filter(([, , text]) => pattern.test(text)).map(([start, , text, end]) => ({ start, text, end }))
+}
+
+// Makes a fault, and repairs it once the banner has explained it. The timeline must get one row with its start and its end.
+async function outageIsRecorded(page, { make, repair, problem, command }) {
+  await until('the cluster is healthy', async () => assert.equal(await page.locator('#problems li').count(), 0))
+  const before = (await eventsLike(page, problem)).length
+  console.log(`do ${make}`)
+  await until(`${make}: the banner says since when, and what to do`, async () => {
+    const item = page.locator('#problems li').filter({ has: page.locator('b', { hasText: problem }) })
+    assert.match(await item.textContent({ timeout: 100 }), new RegExp(`since \\d\\d:.*${command}.*Runbook: \\w`))
+    assert.match((await eventsLike(page, problem))[0].end, /^ongoing/)
+  })
+  await until(`${make}: the command line has the same verdict`, () => healthAgrees(page))
+  await picture(page, make.replace(' ', '-'))
+  console.log(`do ${repair}`)
+  await until(`${repair}: the outage has ended`, async () => {
+    const events = await eventsLike(page, problem)
+    assert.equal(events.length, before + 1, JSON.stringify(events))
+    assert.match(events[0].end, /^ended after \d+ s/)
+  })
+}
+
+async function changesAreRecordedOnce(page) {
+  await split(['cart:5'])
+  const [left, right] = await Promise.all(['cart:4', 'cart:5'].map(locate))
+  await until('the ranges are merged', () => flotilla('range', 'merge', `${left}`, '--wait'))
+  const { id, voters } = (await flotilla('range', 'ls'))[0]
+  const [from, to] = [voters[0], [1, 2, 3, 4].find((node) => !voters.includes(node))]
+  await until('a replica is moved', () => flotilla('range', 'move-replica', `${id}`, '--from', `${from}`, '--to', `${to}`, '--wait'))
+  await choose(page, 'Changes')
+  await until('each change has one row with its result', async () => {
+    const changes = (await rows(page, 'events')).map(([, , text, end]) => `${text}: ${end.split(' ')[0]}`)
+    for (const text of [`split range ${left}`, `merge range ${right} into range ${left}`, `move range ${id} from node ${from} to node ${to}`]) {
+      assert.deepEqual(changes.filter((change) => change.startsWith(text)).map((change) => change.split(': ').at(-1)), ['done'], `${changes}`)
+    }
+    assert.ok(!changes.some((change) => /requested: (split|start)/.test(change)), `${changes}`)
+  })
+  await choose(page, 'All events')
+}
+
+// Four nodes whose links can be cut. The page is that of node 1.
+async function faults(page) {
+  await until('balancing is paused', () => flotilla('balance', 'pause'))
+  await snippetsConnect(page)
+  await changesAreRecordedOnce(page)
+  await choose(page, 'Problems')
+  const down = (id) => ({ problem: new RegExp(`^node ${id} (cannot be reached|does not answer)$`), command: `flotilla node replace ${id}` })
+  await outageIsRecorded(page, { make: 'freeze 2', repair: 'thaw 2', ...down(2) })
+  await outageIsRecorded(page, { make: 'cut 3', repair: 'heal 3', ...down(3) })
+  await outageIsRecorded(page, { make: 'kill 4', repair: 'start 4', ...down(4) })
+  const ofOthers = async () => (await eventsLike(page, /^node [234] (cannot be reached|does not answer)$/)).length
+  const before = await ofOthers()
+  await outageIsRecorded(page, { make: 'cut 1', repair: 'heal 1', problem: /^node 1 gets no response from nodes 2, 3, 4/, command: 'flotilla status' })
+  await until('the timeline has what the others saw', async () => assert.equal((await eventsLike(page, down(1).problem)).length, 1))
+  nodeIsGone = true
+  console.log('do freeze 1')
+  await until('the page says that its node hangs', async () => assert.equal(await page.textContent('#verdict'), 'No response from node 1'))
+  assert.deepEqual(await page.locator('#others a').evaluateAll((links) => links.map((link) => link.href)), [2, 3, 4].map(pageOf))
+  await picture(page, 'hangs')
+  console.log('do thaw 1')
+  await until('its pause is in the timeline', async () => {
+    assert.deepEqual((await eventsLike(page, down(1).problem)).map(({ end }) => end.split(' ')[0]), ['ended', 'ended'])
+  })
+  assert.equal(await ofOthers(), before, 'a node that was cut off or paused does not blame the others')
+  await picture(page, 'after')
+}
+
+const sortByKey = (page) => page.getByRole('button', { name: 'From' }).click()
 
 async function few(page) {
   const stop = load('50:w', 'a0:r')
-  await unfoldInKeyOrder(page)
+  await sortByKey(page)
   await until('16 ranges agree with the command line', () => rangesAgree(page, 16))
   await until('so do problems and nodes', () => healthAgrees(page))
   await until('the page says which loss is tolerated', async () => assert.match(await page.textContent('#notes'), /any one node may stop/))
@@ -444,7 +646,7 @@ async function grow() {
 }
 
 async function many(page) {
-  await unfoldInKeyOrder(page)
+  await sortByKey(page)
   const stop = load('8008:w', '2008:r')
   await until('the first ranges agree with the command line', () => rangesAgree(page, 5000, (all, count) => all.slice(0, count)))
   assert.ok((await ids(page)).length < 100, 'only rows in sight are made')
@@ -480,7 +682,8 @@ async function main() {
   const args = ['--disable-gpu', '--disable-quic', '--disable-background-networking', '--disable-component-update', '--disable-sync']
   const browser = await chromium.launch({ executablePath, args, timeout: PATIENCE })
   try {
-    await { fresh, few, many }[scene](await open(browser))
+    if (scene === 'login') await login(browser)
+    else await { fresh, few, many, faults }[scene](await open(browser))
     assert.deepEqual(complaints, [])
   } finally {
     await browser.close()

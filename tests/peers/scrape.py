@@ -29,7 +29,7 @@ def main(binary, ranges="10000"):
             lines = [line for line in fetch("/metrics")[1].splitlines() if not line.startswith("#")]
             print(f"{len(lines)} series; {next(line for line in lines if line.startswith('flotilla_ranges '))}, which hold no data\n")
             print("| path | median ms | longest | KB |\n|---|--:|--:|--:|")
-            for path in ["/metrics", "/ui/cluster.json", "/ui/ranges.json", "/ui/heat.json"]:
+            for path in ["/metrics", "/ui/status.json", "/ui/stats.json", "/ui/ranges.json", "/ui/heat.json"]:
                 times, texts = zip(*(fetch(path) for _ in range(ROUNDS)))
                 print(f"| `{path}` | {statistics.median(times):.1f} | {max(times):.1f} | {len(texts[-1]) // 1000} |")
         finally:

@@ -265,6 +265,11 @@ pub const TARGETS: &[Target] = &[
         flotilla_server::fuzzing::http_login,
         flotilla_server::fuzzing::http_login_seeds,
     ),
+    target(
+        "page_key",
+        flotilla_server::fuzzing::page_key,
+        flotilla_server::fuzzing::page_key_seeds,
+    ),
     target("json_lines", lines::lines, lines::lines_seeds),
     target(
         "gateway_call",

@@ -121,8 +121,8 @@ enum Command {
     Top(top::TopArguments),
     /// Show what fills the disks: the keys and bytes by database and by prefix, and the largest keys.
     ///
-    /// A prefix ends at a key's first `:` or `/`. Each node reads a limited amount of its data, and estimates the
-    /// rest, so it can miss a key of a few MiB. Exits with code 5 if a range could not be measured.
+    /// A prefix ends at a key's first `:` or `/`. Each node reads the start of every key that it leads, which
+    /// can take minutes. Exits with code 5 if a range could not be measured.
     Space(space::SpaceArguments),
     /// Inspect the transactions that span several ranges.
     #[command(subcommand)]

@@ -5,10 +5,10 @@
 use clap::ValueEnum;
 use comfy_table::{CellAlignment, Table, presets};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_kv::database;
 use flotilla_router::slow::{escape, escape_key};
 use flotilla_server::admin::documents::Document;
 pub(crate) use flotilla_server::admin::documents::json_bytes;
+use flotilla_server::admin::key_text::{stored_key, unescape};
 use serde_json::{Value, json};
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
@@ -108,16 +108,10 @@ impl KeyFormat {
     /// Decodes a stored key, which may begin with `\dbN:` unless the format is `Utf8` or `Hex`. Returns an error
     /// message if it is malformed.
     pub(crate) fn read_stored(self, text: &str) -> Result<Vec<u8>, String> {
-        let names_databases = matches!(self, KeyFormat::Auto | KeyFormat::Escaped);
-        let Some(rest) = text.strip_prefix("\\db").filter(|_| names_databases) else {
-            return self.read(text);
-        };
-        let parts = rest
-            .split_once(':')
-            .and_then(|(number, key)| Some((number.parse().ok()?, key)));
-        let (number, key) =
-            parts.ok_or_else(|| format!("invalid database in `{text}`: expected \\dbN:KEY"))?;
-        Ok(database::key(number, &self.read(key)?).into_owned())
+        match self {
+            KeyFormat::Auto | KeyFormat::Escaped => stored_key(text, |key| self.read(key)),
+            KeyFormat::Utf8 | KeyFormat::Hex => self.read(text),
+        }
     }
 }
 
@@ -134,32 +128,6 @@ pub(crate) fn escape_direction_marks(text: &str) -> String {
         }
     }
     escaped
-}
-
-fn unescape(text: &str) -> Result<Vec<u8>, String> {
-    let wrong = || format!("invalid backslash escape in `{text}`: expected \\xNN, \\n, \\r, \\t or \\\\");
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find('\\') {
-        bytes.extend_from_slice(&rest.as_bytes()[..at]);
-        rest = &rest[at + 1..];
-        let kind = rest.chars().next().ok_or_else(wrong)?;
-        rest = &rest[kind.len_utf8()..];
-        match kind {
-            'n' => bytes.push(b'\n'),
-            'r' => bytes.push(b'\r'),
-            't' => bytes.push(b'\t'),
-            '\\' => bytes.push(b'\\'),
-            'x' => {
-                let digits = rest.get(..2).ok_or_else(wrong)?;
-                bytes.extend(hex::decode(digits).map_err(|_| wrong())?);
-                rest = &rest[2..];
-            }
-            _ => return Err(wrong()),
-        }
-    }
-    bytes.extend_from_slice(rest.as_bytes());
-    Ok(bytes)
 }
 
 /// Returns the JSON document for a result, which is a list of `items` of the given `kind`.
@@ -262,6 +230,7 @@ pub(crate) fn remark(text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use flotilla_kv::database;
 
     #[test]
     fn escapes_survive_a_round_trip() {

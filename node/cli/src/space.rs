@@ -9,7 +9,6 @@ use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::{counted, size};
 use flotilla_server::admin::inquiry::Question;
 use flotilla_server::admin::space::{LargeKey, Size, Space, SpaceQuery};
-use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// The pause between two queries for the nodes' results.
@@ -26,6 +25,11 @@ pub(super) struct SpaceArguments {
     /// Write the prefix like `shop:`, or `\db3:` for database 3.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
+    /// Estimate the figures on a node that leads more than 512 MiB, instead of reading every key.
+    ///
+    /// This takes seconds however much data there is, but can miss large keys and small prefixes.
+    #[arg(long)]
+    quick: bool,
     /// The encoding of the prefix.
     #[arg(long, value_enum, default_value_t = KeyFormat::Auto)]
     key_format: KeyFormat,
@@ -43,9 +47,14 @@ pub(super) fn run(arguments: &SpaceArguments, format: Format) -> Result<(), Fail
         let message = format!("cannot measure `{prefix}`: the keys of database 0 have no common prefix");
         return Err(Failure::new(Code::Usage, message).hint("omit --prefix, and read the row of database 0"));
     }
-    let started = Instant::now();
+    let query = SpaceQuery {
+        within,
+        max_age_ms: None,
+        is_exact: !arguments.quick,
+        with_keys: true,
+    };
     let mut space = with_client(&arguments.connection, async |client| {
-        measure(client, &within, started, format).await
+        measure(client, &query, format).await
     })?;
     if format == Format::Table {
         space.prefixes.truncate(LISTED_PREFIXES);
@@ -54,7 +63,7 @@ pub(super) fn run(arguments: &SpaceArguments, format: Format) -> Result<(), Fail
     if space.measured_ranges > 0 {
         output::print(&render(&space, format));
     }
-    if space.measured_ranges == space.ranges && space.ranges > 0 {
+    if space.is_complete() {
         return Ok(());
     }
     let message = format!(
@@ -67,23 +76,31 @@ pub(super) fn run(arguments: &SpaceArguments, format: Format) -> Result<(), Fail
     Err(Failure::new(Code::NotHealthy, message).hint(hint))
 }
 
-/// Waits until each node that responds has a result that it began after `started`, and returns their sum.
-async fn measure(client: &Client, within: &[u8], started: Instant, format: Format) -> Result<Space, Failure> {
+/// Waits until each node that responds has a result that it began after this call, and returns their sum.
+async fn measure(client: &Client, query: &SpaceQuery, format: Format) -> Result<Space, Failure> {
+    let started = Instant::now();
     let mut reported = started;
     loop {
-        let query = SpaceQuery {
-            within: within.to_vec(),
+        let recent = SpaceQuery {
             max_age_ms: Some(started.elapsed().as_millis() as u64),
-            with_keys: true,
+            ..query.clone()
         };
-        let told = inquire::through::<Option<Space>>(client, &Question::Space { query }).await?;
+        let told = inquire::through::<Option<Space>>(client, &Question::Space { query: recent }).await?;
         let measuring = told.values().flatten().filter(|space| space.is_none()).count();
         if measuring == 0 {
             return Ok(Space::sum(told.values().flatten().flatten()));
         }
         if reported.elapsed() >= PROGRESS_INTERVAL && format != Format::Json {
             reported = Instant::now();
-            output::remark(&format!("still measuring on {}", counted(measuring, "node")));
+            let hint = if query.is_exact {
+                " (--quick estimates instead)"
+            } else {
+                ""
+            };
+            output::remark(&format!(
+                "still measuring on {}{hint}",
+                counted(measuring, "node")
+            ));
         }
         // pace: The nodes measure in the background, and only respond to queries.
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -92,7 +109,7 @@ async fn measure(client: &Client, within: &[u8], started: Instant, format: Forma
 
 fn render(space: &Space, format: Format) -> String {
     if format == Format::Json {
-        return json_list("SpaceReport", vec![item(space)]);
+        return json_list("SpaceReport", vec![space.document()]);
     }
     let total = space.total();
     let summary = format!(
@@ -121,6 +138,10 @@ fn render(space: &Space, format: Format) -> String {
             total,
         ));
         parts.push(largest(&space.largest));
+    }
+    if space.is_estimate {
+        parts
+            .push("all figures except the sizes of keys are estimates, and larger keys may exist".to_owned());
     }
     parts.join("\n\n")
 }
@@ -163,22 +184,6 @@ fn largest(keys: &[LargeKey]) -> String {
     table(&columns, keys.iter().map(cells).collect())
 }
 
-fn item(space: &Space) -> Value {
-    let database =
-        |(number, size): (&u16, &Size)| json!({ "database": number, "keys": size.keys, "bytes": size.bytes });
-    let prefix = |(prefix, size): &(Vec<u8>, Size)| json!({ "prefix": KeyFormat::Escaped.show_stored(prefix), "keys": size.keys, "bytes": size.bytes });
-    let key = |key: &LargeKey| json!({ "key": key.key, "type": key.kind, "bytes": key.bytes, "elements": key.elements });
-    json!({
-        "keys": space.total().keys,
-        "bytes": space.total().bytes,
-        "estimated": space.is_estimate,
-        "keysHidden": space.hides_keys,
-        "databases": space.databases.iter().map(database).collect::<Value>(),
-        "prefixes": space.prefixes.iter().map(prefix).collect::<Value>(),
-        "largestKeys": space.largest.iter().map(key).collect::<Value>(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,6 +202,7 @@ mod tests {
             lines.any(|line| line.starts_with(start) && line.ends_with(end))
         };
         assert!(text.starts_with("about 5 keys with 4"), "{text}");
+        assert!(text.ends_with("larger keys may exist"), "{text}");
         assert!(
             has_row("75.0%", "cart:") && has_row("25.0%", "(other keys)"),
             "{text}"

@@ -8,6 +8,7 @@
 mod facts;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod problem;
 mod progress;
 #[cfg(test)]
 mod properties;
@@ -23,6 +24,7 @@ pub use facts::{
     Facts, Impairment, LedRanges, NodeFacts, NodeReport, RangeHomes, ReplicaState, Replicas, Response,
 };
 pub use facts::{impairment, zone_of};
+pub use problem::{Cause, Problem};
 pub use progress::Progress;
 pub use range::{RangeHealth, Service};
 pub use verdict::{Counts, TROUBLES};

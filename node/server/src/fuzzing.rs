@@ -14,5 +14,5 @@ pub use access::{access_exchange, access_exchange_seeds, access_request, access_
 pub use border::{hidden_border, hidden_border_seeds};
 pub use catch_up::{catch_up, catch_up_seeds};
 pub use heartbeat::{heartbeat, heartbeat_seeds};
-pub use http::{http_login, http_login_seeds};
+pub use http::{http_login, http_login_seeds, page_key, page_key_seeds};
 pub use spans::{span, span_seeds};

@@ -60,8 +60,8 @@ fn a_backup_is_reported_across_a_restart_until_it_is_forgotten() {
         (node.metric(SUCCESS) - time).abs() < 0.0005
     });
     assert_eq!(node.metric("flotilla_backup_expected_interval_seconds"), 0.001);
-    let (_, page) = get(node.http_port, "/ui/cluster.json").unwrap();
-    assert!(page.contains("is late") && page.contains("last backup"), "{page}");
+    let (_, page) = get(node.http_port, "/ui/status.json").unwrap();
+    assert!(page.contains("is late") && page.contains("verifiedMs"), "{page}");
 
     let unknown = ask(cluster.dir.path(), node, &["backup", "forget", "s3://other"]);
     assert_eq!(unknown.status.code(), Some(3));
@@ -150,7 +150,7 @@ fn the_last_backup_is_the_newest_one_that_can_be_restored() {
     wait_until("the metrics show the faults and the older backup", || {
         node.metric("flotilla_backup_fault") == 2.0 && (node.metric(SUCCESS) * 1000.0).round() == first as f64
     });
-    let (_, page) = get(node.http_port, "/ui/cluster.json").unwrap();
+    let (_, page) = get(node.http_port, "/ui/status.json").unwrap();
     assert!(page.contains("are damaged or missing"), "{page}");
 
     let (third, faults) = create();

@@ -171,7 +171,10 @@ fn use_http(node: &Node, texts: &mut Texts) -> Vec<String> {
         "/metrics",
         "/readyz?verbose",
         "/ui/status.json",
-        "/ui/cluster.json",
+        "/ui/nodes.json",
+        "/ui/stats.json",
+        "/ui/connection.json",
+        "/ui/timeline.json",
         "/ui/ranges.json",
         "/ui/requests.json",
     ];

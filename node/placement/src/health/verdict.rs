@@ -8,6 +8,7 @@
 mod summary;
 
 use super::facts::{Facts, META, RangeHomes, Replicas, group_by};
+use super::problem::Problem;
 use super::range::{RangeHealth, Service};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +36,8 @@ pub struct Verdict {
     /// The health report from which this verdict was computed.
     pub facts: Facts,
     /// The reasons why the cluster is not healthy, the worst first.
+    pub findings: Vec<Problem>,
+    /// The texts of `findings`.
     pub problems: Vec<String>,
     /// Conditions that an operator has requested or that resolve by themselves, such as a drain or a join.
     pub notes: Vec<String>,
@@ -114,7 +117,12 @@ pub fn judge(facts: Facts) -> Verdict {
     verdict.facts = facts;
     verdict.summarize();
     verdict.zones = verdict.weigh_zones();
-    verdict.problems = summary::problems(&verdict);
+    verdict.findings = summary::problems(&verdict);
+    verdict.problems = verdict
+        .findings
+        .iter()
+        .map(|problem| problem.text.clone())
+        .collect();
     verdict.notes = summary::notes(&verdict);
     verdict
 }
@@ -166,6 +174,13 @@ impl Verdict {
     /// Returns `true` if nothing is wrong and nothing is unknown.
     pub fn is_healthy(&self) -> bool {
         self.problems.is_empty()
+    }
+
+    /// Returns `true` if the node that collected the health report reaches no majority of the nodes, so that it
+    /// cannot distinguish an outage of the cluster from its own isolation.
+    pub fn is_isolated(&self) -> bool {
+        let (reached, members) = self.live_nodes();
+        2 * reached <= members && self.counts().no_majority > 0
     }
 
     /// Returns `true` if every range serves now, and is certain to serve without `node`.

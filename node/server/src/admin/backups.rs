@@ -64,14 +64,6 @@ fn late_verification(state: &BackupState, now: u64) -> Option<String> {
     ))
 }
 
-/// Returns a phrase such as `verified 5h ago`.
-pub(super) fn verification(state: &BackupState, now: u64) -> String {
-    match state.verified_ms {
-        Some(time) => format!("verified {} ago", age(time, now)),
-        None => "never verified".to_owned(),
-    }
-}
-
 fn describe(fault: BackupFault, repository: &str) -> String {
     match fault {
         BackupFault::Unreachable => format!("the backup repository {repository} is gone or cannot be read"),

@@ -7,7 +7,7 @@ use crate::cluster::route_repair;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{Failed, NodeList, NodeRecord, NodeState, Settings};
 use flotilla_placement::health::{
-    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
+    Cause, Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
 };
 use flotilla_placement::pace::health_pause;
 use flotilla_range::time::wall_clock;
@@ -50,11 +50,17 @@ impl Overview {
             let listed = list();
             (collect(listed.clone()).await, listed)
         };
+        // Two problems are checked again even if the time is up. All nodes seem silent if this process was paused
+        // during the collection. A link seems cut if a node has failed between the reports of two others.
+        let mut findings = verdict.findings.iter();
+        let mut is_doubtful =
+            findings.any(|problem| matches!(problem.cause, Cause::Isolated(_) | Cause::CutLink(..)));
         while confirm
             && !verdict.is_healthy()
             && verdict.problems != previous.problems
-            && begun.elapsed() < CONFIRM_WITHIN + health_pause(&verdict) / 10
+            && (is_doubtful || begun.elapsed() < CONFIRM_WITHIN + health_pause(&verdict) / 10)
         {
+            is_doubtful = false;
             // pace: An election or a leadership transfer normally completes within this pause.
             tokio::time::sleep(CONFIRM_PAUSE).await;
             // All nodes repeat their background collections after a failure. They share the reports that were
@@ -66,6 +72,7 @@ impl Overview {
         }
         unreported(&verdict).for_each(|group| self.view.miss(group));
         let verdict = Arc::new(verdict);
+        self.record_outages(&verdict, confirm);
         self.monitor
             .publish(begun, &verdict, self.started.elapsed(), self.excluded_nodes());
         verdict

@@ -83,6 +83,10 @@ pub enum Question {
     Commands,
     /// Requests the events that the node knows from the time `since_ms` on, as `Vec<TimelineEntry>`.
     Timeline { since_ms: u64 },
+    /// Requests the outages that the node knows and that lasted until `since_ms` or later, as `Vec<Outage>`.
+    Outages { since_ms: u64 },
+    /// Requests the addresses of the node's Redis ports without TLS and with TLS, as `[Option<String>; 2]`.
+    ClientAddresses,
     /// Requests the node's `NodeView`.
     View { query: ViewQuery },
     /// Requests the key that divides the load of a range that the node leads, as `Result<Vec<u8>, Rejection>`. The
@@ -123,6 +127,8 @@ impl Question {
             | Question::Space { .. }
             | Question::Commands
             | Question::Timeline { .. }
+            | Question::Outages { .. }
+            | Question::ClientAddresses
             | Question::NodeAccess => (Right::Inspect, "inspect the cluster"),
         }
     }
@@ -290,6 +296,8 @@ impl Overview {
             Question::Space { query } => encode(&self.measured_space(query)),
             Question::Commands => encode(&self.history.lock().commands.rates()),
             Question::Timeline { since_ms } => encode(&self.timeline.since(*since_ms)),
+            Question::Outages { since_ms } => encode(&self.timeline.outages_since(*since_ms)),
+            Question::ClientAddresses => encode(&super::connection::client_addresses(&self.options)),
             Question::NodeKeys => encode(&node_keys(&self.transport)),
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),

@@ -1,38 +1,23 @@
-//! Builds the JSON documents of the status page.
+//! Builds the JSON that only the status page needs, and decides which keys its visitor may see. The page also
+//! fetches the documents of the command line (`documents.rs`).
 //!
-//! The meta group is needed only for the list of completed operations, so the page works without it.
+//! Nothing here needs the meta group, so the page works without a majority.
 //! Iterating over thousands of ranges takes milliseconds, so that work runs off the gateways' thread.
 
-use super::feeds::FeedSummary;
+use super::Overview;
 use super::heat::{border_text, rounded};
-use super::inquiry::{Question, Responses};
-use super::space::{Size, Space, SpaceQuery};
-use super::stats::Stats;
-use super::warnings::warnings;
-use super::{Overview, backups};
-use crate::cluster::ANSWER_TIMEOUT;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use super::inquiry::Question;
+use super::space::{Space, SpaceQuery};
 use flotilla_access::{KeyNames, User};
-use flotilla_client::internal::protocol::NodeRow;
 use flotilla_config::options::ClientCertificates;
-use flotilla_gateway::native::Admin;
+use flotilla_meta::NodeState;
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_meta::{BackupState, NodeState, Operation, OperationKind, OperationState};
 use flotilla_placement::health::{TROUBLES, Verdict};
-use flotilla_range::time::wall_clock;
-use flotilla_router::slow::escape_key;
 use multiraft::NodeId;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
-
-/// The number of finished operations that the page shows.
-const ENDED: usize = 20;
-/// The maximum number of leader transfers among the finished operations on the page. Transfers are so
-/// frequent that they would hide everything else.
-const ENDED_TRANSFERS: usize = 3;
 
 /// The client's identity, which decides the keys that it sees. `gateway/http/login.rs` adds it to requests.
 #[derive(Clone, Debug)]
@@ -44,55 +29,6 @@ pub(crate) enum Visitor {
 }
 
 impl Overview {
-    /// Returns the nodes, the health and the operations of the cluster.
-    pub(crate) async fn cluster_json(self: Arc<Self>) -> Option<String> {
-        let (told, operations, verdict) = tokio::join!(
-            self.ask_all(&Question::Stats),
-            self.operations(),
-            self.monitor.recent()
-        );
-        let write = move || self.cluster_of(&told, &operations, &verdict).to_string();
-        tokio::task::spawn_blocking(write).await.ok()
-    }
-
-    fn cluster_of(&self, told: &Responses<Stats>, operations: &[Operation], verdict: &Verdict) -> Value {
-        let now = wall_clock();
-        let last_backups = self.backups.borrow().clone();
-        let of_backups = backups::warnings(last_backups.as_deref().unwrap_or_default(), now).collect();
-        let node = |node: NodeRow| {
-            let facts = verdict.facts.nodes.get(&node.id);
-            let stats = told.get(&node.id).and_then(|stats| stats.clone().ok());
-            json!({
-                "id": node.id,
-                "address": node.address,
-                "http": facts.map(|facts| &facts.http),
-                "live": facts.map_or(node.live, |_| verdict.facts.report(node.id).is_some()),
-                "mayStop": verdict.may_stop(node.id),
-                "replacedInSeconds": facts.and_then(|facts| facts.replaced_in_seconds),
-                "member": self.state_of(NodeId(node.id)).map(|state| state.to_string()),
-                "labels": node.labels.into_iter().collect::<BTreeMap<_, _>>(),
-                "replicas": node.replicas,
-                "leads": node.leads,
-                "stats": stats.map(|stats| stats.judged(node.id, verdict)),
-            })
-        };
-        json!({
-            "clusterId": self.cluster,
-            "node": self.node.0,
-            "now": now,
-            "healthy": verdict.is_healthy(),
-            "problems": ([verdict.problems.clone(), warnings(told, now), of_backups].concat()),
-            "notes": verdict.notes,
-            "replicas": verdict.replicas_text(),
-            "zones": verdict.zones_text(),
-            "backups": last_backups.map(|all| backup_notes(&all, now)).unwrap_or_default(),
-            "feeds": FeedSummary::of(told).text(now).map(|text| format!("feeds: {text}")),
-            "ranges": verdict.counts(),
-            "nodes": self.nodes().into_iter().map(node).collect::<Vec<_>>(),
-            "operations": operations.iter().map(operation).collect::<Vec<_>>(),
-        })
-    }
-
     /// Returns the table of ranges.
     pub(crate) async fn ranges_json(self: Arc<Self>, visitor: Visitor) -> Option<String> {
         let names = self.key_names(&visitor);
@@ -149,7 +85,7 @@ impl Overview {
 
     /// Returns the keys whose names the page may show. A visitor without a login has the rights of a Redis
     /// connection without one from the same address.
-    pub(super) fn key_names(&self, visitor: &Visitor) -> KeyNames {
+    pub(crate) fn key_names(&self, visitor: &Visitor) -> KeyNames {
         let listen = &self.options.listen;
         let needs_certificate = self.options.resp.tls_clients == ClientCertificates::Required;
         let can_connect = listen.resp.is_some() || (listen.resp_tls.is_some() && !needs_certificate);
@@ -167,83 +103,53 @@ impl Overview {
         }
     }
 
-    /// Returns the sizes of the keys that have the stored prefix `within`. The field `space` is null while a
-    /// node is still measuring.
-    pub(crate) async fn space_json(self: Arc<Self>, within: Vec<u8>, visitor: Visitor) -> Value {
-        let with_keys = self.key_names(&visitor).shows_all();
-        let query = SpaceQuery {
-            // The size of a prefix would reveal whether its keys exist.
-            within: if with_keys { within } else { Vec::new() },
-            max_age_ms: None,
-            with_keys,
-        };
-        let responses = self.ask_all::<Option<Space>>(&Question::Space { query }).await;
-        if responses.values().flatten().any(Option::is_none) {
-            return json!({ "space": null });
+    /// Returns the Redis addresses of all nodes, and the settings of this node that clients must match.
+    pub(crate) async fn connection_json(self: Arc<Self>) -> Value {
+        let options = &self.options;
+        let responses = self
+            .ask_all::<[Option<String>; 2]>(&Question::ClientAddresses)
+            .await;
+        let mut plain = Vec::new();
+        let mut tls = Vec::new();
+        for member in self.members() {
+            // A client's settings must also list the nodes that are down. The meta group knows one port of
+            // each, which presumably is of the same kind as this node's first one.
+            let listed = Some(member.addresses.resp).filter(|address| !address.is_empty());
+            let [own_plain, own_tls] = match responses.get(&member.node.0) {
+                Some(Ok(addresses)) => addresses.clone(),
+                _ if options.listen.resp.is_some() => [listed, None],
+                _ => [None, listed],
+            };
+            plain.extend(own_plain);
+            tls.extend(own_tls);
         }
-        let space = Space::sum(responses.values().flatten().flatten());
-        let database =
-            |(number, size): (&u16, &Size)| json!({ "name": number, "keys": size.keys, "bytes": size.bytes });
-        let prefix = |(prefix, size): &(Vec<u8>, Size)| {
-            let id = URL_SAFE_NO_PAD.encode(prefix);
-            json!({ "name": escape_key(prefix), "id": id, "keys": size.keys, "bytes": size.bytes })
-        };
-        json!({ "space": {
-            "ageMs": space.age_ms,
-            "ranges": space.ranges,
-            "measuredRanges": space.measured_ranges,
-            "isEstimate": space.is_estimate,
-            "hidesKeys": space.hides_keys,
-            "total": space.total(),
-            "databases": space.databases.iter().map(database).collect::<Value>(),
-            "prefixes": space.prefixes.iter().map(prefix).collect::<Value>(),
-            "unlisted": space.unlisted(),
-            "largest": space.largest,
-        } })
+        let port = options.listen.resp.or(options.listen.resp_tls);
+        let is_local = port.is_some_and(|address| address.ip().is_loopback());
+        json!({
+            "addresses": plain,
+            "tlsAddresses": tls,
+            "service": options.resp.services.first(),
+            "servesClusterClients": options.resp.cluster,
+            "needsPassword": self.guard.policy().without_login(is_local).is_none(),
+            "needsCertificate": options.resp.tls_clients == ClientCertificates::Required,
+        })
+    }
+
+    /// Returns the sizes of the keys that `query` selects. The field `space` is null while a node is still measuring.
+    pub(crate) async fn space_json(self: Arc<Self>, mut query: SpaceQuery, visitor: Visitor) -> Value {
+        query.with_keys = self.key_names(&visitor).shows_all();
+        if !query.with_keys {
+            // The size of a prefix would reveal whether its keys exist.
+            query.within.clear();
+        }
+        let responses = self.ask_all::<Option<Space>>(&Question::Space { query }).await;
+        let is_measuring = responses.values().flatten().any(Option::is_none);
+        let space = (!is_measuring).then(|| Space::sum(responses.values().flatten().flatten()).document());
+        json!({ "space": space })
     }
 
     pub(super) fn state_of(&self, node: NodeId) -> Option<NodeState> {
         self.node_list.borrow().state_of(node)
-    }
-
-    /// Returns the running and recently finished operations. If the meta group does not respond, returns
-    /// those that were last known to be running.
-    async fn operations(&self) -> Vec<Operation> {
-        let Ok(Ok(mut all)) = tokio::time::timeout(ANSWER_TIMEOUT, self.meta.operations()).await else {
-            let placement = self.placement.borrow();
-            return placement
-                .iter()
-                .flat_map(|placement| placement.running.clone())
-                .collect();
-        };
-        let mut transfers = 0;
-        all.retain(|operation| {
-            let has_ended = operation.state != OperationState::Running;
-            let is_counted = has_ended && operation.planned.kind == OperationKind::TransferLeader;
-            transfers += usize::from(is_counted);
-            !is_counted || transfers <= ENDED_TRANSFERS
-        });
-        let running = all
-            .iter()
-            .filter(|operation| operation.state == OperationState::Running);
-        all.truncate(running.count() + ENDED);
-        all
-    }
-}
-
-fn backup_notes(all: &[BackupState], now: u64) -> Vec<String> {
-    match all {
-        [] => vec!["no backup is recorded".to_owned()],
-        _ => all
-            .iter()
-            .map(|backup| {
-                let verification = backups::verification(backup, now);
-                format!(
-                    "last backup {}, {verification}",
-                    backups::summary(&backup.last, now)
-                )
-            })
-            .collect(),
     }
 }
 
@@ -255,20 +161,4 @@ fn replicas(verdict: &Verdict, id: u64) -> Vec<Value> {
     states
         .map(|(node, state)| json!({ "node": node, "votes": range.votes(*node), "state": state }))
         .collect()
-}
-
-fn operation(operation: &Operation) -> Value {
-    let planned = &operation.planned;
-    json!({
-        "id": operation.id,
-        "kind": planned.kind.to_string(),
-        "range": planned.group.0,
-        "node": planned.node.0,
-        "state": operation.state.to_string(),
-        "step": operation.step_text(),
-        "reason": planned.reason,
-        "inputs": planned.inputs,
-        "begun": operation.begun,
-        "changed": operation.changed,
-    })
 }

@@ -1,9 +1,13 @@
 //! Finds out what fills the disks, for `flotilla space` and the status page.
 //!
-//! Each node measures the ranges that it leads (`estimate.rs`), and the caller adds up the reports (`report.rs`). The
-//! measurement reads the store directly (`stored.rs`), so it does not count as load and occupies no worker. It can
-//! outlast a query. A query therefore only starts it, and a later query gets the result. A node runs one measurement
-//! at a time, and only on demand.
+//! Each node measures the ranges that it leads, and the caller adds up the reports (`report.rs`). The measurement reads
+//! the store directly (`stored.rs`), so it does not count as load and occupies no worker. It can outlast a query. A
+//! query therefore only starts it, and a later query gets the result. A node runs one measurement at a time, and only
+//! on demand.
+//!
+//! The row of a key starts with its size before compression, so an exact measurement reads that start of every key,
+//! but neither long values nor the elements of large collections. Only this finds the largest keys for certain. Unless
+//! a query demands it, a node with much data estimates instead (`estimate.rs`).
 
 mod estimate;
 mod report;
@@ -23,7 +27,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The number of bytes that one measurement reads on a node.
+/// The size in bytes up to which a node's ranges are measured exactly although the query would accept an estimate.
+const EXACT_BYTES_MAX: u64 = 512 << 20;
+/// The presumed size in bytes of a range that is still counting its keys.
+const UNKNOWN_RANGE_BYTES: u64 = 16 << 20;
+/// The number of bytes that an estimate reads on a node.
 const BUDGET_BYTES: usize = 64 << 20;
 /// The least budget of a range, in bytes.
 const RANGE_BUDGET_BYTES_MIN: usize = 32 << 10;
@@ -33,7 +41,7 @@ const RESULTS_MAX: usize = 8;
 const REUSE_MIN: Duration = Duration::from_secs(10);
 /// The page reuses a result for this many times as long as it took, which limits the cost of an open page.
 const REUSE_FACTOR: u32 = 200;
-/// The factor that applies instead once the node leads other ranges, because the sum of all nodes is then wrong.
+/// The factor that applies instead once the node leads other ranges, or their size has changed by a tenth.
 const OUTDATED_REUSE_FACTOR: u32 = 10;
 
 /// The parameters of a query for a node's [`Space`].
@@ -45,6 +53,8 @@ pub struct SpaceQuery {
     /// The greatest age of an acceptable result. With `None`, the node returns its latest result, and decides itself
     /// when to measure again.
     pub max_age_ms: Option<u64>,
+    /// Whether the node must read every key, however long that takes.
+    pub is_exact: bool,
     /// Whether the result names prefixes and keys.
     pub with_keys: bool,
 }
@@ -64,20 +74,31 @@ struct Measurement {
     within: Vec<u8>,
     begun: Instant,
     took: Duration,
-    /// The ranges that were measured.
-    ranges: Vec<GroupId>,
+    /// The ranges that the node led when the measurement began.
+    led: LedRanges,
     space: Space,
 }
 
+/// The ranges that a node leads at one moment.
+#[derive(Clone)]
+struct LedRanges {
+    /// The ID and the generation of each range, in ascending order. A split or a merge changes the generation.
+    ranges: Vec<(GroupId, u64)>,
+    /// The size of all these ranges, in bytes.
+    bytes: u64,
+}
+
 impl Measurement {
-    /// Returns `true` if this result is recent enough for `query`, given that the node now leads `led`.
-    fn is_recent(&self, query: &SpaceQuery, led: &[GroupId]) -> bool {
+    /// Returns `true` if this result is good enough for `query`, given that the node now leads `led`.
+    fn suffices(&self, query: &SpaceQuery, led: &LedRanges) -> bool {
+        let is_unchanged =
+            self.led.ranges == led.ranges && self.led.bytes.abs_diff(led.bytes) <= self.led.bytes / 10;
         let max_age = match query.max_age_ms {
             Some(milliseconds) => Duration::from_millis(milliseconds),
-            None if self.ranges == led => (self.took * REUSE_FACTOR).max(REUSE_MIN),
+            None if is_unchanged => (self.took * REUSE_FACTOR).max(REUSE_MIN),
             None => self.took * OUTDATED_REUSE_FACTOR,
         };
-        self.begun.elapsed() <= max_age
+        self.begun.elapsed() <= max_age && !(query.is_exact && self.space.is_estimate)
     }
 }
 
@@ -93,23 +114,24 @@ fn range_budget(bytes: u64, all_bytes: u64, count: usize) -> usize {
 impl Overview {
     /// Returns the result for `query`, or `None` if there is none yet. Starts a measurement if one is due.
     pub(super) fn measured_space(self: &Arc<Self>, query: &SpaceQuery) -> Option<Space> {
-        let mut led = self.view.led_here();
-        led.retain(|group| *group != GroupId::META);
+        let led = self.led_ranges();
         let mut state = self.measurements.0.lock();
         let latest = state.results.iter().find(|result| result.within == query.within);
-        let is_recent = latest.is_some_and(|latest| latest.is_recent(query, &led));
+        let suffices = latest.is_some_and(|latest| latest.suffices(query, &led));
         let space = latest
-            .filter(|_| is_recent || query.max_age_ms.is_none())
+            .filter(|_| suffices || query.max_age_ms.is_none())
             .map(|latest| Space {
                 age_ms: latest.begun.elapsed().as_millis() as u64,
+                // With a maximum age, all nodes have measured at about the same time, so their results fit together.
+                is_outdated: query.max_age_ms.is_none() && latest.led.ranges != led.ranges,
                 ..latest.space.clone()
             });
-        if !is_recent && !state.is_running {
+        if !suffices && !state.is_running {
             state.is_running = true;
             let this = self.clone();
-            let within = query.within.clone();
+            let query = query.clone();
             self.runtime
-                .spawn_blocking(move || this.measure_and_keep(within, &led));
+                .spawn_blocking(move || this.measure_and_keep(query, led));
         }
         if query.with_keys {
             space
@@ -118,62 +140,123 @@ impl Overview {
         }
     }
 
-    fn measure_and_keep(&self, within: Vec<u8>, led: &[GroupId]) {
+    fn led_ranges(&self) -> LedRanges {
+        let loads = self.loads.rates();
+        let led = self
+            .view
+            .led_here()
+            .into_iter()
+            .filter(|group| *group != GroupId::META);
+        let mut ranges: Vec<(GroupId, u64)> = led
+            .filter_map(|group| Some((group, self.view.of(group)?.generation)))
+            .collect();
+        ranges.sort_unstable();
+        let bytes = ranges
+            .iter()
+            .filter_map(|(group, _)| loads.get(group)?.bytes)
+            .sum();
+        LedRanges { ranges, bytes }
+    }
+
+    fn measure_and_keep(&self, query: SpaceQuery, led: LedRanges) {
         let begun = Instant::now();
-        let (ranges, space) = self.measure_ranges(&within, led);
+        let groups: Vec<GroupId> = led.ranges.iter().map(|(group, _)| *group).collect();
+        let space = self.measure_ranges(&query, &groups);
         let mut state = self.measurements.0.lock();
         state.is_running = false;
-        state.results.retain(|result| result.within != within);
+        state.results.retain(|result| result.within != query.within);
         if state.results.len() == RESULTS_MAX {
             state.results.pop_front();
         }
         state.results.push_back(Measurement {
-            within,
+            within: query.within,
             begun,
             took: begun.elapsed(),
-            ranges,
+            led,
             space,
         });
     }
 
-    /// Measures the keys with the prefix `within` in the `led` ranges. Returns the ranges for which that has
-    /// succeeded, and the report.
-    fn measure_ranges(&self, within: &[u8], led: &[GroupId]) -> (Vec<GroupId>, Space) {
+    /// Measures the keys that `query` selects in the `led` ranges.
+    fn measure_ranges(&self, query: &SpaceQuery, led: &[GroupId]) -> Space {
+        let within = &query.within[..];
         let end = prefix_end(within);
         let wanted = Span {
             start: within,
             end: end.as_deref(),
         };
         let loads = self.loads.rates();
-        let bytes_of = |group: GroupId| loads.get(&group).and_then(|load| load.bytes);
+        let bytes_of = |group: GroupId| {
+            loads
+                .get(&group)
+                .and_then(|load| load.bytes)
+                .unwrap_or(UNKNOWN_RANGE_BYTES)
+        };
         let has_data = |group: &GroupId| {
             let is_wanted = self
                 .view
                 .of(*group)
                 .is_some_and(|range| range.span().overlap(wanted).is_some());
-            is_wanted && bytes_of(*group) != Some(0)
+            is_wanted && bytes_of(*group) > 0
         };
         let with_data: Vec<GroupId> = led.iter().copied().filter(has_data).collect();
-        let all_bytes: u64 = with_data.iter().filter_map(|group| bytes_of(*group)).sum();
+        let all_bytes: u64 = with_data.iter().map(|group| bytes_of(*group)).sum();
+        let is_exact = query.is_exact || all_bytes <= EXACT_BYTES_MAX;
         let mut sums = Sums::new(within);
-        let mut measured = Vec::new();
+        let mut measured_ranges = 0;
         for &group in led.iter().take_while(|_| !self.health.is_stopping()) {
             let Some(range) = self.view.of(group) else {
                 continue;
             };
-            let budget = range_budget(bytes_of(group).unwrap_or(0), all_bytes, with_data.len());
+            let budget = if is_exact {
+                usize::MAX
+            } else {
+                range_budget(bytes_of(group), all_bytes, with_data.len())
+            };
             let is_measured = range.span().overlap(wanted).is_none_or(|scope| {
                 // A node that stops must be the only owner of its store, so only the probe is kept.
                 let rows = self.store.upgrade().and_then(|store| store.probe(group));
                 rows.is_some_and(|rows| measure(&rows, range.span(), scope, budget, &mut sums).is_ok())
             });
-            measured.extend(is_measured.then_some(group));
+            measured_ranges += u64::from(is_measured);
         }
-        let space = Space {
+        Space {
             ranges: self.view.routes().descriptors().count() as u64,
-            measured_ranges: measured.len() as u64,
+            measured_ranges,
             ..sums.finish()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_is_replaced_early_after_a_split_or_a_flush_and_if_it_must_be_exact() {
+        let led = |generation, bytes| LedRanges {
+            ranges: vec![(GroupId(2), generation)],
+            bytes,
         };
-        (measured, space)
+        let estimate = Measurement {
+            within: Vec::new(),
+            begun: Instant::now().checked_sub(Duration::from_secs(2)).unwrap(),
+            took: Duration::from_millis(100),
+            led: led(1, 1000),
+            space: Space {
+                is_estimate: true,
+                ..Space::default()
+            },
+        };
+        let any = SpaceQuery::default();
+        assert!(estimate.suffices(&any, &led(1, 1050)));
+        assert!(!estimate.suffices(&any, &led(2, 1000)) && !estimate.suffices(&any, &led(1, 0)));
+        assert!(!estimate.suffices(
+            &SpaceQuery {
+                is_exact: true,
+                ..any
+            },
+            &led(1, 1000)
+        ));
     }
 }

@@ -1,20 +1,32 @@
-//! The recent restarts, elections and administrative changes of the cluster, for the status page.
+//! The recent outages, restarts, elections and changes of the cluster, for the status page.
 //!
-//! Each node records what it observes, and periodically copies the entries of the other nodes. Entries never change,
-//! so a copy is a union of sets. The timeline therefore needs no majority, and survives as long as any node keeps
-//! running. It is kept only in memory.
+//! Each node records what it observes, and periodically copies the entries and the outages (`outages.rs`) of the other
+//! nodes. Entries never change, so a copy is a union of sets. The timeline therefore needs no majority, and survives
+//! as long as any node keeps running. It is kept only in memory. Splits, merges and moves are not observed, because
+//! the meta group records them with their results (`operations.rs`).
+
+mod event;
+mod operations;
+mod outages;
 
 use super::Overview;
+use super::heat::border_text;
 use super::inquiry::Question;
-use flotilla_access::{Event, EventKind, EventSink};
+use crate::cluster::ANSWER_TIMEOUT;
+use event::{TimelineEvent, Topic};
+use flotilla_access::{Event, EventKind, EventSink, KeyNames};
 use flotilla_meta::NodeState;
+use flotilla_placement::health::Verdict;
 use flotilla_placement::words::named;
 use flotilla_range::leaders::Changes;
 use flotilla_range::time::{every, wall_clock};
 use multiraft::{GroupId, NodeId};
+use operations::{KnownOperations, is_operation_request};
+use outages::{Outage, Outages};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,19 +45,8 @@ const FIRST_COPY_INTERVAL: Duration = Duration::from_millis(500);
 const LATEST_MS: u64 = 60_000;
 /// The number of copies after which a node copies all entries again, in case it was cut off for a while.
 const COPIES_PER_FULL_COPY: u64 = 40;
-
-/// The subject of an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Topic {
-    /// A node has started, has become unreachable, or has a new membership state.
-    Node,
-    /// Ranges have lost their leader, or have a new one.
-    Election,
-    /// A user has made an administrative request. The topics of later versions are listed here too.
-    #[serde(other)]
-    Change,
-}
+/// The time after its start for which a node that is not ready records no outages, because its links are not up yet.
+const CONNECTING: Duration = Duration::from_secs(10);
 
 /// One observation of one node. Entries are ordered by their time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,10 +58,12 @@ pub(super) struct TimelineEntry {
     text: String,
 }
 
-/// The entries that one node knows.
+/// The entries, outages and operations that one node knows.
 pub(crate) struct Timeline {
     node: NodeId,
     entries: Mutex<BTreeMap<Topic, BTreeSet<TimelineEntry>>>,
+    outages: Mutex<Outages>,
+    operations: Mutex<KnownOperations>,
 }
 
 impl Timeline {
@@ -69,6 +72,8 @@ impl Timeline {
         let timeline = Timeline {
             node,
             entries: Mutex::default(),
+            outages: Mutex::new(Outages::new(node.0)),
+            operations: Mutex::default(),
         };
         let version = env!("CARGO_PKG_VERSION");
         timeline.record(
@@ -115,6 +120,11 @@ impl Timeline {
         entries
     }
 
+    /// Returns the outages that lasted until `since_ms` or later.
+    pub(super) fn outages_since(&self, since_ms: u64) -> Vec<Outage> {
+        self.outages.lock().since(since_ms)
+    }
+
     /// Records the ranges that have lost their leader, and those that this node now leads. The other new leaders
     /// record their ranges themselves.
     pub(super) fn record_elections(&self, changes: &Changes) {
@@ -146,26 +156,24 @@ impl Timeline {
         })
     }
 
-    /// Returns the events for the page, newest first. Each lists all nodes that have observed it.
-    fn json(&self) -> Value {
-        let mut events: Vec<(TimelineEntry, BTreeSet<u64>)> = Vec::new();
+    /// Returns the entries as events, oldest first. Each lists all nodes that have observed it.
+    fn observed_events(&self) -> Vec<TimelineEvent> {
+        let mut events: Vec<TimelineEvent> = Vec::new();
         for entry in self.since(0) {
             let recent = events.iter_mut().rev();
-            let mut recent = recent.take_while(|(first, _)| entry.at - first.at <= SAME_EVENT_MS);
-            match recent.find(|(first, observers)| {
-                first.is_same_event(&entry) && !observers.contains(&entry.observer)
-            }) {
-                Some((_, observers)) => {
-                    observers.insert(entry.observer);
+            let mut recent = recent.take_while(|event| entry.at - event.at <= SAME_EVENT_MS);
+            match recent.find(|event| event.text == entry.text && !event.observers.contains(&entry.observer))
+            {
+                Some(event) => {
+                    event.observers.insert(entry.observer);
                 }
-                None => {
-                    let observers = BTreeSet::from([entry.observer]);
-                    events.push((entry, observers));
-                }
+                None => events.push(TimelineEvent {
+                    observers: [entry.observer].into(),
+                    ..TimelineEvent::new(entry.at, entry.topic, entry.text)
+                }),
             }
         }
-        let event = |(first, observers): &(TimelineEntry, BTreeSet<u64>)| json!({ "at": first.at, "topic": first.topic, "text": first.text, "observers": observers });
-        events.iter().rev().map(event).collect()
+        events
     }
 }
 
@@ -183,7 +191,8 @@ struct ChangeRecorder {
 impl EventSink for ChangeRecorder {
     fn record(&self, event: Event) {
         let is_change = match event.kind {
-            EventKind::Order | EventKind::Flush | EventKind::Restore => true,
+            EventKind::Order => !is_operation_request(&event.action),
+            EventKind::Flush | EventKind::Restore => true,
             EventKind::AccessChange => event.result == "ok",
             EventKind::LoginFailed | EventKind::Denied | EventKind::Snapshot => false,
         };
@@ -196,39 +205,20 @@ impl EventSink for ChangeRecorder {
     }
 }
 
-/// What a node has last observed of the members, from which it derives their changes.
+/// The membership states that a node has last observed.
 #[derive(Default)]
 pub(super) struct MemberWatch {
     states: BTreeMap<NodeId, NodeState>,
-    /// Whether each member is reachable. It has no entry for a member that this process has never reached.
-    reachable: BTreeMap<NodeId, bool>,
 }
 
 impl MemberWatch {
     /// Returns a description of each change, given the current `states`. These are empty until the meta group has
     /// responded.
-    fn update(
-        &mut self,
-        states: BTreeMap<NodeId, NodeState>,
-        is_live: impl Fn(NodeId) -> bool,
-    ) -> Vec<String> {
+    fn update(&mut self, states: BTreeMap<NodeId, NodeState>) -> Vec<String> {
         let mut changes = Vec::new();
-        for (&node, &state) in &states {
-            if !self.states.is_empty() && self.states.get(&node) != Some(&state) {
+        for (node, state) in &states {
+            if !self.states.is_empty() && self.states.get(node) != Some(state) {
                 changes.push(format!("node {} changed its state to {state}", node.0));
-            }
-            let is_reachable = is_live(node);
-            let was_reachable = self.reachable.get(&node).copied();
-            if was_reachable == Some(!is_reachable) && state != NodeState::Left {
-                let change = if is_reachable {
-                    "is reachable again"
-                } else {
-                    "became unreachable"
-                };
-                changes.push(format!("node {} {change}", node.0));
-            }
-            if is_reachable || was_reachable.is_some() {
-                self.reachable.insert(node, is_reachable);
             }
         }
         self.states = states;
@@ -244,8 +234,23 @@ impl Overview {
             let records = node_list.nodes();
             records.map(|record| (record.member.node, record.state)).collect()
         };
-        for change in watch.update(states, |node| self.is_live(node)) {
+        for change in watch.update(states) {
             self.timeline.record(Topic::Node, &change);
+        }
+    }
+
+    /// Records which problems begin and end with `verdict`. `is_confirmed` says that new problems were checked
+    /// twice, which a node omits while it is not ready.
+    pub(super) fn record_outages(&self, verdict: &Verdict, is_confirmed: bool) {
+        if is_confirmed || self.started.elapsed() >= CONNECTING {
+            self.timeline.outages.lock().observe(wall_clock(), verdict);
+        }
+    }
+
+    /// Reads the operations from the meta group. The known ones are kept if it does not respond.
+    async fn read_operations(&self) {
+        if let Ok(Ok(all)) = tokio::time::timeout(ANSWER_TIMEOUT, self.meta.operations()).await {
+            self.timeline.operations.lock().update(all);
         }
     }
 
@@ -260,11 +265,22 @@ impl Overview {
             }
         }
         let mut interval = every(COPY_INTERVAL);
+        let mut read_version = None;
         for round in (0..COPIES_PER_FULL_COPY).cycle() {
             interval.tick().await;
             // Round 0 follows the first copy at once, and a new node may not know all members before round 1.
             let is_full = round == 1;
             self.copy_timeline(is_full).await;
+            // The meta group keeps few operations, so transfers of leadership soon displace a split or a move.
+            let version = self
+                .placement
+                .borrow()
+                .as_ref()
+                .map(|placement| placement.map_version);
+            if version != read_version {
+                read_version = version;
+                self.read_operations().await;
+            }
         }
     }
 
@@ -276,9 +292,15 @@ impl Overview {
         } else {
             wall_clock().saturating_sub(LATEST_MS)
         };
-        let responses = self
-            .ask_all::<Vec<TimelineEntry>>(&Question::Timeline { since_ms })
-            .await;
+        let of_entries = Question::Timeline { since_ms };
+        let of_outages = Question::Outages { since_ms };
+        let (responses, outages) = tokio::join!(
+            self.ask_all::<Vec<TimelineEntry>>(&of_entries),
+            self.ask_all::<Vec<Outage>>(&of_outages)
+        );
+        for outage in outages.into_values().flatten().flatten() {
+            self.timeline.outages.lock().add(outage);
+        }
         let has_other = responses
             .iter()
             .any(|(node, response)| *node != self.node.0 && response.is_ok());
@@ -289,11 +311,20 @@ impl Overview {
         has_other || is_alone
     }
 
-    /// Returns the document `timeline.json` of the page.
-    pub(crate) async fn timeline_json(self: Arc<Self>) -> String {
-        self.copy_timeline(self.started.elapsed() < 2 * COPY_INTERVAL)
-            .await;
-        json!({ "events": self.timeline.json() }).to_string()
+    /// Returns the events that are still going on, and then the others, newest first. Only the keys that `names`
+    /// shows are named.
+    pub(crate) async fn timeline_json(self: Arc<Self>, names: KeyNames) -> Value {
+        // A node that was cut off returns with an outage that no other node has seen, and has missed theirs.
+        let was_isolated = self.timeline.outages.lock().take_isolation();
+        let is_full = was_isolated || self.started.elapsed() < 2 * COPY_INTERVAL;
+        tokio::join!(self.copy_timeline(is_full), self.read_operations());
+        let routes = self.view.routes();
+        let border_of = |range: u64| Some(border_text(&routes.descriptor(GroupId(range))?.start, &names));
+        let mut events = self.timeline.observed_events();
+        events.extend(self.timeline.outages.lock().events(wall_clock()));
+        events.extend(self.timeline.operations.lock().events(border_of));
+        events.sort_by_key(|event| Reverse((event.is_ongoing, event.at)));
+        json!({ "events": events })
     }
 }
 
@@ -314,17 +345,20 @@ mod tests {
     fn an_event_that_several_nodes_observe_is_listed_once() {
         let timeline = Timeline::new(NodeId(1));
         for (at, observer) in [(1000, 1), (1700, 2), (1700, 2), (5000, 1)] {
-            timeline.add(entry(at, observer, Topic::Node, "node 3 became unreachable"));
+            timeline.add(entry(
+                at,
+                observer,
+                Topic::Node,
+                "node 3 changed its state to left",
+            ));
         }
-        let events = timeline.json();
-        let observers: Vec<&Value> = events
-            .as_array()
-            .unwrap()
+        let events = timeline.observed_events();
+        let observers: Vec<Vec<u64>> = events
             .iter()
-            .map(|event| &event["observers"])
+            .map(|event| event.observers.iter().copied().collect())
             .collect();
-        assert_eq!(observers, [&json!([1]), &json!([1]), &json!([1, 2])]);
-        assert!(events[0]["text"].as_str().unwrap().starts_with("node 1 started"));
+        assert_eq!(observers, [vec![1, 2], vec![1], vec![1]]);
+        assert!(events[2].text.starts_with("node 1 started"));
     }
 
     #[test]
@@ -340,20 +374,12 @@ mod tests {
     #[test]
     fn only_changes_of_the_members_are_reported() {
         let mut watch = MemberWatch::default();
-        let mut update = |state, is_live| watch.update([(NodeId(2), state)].into(), |_| is_live);
-        assert!(update(NodeState::Joined, false).is_empty());
-        assert!(update(NodeState::Joined, true).is_empty());
+        let mut update = |state| watch.update([(NodeId(2), state)].into());
+        assert!(update(NodeState::Joined).is_empty());
+        assert!(update(NodeState::Joined).is_empty());
         assert_eq!(
-            update(NodeState::Draining, false),
-            [
-                "node 2 changed its state to draining",
-                "node 2 became unreachable"
-            ]
-        );
-        assert_eq!(update(NodeState::Draining, true), ["node 2 is reachable again"]);
-        assert_eq!(
-            update(NodeState::Left, false),
-            ["node 2 changed its state to left"]
+            update(NodeState::Draining),
+            ["node 2 changed its state to draining"]
         );
     }
 }

@@ -7,17 +7,21 @@
 
 use crate::admin::Overview;
 use crate::admin::documents::Query;
+use crate::admin::key_text::{stored_key, unescape};
 use crate::admin::page::Visitor;
+use crate::admin::space::SpaceQuery;
 use axum::extract::{ConnectInfo, RawQuery, Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::get;
+use axum::routing::{MethodRouter, get};
 use axum::{Extension, Router};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::PageAccess;
+use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -44,8 +48,11 @@ pub(super) fn routes(page: Page) -> Router {
         )
         .route("/ui/app.js", script(include_str!("page/app.js")))
         .route("/ui/commands.js", script(include_str!("page/commands.js")))
+        .route("/ui/connection.js", script(include_str!("page/connection.js")))
         .route("/ui/elements.js", script(include_str!("page/elements.js")))
+        .route("/ui/fetch.js", script(include_str!("page/fetch.js")))
         .route("/ui/format.js", script(include_str!("page/format.js")))
+        .route("/ui/health.js", script(include_str!("page/health.js")))
         .route("/ui/requests.js", script(include_str!("page/requests.js")))
         .route("/ui/space.js", script(include_str!("page/space.js")))
         .route("/ui/timeline.js", script(include_str!("page/timeline.js")))
@@ -53,13 +60,16 @@ pub(super) fn routes(page: Page) -> Router {
             "/ui/style.css",
             file("text/css; charset=utf-8", include_str!("page/style.css")),
         )
-        .route("/ui/cluster.json", get(cluster))
+        .route("/ui/nodes.json", document(Query::Nodes))
+        .route("/ui/stats.json", document(Query::NodeStats))
         .route("/ui/ranges.json", get(ranges))
+        .route("/ui/connection.json", get(connection))
+        .route("/ui/locate.json", get(locate))
         .route("/ui/heat.json", get(heat))
         .route("/ui/requests.json", get(requests))
         .route("/ui/space.json", get(space))
         .route("/ui/timeline.json", get(timeline))
-        .route("/ui/status.json", get(status))
+        .route("/ui/status.json", document(Query::Status))
         .route_layer(from_fn_with_state(page.access, guard))
         .with_state(page.source)
 }
@@ -110,22 +120,22 @@ fn refusal(access: PageAccess, caller: IpAddr, host: Option<&str>) -> Option<&'s
 
 type PageState = State<Option<Arc<Overview>>>;
 
-/// Serves the document that `flotilla status -o json` prints.
-async fn status(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
-    json(source, async |source| {
-        Some(
-            source
-                .page_document(Query::Status, visitor)
-                .await
-                .ok()?
-                .to_string(),
-        )
-    })
-    .await
+/// Returns a route that serves the document of `query`, as `-o json` prints it.
+fn document(query: Query) -> MethodRouter<Option<Arc<Overview>>> {
+    get(
+        async move |State(source): PageState, Extension(visitor): Extension<Visitor>| {
+            json(source, async |source| {
+                Some(answer(source, query, visitor).await?.ok()?.to_string())
+            })
+            .await
+        },
+    )
 }
 
-async fn cluster(State(source): PageState) -> Response {
-    json(source, Overview::cluster_json).await
+/// Builds a document off the gateways' thread. Returns `None` if the node is stopping.
+async fn answer(source: Arc<Overview>, query: Query, visitor: Visitor) -> Option<Result<Value, Failure>> {
+    let runtime = source.runtime.clone();
+    runtime.spawn(source.page_document(query, visitor)).await.ok()
 }
 
 async fn ranges(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
@@ -136,26 +146,77 @@ async fn requests(State(source): PageState, Extension(visitor): Extension<Visito
     json(source, async |source| Some(source.requests_json(visitor).await)).await
 }
 
+async fn connection(State(source): PageState) -> Response {
+    json(source, async |source| {
+        Some(source.connection_json().await.to_string())
+    })
+    .await
+}
+
+/// Decodes a key in a query, which is its escaped text in URL-safe Base64.
+fn key_text(parameter: &str) -> Option<String> {
+    String::from_utf8(URL_SAFE_NO_PAD.decode(parameter).ok()?).ok()
+}
+
+async fn locate(
+    State(source): PageState,
+    Extension(visitor): Extension<Visitor>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let Some(text) = query.and_then(|query| key_text(query.strip_prefix("key=")?)) else {
+        let text = "invalid query: use ?key= with the key in URL-safe Base64\n";
+        return (StatusCode::BAD_REQUEST, text).into_response();
+    };
+    let locate = async |source| {
+        let located = match stored_key(&text, unescape) {
+            Ok(key) => answer(source, Query::Locate { keys: vec![key] }, visitor).await?,
+            Err(reason) => Err(Failure::new(Code::Usage, reason)),
+        };
+        // A search that is still being typed is often malformed, so its reason is a result and not a failed request.
+        Some(
+            located
+                .unwrap_or_else(|failure| json!({ "reason": failure.message }))
+                .to_string(),
+        )
+    };
+    json(source, locate).await
+}
+
+/// Parses the query of `space.json`. Returns `None` if it is malformed.
+pub(crate) fn space_query(query: &str) -> Option<SpaceQuery> {
+    let mut parsed = SpaceQuery::default();
+    for parameter in query.split_terminator('&') {
+        match parameter.split_once('=')? {
+            ("prefix", prefix) => parsed.within = stored_key(&key_text(prefix)?, unescape).ok()?,
+            ("maxAgeMs", age) => parsed.max_age_ms = Some(age.parse().ok()?),
+            ("exact", is_exact) => parsed.is_exact = is_exact.parse().ok()?,
+            _ => return None,
+        }
+    }
+    Some(parsed)
+}
+
 async fn space(
     State(source): PageState,
     Extension(visitor): Extension<Visitor>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let id = query
-        .as_deref()
-        .map_or(Some(""), |query| query.strip_prefix("prefix="));
-    let Some(within) = id.and_then(|id| URL_SAFE_NO_PAD.decode(id).ok()) else {
-        let text = "invalid query: use ?prefix= with the ID of a prefix in this document\n";
+    let Some(query) = space_query(&query.unwrap_or_default()) else {
+        let text = "invalid query: use prefix= with a prefix in URL-safe Base64, maxAgeMs=N and exact=true\n";
         return (StatusCode::BAD_REQUEST, text).into_response();
     };
     json(source, async |source| {
-        Some(source.space_json(within, visitor).await.to_string())
+        Some(source.space_json(query, visitor).await.to_string())
     })
     .await
 }
 
-async fn timeline(State(source): PageState) -> Response {
-    json(source, async |source| Some(source.timeline_json().await)).await
+async fn timeline(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
+    json(source, async |source| {
+        let names = source.key_names(&visitor);
+        Some(source.timeline_json(names).await.to_string())
+    })
+    .await
 }
 
 async fn heat(

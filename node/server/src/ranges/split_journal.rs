@@ -77,7 +77,7 @@ impl SplitJournal {
     /// Records that `range` was split into `parts`.
     pub(crate) fn note(&self, range: &RangeDescriptor, parts: &[RangeDescriptor], reason: &Reason) {
         self.metrics.ranges.splits[reason.why as usize].inc_by(parts.len() as u64 - 1);
-        let became = named(parts);
+        let became = named(parts[1..].iter().map(|part| part.group));
         let id = range.group.0;
         let why = &reason.text;
         tracing::info!(range = id, %became, %why, inputs = reason.inputs, "split a range");
@@ -94,14 +94,22 @@ impl SplitJournal {
     }
 }
 
-fn named(parts: &[RangeDescriptor]) -> String {
-    let new = &parts[1..];
-    let ids: Vec<String> = new.iter().map(|part| part.group.0.to_string()).collect();
+/// Describes the ranges that a split has created. [`first_new_range`] reads this text from stored records.
+fn named(new: impl Iterator<Item = GroupId>) -> String {
+    let ids: Vec<String> = new.map(|group| group.0.to_string()).collect();
     match &ids[..] {
         [one] => format!("the right part is range {one}"),
         ids if ids.len() <= NAMED_MAX => format!("the new ranges are {}", ids.join(", ")),
         ids => format!("{} new ranges, starting with range {}", ids.len(), ids[0]),
     }
+}
+
+/// Returns the ID of the first range that a split has created, given the result in its record.
+pub(crate) fn first_new_range(result: &str) -> Option<u64> {
+    let (_, ids) = result
+        .split_once(" range ")
+        .or_else(|| result.split_once(" ranges are "))?;
+    ids.split(',').next()?.parse().ok()
 }
 
 impl JournalWriter {
@@ -117,6 +125,18 @@ impl JournalWriter {
                 // pace: The meta group did not record the split, so wait before retrying.
                 tokio::time::sleep(PAUSE).await;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_form_of_a_result_names_the_first_new_range() {
+        for end in [18, 20, 90] {
+            assert_eq!(first_new_range(&named((17..end).map(GroupId))), Some(17));
         }
     }
 }

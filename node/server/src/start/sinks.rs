@@ -6,6 +6,7 @@
 
 use crate::access::LocalTable;
 use crate::admin::Overview;
+use crate::admin::connection::client_addresses;
 use crate::cluster::catch_up;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::Heartbeater;
@@ -13,7 +14,6 @@ use crate::durable_file::{self, PRIVATE};
 use bytes::Bytes;
 use flotilla_access::Guard;
 use flotilla_config::exit::{Code, Failure, directory};
-use flotilla_config::options::NodeOptions;
 use flotilla_gateway::memory::ClientMemory;
 use flotilla_gateway::native::{Connection, Native};
 use flotilla_gateway::{RespCounters, RespOptions, SentinelOptions};
@@ -177,19 +177,6 @@ pub(crate) fn resp_options(
         },
         ..RespOptions::default()
     }
-}
-
-/// Returns the addresses at which clients reach the Redis ports without TLS and with TLS.
-fn client_addresses(options: &NodeOptions) -> [Option<String>; 2] {
-    let host = options.advertise.rsplit_once(':').unwrap_or_default().0;
-    let [plain, tls] = &options.resp.advertise;
-    [(options.listen.resp, plain), (options.listen.resp_tls, tls)].map(|(bound, advertised)| {
-        Some(match (bound?, advertised) {
-            (_, Some(advertised)) => advertised.clone(),
-            (bound, None) if bound.ip().is_unspecified() => format!("{host}:{}", bound.port()),
-            (bound, None) => bound.to_string(),
-        })
-    })
 }
 
 /// Returns the secret of the node's QUIC endpoint. The first start generates it and saves it in the data

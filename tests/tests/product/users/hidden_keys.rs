@@ -41,6 +41,7 @@ fn only_a_user_who_may_see_all_keys_gets_their_names() {
             ("requests.json", "\"slow\""),
             ("ranges.json", "\"start\""),
             ("heat.json", "\"start\""),
+            ("timeline.json", "split range"),
         ] {
             let mut document = String::new();
             wait_until(path, || {
@@ -55,7 +56,7 @@ fn only_a_user_who_may_see_all_keys_gets_their_names() {
                 "{name} {path}: {document}"
             );
         }
-        for path in ["cluster.json", "timeline.json"] {
+        for path in ["status.json", "nodes.json", "stats.json", "connection.json"] {
             let document = page(path);
             assert!(
                 document.starts_with('{') && !document.contains("secret"),

@@ -176,8 +176,8 @@ fn visibility(cluster: &Cluster) -> TestResult {
     );
     let text = String::from_utf8(command(cluster, "status").stdout)?;
     assert!(text.contains("feeds     k: (up to "), "{text}");
-    let (_, page) = get(node.http_port, "/ui/cluster.json")?;
-    assert!(page.contains("feeds: k: (up to "), "{page}");
+    let (_, page) = get(node.http_port, "/ui/status.json")?;
+    assert!(page.contains(r#""feeds":"k: (up to "#), "{page}");
     Ok(())
 }
 

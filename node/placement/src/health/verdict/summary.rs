@@ -3,6 +3,7 @@
 
 use super::{FROZEN_SECONDS, Verdict};
 use crate::health::facts::{Impairment, META, NodeFacts, NodeReport, ReplicaState, Response};
+use crate::health::problem::{Cause, Problem};
 use crate::health::range::{RangeHealth, Service};
 use crate::words::{counted, named};
 use flotilla_meta::NodeState;
@@ -19,7 +20,7 @@ const REPAIR_LINKS: &str = "check the network links between the nodes";
 const AWAIT_CATCH_UP: &str = "wait until the replicas have caught up";
 
 /// Returns everything that makes the cluster unhealthy, the worst first.
-pub(crate) fn problems(verdict: &Verdict) -> Vec<String> {
+pub(crate) fn problems(verdict: &Verdict) -> Vec<Problem> {
     let mut problems = range_problems(verdict);
     problems.extend(isolation(verdict));
     let settled = || {
@@ -32,30 +33,46 @@ pub(crate) fn problems(verdict: &Verdict) -> Vec<String> {
     for (id, node) in settled() {
         match &node.response {
             Response::Report(report) => problems.extend(node_problems(&troubled, id, report)),
-            _ if verdict.facts.is_hidden(id) => problems.push(format!(
-                "node {id} cannot be reached from node {}, although other nodes reach it",
-                verdict.facts.observer
-            )),
-            Response::Unreachable => problems.push(format!("node {id} cannot be reached")),
-            Response::NoAnswer => problems.push(format!("node {id} does not answer")),
+            _ if verdict.facts.is_hidden(id) => {
+                let observer = verdict.facts.observer;
+                let text = format!(
+                    "node {id} cannot be reached from node {observer}, although other nodes reach it"
+                );
+                problems.push(Cause::cut_link(observer, id).described(text));
+            }
+            Response::Unreachable => {
+                problems.push(Cause::Down(id).described(format!("node {id} cannot be reached")));
+            }
+            Response::NoAnswer => {
+                problems.push(Cause::Down(id).described(format!("node {id} does not answer")))
+            }
         }
     }
     let cuts = verdict.cut_links();
-    let cut = |(one, other): &(u64, u64)| format!("nodes {one} and {other} cannot reach each other");
+    let cut = |&(one, other): &(u64, u64)| {
+        Cause::cut_link(one, other).described(format!("nodes {one} and {other} cannot reach each other"))
+    };
     problems.extend(cuts.iter().take(CUTS_NAMED).map(cut));
     if let more @ 1.. = cuts.len().saturating_sub(CUTS_NAMED) {
-        problems.push(format!(
+        let text = format!(
             "the links between {} of nodes are cut too",
             counted(more, "more pair")
-        ));
+        );
+        problems.push(Cause::MoreCutLinks.described(text));
     }
     if !verdict.facts.is_confirmed && problems.is_empty() {
-        problems.push(UNCONFIRMED.to_owned());
+        problems.push(Cause::MetaGroup.described(UNCONFIRMED));
     }
     problems
 }
 
-fn range_problems(verdict: &Verdict) -> Vec<String> {
+/// Returns a problem for each cause that has a text.
+fn present(causes: impl IntoIterator<Item = (Cause, Option<String>)>) -> Vec<Problem> {
+    let described = |(cause, text): (Cause, Option<String>)| Some(cause.described(text?));
+    causes.into_iter().filter_map(described).collect()
+}
+
+fn range_problems(verdict: &Verdict) -> Vec<Problem> {
     let counts = verdict.counts();
     let total = counted(counts.total as usize, "range");
     let some = |count: u64, what: &str| (count > 0).then(|| format!("{what} in {count} of {total}"));
@@ -76,29 +93,39 @@ fn range_problems(verdict: &Verdict) -> Vec<String> {
     );
     let wrong_clock =
         "the range's clock is wrong, so keys expire at the wrong time (`flotilla range repair-clock`)";
-    let problems = [
-        (!verdict.has_ranges()).then(|| NO_RANGES.to_owned()),
-        some(counts.no_majority, "no majority"),
-        some(counts.no_leader, "no leader"),
-        listed(&verdict.frozen, frozen),
-        meta.map(str::to_owned),
-        listed(&verdict.wrong_clocks, wrong_clock.to_owned()),
-        some(counts.unknown, "the state is not known"),
-        some(counts.short, "too few replicas"),
-    ];
-    problems.into_iter().flatten().collect()
+    present([
+        (
+            Cause::NoRanges,
+            (!verdict.has_ranges()).then(|| NO_RANGES.to_owned()),
+        ),
+        (Cause::NoMajority, some(counts.no_majority, "no majority")),
+        (Cause::NoLeader, some(counts.no_leader, "no leader")),
+        (Cause::Frozen, listed(&verdict.frozen, frozen)),
+        (Cause::MetaGroup, meta.map(str::to_owned)),
+        (
+            Cause::WrongClock,
+            listed(&verdict.wrong_clocks, wrong_clock.to_owned()),
+        ),
+        (
+            Cause::UnknownState,
+            some(counts.unknown, "the state is not known"),
+        ),
+        (Cause::FewReplicas, some(counts.short, "too few replicas")),
+    ])
 }
 
-/// Returns a caveat if the node that collected the health report cannot distinguish an outage of the cluster
-/// from its own isolation.
-fn isolation(verdict: &Verdict) -> Option<String> {
-    let (reached, members) = verdict.live_nodes();
-    let observer = verdict.facts.observer;
-    (2 * reached <= members && verdict.counts().no_majority > 0).then(|| {
-        format!(
-            "node {observer} reaches only {reached} of {members} nodes, including itself, so it may be the one that is cut off: \
-             ask another node before you act"
-        )
+/// Returns a caveat if the node that collected the health report may be cut off.
+fn isolation(verdict: &Verdict) -> Option<Problem> {
+    let facts = &verdict.facts;
+    let observer = facts.observer;
+    let members = facts.members().map(|(id, _)| id);
+    let missing: Vec<u64> = members.filter(|id| facts.report(*id).is_none()).collect();
+    verdict.is_isolated().then(|| {
+        Cause::Isolated(observer).described(format!(
+            "node {observer} gets no response from {}, so it may be the one that is cut off: ask another node \
+             before you act",
+            named("node", &missing)
+        ))
     })
 }
 
@@ -119,15 +146,18 @@ fn troubled_replicas(verdict: &Verdict) -> RangesByReplica {
     troubled
 }
 
-fn node_problems(troubled: &RangesByReplica, id: u64, report: &NodeReport) -> Vec<String> {
+fn node_problems(troubled: &RangesByReplica, id: u64, report: &NodeReport) -> Vec<Problem> {
     let problems = [
-        report.has_lost_files.then(|| lost_files(id)),
-        report.impairment.map(|impairment| impaired(id, impairment)),
+        report
+            .has_lost_files
+            .then(|| Cause::LostFiles(id).described(lost_files(id))),
+        (report.impairment)
+            .map(|impairment| Cause::Impaired(id, impairment).described(impaired(id, impairment))),
         troubled.get(&(id, ReplicaState::Barred)).map(|barred| {
-            format!(
+            Cause::Barred(id).described(format!(
                 "node {id} has a quarantined replica of {} (`flotilla range check`)",
                 named("range", barred)
-            )
+            ))
         }),
     ];
     let behind = [
@@ -141,7 +171,7 @@ fn node_problems(troubled: &RangesByReplica, id: u64, report: &NodeReport) -> Ve
     ];
     let behind = behind.into_iter().filter_map(|(state, what)| {
         let ranges = troubled.get(&(id, state))?;
-        Some(format!("node {id} {what} {}", named("range", ranges)))
+        Some(Cause::Behind(id).described(format!("node {id} {what} {}", named("range", ranges))))
     });
     problems.into_iter().flatten().chain(behind).collect()
 }

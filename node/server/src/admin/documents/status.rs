@@ -1,6 +1,6 @@
 //! The document of `flotilla status`: whether the cluster is healthy, with its problems, warnings and main figures.
 
-use super::document::{Document, responded};
+use super::document::{Document, merged, responded};
 use super::source::{GLANCE, Source};
 use crate::admin::feeds::FeedSummary;
 use crate::admin::inquiry::{Question, Responses};
@@ -84,7 +84,12 @@ impl ClusterStatus {
             .get(&asked.node)
             .and_then(|own| own.as_ref().ok()?.strict_access);
         let mut problems = verdict.problems.clone();
-        problems.extend((strict_access == Some(false)).then(|| OPEN_ACCESS.to_owned()));
+        let mut findings = Vec::from_iter(verdict.findings.iter().map(|problem| json!(problem)));
+        if strict_access == Some(false) {
+            problems.push(OPEN_ACCESS.to_owned());
+            findings
+                .push(json!({ "text": OPEN_ACCESS, "cause": "OpenAccess", "advice": null, "runbook": null }));
+        }
         let mut warnings = warnings(stats, self.now);
         warnings.extend(backups::warnings(
             self.backups.as_deref().unwrap_or_default(),
@@ -99,6 +104,7 @@ impl ClusterStatus {
             "clusterId": asked.cluster_id,
             "healthy": problems.is_empty(),
             "healthProblems": problems,
+            "findings": findings,
             // Programs expect the warnings in this list too, except for the exposures, which may be deliberate.
             "problems": ([&problems[..], &warnings[..]].concat()),
             "warnings": ([warnings, exposures].concat()),
@@ -106,11 +112,12 @@ impl ClusterStatus {
             "ready": asked.ready,
             "node": asked.node,
             "version": asked.version,
+            "timeMs": self.now,
             "uptimeSeconds": asked.uptime_seconds,
             "leads": asked.leads,
             "idsLeft": asked.ids_left,
             "nodes": { "total": nodes, "live": live },
-            "ranges": { "total": ranges.total, "withLeader": ranges.total - ranges.no_leader - ranges.unknown },
+            "ranges": merged(json!(ranges), json!({ "withLeader": ranges.total - ranges.no_leader - ranges.unknown })),
             "clocks": self.clocks,
             "replicas": verdict.replicas_json(),
             "zones": verdict.zones_json(),

@@ -5,6 +5,7 @@
 use flotilla_kv::database;
 use flotilla_router::slow::escape_key;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -69,6 +70,8 @@ pub struct Space {
     /// The number of ranges that the report covers. It differs from `ranges` if a range had no leader, or changed
     /// its leader between the measurements of two nodes.
     pub measured_ranges: u64,
+    /// Whether a node has led other ranges since it measured, so that a sum may miss keys or count them twice.
+    pub is_outdated: bool,
     /// Whether some keys were estimated instead of read.
     pub is_estimate: bool,
     /// Whether `prefixes` and `largest` were withheld from the client.
@@ -90,6 +93,7 @@ impl Space {
             all.age_ms = all.age_ms.max(space.age_ms);
             all.ranges = all.ranges.max(space.ranges);
             all.measured_ranges += space.measured_ranges;
+            all.is_outdated |= space.is_outdated;
             all.is_estimate |= space.is_estimate;
             all.hides_keys |= space.hides_keys;
             for (number, size) in &space.databases {
@@ -117,6 +121,31 @@ impl Space {
     pub fn unlisted(&self) -> Size {
         let sizes = self.prefixes.iter().map(|(_, size)| *size);
         sizes.fold(self.total(), Size::without)
+    }
+
+    /// Returns `true` if the report is known to cover each range once.
+    pub fn is_complete(&self) -> bool {
+        self.measured_ranges == self.ranges && self.ranges > 0 && !self.is_outdated
+    }
+
+    /// Returns the document that `flotilla space -o json` prints and the status page shows.
+    pub fn document(&self) -> Value {
+        let sized = |name: &str, value: Value, size: &Size| json!({ name: value, "keys": size.keys, "bytes": size.bytes });
+        let database = |(number, size): (&u16, &Size)| sized("database", json!(number), size);
+        let prefix = |(prefix, size): &(Vec<u8>, Size)| sized("prefix", json!(escape_key(prefix)), size);
+        let key = |key: &LargeKey| json!({ "key": key.key, "type": key.kind, "bytes": key.bytes, "elements": key.elements });
+        json!({
+            "keys": self.total().keys,
+            "bytes": self.total().bytes,
+            "ageMs": self.age_ms,
+            "complete": self.is_complete(),
+            "estimated": self.is_estimate,
+            "keysHidden": self.hides_keys,
+            "databases": self.databases.iter().map(database).collect::<Value>(),
+            "prefixes": self.prefixes.iter().map(prefix).collect::<Value>(),
+            "otherKeys": self.unlisted(),
+            "largestKeys": self.largest.iter().map(key).collect::<Value>(),
+        })
     }
 
     /// Returns the report without anything that names a key.

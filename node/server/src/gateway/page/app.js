@@ -2,18 +2,19 @@
 // text, so nothing here makes markup of a string.
 
 import { showCommands } from './commands.js'
+import './connection.js'
 import { $, child, fillRow, head, place, showTable, sync, write } from './elements.js'
+import { PAUSE, get, keyParameter, repeat } from './fetch.js'
 import { DAY, HIDDEN_KEYS, clamp, clock, duration, fineLatency, latency, percent, rate, several, size, whole } from './format.js'
+import { updateHealth } from './health.js'
 import { showRequests } from './requests.js'
-import { onSpacePathChange, showSpace, spacePath } from './space.js'
+import './space.js'
 import { showTimeline } from './timeline.js'
 
-const PAUSE = 2000 // ms between an answer and the next question
-const OLD = 8000 // ms without an answer after which nothing is trusted; a good one can take 2 s
 const ROW = 28 // px of a range's row, as in style.css
 const SLOTS = 90 // columns of the heat map
 const HOT = 20 // ranges that "Hot" lists at most
-const QUIET = 1 // requests/s below which an empty range is folded; a scan or a count reads every range
+const TIP_KEY = 60 // characters of a border in the heat map's tip
 const TROUBLES = { no_majority: 'no majority', no_leader: 'no leader', frozen: 'frozen', wrong_clock: 'wrong clock', unknown: 'unknown',
   short: 'under-replicated', at_risk: 'at risk', lagging: 'lagging' } // worst first
 const OUTAGES = ['no_majority', 'no_leader', 'frozen', 'wrong_clock']
@@ -22,12 +23,12 @@ const REFUSALS = { not_leader: 'no leader', no_space: 'disk full', unavailable: 
 const radio = (name, which = ':checked') => document.querySelector(`[name=${name}]${which}`)
 const sum = (items, of) => items.reduce((total, item) => total + of(item), 0)
 
-let cluster = null, ranges = [], heat = null, requests = null // as the node told them
+let cluster = null // the document of `flotilla status`, with `members` from those of `node ls` and `node stats`
+let ranges = [], heat = null, requests = null // as the node told them
 let showsKeys = true // if false, the borders of ranges are only placeholders
-let answered = 0, failure = '' // when it last told all, and why it has not since
+let located = null // the node's answer to the latest search: { text, range, reason }
 let listed = [], picked = null // ranges in the table; picked: a row of the heat map
 let order = {} // { by, sign } once a column was chosen; until then, the busiest ranges come first
-let foldsEmpty = true
 let cursor = null // in the heat map: { slot, row }
 
 // ---- Keys
@@ -37,40 +38,15 @@ const rangesOf = (row) => (row.ranges > 1 ? `${row.ranges} ranges, starting with
 // Describes a row of the heat map.
 const nameOf = (row) => (showsKeys ? keysOf(row) : rangesOf(row).toLowerCase())
 
-// A key in the escaped form as a string of one character a byte: such strings compare as the node compares keys.
-function bytesOf(key) {
-  const utf8 = Array.from(new TextEncoder().encode(key), (byte) => String.fromCharCode(byte)).join('')
-  return utf8.replace(/\\(x[0-9a-fA-F]{2}|[nrt\\])?/g, (_, code) => {
-    if (!code) throw new RangeError('A backslash must start one of \\xNN, \\n, \\r, \\t or \\\\')
-    return { n: '\n', r: '\r', t: '\t', '\\': '\\' }[code] ?? String.fromCharCode(parseInt(code.slice(1), 16))
-  })
-}
+const cutKey = (key) => (key?.length > TIP_KEY ? `${key.slice(0, TIP_KEY)}…` : key)
 
 // ---- What is wrong
 
-function showHealth() {
-  const silence = Date.now() - answered
-  const stale = failure || (answered && silence > OLD)
-  if (!stale && !answered) return
-  const problems = cluster?.problems ?? []
-  const verdict = stale ? `No response from ${cluster ? `node ${cluster.node}` : 'the node'}`
-    : problems.length ? several(problems.length, 'problem') : 'No problems'
-  const why = [failure || 'The node has not responded yet.', ...(answered ? [`The data below is from ${clock(answered)}.`] : [])]
-  document.body.dataset.state = stale ? 'stale' : problems.length ? 'wrong' : 'well'
-  document.title = `${verdict} · Flotilla`
-  write($('verdict'), verdict)
-  write($('pulse'), !stale ? `updated ${clock(answered)}` : answered ? `stale for ${duration(silence / 1000)}` : 'no data')
-  sync($('problems'), 'li', [...new Set(stale ? [why.join(' '), ...problems] : problems)], String, write)
-  const notes = cluster ? [cluster.replicas, cluster.zones, ...cluster.backups, cluster.feeds, ...cluster.notes] : []
-  sync($('notes'), 'li', [...new Set(notes.filter(Boolean))], String, write)
-}
-
 function showCounts() {
-  const { nodes, ranges: counted } = cluster
-  const live = nodes.filter((node) => node.live).length
+  const { nodes: { live, total }, ranges: counted } = cluster
   const trouble = (name, count, tone) => [name, whole(count), count ? tone : 'dim']
   const counts = [
-    ['Nodes live', `${live} of ${nodes.length}`, live < nodes.length ? 'bad' : ''],
+    ['Nodes live', `${live} of ${total}`, live < total ? 'bad' : ''],
     ['Ranges', whole(counted.total)],
     trouble('No majority', counted.noMajority, 'bad'),
     trouble('No leader', counted.noLeader, 'bad'),
@@ -96,7 +72,7 @@ function measure(name, of, words, { floor = Infinity, warn = Infinity, bad = Inf
   const cell = (node) => {
     const value = valueOf(node)
     if (!Number.isFinite(value)) return [null, 'dim']
-    const others = cluster.nodes.filter((other) => other !== node).map(valueOf).filter(Number.isFinite).sort((a, b) => a - b)
+    const others = cluster.members.filter((other) => other !== node).map(valueOf).filter(Number.isFinite).sort((a, b) => a - b)
     const far = value > floor && value > 2 * others[others.length >> 1]
     const tone = value >= bad ? 'bad' : value >= warn || far ? 'warn' : ''
     return [words(value), tone && `${tone} worst`, more?.(node.stats)]
@@ -134,10 +110,9 @@ function forecastOf({ stats }) {
 
 const labelsOf = (node) => Object.entries(node.labels).map((label) => label.join('='))
 // The lag of a silent node is unknown unless a leader reports it.
-const lagOf = (node) => Math.max(...cluster.nodes.map((leader) => leader.stats?.behind[node.id] ?? (node.stats ? 0 : -Infinity)))
-const endOf = (stats) => Math.min(stats.certificateEnds || Infinity, stats.caEnds || Infinity)
+const lagOf = ({ stats, entriesBehind }) => (stats ? entriesBehind : entriesBehind || NaN)
 const NODES = [
-  { name: 'Node', cell: (node) => [`${node.id} · ${node.address}`, '', labelsOf(node).join(' ')] },
+  { name: 'Node · address for other nodes', kind: 'node', hint: (node) => [node.address, ...labelsOf(node)].join('\n'), cell: (node) => [`${node.id} · ${node.address}`, '', labelsOf(node).join(' ')] },
   { name: 'State', cell: stateOf },
   { name: 'Replicas', kind: 'number', cell: (node) => [whole(node.replicas), '', `leads ${whole(node.leads)}`] },
   measure('Requests/s', (stats) => stats.requestsPerSecond, rate),
@@ -145,23 +120,23 @@ const NODES = [
   measure('Write p99', (stats) => stats.writeP99Seconds, fineLatency, { floor: 0.05, bad: 1 }),
   measure('Log p99', (stats) => stats.logWriteP99Seconds, fineLatency, { floor: 0.02, warn: 0.1, bad: 1 }),
   measure('Cores', (stats) => stats.cpuCores, (cores) => cores.toFixed(2), { floor: 0.5 }),
-  measure('Memory', (stats) => stats.memoryBytes / stats.memoryLimitBytes, percent, { warn: 0.8, bad: 0.9, more: (stats) => size(stats.memoryBytes) }),
-  measure('Disk', (stats) => 1 - stats.diskFreeBytes / stats.diskBytes, percent, { warn: 0.85, bad: 0.95, more: (stats) => `${size(stats.diskFreeBytes)} free` }),
+  measure('Memory', (stats) => stats.memoryShare, percent, { warn: 0.8, bad: 0.9, more: (stats) => size(stats.memoryBytes) }),
+  measure('Disk', (stats) => stats.diskShare, percent, { warn: 0.85, bad: 0.95, more: (stats) => `${size(stats.diskFreeBytes)} free` }),
   { name: 'Full in', kind: 'number', cell: forecastOf },
-  measure('Log', (stats) => stats.logUsedBytes / stats.logBytes, percent, { warn: 0.75, bad: 0.9, more: (stats) => size(stats.logUsedBytes) }),
+  measure('Log', (stats) => stats.logShare, percent, { warn: 0.75, bad: 0.9, more: (stats) => size(stats.logUsedBytes) }),
   measure('Lag', lagOf, whole, { floor: 1000, ofOthers: true }),
   measure('Clock offset', (stats) => Math.abs(stats.clockAheadSeconds), latency, { warn: 0.25 }),
-  measure('Cert. expiry', (stats) => (cluster.now - endOf(stats)) / 1000, (past) => (past > 0 ? 'expired' : duration(-past)), { warn: -30 * DAY, bad: -7 * DAY }),
+  measure('Cert. expiry', (stats) => (cluster.timeMs - (stats.chainEnds || Infinity)) / 1000, (past) => (past > 0 ? 'expired' : duration(-past)), { warn: -30 * DAY, bad: -7 * DAY }),
   { name: 'Version', cell: ({ stats }) => (stats ? [stats.version, '', stats.commit.replace('unknown', '')] : [null, 'dim']) },
 ]
 
 function showNodes() {
-  sync($('nodes').tBodies[0], 'tr', cluster.nodes, (node) => node.id, (row, node) => fillRow(row, NODES, node))
+  sync($('nodes').tBodies[0], 'tr', cluster.members, (node) => node.id, (row, node) => fillRow(row, NODES, node))
   // The notes are below the table, because its last column is out of sight in a narrow window.
-  const notes = cluster.nodes.filter(notesOf).map((node) => `Node ${node.id}: ${notesOf(node)}`)
+  const notes = cluster.members.filter(notesOf).map((node) => `Node ${node.id}: ${notesOf(node)}`)
   sync($('node-notes'), 'li', notes, String, write)
-  const choices = [['', 'Any node'], ...cluster.nodes.map(({ id }) => [`on ${id}`, `On node ${id}`]),
-    ...cluster.nodes.map(({ id }) => [`led ${id}`, `Led by node ${id}`])]
+  const choices = [['', 'Any node'], ...cluster.members.map(({ id }) => [`on ${id}`, `On node ${id}`]),
+    ...cluster.members.map(({ id }) => [`led ${id}`, `Led by node ${id}`])]
   sync($('node'), 'option', choices, ([value]) => value, (option, [value, text]) => {
     option.value = value
     write(option, text)
@@ -170,7 +145,7 @@ function showNodes() {
 
 // A row for each node, with the round trip that it measures to each other node.
 function showRoundTrips() {
-  const { nodes } = cluster
+  const nodes = cluster.members
   const all = nodes.flatMap(({ stats }) => Object.values(stats?.roundTripSeconds ?? {})).sort((a, b) => a - b)
   // With three nodes, one slow node slows two thirds of the links, so the median would be a slow one.
   const usual = all[all.length >> 2]
@@ -192,11 +167,9 @@ function showRoundTrips() {
 const troublesOf = (range) => Object.keys(TROUBLES).filter((name) => range.troubles.includes(name))
 const gravity = (range) => sum(range.troubles, (name) => 256 >> Object.keys(TROUBLES).indexOf(name))
 const load = (range) => range.reads + range.writes
-// Whole requests are compared, so that ranges with almost no load keep their places.
-const busiestFirst = (a, b) => Math.round(load(b)) - Math.round(load(a)) || b.bytes - a.bytes
-// Only an outage keeps an empty range in sight, because all ranges of a single node are at risk.
-const isFoldable = (range) => range.bytes === 0 && load(range) < QUIET && !OUTAGES.includes(troublesOf(range)[0])
-const isDown = (id) => cluster.nodes.find((node) => node.id === id)?.live !== true
+// Whole requests are compared, so that ranges with almost no load keep their places. Among empty ranges, the newest is first.
+const busiestFirst = (a, b) => Math.round(load(b)) - Math.round(load(a)) || b.bytes - a.bytes || b.id - a.id
+const isDown = (id) => cluster.members.find((node) => node.id === id)?.live !== true
 const replicaState = (range, id) => (isDown(id) ? 'down' : range.replicas.find(({ node }) => node === id)?.state ?? 'current')
 const replicaTone = (state) => ({ current: '', down: 'bad dead', barred: 'bad dead' })[state] ?? 'warn'
 const amount = (name, field, words) => ({
@@ -218,40 +191,34 @@ const RANGES = [
     cell: (range) => [TROUBLES[troublesOf(range)[0]] ?? 'ok', OUTAGES.includes(troublesOf(range)[0]) ? 'bad' : gravity(range) ? 'warn' : 'dim'] },
 ]
 
-// The place of the range that holds a key.
-function locate(key) {
-  const bytes = bytesOf(key)
-  let [low, high] = [0, ranges.length]
-  while (high - low > 1) {
-    const middle = (low + high) >> 1
-    if (bytesOf(ranges[middle].start) <= bytes) low = middle
-    else high = middle
-  }
-  return low
+// Asks the node for the range that holds the key in the search box.
+async function locate() {
+  const text = $('search').value
+  // A split or a merge may move the key, so it is located again when the number of ranges changes.
+  const count = ranges.length
+  if (!text || (located?.text === text && located.count === count)) return
+  const { items, reason, hasFailed } = await get(`locate.json?key=${keyParameter(text)}`).catch((error) => ({ reason: error.message, hasFailed: true }))
+  if (text !== $('search').value) return
+  located = { text, count: hasFailed ? null : count, range: items?.[0].range?.id, reason: reason ?? 'the node knows no range that holds it' }
+  if (cluster) listRanges()
 }
 
 // "10" may be a key as well as an id: both are found.
 function search(text) {
   const named = ranges.find((range) => String(range.id) === text)
-  if (!showsKeys) return named ? [[named], `Range ${text} has this ID.`] : [[], `No range has this ID. ${HIDDEN_KEYS}.`]
-  try {
-    const holder = ranges[locate(text)]
-    const found = ranges.filter((range) => range === holder || range === named)
-    return [found, `${named ? `Range ${text} has this ID. ` : ''}Range ${holder.id} holds this key.`]
-  } catch (error) {
-    return [[], error.message]
-  }
+  const { range: holder, reason } = located?.text === text ? located : { reason: 'searching…' }
+  const found = ranges.filter((range) => range.id === holder || range === named)
+  const ofKey = holder ? `Range ${holder} holds this key.` : `${named ? 'As a key' : 'Key'}: ${reason}`
+  return [found, `${named ? `Range ${text} has this ID. ` : ''}${ofKey}`]
 }
 
 function filter() {
   const only = radio('only').value, [how, node] = $('node').value.split(' ')
   let found = ranges.slice()
-  if (picked && !showsKeys) {
-    const first = ranges.findIndex((range) => range.id === picked.first)
-    found = first < 0 ? [] : ranges.slice(first, first + picked.ranges)
-  } else if (picked) {
-    const last = picked.end === null ? null : ranges[locate(picked.end)]
-    found = ranges.slice(locate(picked.start), last ? last.at + (last.start !== picked.end) : undefined)
+  if (picked) {
+    // A split leaves the ID with the left part, so the row reaches up to the first range of the next row.
+    const [first, next] = [picked.first, picked.next].map((id) => ranges.findIndex((range) => range.id === id))
+    found = first < 0 ? [] : ranges.slice(first, next > first ? next : picked.next ? first + picked.ranges : undefined)
   }
   if (how) found = found.filter((range) => (how === 'on' ? range.homes.includes(+node) : range.leader === +node))
   if (only === 'troubled') found = found.filter(gravity)
@@ -264,14 +231,11 @@ function listRanges() {
   const text = $('search').value, column = RANGES.find(({ name }) => name === order.by)
   const [found, words] = text && ranges.length ? search(text) : filter()
   const isFiltered = Boolean(text || picked || $('node').value || radio('only').value !== 'all')
-  const empty = isFiltered ? 0 : found.filter(isFoldable).length
-  listed = empty && foldsEmpty ? found.filter((range) => !isFoldable(range)) : found
+  listed = found
   listed.sort(column ? (a, b) => order.sign * (column.sort(a) - column.sort(b)) : busiestFirst)
   write($('found'), words)
-  $('search').placeholder = showsKeys ? 'Key or range ID' : 'Range ID'
+  $('found').title = words
   $('reset').hidden = !isFiltered
-  $('fold').hidden = !empty
-  write($('fold'), `${foldsEmpty ? 'Show' : 'Hide'} ${several(empty, 'empty range')}`)
   $('sheet').style.height = `${(listed.length + 1) * ROW}px`
   $('ranges').ariaRowCount = listed.length + 1
   RANGES.forEach((each, at) => {
@@ -316,7 +280,7 @@ function refilter() {
 }
 
 function pick(row) {
-  picked = row
+  picked = row && { ...row, next: heat.rows[heat.rows.indexOf(row) + 1]?.first }
   $('node').value = ''
   radio('only', '[value=all]').checked = true
   refilter()
@@ -381,7 +345,7 @@ function showTip() {
   if (!row) return
   const column = heat.columns.find(({ at }) => slotOf(at) === cursor.slot), count = heat.rows.length
   const values = column ? [clock(column.at), ...Object.entries(UNITS).map(([what, words]) => words(column[what][cursor.row]))] : ['No data for this time']
-  write($('tip'), [rangesOf(row), ...(showsKeys ? [keysOf(row)] : []), ...values].join('\n'))
+  write($('tip'), [rangesOf(row), ...(showsKeys ? [keysOf({ start: cutKey(row.start), end: cutKey(row.end) })] : []), ...values].join('\n'))
   Object.assign($('cursor').style, { left: share(cursor.slot, SLOTS), top: share(cursor.row, count), width: share(1, SLOTS), height: share(1, count) })
   // On the side of the cell where there is more room.
   const sides = (at, all) => (at < all / 2 ? [share(at + 1, all), 'auto'] : ['auto', share(all - at, all)])
@@ -408,85 +372,56 @@ function steer(event) {
   event.preventDefault()
 }
 
-// ---- What is under way
-
-const TONES = { running: 'worst', failed: 'bad', cancelled: 'dim', done: 'dim' }
-const OPERATIONS = [
-  { name: 'ID', kind: 'number', cell: (operation) => [operation.id] },
-  { name: 'Type', cell: (operation) => [operation.kind] },
-  { name: 'Range', kind: 'number', cell: (operation) => [operation.range] },
-  { name: 'Node', kind: 'number', cell: (operation) => [operation.node || null] },
-  { name: 'Started', kind: 'number', cell: ({ begun }) => [`${duration((cluster.now - begun) / 1000)} ago`] },
-  { name: 'Duration', kind: 'number', cell: ({ state, begun, changed }) => [duration(((state === 'running' ? cluster.now : changed) - begun) / 1000)] },
-  { name: 'State', kind: 'words', cell: ({ state, step }) => [state, TONES[state], step === state ? '' : step] },
-  { name: 'Reason', kind: 'words', cell: ({ reason, inputs }) => [reason, '', inputs] },
-]
-
-function showOperations() {
-  const { operations } = cluster, running = operations.filter(({ state }) => state === 'running').length
-  write($('running'), `${running || 'None'} running${operations.length > running ? `; ${operations.length - running} recently finished` : ''}`)
-  $('operations').parentNode.hidden = !operations.length
-  sync($('operations').tBodies[0], 'tr', operations, ({ id }) => id, (row, operation) => fillRow(row, OPERATIONS, operation))
-}
-
 // ---- Asking
 
-async function get(path) {
-  const gone = () => Promise.reject(new Error('The node does not respond.'))
-  // A relative URL would inherit a user and password from the address bar, and `fetch` rejects such a URL.
-  const answer = await fetch(location.origin + location.pathname + path, { cache: 'no-store', signal: AbortSignal.timeout(2 * OLD) }).catch(gone)
-  const text = await answer.text().catch(gone)
-  if (!answer.ok) throw new Error(`The node returned HTTP ${answer.status}: ${text.trim()}`)
-  return JSON.parse(text)
+function clusterOf(status, listed, measured) {
+  const member = (node) => {
+    const { silent = 'unreachable', entriesBehind, ...stats } = measured.items.find((item) => item.node === node.id) ?? {}
+    const hasStats = 'version' in stats
+    return { ...node, live: hasStats || silent !== 'unreachable', entriesBehind, stats: hasStats ? stats : null }
+  }
+  return { ...status.items[0], members: listed.items.map(member) }
 }
 
-async function refresh(span) {
+async function refresh() {
+  const span = radio('span').value
   // The heat map is the largest answer and changes least.
   const kept = heat?.span === span && Math.abs(Date.now() - heat.asked) < 2 * PAUSE
-  const ofPrefix = spacePath()
-  const paths = ['cluster.json', 'ranges.json', 'requests.json', ofPrefix, 'timeline.json', ...(kept ? [] : [`heat.json?span=${span}`])]
+  const paths = ['status.json', 'nodes.json', 'stats.json', 'ranges.json', 'requests.json', 'timeline.json', ...(kept ? [] : [`heat.json?span=${span}`])]
   const answers = await Promise.allSettled(paths.map(get))
-  const [ofCluster, ofRanges, ofRequests, ofSpace, ofTimeline, ofHeat] = answers.map((answer) => answer.value)
+  const [ofStatus, ofNodes, ofStats, ofRanges, ofRequests, ofTimeline, ofHeat] = answers.map((answer) => answer.value)
+  const ofCluster = ofStatus && ofNodes && ofStats && clusterOf(ofStatus, ofNodes, ofStats)
+  const failure = answers.find((answer) => answer.reason)?.reason
   cluster = ofCluster ?? cluster
   ranges = ofRanges?.ranges.map((range, at) => Object.assign(range, { at })) ?? ranges
   showsKeys = ofRanges?.showsKeys ?? showsKeys
   requests = ofRequests ?? requests
   if (ofHeat) heat = { ...ofHeat, span, asked: Date.now() }
-  if (cluster) [showCounts, showNodes, showRoundTrips, showOperations, renewRanges, showHeat].forEach((show) => show())
-  if (cluster && requests) showRequests(requests, span, cluster.now)
-  if (requests) showCommands(requests)
-  if (ofSpace) showSpace(ofSpace, ofPrefix)
-  if (cluster && ofTimeline) showTimeline(ofTimeline, cluster.now)
-  const refused = answers.find((answer) => answer.reason)
-  if (refused) throw refused.reason
-}
-
-// One round at a time. `wake` ends the pause after it.
-let wake = () => {}
-async function poll() {
-  for (;;) {
-    const span = radio('span').value
-    if (!document.hidden) {
-      await refresh(span).then(() => { [answered, failure] = [Date.now(), ''] }, (error) => { failure = error.message })
-      showHealth()
+  const sections = [
+    () => updateHealth(ofCluster, ofTimeline, failure),
+    ...(cluster ? [showCounts, showNodes, showRoundTrips, renewRanges, showHeat] : []),
+    () => cluster && requests && showRequests(requests, span, cluster.timeMs),
+    () => requests && showCommands(requests),
+    () => cluster && ofTimeline && showTimeline(ofTimeline, cluster.timeMs),
+  ]
+  for (const show of sections) {
+    try {
+      show()
+    } catch (error) {
+      reportError(error) // the other sections must stay current
     }
-    await new Promise((resolve) => {
-      wake = resolve
-      setTimeout(resolve, span === radio('span').value || document.hidden ? PAUSE : 0)
-    })
   }
 }
 
 head('nodes', NODES)
 head('ranges', RANGES, sortBy)
-head('operations', OPERATIONS)
-onSpacePathChange(() => wake())
-$('search').oninput = relist
-$('reset').onclick = () => pick(null)
-$('fold').onclick = () => {
-  foldsEmpty = !foldsEmpty
+const wake = repeat(refresh)
+const searchAgain = repeat(locate)
+$('search').oninput = () => {
   relist()
+  searchAgain()
 }
+$('reset').onclick = () => pick(null)
 $('list').onscroll = showRanges
 document.onchange = ({ target }) => ({ node: refilter, only: refilter, what: showHeat, span: wake })[target.name || target.id]?.()
 Object.assign($('plot'), {
@@ -498,6 +433,3 @@ Object.assign($('plot'), {
   onclick: (event) => { pointAt(event); if (cursor) pick(heat.rows[cursor.row]) },
 })
 matchMedia('(prefers-color-scheme: dark)').onchange = showHeat
-document.onvisibilitychange = () => { showHealth(); wake() }
-setInterval(showHealth, 1000) // a question that hangs must not leave the page green
-poll()

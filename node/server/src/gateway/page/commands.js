@@ -23,7 +23,7 @@ const FIGURES = [
   percentile('p99', 'p99Seconds'),
 ]
 const COMMANDS = [{ name: 'Command', cell: ({ name }) => [name.toUpperCase()] }, ...FIGURES]
-const USERS = [{ name: 'User', cell: ({ name }) => (name ? [name] : ['(not logged in)', 'dim']) }, ...FIGURES]
+const USERS = [{ name: 'User', kind: 'name', hint: ({ name }) => name, cell: ({ name }) => (name ? [name] : ['(not logged in)', 'dim']) }, ...FIGURES]
 
 function showFigures(id, columns, rows) {
   const all = rows.reduce((sum, row) => sum + row.callsPerSecond, 0) || 1

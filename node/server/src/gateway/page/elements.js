@@ -33,6 +33,14 @@ export function sync(parent, tag, items, keyOf, fill) {
   }
 }
 
+// Writes a text of the node, and shows its parts between backticks as commands.
+export function writeWithCommands(element, text) {
+  sync(element, 'span', text.split('`'), place, (part, words, at) => {
+    part.className = at % 2 ? 'command' : ''
+    write(part, words)
+  })
+}
+
 // The `keyOf` function for items that are identified by their position.
 export const place = (_, at) => at
 

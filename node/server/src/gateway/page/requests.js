@@ -64,7 +64,7 @@ const HOT_KEYS = [
   { name: 'Share', kind: 'number', cell: (key) => [percent(key.share)] },
   { name: 'Reads/s', kind: 'number', cell: (key) => [rate(key.reads)] },
   { name: 'Writes/s', kind: 'number', cell: (key) => [rate(key.writes)] },
-  { name: 'Key', kind: 'key', cell: (key) => [key.name] },
+  { name: 'Key', kind: 'key', hint: (key) => key.name, cell: (key) => [key.name] },
 ]
 
 // The words for the stages that `flotilla slow` and the manual name.
@@ -102,8 +102,8 @@ const SLOW_REQUESTS = [
     cell: (request) => [request.stages.length ? stageText(longestStage(request)) : null],
     hint: stagesHint,
   },
-  { name: 'Key', kind: 'key', cell: (request) => [request.key] },
-  { name: 'Client', cell: (request) => [request.clientName ?? request.client] },
+  { name: 'Key', kind: 'key', hint: (request) => request.key ?? '', cell: (request) => [request.key] },
+  { name: 'Client', hint: (request) => request.clientName ?? '', cell: (request) => [request.clientName ?? request.client] },
 ]
 
 // Shows the document. `span` is "minutes" or "hours", and `now` is the node's time.

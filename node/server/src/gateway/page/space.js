@@ -2,91 +2,131 @@
 // A click on a prefix divides that prefix at its next separator.
 
 import { $, BAR, head, place, showTable, sync, write } from './elements.js'
+import { NodeError, get, keyParameter, repeat } from './fetch.js'
 import { HIDDEN_KEYS, duration, percent, several, size, whole } from './format.js'
 
-let trail = [] // the prefixes that were clicked, the outermost first
-let askAgain = () => {}
+const MEASURING_PAUSE = 400 // ms between two requests while the nodes measure
 
+// The prefixes that were clicked, the outermost first. They are kept in the browser's history and not in the URL,
+// because they are parts of keys.
+let trail = history.state?.trail ?? []
+// The measurement that the visitor is waiting for. A result from before its `time` is not accepted.
+let wanted = { time: performance.now(), isExact: false }
+
+const figure = (name, text) => ({ name, kind: 'number', cell: (part) => [`${part.estimated ? '≈ ' : ''}${text(part)}`] })
 const SIZES = [
-  { name: 'Keys', kind: 'number', cell: (part) => [whole(part.keys)] },
-  { name: 'Size', kind: 'number', cell: (part) => [size(part.bytes)] },
+  figure('Keys', (part) => whole(part.keys)),
+  figure('Size', (part) => size(part.bytes)),
   { name: 'Share', kind: 'number', cell: (part) => [percent(part.share)] },
   BAR,
 ]
-const DATABASES = [{ name: 'Database', cell: (database) => [database.name] }, ...SIZES]
+const DATABASES = [{ name: 'Database', cell: ({ database }) => [database] }, ...SIZES]
 const PREFIXES = [
   {
     name: 'Prefix',
     kind: 'key',
-    hint: (prefix) => prefix.name,
-    action: (prefix) => (prefix.id ? () => follow([...trail, prefix]) : null),
-    cell: (prefix) => [prefix.name, prefix.id ? '' : 'dim'],
+    hint: ({ prefix }) => prefix ?? '',
+    action: ({ prefix }) => (prefix ? () => follow([...trail, prefix]) : null),
+    cell: ({ prefix }) => (prefix ? [prefix] : ['(other keys)', 'dim']),
   },
   ...SIZES,
 ]
-const LARGEST = [
-  { name: 'Largest keys', kind: 'key', hint: ({ key }) => key, cell: ({ key }) => [key] },
-  { name: 'Type', cell: ({ kind }) => [kind] },
+const largestColumns = (estimated) => [
+  { name: estimated ? 'Large keys (larger ones may exist)' : 'Largest keys', kind: 'key', hint: ({ key }) => key, cell: ({ key }) => [key] },
+  { name: 'Type', cell: ({ type }) => [type] },
   { name: 'Elements', kind: 'number', cell: ({ elements }) => [elements === null ? null : whole(elements)] },
   { name: 'Size', kind: 'number', cell: ({ bytes }) => [size(bytes)] },
 ]
 
 function showTrail() {
-  const steps = trail.length ? [{ name: 'All keys' }, ...trail] : []
-  sync($('trail'), 'button', steps, place, (button, { name }, at) => {
+  sync($('trail'), 'button', trail.length ? ['All keys', ...trail] : [], place, (button, name, at) => {
     write(button, name)
+    button.title = name
     button.className = at ? 'key' : ''
     button.disabled = at === trail.length
     button.onclick = () => follow(trail.slice(0, at))
   })
 }
 
-// The old figures stay in place until the new ones arrive, so that the page does not jump.
 function follow(prefixes) {
+  history.pushState({ trail: prefixes }, '')
+  choose(prefixes)
+}
+
+function choose(prefixes) {
   trail = prefixes
   showTrail()
-  showMeasuring()
+  measure(false)
+}
+
+// The old figures stay in place until the new ones arrive, so that the page does not jump.
+function measure(isExact) {
+  wanted = { time: performance.now(), isExact }
+  showWaiting('Measuring…')
   askAgain()
 }
 
-function showMeasuring() {
+function showWaiting(note) {
   $('sizes').inert = true
-  write($('space-note'), 'Measuring…')
+  write($('space-note'), note)
+  $('space-note').className = ''
 }
 
-function noteOf({ total, isEstimate, ageMs, hidesKeys, ranges, measuredRanges }) {
-  if (!measuredRanges) return 'Nothing can be measured while no range has a leader.'
+function noteOf({ keys, bytes, estimated, complete, ageMs, keysHidden }) {
+  if (!complete && !keys) return 'Nothing was measured, because this node does not reach the leaders of all ranges.'
   const sentences = [
-    measuredRanges !== ranges && `Not reliable: the nodes measured ${several(measuredRanges, 'range')} instead of ${whole(ranges)}`,
-    `${isEstimate ? 'About ' : ''}${several(total.keys, 'key')} with ${size(total.bytes)} in one replica, before compression`,
+    !complete && 'Not reliable, because ranges have changed or could not be measured',
+    `${estimated ? 'Estimate: about ' : ''}${several(keys, 'key')} with ${size(bytes)} in one replica, before compression`,
     `Measured ${duration(ageMs / 1000)} ago`,
-    hidesKeys && HIDDEN_KEYS,
+    keysHidden && HIDDEN_KEYS,
   ]
   return `${sentences.filter(Boolean).join('. ')}.`
 }
 
-// Returns the path of the document for the prefix that is chosen.
-export const spacePath = () => (trail.length ? `space.json?prefix=${trail.at(-1).id}` : 'space.json')
-
-// Sets the function to call when `spacePath` has changed.
-export function onSpacePathChange(listener) {
-  askAgain = listener
-}
-
-// Shows the document that was fetched from `path`, unless another prefix has been chosen since.
-export function showSpace({ space }, path) {
-  if (path !== spacePath()) return
-  if (!space) return showMeasuring()
-  const withShare = (part) => ({ ...part, share: part.bytes / (space.total.bytes || 1) })
-  const rest = space.unlisted.keys && !space.hidesKeys ? [{ name: '(other keys)', id: '', ...space.unlisted }] : []
-  showTable('databases', DATABASES, space.databases.map(withShare), ({ name }) => name)
-  showTable('prefixes', PREFIXES, [...space.prefixes, ...rest].map(withShare), ({ id }) => id)
-  showTable('largest', LARGEST, space.largest, place)
+function showSpace(space) {
+  const { estimated } = space
+  const withShare = (part) => ({ ...part, estimated, share: part.bytes / (space.bytes || 1) })
+  const rest = space.otherKeys.keys && !space.keysHidden ? [space.otherKeys] : []
+  showTable('databases', DATABASES, space.databases.map(withShare), ({ database }) => database)
+  showTable('prefixes', PREFIXES, [...space.prefixes, ...rest].map(withShare), ({ prefix }) => prefix)
+  head('largest', largestColumns(estimated))
+  showTable('largest', largestColumns(estimated), space.largestKeys, place)
   $('sizes').inert = false
   write($('space-note'), noteOf(space))
-  $('space-note').className = space.measuredRanges === space.ranges ? '' : 'warn'
+  $('space-note').className = space.complete ? '' : 'warn'
+  write($('measure'), estimated ? 'Measure exactly' : 'Measure again')
+}
+
+async function refresh() {
+  const asked = wanted
+  const query = new URLSearchParams({ prefix: keyParameter(trail.at(-1) ?? '') })
+  if (asked) {
+    query.set('maxAgeMs', Math.ceil(performance.now() - asked.time))
+    query.set('exact', asked.isExact)
+  }
+  try {
+    const { space } = await get(`space.json?${query}`)
+    if (asked !== wanted) return
+    if (!space) {
+      showWaiting('Measuring…')
+      return MEASURING_PAUSE
+    }
+    wanted = null
+    showSpace(space)
+  } catch (error) {
+    if (!(error instanceof NodeError)) throw error
+    showWaiting(error.message)
+  }
 }
 
 head('databases', DATABASES)
 head('prefixes', PREFIXES)
-head('largest', LARGEST)
+showTrail()
+$('measure').onclick = () => measure(true)
+addEventListener('popstate', ({ state }) => {
+  // A link to a section creates an entry without a state, which keeps the prefix.
+  if (!state) history.replaceState({ trail }, '')
+  else if (state.trail.at(-1) !== trail.at(-1)) choose(state.trail)
+})
+history.replaceState({ trail }, '')
+const askAgain = repeat(refresh)

@@ -1,15 +1,30 @@
-// Shows `timeline.json`: the recent restarts, elections and administrative changes, newest first.
+// Shows `timeline.json`: the recent problems, restarts, elections and changes. Those that still go on come first.
 
-import { $, head, showTable, write } from './elements.js'
+import { $, head, place, showTable, write } from './elements.js'
 import { clock, duration, several } from './format.js'
 
-const TOPICS = { node: 'Node', election: 'Election', change: 'Change' }
+const TOPICS = { problem: 'Problem', node: 'Node', election: 'Election', change: 'Change' }
+const TONES = { running: 'worst', failed: 'bad', cancelled: 'dim', done: 'good' }
+
+// Returns the cell that says when an outage or an operation has ended, and with which result.
+function endOf({ at, endedAt, isOngoing, result, age }) {
+  const tone = TONES[result] ?? (isOngoing ? 'bad worst' : '')
+  if (isOngoing) return [`${result ?? 'ongoing'} for ${duration(age / 1000)}`, tone]
+  // The meta group records only the end of a split.
+  if (endedAt === null || (result && endedAt === at)) return [result ?? '', tone]
+  return [`${result ?? 'ended'} after ${duration((endedAt - at) / 1000)}`, tone, `at ${clock(endedAt)}`]
+}
+
+function textOf({ text, folded, details, observers }) {
+  const seen = observers.length ? [`seen by node${observers.length > 1 ? 's' : ''} ${observers.join(', ')}`] : []
+  return [folded ? `${text}, after ${several(folded, 'other election')}` : text, '', [...details, ...seen].join('; ')]
+}
+
 const EVENTS = [
-  { name: 'Time', hint: ({ at }) => new Date(at).toString(), cell: ({ at }) => [clock(at)] },
-  { name: 'Age', kind: 'number', cell: ({ age }) => [duration(age / 1000), 'dim'] },
-  { name: 'Type', cell: ({ topic }) => [TOPICS[topic], 'dim'] },
-  { name: 'Event', kind: 'words', cell: ({ text, folded }) => [folded ? `${text}, after ${several(folded, 'other election')}` : text] },
-  { name: 'Seen by', cell: ({ observers }) => [`node${observers.length > 1 ? 's' : ''} ${observers.join(', ')}`, 'dim'] },
+  { name: 'Start', hint: ({ at }) => new Date(at).toString(), cell: ({ at, age }) => [clock(at), '', `${duration(age / 1000)} ago`] },
+  { name: 'Type', kind: 'topic', cell: ({ topic }) => [TOPICS[topic], topic === 'problem' ? 'bad' : 'dim'] },
+  { name: 'Event', kind: 'words', hint: ({ text }) => text, cell: textOf },
+  { name: 'End', cell: endOf },
 ]
 
 let events = []
@@ -28,7 +43,7 @@ function foldElections(all) {
 function listEvents() {
   const wanted = document.querySelector('[name=topic]:checked').value
   const listed = events.filter(({ topic }) => wanted === 'all' || topic === wanted)
-  showTable('events', EVENTS, wanted === 'all' ? foldElections(listed) : listed, ({ at, observers, text }) => `${at} ${observers[0]} ${text}`)
+  showTable('events', EVENTS, wanted === 'all' ? foldElections(listed) : listed, place)
   write($('events-note'), several(listed.length, 'event'))
 }
 
