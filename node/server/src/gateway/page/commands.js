@@ -28,7 +28,7 @@ const USERS = [{ name: 'User', kind: 'name', hint: ({ name }) => name, cell: ({ 
 function showFigures(id, columns, rows) {
   const all = rows.reduce((sum, row) => sum + row.callsPerSecond, 0) || 1
   showTable(id, columns, rows.map((row) => ({ ...row, share: row.callsPerSecond / all })), ({ name }) => name)
-  write($(`${id}-note`), rows.length ? 'Redis clients, in the last minute' : 'No Redis command in the last minute')
+  write($(`${id}-note`), rows.length ? 'In the last minute' : 'No command in the last minute')
 }
 
 export function showCommands({ commands, users }) {
