@@ -497,8 +497,9 @@ impl<'a> Call<'a> {
             .draw()
             .and_then(|drawn| drawn.checked_rem(self.keys().count()));
         if let Some(key) = drawn.and_then(|at| self.keys_without_data().nth(at)) {
+            // `run` has already replaced the arguments with stored keys.
             top.note(
-                &self.database().inline_position(key),
+                key,
                 self.spec.flags.contains(&"write"),
                 self.session.client.clone(),
             );
