@@ -125,7 +125,8 @@ impl ConnectArguments {
             && let Ok(Ok(_)) = timeout(TCP_PROBE_TIMEOUT, TcpStream::connect(&endpoint)).await
         {
             return failure.hint(format!(
-                "{endpoint} accepts TCP connections, so it is probably a Redis or HTTP port: {NEEDS_QUIC_PORT}"
+                "{endpoint} accepts TCP connections, so it is probably a Redis or HTTP port: {NEEDS_QUIC_PORT}. A forwarded \
+                 port must forward UDP"
             ));
         }
         failure
@@ -137,14 +138,18 @@ impl ConnectArguments {
         if let Some(why) = error.denial() {
             return denied(why.to_owned());
         }
+        for (endpoint, _) in &mut error.0 {
+            // The rest of a URL may have a password.
+            if let Some((scheme, _)) = endpoint.split_once("://") {
+                *endpoint = format!("{scheme}://...");
+            }
+        }
         let mut hint = advice(error.cause()).to_owned();
         if error.is_node_certificate_expired() {
             RENEW_THE_NODE.clone_into(&mut hint);
         } else if error.cause() != ConnectCause::Certificate {
             for (endpoint, why) in &mut error.0 {
-                if let Some((scheme, _)) = endpoint.split_once("://") {
-                    // The rest of a URL may have a password.
-                    *endpoint = format!("{scheme}://...");
+                if endpoint.contains("://") {
                     "expected HOST:PORT, but found a URL".clone_into(why);
                     hint = format!(
                         "a redis:// URL is only for Redis clients and `flotilla import`: {NEEDS_QUIC_PORT}"

@@ -1,8 +1,9 @@
 //! Counts the calls, the errors and the latencies of Redis commands and native requests, by command and by user.
 //!
-//! A command costs one atomic addition. Its connection counts the user's calls in a plain field, and adds them once for
-//! each batch of input. Reading the clock would cost more than all of that, so only the first calls of each command in
-//! an interval are timed, and then a sample. A rare command is therefore always timed, and a frequent one hardly ever.
+//! A Redis command outside a transaction costs one atomic addition, and a native request costs two. A Redis
+//! connection counts the user's calls in a plain field, and adds them once for each batch of input. Reading the
+//! clock would cost more than all of that, so only the first calls of each command in an interval are timed,
+//! and then a sample. A rare command is therefore always timed, and a frequent one hardly ever.
 //! Only an error takes a lock.
 //!
 //! As in Redis, a command is *rejected* if it fails the checks before its execution, and does not count as a call then.
