@@ -146,7 +146,14 @@ async fn begin(
             ));
             // A request whose response is lost must not be repeated, because that could merge a further range.
             let remaining = std::mem::take(&mut retries) - 1;
-            given = admin_request::submit_request(client, &request, false).await?;
+            // After a split, the next range is another one than the range that the operator has seen.
+            let right = operation.planned.group.0;
+            let again = AdminRequest::Range {
+                range: arguments.range,
+                generation: arguments.generation,
+                change: Change::MergeWith { right },
+            };
+            given = admin_request::submit_request(client, &again, false).await?;
             retries = remaining;
             id = given.operation.unwrap_or(id);
             return Ok(None);
