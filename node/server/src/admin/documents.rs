@@ -139,9 +139,16 @@ impl Query {
                 Err(too_many("actions", assumed.len(), ASSUMED_MAX))
             }
             Query::Status => Ok(status::read(source).await?.document()),
-            Query::Ranges => Ok(ranges::list(&source.ranges().await?)),
+            Query::Ranges => {
+                let rows = source.ranges().await?;
+                in_background(move || Ok(ranges::list(&rows))).await
+            }
             Query::Range { id } => ranges::show(source, id).await,
-            Query::Locate { keys } => ranges::locate(&source.ranges().await?, &keys, source.names()),
+            Query::Locate { keys } => {
+                let rows = source.ranges().await?;
+                let names = source.names().clone();
+                in_background(move || ranges::locate(&rows, &keys, &names)).await
+            }
             Query::HotRanges { limit, by } => ranges::hot(source, by, limit as usize).await,
             Query::RangeCheck => check::run(source).await,
             Query::RangeExplanation { id } => balance::range_story(&source.state_with_health().await?, id),
@@ -165,9 +172,20 @@ impl Query {
             Query::Operation { id } => Ok(meta::operation_list(&[source.operation(id).await?])),
             Query::BalanceStatus => Ok(balance::status(&source.cluster_state().await?)),
             Query::BalanceRules => Ok(balance::rules(&source.cluster_state().await?)),
-            Query::BalancePlan { assumed } => balance::plan_after(source.cluster_state().await?, &assumed),
+            Query::BalancePlan { assumed } => {
+                let state = source.cluster_state().await?;
+                in_background(move || balance::plan_after(state, &assumed)).await
+            }
         }
     }
+}
+
+/// Runs a long `build` on another thread, because the caller's thread also sends the node's heartbeats.
+async fn in_background(
+    build: impl FnOnce() -> Result<Document, Failure> + Send + 'static,
+) -> Result<Document, Failure> {
+    let built = tokio::task::spawn_blocking(build).await;
+    built.unwrap_or_else(|_| Err(Failure::new(Code::NotHealthy, "the node is stopping")))
 }
 
 fn too_many(what: &str, count: usize, limit: usize) -> Failure {

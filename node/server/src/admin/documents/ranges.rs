@@ -17,6 +17,9 @@ use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+/// The most bytes of borders in the answer to one `Locate`, which repeats them for each key.
+const LOCATED_BORDER_BYTES_MAX: usize = 2 << 20;
+
 /// Each node's ID, with its view or the reason why it did not respond.
 pub type Views = [(u64, Result<NodeView, String>)];
 
@@ -145,6 +148,14 @@ pub fn locate(ranges: &[RangeRow], keys: &[Vec<u8>], names: &KeyNames) -> Result
         let range = ranges[..ranges.partition_point(|range| &range.start[..] <= key)].last()?;
         range.end.as_deref().is_none_or(|end| key < end).then_some(range)
     };
+    let border_bytes = |range: &RangeRow| range.start.len() + range.end.as_ref().map_or(0, |end| end.len());
+    let bytes: usize = keys.iter().filter_map(|key| holder(key)).map(border_bytes).sum();
+    if bytes > LOCATED_BORDER_BYTES_MAX {
+        let why = format!(
+            "the ranges of these keys have {bytes} bytes of borders, but the limit is {LOCATED_BORDER_BYTES_MAX}"
+        );
+        return Err(Failure::new(Code::Usage, why).hint("give fewer keys"));
+    }
     let failure = keys.iter().find(|key| holder(key).is_none()).map(|key| {
         let why = format!("the connected node knows no range that holds {}", escape_key(key));
         Failure::new(Code::NotHealthy, why)
