@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 /// The pause between two queries for the nodes' results.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The time by which the delays of two queries may differ.
+const AGE_MARGIN: Duration = Duration::from_millis(250);
 /// The interval at which a long measurement reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of prefixes in the table. The other formats list all that the nodes report.
@@ -80,6 +82,8 @@ pub(super) fn run(arguments: &SpaceArguments, format: Format) -> Result<(), Fail
 async fn measure(client: &Client, query: &SpaceQuery, format: Format) -> Result<Space, Failure> {
     let started = Instant::now();
     let mut reported = started;
+    // pace: A node compares ages when a query arrives. Without this margin, a slow query would make it measure again.
+    tokio::time::sleep(AGE_MARGIN).await;
     loop {
         let recent = SpaceQuery {
             max_age_ms: Some(started.elapsed().as_millis() as u64),

@@ -141,6 +141,8 @@ impl Overview {
         if !query.with_keys {
             // The size of a prefix would reveal whether its keys exist.
             query.within.clear();
+            // A visitor without a login must not keep all nodes reading every key.
+            query.is_exact = false;
         }
         let responses = self.ask_all::<Option<Space>>(&Question::Space { query }).await;
         let is_measuring = responses.values().flatten().any(Option::is_none);

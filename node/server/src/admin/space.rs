@@ -35,7 +35,7 @@ const UNKNOWN_RANGE_BYTES: u64 = 16 << 20;
 const BUDGET_BYTES: usize = 64 << 20;
 /// The least budget of a range, in bytes.
 const RANGE_BUDGET_BYTES_MIN: usize = 32 << 10;
-/// The number of results that a node keeps, each for another prefix.
+/// The number of results that a node keeps, which is at most two for each prefix.
 const RESULTS_MAX: usize = 8;
 /// The shortest time for which the page reuses a result.
 const REUSE_MIN: Duration = Duration::from_secs(10);
@@ -116,9 +116,16 @@ impl Overview {
     pub(super) fn measured_space(self: &Arc<Self>, query: &SpaceQuery) -> Option<Space> {
         let led = self.led_ranges();
         let mut state = self.measurements.0.lock();
-        let latest = state.results.iter().find(|result| result.within == query.within);
-        let suffices = latest.is_some_and(|latest| latest.suffices(query, &led));
-        let space = latest
+        let mut results = state
+            .results
+            .iter()
+            .rev()
+            .filter(|result| result.within == query.within);
+        let newest = results.clone().next();
+        let sufficient = results.find(|result| result.suffices(query, &led));
+        let suffices = sufficient.is_some();
+        let space = sufficient
+            .or(newest)
             .filter(|_| suffices || query.max_age_ms.is_none())
             .map(|latest| Space {
                 age_ms: latest.begun.elapsed().as_millis() as u64,
@@ -160,11 +167,14 @@ impl Overview {
 
     fn measure_and_keep(&self, query: SpaceQuery, led: LedRanges) {
         let begun = Instant::now();
-        let groups: Vec<GroupId> = led.ranges.iter().map(|(group, _)| *group).collect();
-        let space = self.measure_ranges(&query, &groups);
+        let space = self.measure_ranges(&query, &led.ranges);
         let mut state = self.measurements.0.lock();
         state.is_running = false;
-        state.results.retain(|result| result.within != query.within);
+        // An estimate does not replace an exact result, for which a command may still be waiting.
+        let is_kept = |result: &Measurement| space.is_estimate && !result.space.is_estimate;
+        state
+            .results
+            .retain(|result| result.within != query.within || is_kept(result));
         if state.results.len() == RESULTS_MAX {
             state.results.pop_front();
         }
@@ -178,7 +188,9 @@ impl Overview {
     }
 
     /// Measures the keys that `query` selects in the `led` ranges.
-    fn measure_ranges(&self, query: &SpaceQuery, led: &[GroupId]) -> Space {
+    fn measure_ranges(&self, query: &SpaceQuery, led: &[(GroupId, u64)]) -> Space {
+        // Ranges may split or merge during a long measurement, so all nodes describe the ranges at its start.
+        let ranges = self.view.routes().descriptors().count() as u64;
         let within = &query.within[..];
         let end = prefix_end(within);
         let wanted = Span {
@@ -199,13 +211,16 @@ impl Overview {
                 .is_some_and(|range| range.span().overlap(wanted).is_some());
             is_wanted && bytes_of(*group) > 0
         };
-        let with_data: Vec<GroupId> = led.iter().copied().filter(has_data).collect();
+        let with_data: Vec<GroupId> = led.iter().map(|(group, _)| *group).filter(has_data).collect();
         let all_bytes: u64 = with_data.iter().map(|group| bytes_of(*group)).sum();
         let is_exact = query.is_exact || all_bytes <= EXACT_BYTES_MAX;
         let mut sums = Sums::new(within);
+        for range in led.iter().filter_map(|(group, _)| self.view.of(*group)) {
+            sums.keep_prefixes_at(range.span());
+        }
         let mut measured_ranges = 0;
-        for &group in led.iter().take_while(|_| !self.health.is_stopping()) {
-            let Some(range) = self.view.of(group) else {
+        for &(group, generation) in led.iter().take_while(|_| !self.health.is_stopping()) {
+            let Some(range) = self.view.of(group).filter(|range| range.generation == generation) else {
                 continue;
             };
             let budget = if is_exact {
@@ -221,7 +236,7 @@ impl Overview {
             measured_ranges += u64::from(is_measured);
         }
         Space {
-            ranges: self.view.routes().descriptors().count() as u64,
+            ranges,
             measured_ranges,
             ..sums.finish()
         }

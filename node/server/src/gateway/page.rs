@@ -12,7 +12,7 @@ use crate::admin::page::Visitor;
 use crate::admin::space::SpaceQuery;
 use axum::extract::{ConnectInfo, RawQuery, Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
@@ -200,7 +200,17 @@ async fn space(
     State(source): PageState,
     Extension(visitor): Extension<Visitor>,
     RawQuery(query): RawQuery,
+    headers: HeaderMap,
 ) -> Response {
+    // Another site cannot read the response, but its requests would keep all nodes measuring.
+    let site = headers.get("sec-fetch-site");
+    if site.is_some_and(|site| site == "cross-site" || site == "same-site") {
+        return (
+            StatusCode::FORBIDDEN,
+            "only the status page may request a measurement\n",
+        )
+            .into_response();
+    }
     let Some(query) = space_query(&query.unwrap_or_default()) else {
         let text = "invalid query: use prefix= with a prefix in URL-safe Base64, maxAgeMs=N and exact=true\n";
         return (StatusCode::BAD_REQUEST, text).into_response();

@@ -2,12 +2,12 @@
 //!
 //! Sizes are those by which ranges split: one replica's keys and values, before compression.
 
-use flotilla_kv::database;
+use flotilla_kv::{Span, database};
 use flotilla_router::slow::escape_key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::AddAssign;
 
 /// The bytes that end a prefix.
@@ -193,6 +193,8 @@ pub(super) struct Sums {
     /// The length of the stored prefix to which the measurement is limited.
     within_bytes: usize,
     prefixes: BTreeMap<Vec<u8>, Size>,
+    /// The prefixes that may continue on another node. They are never dropped, so that their sum is complete.
+    shared: BTreeSet<Vec<u8>>,
     space: Space,
 }
 
@@ -201,8 +203,26 @@ impl Sums {
         Sums {
             within_bytes: within.len(),
             prefixes: BTreeMap::new(),
+            shared: BTreeSet::new(),
             space: Space::default(),
         }
+    }
+
+    /// Reports the prefixes that cross the borders of the range with these `bounds`, however small they are.
+    pub(super) fn keep_prefixes_at(&mut self, bounds: Span<'_>) {
+        for border in [Some(bounds.start), bounds.end].into_iter().flatten() {
+            self.shared.extend(self.prefix_of(border).map(<[u8]>::to_vec));
+        }
+    }
+
+    /// Removes all prefixes, and returns the shared ones and the `count` largest others.
+    fn take_largest(&mut self, count: usize) -> Vec<(Vec<u8>, Size)> {
+        let all = std::mem::take(&mut self.prefixes).into_iter();
+        let (shared, own): (BTreeMap<_, _>, _) = all.partition(|(prefix, _)| self.shared.contains(prefix));
+        let mut kept = largest_prefixes(own, count);
+        kept.extend(shared);
+        kept.sort_by_key(|(_, size)| Reverse(size.bytes));
+        kept
     }
 
     /// Returns the stored `key` up to and including its next separator, or `None` if it has none nearby.
@@ -247,17 +267,17 @@ impl Sums {
             *sum += size;
             return;
         }
-        if self.prefixes.len() >= SUMMED_PREFIXES_MAX {
-            let kept = largest_prefixes(std::mem::take(&mut self.prefixes), SUMMED_PREFIXES_MAX / 8);
+        if self.prefixes.len() >= SUMMED_PREFIXES_MAX + self.shared.len() {
+            let kept = self.take_largest(SUMMED_PREFIXES_MAX / 8);
             self.prefixes.extend(kept);
         }
         self.prefixes.insert(prefix.to_vec(), size);
     }
 
     /// Returns the report, without its age and its numbers of ranges.
-    pub(super) fn finish(self) -> Space {
+    pub(super) fn finish(mut self) -> Space {
         Space {
-            prefixes: largest_prefixes(self.prefixes, PREFIXES_MAX),
+            prefixes: self.take_largest(PREFIXES_MAX),
             ..self.space
         }
     }
