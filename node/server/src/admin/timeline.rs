@@ -239,7 +239,7 @@ impl Overview {
         }
     }
 
-    /// Records which problems begin and end with `verdict`. `is_confirmed` says that new problems were checked
+    /// Records which problems begin and end with `verdict`. `is_confirmed` is `true` if new problems were checked
     /// twice, which a node omits while it is not ready.
     pub(super) fn record_outages(&self, verdict: &Verdict, is_confirmed: bool) {
         if is_confirmed || self.started.elapsed() >= CONNECTING {

@@ -1,7 +1,8 @@
 //! Records when each problem of the verdict began and ended. Performs no I/O.
 //!
-//! Every verdict of a node passes through here, so the timeline has every problem that the page has shown. Only the
-//! observer changes an outage, and only by extending or ending it, so the later of two copies is always the right one.
+//! Every verdict of a node passes through here, so the timeline has the problems that the page has shown, unless
+//! the node was cut off. Only the observer changes an outage, and only by extending or ending it, so the
+//! later of two copies is always the right one.
 
 use super::event::{TimelineEvent, Topic};
 use flotilla_placement::health::{Cause, Verdict};
