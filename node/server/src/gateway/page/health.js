@@ -40,11 +40,14 @@ const isolation = () => cluster?.findings.find(({ cause }) => cause.startsWith('
 
 const warningsOf = ({ warnings, summary }) => (summary.clocks ? [...warnings, `wrong clocks: ${summary.clocks}`] : warnings)
 
-function notesOf({ summary, backups, notes, timeMs }) {
+function notesOf({ summary, backups, notes, timeMs, findings, members }) {
   const verification = (verifiedMs) => (verifiedMs ? `verified ${duration((timeMs - verifiedMs) / 1000)} ago` : 'never verified')
   const ofBackups = summary.backups.map((text, at) => `backup: ${text}${backups?.[at] ? `, ${verification(backups[at].verifiedMs)}` : ''}`)
   const replicas = summary.outlook ? `${summary.replicas}; ${summary.outlook}` : summary.replicas
-  return [replicas, summary.zones, ...ofBackups, summary.feeds && `feeds: ${summary.feeds}`, ...notes].filter(Boolean)
+  // Until the verdict reports a silent node, its summary would still permit stopping another one.
+  const isOutdated = !findings.length && members.some(({ stats }) => !stats)
+  const tolerance = isOutdated ? [] : [replicas, summary.zones]
+  return [...tolerance, ...ofBackups, summary.feeds && `feeds: ${summary.feeds}`, ...notes].filter(Boolean)
 }
 
 function fillProblem(item, { text, cause, advice, runbook }) {
