@@ -47,6 +47,11 @@ pub(super) fn item(range: &RangeRow) -> Value {
 
 /// Returns the range `id`, with the state of each replica as its own node reports it.
 pub(super) async fn show(source: &Source, id: u64) -> Result<Document, Failure> {
+    if id == multiraft::GroupId::META.0 {
+        return Err(
+            no_such("range", id).hint("that ID is the meta group's, which `flotilla meta members` shows")
+        );
+    }
     let (ranges, mut nodes) = tokio::try_join!(source.ranges(), source.nodes())?;
     let range = ranges
         .iter()
