@@ -48,7 +48,7 @@ fn a_new_node_founds_a_group_only_while_most_peers_have_groups_and_respond() {
         cluster.start(6);
         cluster.nodes[&6].raft(OTHER).found(ids([2, 3, 6])).await.unwrap();
 
-        // Of its six peers, only nodes 2, 3 and 6 now have groups and respond to node 7.
+        // Node 7 has six peers, of which only nodes 2, 3 and 6 now have groups and respond.
         cluster.stop(4);
         cluster.start(7);
         let founded = cluster.nodes[&7].raft(GroupId(3)).found(ids([7])).await;
