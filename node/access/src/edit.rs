@@ -2,11 +2,16 @@
 //!
 //! The gateway checks that the sender may edit the table. The checks here concern the edit's result.
 
+mod tenants;
+
+pub use tenants::TenantChange;
+
 use crate::certificate::{Fingerprint, Holder};
 use crate::event::{Actor, Port};
 use crate::policy::{DefaultUser, Judgement, Policy};
 use crate::role::Role;
 use crate::table::{DEFAULT_USER, Table};
+use crate::tenant::short_name;
 use crate::user::User;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -35,6 +40,12 @@ pub enum Edit {
     Revoke(Fingerprint, String),
     /// Undoes a revocation.
     Unrevoke(Fingerprint),
+    /// Creates or changes tenants, in the given order.
+    SetTenants(Vec<TenantChange>),
+    /// Removes a tenant with its users. The nodes then delete its keys.
+    RemoveTenant(String),
+    /// Sets `notify-keyspace-events` for the tenant of the sender.
+    SetKeyspaceEvents(String),
 }
 
 /// A change of one user.
@@ -43,6 +54,9 @@ pub enum Edit {
 pub struct UserChange {
     /// The user's name.
     pub name: String,
+    /// The name of the user's tenant, if `name` is a short name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// Whether the user must exist already.
     pub existence: Existence,
     /// The ACL rules to apply. Each must have passed through [`hide_password`](crate::hide_password).
@@ -164,10 +178,12 @@ impl UserChange {
             .into_iter()
             .chain(others.map(|(_, kind)| kind.to_owned()))
             .collect();
+        let tenant = self.tenant.as_deref().unwrap_or(crate::DEFAULT_TENANT);
+        let name = shown_name(&crate::full_name(tenant, &self.name));
         if kinds.is_empty() {
-            shown_name(&self.name)
+            name
         } else {
-            format!("{} ({})", shown_name(&self.name), kinds.join(", "))
+            format!("{name} ({})", kinds.join(", "))
         }
     }
 }
@@ -185,6 +201,14 @@ impl Edit {
             Edit::Open => "make access open".to_owned(),
             Edit::Revoke(key, _) => format!("revoke key {key}"),
             Edit::Unrevoke(key) => format!("undo the revocation of key {key}"),
+            Edit::SetTenants(changes) => {
+                format!(
+                    "set tenant {}",
+                    list(changes.iter().map(|change| shown_name(&change.name)))
+                )
+            }
+            Edit::RemoveTenant(name) => format!("remove tenant {}", shown_name(name)),
+            Edit::SetKeyspaceEvents(letters) => format!("set the keyspace events of a tenant to {letters:?}"),
         }
     }
 
@@ -197,8 +221,11 @@ impl Edit {
         };
         match self {
             Edit::SetUsers(changes) => !changes.iter().all(is_addition),
-            Edit::RemoveUsers(_) | Edit::Strict | Edit::Revoke(..) => true,
-            Edit::Open | Edit::Unrevoke(_) => false,
+            Edit::SetTenants(changes) => changes
+                .iter()
+                .any(|change| change.existence != Existence::Absent && !change.rules.is_empty()),
+            Edit::RemoveUsers(_) | Edit::Strict | Edit::Revoke(..) | Edit::RemoveTenant(_) => true,
+            Edit::Open | Edit::Unrevoke(_) | Edit::SetKeyspaceEvents(_) => false,
         }
     }
 
@@ -221,11 +248,15 @@ impl Edit {
             Edit::Open => usize::from(std::mem::take(&mut draft.table.strict)),
             Edit::Revoke(key, note) => draft.revoke(*key, note)?,
             Edit::Unrevoke(key) => draft.unrevoke(key)?,
+            Edit::SetTenants(changes) => count_changes(changes, |change| draft.set_tenant(change))?,
+            Edit::RemoveTenant(name) => draft.remove_tenant(name)?,
+            Edit::SetKeyspaceEvents(letters) => draft.set_keyspace_events(letters)?,
         };
         if count == 0 {
             return Ok((policy.table().clone(), 0));
         }
         draft.check_admins()?;
+        draft.check_logins()?;
         let mut table = draft.table;
         table.version += 1;
         table.edits.push(id);
@@ -247,8 +278,9 @@ struct Draft<'a> {
 impl Draft<'_> {
     /// Returns `true` if the user has changed.
     fn set_user(&mut self, change: &UserChange) -> Result<bool, EditError> {
-        let name = &change.name;
-        check_name("user", name)?;
+        let (name, tenant) = self.locate_user(change)?;
+        let name = &name;
+        check_name("user", short_name(tenant, name))?;
         let before = self.table.users.get(name).cloned();
         let current = if name == DEFAULT_USER {
             Some(Arc::new(self.policy.options().apply_to(before.as_ref())))
@@ -265,7 +297,10 @@ impl Draft<'_> {
                     format!("there is no user {name}"),
                 ));
             }
-            (Existence::Absent, _) | (_, None) => User::default(),
+            (Existence::Absent, _) | (_, None) => User {
+                tenant,
+                ..User::default()
+            },
             (_, Some(user)) => User::clone(user),
         };
         self.check_port(name, &user)?;
@@ -279,6 +314,7 @@ impl Draft<'_> {
         change.role.apply_to(&mut user.role);
         self.set_certificate(name, &mut user, &change.certificate)?;
         self.check_port(name, &user)?;
+        tenants::check_tenant_user(name, &user)?;
         if name == DEFAULT_USER && !change.is_import {
             check_default(self.policy.options(), change, &mut user)?;
         }
@@ -327,7 +363,8 @@ impl Draft<'_> {
 
     /// Returns `true` if the user existed.
     fn remove_user(&mut self, name: &str) -> Result<bool, EditError> {
-        if name == DEFAULT_USER {
+        let tenant = self.table.users.get(name).map(|user| user.tenant);
+        if short_name(tenant.unwrap_or_default(), name) == DEFAULT_USER {
             return Err(invalid("The 'default' user cannot be removed"));
         }
         let Some(user) = self.table.users.remove(name) else {
@@ -338,17 +375,19 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// Rejects a Redis command that concerns a user with a role. Otherwise `+acl` would be enough to set the
-    /// password of an admin.
+    /// Rejects a Redis command that concerns a user with a role or of a tenant. Otherwise `+acl` would be enough to set
+    /// the password of an admin, or to enter any tenant.
     fn check_port(&self, name: &str, user: &User) -> Result<(), EditError> {
-        if self.actor.port != Port::Native && user.role.is_some() {
-            Err(EditError::new(
-                EditErrorKind::Denied,
-                format!("the user {name} has a role, so only `flotilla user` can change it"),
-            ))
-        } else {
-            Ok(())
-        }
+        let reason = match user {
+            _ if self.actor.port == Port::Native => return Ok(()),
+            User { role: Some(_), .. } => "has a role",
+            User { tenant, .. } if !tenant.is_default() => "belongs to a tenant",
+            _ => return Ok(()),
+        };
+        Err(EditError::new(
+            EditErrorKind::Denied,
+            format!("the user {name} {reason}, so only `flotilla user` can change it"),
+        ))
     }
 
     fn make_strict(&mut self) -> Result<usize, EditError> {

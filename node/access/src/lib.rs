@@ -4,6 +4,8 @@
 //! copy. A gateway checks logins and requests against its node's copy, which the node may rely on while it
 //! holds its [`Lease`].
 //!
+//! Each user belongs to a [`Tenant`], and reaches only the keys of that tenant.
+//!
 //! A [`User`] has two independent kinds of permission:
 //!
 //! * [`Rights`] are the ACL rules of Redis. They name the commands, keys and databases that the user may use.
@@ -29,13 +31,16 @@ pub mod protocol;
 mod rights;
 mod role;
 mod table;
+mod tenant;
 mod unnamed;
 mod user;
 
 pub use catalog::CommandId;
 pub use certificate::{Certificate, Fingerprint, Holder};
 pub use digest::{NotADigest, random_bytes};
-pub use edit::{Applied, Edit, EditError, EditErrorKind, Existence, NAME_BYTES_MAX, Setting, UserChange};
+pub use edit::{
+    Applied, Edit, EditError, EditErrorKind, Existence, NAME_BYTES_MAX, Setting, TenantChange, UserChange,
+};
 pub use event::{Actor, Event, EventKind, EventSink, Port};
 pub use guard::{EditDone, Editor, Guard};
 pub use key_names::{HIDDEN, HiddenBorder, KeyNames};
@@ -44,5 +49,6 @@ pub use policy::{DefaultUser, Judgement, Policy, Refusal};
 pub use rights::{KeyAccess, PATTERNS_MAX, Rights, RuleError};
 pub use role::{Right, Role};
 pub use table::{DEFAULT_USER, Table};
+pub use tenant::{DEFAULT_TENANT, TENANT_BYTES_MIN, TENANT_NAME_BYTES_MAX, Tenant, full_name, short_name};
 pub use unnamed::UnnamedCertificates;
 pub use user::{PASSWORDS_MAX, PasswordHash, User, hide_password};

@@ -4,7 +4,10 @@ use crate::certificate::{Certificate, Holder};
 use crate::rights::Rights;
 use crate::role::Right;
 use crate::table::{DEFAULT_USER, Table};
+use crate::tenant::{DEFAULT_TENANT, Tenant, short_name};
 use crate::user::{PasswordHash, User};
+use flotilla_kv::database::TenantId;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The login of the user `default` according to a node's options. The table stores only that user's rules, and a
@@ -57,6 +60,10 @@ pub struct Policy {
     options: DefaultUser,
     /// The user `default`, which results from the table and `options`.
     default: Arc<User>,
+    /// The names of the tenants in the table, by ID.
+    tenant_names: BTreeMap<TenantId, String>,
+    /// The full names of the users of tenants, by their passwords.
+    tenant_logins: BTreeMap<PasswordHash, Vec<String>>,
 }
 
 /// The identity that a certificate gives its holder.
@@ -113,7 +120,16 @@ impl Judgement<'_> {
 impl Policy {
     /// Combines a table with a node's default user.
     pub fn new(table: Table, default: DefaultUser) -> Policy {
+        let mut tenant_logins = BTreeMap::<_, Vec<_>>::new();
+        for (name, user) in table.users.iter().filter(|(_, user)| !user.tenant.is_default()) {
+            for hash in &user.passwords {
+                tenant_logins.entry(*hash).or_default().push(name.clone());
+            }
+        }
+        let tenants = table.tenants.iter();
         Policy {
+            tenant_names: tenants.map(|(name, tenant)| (tenant.id, name.clone())).collect(),
+            tenant_logins,
             default: Arc::new(default.apply_to(table.users.get(DEFAULT_USER))),
             options: default,
             table,
@@ -155,7 +171,27 @@ impl Policy {
         users
     }
 
-    /// Returns the user if `password` logs it in.
+    /// Returns the name and the settings of the tenant with this `id`. The default tenant always exists.
+    pub fn tenant(&self, id: TenantId) -> Option<(&str, &Tenant)> {
+        let name = self.tenant_names.get(&id).map(String::as_str);
+        let name = name.or(id.is_default().then_some(DEFAULT_TENANT))?;
+        Some((name, self.table.tenant(name)?))
+    }
+
+    /// Returns `true` if the tenant with this `id` has existed and was removed. A table that is older than the tenant
+    /// does not know it either, so absence alone must never be a reason to delete keys.
+    pub fn has_removed(&self, id: TenantId) -> bool {
+        id <= self.table.last_tenant && self.tenant(id).is_none()
+    }
+
+    /// Returns the user of `tenant` that its clients know as `short_name`, whether or not it is enabled.
+    pub fn user_of(&self, tenant: TenantId, short_name: &str) -> Option<&Arc<User>> {
+        let (tenant_name, _) = self.tenant(tenant)?;
+        let user = self.user(&crate::full_name(tenant_name, short_name));
+        user.filter(|user| user.tenant == tenant)
+    }
+
+    /// Returns the user if `password` logs it in. `name` is a full name.
     ///
     /// `is_trusted` must be `true` only if the connection uses loopback, or has a certificate that may stand
     /// for this user.
@@ -163,8 +199,20 @@ impl Policy {
     pub fn login(&self, name: &str, password: &[u8], is_trusted: bool) -> Option<&Arc<User>> {
         // Hash first, so that the time does not reveal whether the user exists.
         let hash = PasswordHash::of(password);
+        // The password may be an outdated one of a tenant, whose client must not write into the default tenant instead.
+        let may_mean_tenant =
+            name == DEFAULT_USER && !password.is_empty() && !self.table.last_tenant.is_default();
+        let accepts_any = is_trusted && !may_mean_tenant;
         self.user(name)
-            .filter(|user| user.enabled && ((user.nopass && is_trusted) || user.has_password(&hash)))
+            .filter(|user| user.enabled && ((user.nopass && accepts_any) || user.has_password(&hash)))
+    }
+
+    /// Returns the full name of the user that a Redis client means by `name` and the password with this `hash`. That is
+    /// a tenant's user if it has both, and otherwise the user `name`.
+    pub fn resolve<'a>(&'a self, name: &'a str, hash: &PasswordHash) -> &'a str {
+        let mut candidates = self.tenant_logins.get(hash).into_iter().flatten();
+        let found = candidates.find(|full| short_name(self.table.users[*full].tenant, full) == name);
+        found.map_or(name, String::as_str)
     }
 
     /// Returns the user `default` if a connection has it without logging in. See [`Policy::login`] for

@@ -1,11 +1,13 @@
-//! The table of users and revoked keys, and its encoding.
+//! The table of users, tenants and revoked keys, and its encoding.
 //!
 //! The table is JSON, both in the meta group and in each node's `access.json`. A release that adds a field or a
 //! kind of rule must add a feature level, because an older node would ignore that restriction.
 
 use crate::certificate::Fingerprint;
 use crate::role::Role;
+use crate::tenant::{DEFAULT_TENANT, Tenant};
 use crate::user::{PasswordHash, User};
+use flotilla_kv::database::TenantId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +15,15 @@ use std::sync::Arc;
 /// The name of the user that a Redis connection has before it logs in, and that `AUTH password` logs in.
 pub const DEFAULT_USER: &str = "default";
 
-/// The users and revoked keys of a cluster. The default value is the table of a cluster that a release before
+/// The default tenant while it has no limit.
+static UNLIMITED: Tenant = Tenant {
+    id: TenantId::DEFAULT,
+    max_bytes: None,
+    is_cache: false,
+    keyspace_events: String::new(),
+};
+
+/// The users, tenants and revoked keys of a cluster. The default value is the table of a cluster that a release before
 /// 0.1.5 has founded, until its first edit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,6 +44,12 @@ pub struct Table {
     /// the newer nodes then add it again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub left: BTreeSet<u64>,
+    /// The tenants, by name. The default tenant is listed only while it has a limit.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tenants: BTreeMap<String, Tenant>,
+    /// The ID of the tenant that was created last.
+    #[serde(default, skip_serializing_if = "TenantId::is_default")]
+    pub last_tenant: TenantId,
     /// The IDs of the latest edits, oldest first. They let a repeated request take effect only once.
     pub edits: Vec<u64>,
 }
@@ -69,6 +85,17 @@ impl Table {
     /// Fails if the bytes are not a table, or contain a rule that this version does not know.
     pub fn decode(bytes: &[u8]) -> serde_json::Result<Table> {
         serde_json::from_slice(bytes)
+    }
+
+    /// Returns the tenant with this `name`. The default tenant always exists.
+    pub fn tenant(&self, name: &str) -> Option<&Tenant> {
+        let default = (name == DEFAULT_TENANT).then_some(&UNLIMITED);
+        self.tenants.get(name).or(default)
+    }
+
+    /// Returns `true` if a tenant has ever been created, or the default tenant has a limit.
+    pub fn uses_tenants(&self) -> bool {
+        !self.last_tenant.is_default() || !self.tenants.is_empty()
     }
 
     /// Returns the user that names the certificate `name`.

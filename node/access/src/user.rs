@@ -3,6 +3,7 @@
 use crate::digest::Digest;
 use crate::rights::{Rights, RuleError};
 use crate::role::{Right, Role};
+use flotilla_kv::database::TenantId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -32,10 +33,13 @@ pub struct User {
     /// Whether `passwords` is a copy of the option `resp.password`. Only nodes of 0.1.4 use that copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_option_password: bool,
+    /// The tenant whose keys and channels the user's rules refer to.
+    #[serde(default, skip_serializing_if = "TenantId::is_default")]
+    pub tenant: TenantId,
 }
 
 /// The SHA-256 digest of a password, which is the form that Redis uses too.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PasswordHash(Digest);
 
 impl PasswordHash {
@@ -76,7 +80,7 @@ pub fn hide_password(rule: &[u8]) -> Result<String, RuleError> {
 }
 
 impl User {
-    /// Applies one ACL rule. `reset` keeps the role and the certificate, which are not rules.
+    /// Applies one ACL rule. `reset` keeps the role, the tenant and the certificate, which are not rules.
     ///
     /// # Errors
     ///
@@ -104,6 +108,7 @@ impl User {
             "reset" => {
                 *self = User {
                     role: self.role,
+                    tenant: self.tenant,
                     logins_from: self.logins_from,
                     certificate: self.certificate.take(),
                     ..User::default()

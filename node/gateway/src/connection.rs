@@ -114,6 +114,7 @@ impl Connection {
         self.session.reads_left = READS_PER_YIELD;
         loop {
             self.advance();
+            self.session.note_activity(self.active.max(self.answered));
             let gathers_until = self.gathers_until();
             if !self.holds_replies() && gathers_until.is_none() {
                 self.write()?;

@@ -13,14 +13,14 @@ pub(crate) mod visibility;
 use crate::protocol::reply::Refused;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
-use flotilla_kv::database;
+use flotilla_kv::database::{self, DatabaseId, TenantId};
 use flotilla_range::view::RangeRoute;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 
-/// One of the databases that SELECT chooses from.
+/// One of the databases of a tenant, among which SELECT chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Database(pub(crate) u16);
+pub(crate) struct Database(pub(crate) DatabaseId);
 
 /// Returns the client's name for the `stored` key.
 pub(crate) fn user_key(stored: &[u8]) -> &[u8] {
@@ -51,8 +51,18 @@ pub(crate) fn pieces_within(ranges: &[RangeRoute], spans: &[(Bytes, Option<Bytes
 }
 
 impl Database {
-    /// The database with which a connection starts.
-    pub(crate) const ZERO: Database = Database(0);
+    /// Database 0 of the default tenant, which is the only one whose keys have no prefix.
+    pub(crate) const ZERO: Database = Database(DatabaseId::ZERO);
+
+    /// Returns the database `number` of `tenant`.
+    pub(crate) fn new(tenant: TenantId, number: u16) -> Database {
+        Database(tenant.database(number))
+    }
+
+    /// Returns the number by which clients select the database.
+    pub(crate) fn number(self) -> u16 {
+        self.0.number()
+    }
 
     /// Returns the stored form of `key`, or an error if that form would belong to another database.
     pub(crate) fn key(self, key: &[u8]) -> Result<Cow<'_, [u8]>, Refused> {
@@ -70,10 +80,7 @@ impl Database {
     /// Returns the same bytes as [`Self::position`], and allocates only for a long key.
     pub(crate) fn inline_position(self, key: &[u8]) -> SmallVec<u8, 128> {
         let mut stored = SmallVec::new();
-        if self != Database::ZERO {
-            stored.extend_from_slice_copy(database::RESERVED);
-            stored.extend_from_slice_copy(&self.0.to_be_bytes());
-        }
+        self.0.write_prefix(|part| stored.extend_from_slice_copy(part));
         stored.extend_from_slice_copy(key);
         stored
     }
@@ -148,7 +155,9 @@ mod tests {
 
     #[test]
     fn both_forms_of_a_position_are_equal() {
-        for database in [0, 1, 258].map(Database) {
+        for database in
+            [(0, 0), (0, 258), (7, 0)].map(|(tenant, number)| Database::new(TenantId(tenant), number))
+        {
             assert_eq!(
                 database.inline_position(b"key")[..],
                 database.position(b"key")[..]

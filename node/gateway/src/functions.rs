@@ -10,7 +10,9 @@
 pub(crate) mod catalog;
 
 use crate::limits::RUNNING_COMMAND_BYTES_MAX;
+use bytes::Bytes;
 use catalog::{Catalog, Libraries};
+use flotilla_kv::database::TenantId;
 use flotilla_kv::program::DecodedStep;
 use flotilla_kv::{Answer, Command, Query, Tree, functions};
 use flotilla_router::programs::{Environment, Limit};
@@ -20,9 +22,10 @@ use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Instant;
 
-/// The functions as one node knows them.
-#[derive(Default)]
+/// The functions of one tenant, as one node knows them.
 pub(crate) struct Functions {
+    /// The stored key of the libraries.
+    pub(crate) key: Bytes,
     copy: Mutex<VersionedCatalog>,
     pub(crate) libraries: Libraries,
     running: Mutex<HashMap<ThreadId, RunningCall>>,
@@ -35,7 +38,11 @@ struct VersionedCatalog {
     version: Option<u64>,
 }
 
-/// The libraries as the programs of one attempt see them.
+/// The libraries that the programs of one attempt have used, by their stored key. A batch can have the programs of
+/// several tenants, for example those that another node has delegated together.
+type AttemptCatalogs = HashMap<Bytes, AttemptCatalog>;
+
+/// The libraries of one tenant as the programs of one attempt see them.
 #[derive(Default)]
 struct AttemptCatalog {
     catalog: Option<Arc<Catalog>>,
@@ -52,6 +59,15 @@ pub(crate) struct RunningCall {
 }
 
 impl Functions {
+    pub(crate) fn new(tenant: TenantId) -> Functions {
+        Functions {
+            key: functions::stored_key(tenant),
+            copy: Mutex::default(),
+            libraries: Libraries::default(),
+            running: Mutex::default(),
+        }
+    }
+
     /// Returns the libraries as this node has last read them. They may be outdated, so no call may run from them.
     pub(crate) fn last_read(&self) -> Arc<Catalog> {
         self.copy.lock().catalog.clone()
@@ -59,24 +75,26 @@ impl Functions {
 
     /// Returns the current libraries, with the changes that the earlier programs of the batch have made.
     pub(crate) fn current(&self, environment: &mut Environment<'_, '_>) -> Result<Arc<Catalog>, Limit> {
-        let known = environment.cache::<AttemptCatalog>();
-        if let Some(catalog) = &known.catalog {
-            return Ok(catalog.clone());
+        let catalogs = environment.cache::<AttemptCatalogs>();
+        let known = catalogs.get(&self.key);
+        if let Some(catalog) = known.and_then(|known| known.catalog.clone()) {
+            return Ok(catalog);
         }
-        let is_changed = known.is_changed;
-        drop(known);
+        let is_changed = known.is_some_and(|known| known.is_changed);
+        drop(catalogs);
         let catalog = if is_changed {
             Arc::new(self.in_workspace(environment)?)
         } else {
             self.read(environment)?
         };
-        environment.cache::<AttemptCatalog>().catalog = Some(catalog.clone());
+        let mut catalogs = environment.cache::<AttemptCatalogs>();
+        catalogs.entry(self.key.clone()).or_default().catalog = Some(catalog.clone());
         Ok(catalog)
     }
 
     /// Returns the libraries as the program sees their key. The program then takes effect only if no other changes them.
     pub(crate) fn in_workspace(&self, environment: &mut Environment<'_, '_>) -> Result<Catalog, Limit> {
-        let fields = match environment.call(&DecodedStep::Read(functions::all()))? {
+        let fields = match environment.call(&DecodedStep::Read(functions::all(&self.key)))? {
             Answer::Tree(Tree::Map(fields)) => fields,
             _ => Vec::new(),
         };
@@ -107,7 +125,7 @@ impl Functions {
             }
             environment.read_unchecked(query)
         };
-        let Some(stored) = functions::read_if_changed(copy.version, send)? else {
+        let Some(stored) = functions::read_if_changed(&self.key, copy.version, send)? else {
             return Ok(copy.catalog);
         };
         leave_inline()?;
@@ -150,14 +168,21 @@ impl Functions {
             .min_by_key(|call| call.started)
             .cloned()
     }
-}
 
-/// Runs a `command` that changes the key of the libraries, and returns its answer.
-pub(crate) fn change(command: Command<'_>, environment: &mut Environment<'_, '_>) -> Result<Answer, Limit> {
-    // A program that is rolled back is the last of its attempt, so this need not be undone.
-    *environment.cache::<AttemptCatalog>() = AttemptCatalog {
-        catalog: None,
-        is_changed: true,
-    };
-    environment.call(&DecodedStep::Write(command))
+    /// Runs a `command` that changes the key of the libraries, and returns its answer.
+    pub(crate) fn change(
+        &self,
+        command: Command<'_>,
+        environment: &mut Environment<'_, '_>,
+    ) -> Result<Answer, Limit> {
+        // A program that is rolled back is the last of its attempt, so this need not be undone.
+        let changed = AttemptCatalog {
+            catalog: None,
+            is_changed: true,
+        };
+        environment
+            .cache::<AttemptCatalogs>()
+            .insert(self.key.clone(), changed);
+        environment.call(&DecodedStep::Write(command))
+    }
 }

@@ -242,7 +242,7 @@ pub fn gateway_call_seeds() -> Vec<Vec<u8>> {
         calls: vec![ScriptCall {
             user: 0,
             client: ([127, 0, 0, 1], 1).into(),
-            database: 0,
+            database: 0.into(),
             is_resp3: true,
             keys: 1,
             arguments: ["eval", "return 1", "1", "a"]

@@ -15,14 +15,14 @@
 //!    the kinds of calls between gateways.
 //! 2. `fairness` keeps one client or user from taking the whole node, and `meters` counts calls and errors.
 //! 3. `database` maps the keys of the selected database to stored keys, and `fanout` spreads one command over
-//!    several ranges or steps.
+//!    several ranges or steps. `quota` keeps a tenant within its limit on size.
 //! 4. `clients` holds what a node knows about its connections, such as the keys that they wait for or cache.
 //! 5. `pubsub` carries published messages and keyspace events between nodes, and `discovery` chooses the
 //!    nodes that Sentinel and Cluster clients use.
 //! 6. `scripts` caches Lua scripts, and runs them for the router's programs. `functions` has the node's
 //!    copy of the libraries of functions.
-//! 7. `diagnostics` collects what INFO, MONITOR and ACL LOG show, and `node` is the state that all
-//!    connections share.
+//! 7. `diagnostics` collects what INFO, MONITOR and ACL LOG show, and `node` is the state that the
+//!    connections of a tenant share.
 //! 8. `dispatch` runs the commands that are not one request, and `login` determines the user of
 //!    a connection.
 //! 9. `commands` has one file for each family of commands, and checks them against the user's rights.
@@ -55,6 +55,7 @@ mod node;
 mod peer_call;
 mod protocol;
 mod pubsub;
+mod quota;
 pub mod redis;
 pub mod runtime;
 mod scripts;
@@ -73,7 +74,7 @@ pub use discovery::readiness::ClientReadiness;
 pub use discovery::sentinel::SentinelOptions;
 pub use flotilla_router::memory;
 pub use meters::{CallFigures, CommandFigures, Meters};
-pub use node::{RespCounters, RespOptions, RunningGateway};
+pub use node::{RespCounters, RespOptions, RunningGateway, TenantFigures};
 pub use pubsub::bus::registry::PubSubCounters;
 
 use clients::client::{self, Client};
@@ -95,20 +96,21 @@ pub async fn serve(
     options: RespOptions,
     shutdown: watch::Receiver<bool>,
 ) {
-    let node = Arc::new(Node::new(service, options));
+    let node = Node::new(service, options);
     commands::script::delegated::accept(&node, commands::table::lookup);
     // Gateways that tests start with the same options share the cell, and the first one keeps it.
     let _ = node.options.running.set(RunningGateway {
         node: Arc::downgrade(&node),
         runtime: tokio::runtime::Handle::current(),
+        quota: node.quota.clone(),
     });
     tokio::select! {
         () = serve_clients(node.clone(), ports, shutdown) => {}
-        () = node.bus.maintain() => {}
+        () = node.maintain() => {}
         () = node.router.programs.maintain() => {}
         () = node.notifier.maintain() => {}
         () = blocking::poll(&node) => {}
-        () = node.sentinel.maintain(&node.bus, &node.directory) => {}
+        () = node.sentinel.maintain(&node.notifier, &node.directory) => {}
         () = node.pulse.maintain() => {}
     }
 }
@@ -116,6 +118,8 @@ pub async fn serve(
 async fn serve_clients(node: Arc<Node>, mut ports: Vec<Port>, mut shutdown: watch::Receiver<bool>) {
     let mut connections = tokio::task::JoinSet::new();
     let mut policy_changes = node.options.guard.changes();
+    // The table may have changed before the subscription.
+    node.follow_table();
     let mut readiness = node.options.readiness.clone();
     while !*shutdown.borrow() {
         tokio::select! {
@@ -132,7 +136,10 @@ async fn serve_clients(node: Arc<Node>, mut ports: Vec<Port>, mut shutdown: watc
             },
             Some(_) = connections.join_next() => {}
             // Idle connections must notice a change too, because it may close them.
-            Ok(()) = policy_changes.changed() => node.wake_clients(),
+            Ok(()) = policy_changes.changed() => {
+                node.follow_table();
+                node.wake_clients();
+            }
             Ok(()) = readiness.changed() => node.dismiss_if_cut_off(),
             changed = shutdown.changed() => if changed.is_err() { break },
         }

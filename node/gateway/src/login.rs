@@ -2,6 +2,8 @@
 //!
 //! A new connection has the user that names its certificate. Otherwise it has the user `default` if that needs
 //! no password, or no user at all. AUTH and HELLO switch to another user, and RESET returns to the start.
+//!
+//! The user decides the connection's tenant. A connection without a user belongs to the default tenant.
 
 use crate::clients::client::Client;
 use crate::clients::lobby::LobbyEntry;
@@ -9,7 +11,7 @@ use crate::limits::RESET_TIMEOUT_FACTOR;
 use crate::node::Node;
 use flotilla_access::{
     Actor, Certificate, DEFAULT_USER, EventKind, Holder, Judgement, KeyNames, PasswordHash, Policy, Port,
-    Refusal, Rights, Role, User,
+    Refusal, Rights, Role, User, short_name,
 };
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -52,6 +54,7 @@ impl Identity {
 
 /// The authentication state of one connection.
 pub(crate) struct Login {
+    /// The state of the tenant of `identity`.
     node: Arc<Node>,
     client: Arc<Client>,
     certificate: Option<Certificate>,
@@ -113,7 +116,8 @@ impl Login {
         user: &Arc<User>,
         version: u64,
     ) -> Login {
-        actor.user.clone_into(&mut client.facts.lock().user);
+        short_name(node.tenant, &actor.user).clone_into(&mut client.facts.lock().user);
+        client.set_tenant(node.tenant);
         Login {
             identity: Ok(Identity::new(&actor.user, user, Proof::Native)),
             version: Some(version),
@@ -145,7 +149,12 @@ impl Login {
         self.user().map_or(KeyNames::None, KeyNames::by_rules)
     }
 
-    /// Returns the name of the connection's user, or an empty string if it has none.
+    /// Returns the name by which the connection's tenant knows its user, or an empty string if it has none.
+    pub(crate) fn short_name(&self) -> &str {
+        short_name(self.node.tenant, self.name())
+    }
+
+    /// Returns the full name of the connection's user, or an empty string if it has none.
     pub(crate) fn name(&self) -> &str {
         self.identity.as_ref().map_or("", |identity| &identity.name)
     }
@@ -299,19 +308,23 @@ impl Login {
         }
     }
 
-    /// Switches to the user `name`. Returns `false`, and keeps the current user, if the password is rejected.
-    pub(crate) fn authenticate(&mut self, name: &str, password: &[u8]) -> bool {
+    /// Switches to the user that `name` and `password` identify. Returns `false`, and keeps the current user, if the
+    /// password is rejected, or if the user belongs to another tenant and the connection `must_stay` in its own.
+    pub(crate) fn authenticate(&mut self, name: &str, password: &[u8], must_stay: bool) -> bool {
         let policy = self.node.options.guard.policy();
-        let Some(user) = policy.login(name, password, self.is_trusted(&policy, name)) else {
+        let hash = PasswordHash::of(password);
+        let name = policy.resolve(name, &hash);
+        let user = policy.login(name, password, self.is_trusted(&policy, name));
+        let Some(user) = user.filter(|user| !must_stay || user.tenant == self.node.tenant) else {
             return false;
         };
         let proof = if user.nopass {
             Proof::Trust
         } else {
-            Proof::Password(PasswordHash::of(password))
+            Proof::Password(hash)
         };
         self.set(Some(Identity::new(name, user, proof)));
-        true
+        self.is_authenticated()
     }
 
     /// Returns to the user that the connection has without logging in, if any.
@@ -346,7 +359,18 @@ impl Login {
     }
 
     fn set(&mut self, identity: Option<Identity>) {
-        match identity {
+        let tenant = identity
+            .as_ref()
+            .map(|identity| identity.user.tenant)
+            .unwrap_or_default();
+        if tenant != self.node.tenant
+            && let Some(node) = self.node.tenant(tenant)
+        {
+            self.client.set_tenant(tenant);
+            self.node = node;
+        }
+        // The tenant may have been removed just now. Its user must never get the keys of the previous tenant instead.
+        match identity.filter(|_| tenant == self.node.tenant) {
             Some(identity) => {
                 self.identity = Ok(identity);
                 self.was_reset = false;
@@ -355,7 +379,7 @@ impl Login {
             None if self.identity.is_err() => {}
             None => self.identity = Err(self.node.lobby.enter(self.client.id, self.client.task.clone())),
         }
-        self.name().clone_into(&mut self.client.facts.lock().user);
+        self.short_name().clone_into(&mut self.client.facts.lock().user);
     }
 }
 

@@ -9,7 +9,8 @@
 //! As in Redis, a command is *rejected* if it fails the checks before its execution, and does not count as a call then.
 //! It has *failed* if its execution returns an error. A queued command counts when EXEC has executed it.
 //!
-//! Memory is bounded, because all unknown commands share one meter, and so do the users beyond a limit.
+//! Memory is bounded, because all unknown commands share one meter, and so do the users beyond a limit. Each
+//! tenant has meters of its own, which are allocated when their commands are first used.
 
 mod codes;
 mod figures;
@@ -20,12 +21,13 @@ pub(crate) use meter::CallTotals;
 
 use codes::ErrorCodes;
 use flotilla_access::CommandId;
+use flotilla_kv::database::TenantId;
 use meter::Meter;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Instant;
 
 /// The number of connected users that have meters of their own.
@@ -87,33 +89,66 @@ pub(crate) enum Blame {
     Failed(MeterId),
 }
 
-/// The meters of one node.
+/// The meters of one tenant on one node.
 #[derive(Debug)]
 pub struct Meters {
-    /// The name and the meter for each `MeterId`.
-    commands: Vec<(&'static str, Meter)>,
+    /// The meter for each `MeterId`.
+    commands: Vec<OnceLock<Box<Meter>>>,
     users: Mutex<BTreeMap<String, Arc<Meter>>>,
     codes: ErrorCodes,
+    /// The meters of the other tenants, if these are the default tenant's.
+    tenants: Mutex<BTreeMap<TenantId, Arc<Meters>>>,
 }
+
+/// The name for each `MeterId`.
+static NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    OTHER_NAMES
+        .into_iter()
+        .chain(CommandId::all().map(CommandId::name))
+        .collect()
+});
 
 impl Default for Meters {
     fn default() -> Meters {
-        let names = OTHER_NAMES
-            .iter()
-            .copied()
-            .chain(CommandId::all().map(CommandId::name));
         Meters {
-            commands: names.map(|name| (name, Meter::new())).collect(),
+            commands: NAMES.iter().map(|_| OnceLock::new()).collect(),
             users: Mutex::default(),
             codes: ErrorCodes::default(),
+            tenants: Mutex::default(),
         }
     }
 }
 
 impl Meters {
+    /// Returns the meters of `tenant`. These must be the meters of the default tenant.
+    pub(crate) fn of_tenant(self: &Arc<Meters>, tenant: TenantId) -> Arc<Meters> {
+        if tenant.is_default() {
+            return self.clone();
+        }
+        self.tenants.lock().entry(tenant).or_default().clone()
+    }
+
+    /// Drops the meters of a tenant that was removed.
+    pub(crate) fn remove_tenant(&self, tenant: TenantId) {
+        self.tenants.lock().remove(&tenant);
+    }
+
+    /// Yields the meters that have been allocated, with their names.
+    fn allocated(&self) -> impl Iterator<Item = (&'static str, &Meter)> {
+        let named = NAMES.iter().zip(&self.commands);
+        named.filter_map(|(name, meter)| Some((*name, &**meter.get()?)))
+    }
+
+    /// Returns the number of errors since the start.
+    pub(crate) fn error_count(&self) -> u64 {
+        let errors =
+            |meter: &Meter| meter.rejected.load(Ordering::Relaxed) + meter.failed.load(Ordering::Relaxed);
+        self.allocated().map(|(_, meter)| errors(meter)).sum()
+    }
+
     /// Returns the number of executed calls since the start.
     pub(crate) fn calls(&self) -> u64 {
-        let meters = self.commands.iter();
+        let meters = self.allocated();
         meters.map(|(_, meter)| meter.calls.load(Ordering::Relaxed)).sum()
     }
 
@@ -127,9 +162,11 @@ impl Meters {
         &self,
         is_wanted: impl Fn(&str) -> bool,
     ) -> impl Iterator<Item = (&'static str, CallTotals)> {
-        let known = self.commands.iter().skip(usize::from(MeterId::UNKNOWN.0) + 1);
+        let known = self
+            .allocated()
+            .filter(|(name, _)| *name != NAMES[usize::from(MeterId::UNKNOWN.0)]);
         let wanted = known.filter(move |(name, meter)| meter.is_used() && is_wanted(name));
-        let totals = wanted.map(|(name, meter)| (*name, meter.since_reset()));
+        let totals = wanted.map(|(name, meter)| (name, meter.since_reset()));
         totals.filter(|(_, totals)| totals.calls + totals.rejected + totals.failed > 0)
     }
 
@@ -140,12 +177,12 @@ impl Meters {
 
     /// Makes `commands` and `errors` count from now on.
     pub(crate) fn reset(&self) {
-        let used = self.commands.iter().filter(|(_, meter)| meter.is_used());
+        let used = self.allocated().filter(|(_, meter)| meter.is_used());
         used.for_each(|(_, meter)| meter.reset());
         self.codes.clear();
     }
 
-    /// Ends the current interval, and returns its counts. Forgets the users that have no connection.
+    /// Ends the current interval, and returns its counts for all tenants. Forgets the users that have no connection.
     pub fn take_interval(&self) -> CommandFigures {
         let mut interval = CommandFigures::default();
         let keep = |all: &mut BTreeMap<String, CallFigures>, name: &str, meter: &Meter| {
@@ -154,7 +191,7 @@ impl Meters {
                 all.insert(name.to_owned(), figures);
             }
         };
-        for (name, meter) in &self.commands {
+        for (name, meter) in self.allocated() {
             keep(&mut interval.commands, name, meter);
         }
         self.users.lock().retain(|name, meter| {
@@ -163,6 +200,10 @@ impl Meters {
             keep(&mut interval.users, name, meter);
             is_connected
         });
+        let tenants: Vec<Arc<Meters>> = self.tenants.lock().values().cloned().collect();
+        for meters in tenants {
+            interval.add(&meters.take_interval(), 1.0);
+        }
         interval
     }
 
@@ -179,7 +220,7 @@ impl Meters {
     }
 
     fn command(&self, id: MeterId) -> &Meter {
-        &self.commands[usize::from(id.0)].1
+        self.commands[usize::from(id.0)].get_or_init(|| Box::new(Meter::new()))
     }
 }
 
@@ -234,7 +275,8 @@ impl UserMeter {
     #[cold]
     pub(crate) fn count_error(&self, blame: Blame, text: &[u8]) {
         let (Blame::Rejected(id) | Blame::Failed(id)) = blame;
-        let (name, command) = &self.meters.commands[usize::from(id.0)];
+        let name = NAMES[usize::from(id.0)];
+        let command = self.meters.command(id);
         let counter = match blame {
             Blame::Rejected(_) => &command.rejected,
             Blame::Failed(_) => &command.failed,

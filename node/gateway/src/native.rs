@@ -45,6 +45,7 @@ use bytes::Bytes;
 use checked_reply::CheckedReply;
 use commands::CommandRun;
 use flotilla_client::internal::protocol::{Action, Envelope, Reason, Rejection, Response};
+use flotilla_kv::database::TenantId;
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_router::load::top::Top;
 use flotilla_router::service::{self, Kind, Service, Source, Target};
@@ -165,14 +166,18 @@ impl Native {
         let limits = self.0.limits;
         if *need == Need::Keys {
             let allows_pieces = self.0.service.allows(ATOMIC_LEVEL);
-            return KeyTranslator::translate(principal, limits, allows_pieces, payload, envelope)
-                .map(Handling::Translated);
+            let translation = KeyTranslator::translate(principal, limits, allows_pieces, payload, envelope)?;
+            if let Translation::Request(request, _) = &translation {
+                self.charge(principal.tenant(), request)?;
+            }
+            return Ok(Handling::Translated(translation));
         }
-        let database = limits.database(envelope.database)?;
+        let database = limits.database(principal.tenant(), envelope.database)?;
         if let Action::Commands(commands) = &envelope.action {
             // The request was held until the Redis gateway ran.
             let redis = self.0.redis.get().expect("the cell is filled");
             let node = redis.node.upgrade().filter(|node| !node.is_stopping());
+            let node = node.and_then(|node| node.tenant(principal.tenant()));
             let node = node.ok_or(Rejection::Refused(Reason::Stopping))?;
             let commands = CommandRun::new(node, principal, database, commands)?;
             return Ok(Handling::Commands(Box::new(commands), redis.runtime.clone()));
@@ -186,6 +191,31 @@ impl Native {
         };
         let translation = Translation::Request(request, RequestKind::Meta);
         Ok(Handling::Translated(translation))
+    }
+
+    /// Counts a `request` for keys towards the size of `tenant`. Rejects it if it would add data to a full tenant.
+    fn charge(&self, tenant: TenantId, request: &service::Request) -> Result<(), Rejection> {
+        let Some(redis) = self.0.redis.get() else {
+            return Ok(());
+        };
+        if tenant.is_default() && redis.quota.limit() == 0 {
+            return Ok(());
+        }
+        let node = redis.node.upgrade().and_then(|node| node.tenant(tenant));
+        let quota = &node.ok_or(Rejection::Refused(Reason::Stopping))?.quota;
+        let is_write = request.kind == Kind::Write;
+        if is_write && quota.is_full() && flotilla_kv::growth(&request.payload) > 0 {
+            return Err(Rejection::BadRequest(
+                "the tenant has reached its limit on size, and nothing was changed: delete keys, or raise the limit with \
+                 `flotilla tenant set`"
+                    .to_owned(),
+            ));
+        }
+        if quota.limit() > 0 {
+            let keys = std::iter::once(&request.routing_key()[..]);
+            quota.note_command(keys, is_write.then_some(request.payload.len()));
+        }
+        Ok(())
     }
 
     /// Handles the request of `reply` from the start, after it has used up `waited` of its timeout.

@@ -1,34 +1,40 @@
-//! The state that all Redis connections of a node share: the options, the counters and the list of clients.
+//! The state that the Redis connections of a node share: the options, the counters and the list of clients.
+//!
+//! Each tenant has a [`Node`] of its own, and a connection uses that of its user (`tenants.rs`). Commands therefore need
+//! no check to keep channels, scripts and statistics apart.
 
+mod calls;
 mod pulse;
+mod tenants;
+
+pub use tenants::TenantFigures;
 
 use crate::clients::client::Client;
-use crate::clients::directory::{ClientRequest, Directory};
+use crate::clients::directory::Directory;
 use crate::clients::lobby::Lobby;
 use crate::clients::tracking::Trackers;
 use crate::clients::waiters::Waiters;
+use crate::database::Database;
 use crate::diagnostics::denials::Denials;
 use crate::diagnostics::key_counts::KeyCounts;
 use crate::diagnostics::monitor::Monitors;
 use crate::discovery::readiness::ClientReadiness;
 use crate::discovery::sentinel::{Sentinel, SentinelOptions};
 use crate::fairness::log_limit::LogLimit;
-use crate::fairness::workload::Workload;
+use crate::fairness::workload::{Contention, Workload};
 use crate::fanout::cursors::Cursors;
 use crate::functions::Functions;
 use crate::limits::REFUSAL_LOG_INTERVAL;
 use crate::memory::ClientMemory;
 use crate::meters::Meters;
-use crate::peer_call::PeerCallKind;
 use crate::protocol::spec::Spec;
 use crate::pubsub::bus::Bus;
 use crate::pubsub::bus::registry::PubSubCounters;
 use crate::pubsub::notifier::Notifier;
-use crate::pubsub::notifier::wire::Poll;
-use crate::scripts::{self, Scripts};
-use bytes::Bytes;
+use crate::quota::Quota;
+use crate::scripts::Scripts;
 use flotilla_access::{DefaultUser, Guard};
-use flotilla_range::interests::changed_key;
+use flotilla_kv::database::TenantId;
 use flotilla_router::load::range_counts::RangeCounts;
 use flotilla_router::load::top::Top;
 use flotilla_router::memory::TurnQueue;
@@ -39,10 +45,13 @@ use flotilla_router::{Router, RouterOptions};
 use parking_lot::{Mutex, MutexGuard};
 use pulse::Pulse;
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+use tenants::Tenants;
+use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, watch};
 
 /// The version of Redis that this gateway emulates. Clients use it to decide which features are available.
@@ -96,12 +105,19 @@ pub struct RespOptions {
 }
 
 /// A Redis gateway that has started.
-#[derive(Debug)]
 pub struct RunningGateway {
     /// The gateway's state, which owns the options and thereby this value.
     pub(crate) node: Weak<Node>,
     /// The runtime on which the gateway runs commands.
-    pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) runtime: Handle,
+    /// The size of the default tenant, which each native write consults.
+    pub(crate) quota: Arc<Quota>,
+}
+
+impl std::fmt::Debug for RunningGateway {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RunningGateway")
+    }
 }
 
 impl Default for RespOptions {
@@ -163,83 +179,134 @@ impl RespCounters {
     }
 }
 
-/// The state that all Redis connections of one node share.
+/// The state that the Redis connections of one tenant share on one node.
 pub(crate) struct Node {
-    pub(crate) service: Arc<dyn Service>,
+    pub(crate) tenant: TenantId,
+    /// The options. A tenant has its own counters, number of databases and directory of scripts.
     pub(crate) options: RespOptions,
-    pub(crate) cursors: Arc<Cursors>,
+    pub(crate) quota: Arc<Quota>,
     pub(crate) workload: Arc<Workload>,
+    pub(crate) scripts: Arc<Scripts>,
+    pub(crate) functions: Functions,
+    pub(crate) key_counts: Arc<KeyCounts>,
+    pub(crate) bus: Arc<Bus>,
+    pub(crate) trackers: Arc<Trackers>,
+    pub(crate) monitors: Arc<Monitors>,
+    pub(crate) denials: Denials,
+    /// The values that the counters in the section `stats` of INFO had at the last CONFIG RESETSTAT.
+    pub(crate) stats_at_reset: Mutex<BTreeMap<&'static str, u64>>,
+    tenants: Tenants,
+    common: Arc<Common>,
+}
+
+/// The state that the Redis connections of all tenants share. It is reached through any [`Node`].
+pub(crate) struct Common {
+    pub(crate) service: Arc<dyn Service>,
+    pub(crate) cursors: Arc<Cursors>,
     /// The permits for running the commands of a pipeline as programs (`connection/round.rs`).
     pub(crate) program_rounds: Arc<tokio::sync::Semaphore>,
     /// Each connection that has got no such permit holds a clone, until its waiting commands have started.
     pub(crate) sequential_pipelines: Arc<()>,
     pub(crate) router: Arc<Router>,
-    pub(crate) scripts: Arc<Scripts>,
-    pub(crate) functions: Functions,
     pub(crate) directory: Arc<Directory>,
-    pub(crate) key_counts: Arc<KeyCounts>,
     pub(crate) lobby: Arc<Lobby>,
-    pub(crate) bus: Arc<Bus>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) notifier: Arc<Notifier>,
-    pub(crate) monitors: Arc<Monitors>,
     pub(crate) sentinel: Arc<Sentinel>,
-    pub(crate) denials: Denials,
-    /// The values that the counters in the section `stats` of INFO had at the last CONFIG RESETSTAT.
-    pub(crate) stats_at_reset: Mutex<BTreeMap<&'static str, u64>>,
+    pub(crate) contention: Arc<Contention>,
     /// The limit on the warnings about values that are too long.
     pub(crate) long_value_log: LogLimit,
     pub(crate) large_values: Arc<TurnQueue>,
     pub(crate) started: Instant,
     pub(crate) pulse: Pulse,
+    /// The gateway's runtime. Tests without sockets have none.
+    runtime: Option<Handle>,
     /// Whether the connections must close after their current pipelines, because the node shuts down.
     is_stopping: AtomicBool,
 }
 
-impl Node {
-    pub(crate) fn new(service: Arc<dyn Service>, options: RespOptions) -> Node {
-        let trackers = Arc::new(Trackers::default());
-        let router = start_router(service.clone(), &options, trackers.clone());
-        let scripts = Arc::new(Scripts::open(
-            service.clone(),
-            router.clone(),
-            options.script_directory.clone(),
-        ));
-        let bus = Bus::new(service.clone(), options.counters.pubsub.clone(), &options.memory);
-        let waiters = Arc::new(Waiters::default());
-        let sentinel = Arc::new(Sentinel::new(
-            service.clone(),
-            &options.sentinel,
-            options.readiness.clone(),
-        ));
-        let node = Node {
-            notifier: Notifier::new(service.clone(), bus.clone(), trackers, &options.keyspace_events),
-            functions: Functions::default(),
-            sentinel,
-            router,
-            scripts,
-            bus,
-            waiters,
+impl Deref for Node {
+    type Target = Common;
+
+    fn deref(&self) -> &Common {
+        &self.common
+    }
+}
+
+impl Common {
+    fn new(service: Arc<dyn Service>, options: &RespOptions) -> Common {
+        let directory = Arc::new(Directory::default());
+        Common {
+            router: start_router(service.clone(), options, directory.clone()),
+            notifier: Notifier::new(service.clone(), &options.keyspace_events),
+            sentinel: Arc::new(Sentinel::new(
+                service.clone(),
+                &options.sentinel,
+                options.readiness.clone(),
+            )),
             service,
-            options,
+            directory,
             cursors: Arc::default(),
-            workload: Arc::default(),
             program_rounds: Arc::new(tokio::sync::Semaphore::new(crate::limits::PROGRAM_ROUNDS_MAX)),
             sequential_pipelines: Arc::default(),
-            directory: Arc::default(),
-            key_counts: Arc::default(),
             lobby: Arc::default(),
-            monitors: Arc::default(),
-            denials: Denials::default(),
-            stats_at_reset: Mutex::default(),
+            waiters: Arc::default(),
+            contention: Arc::default(),
             long_value_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
             large_values: TurnQueue::new(1),
             started: Instant::now(),
             pulse: Pulse::new(),
+            runtime: Handle::try_current().ok(),
             is_stopping: AtomicBool::new(false),
-        };
-        listen(&node);
+        }
+    }
+}
+
+impl Node {
+    /// Creates the state of a gateway, and returns that of its default tenant.
+    pub(crate) fn new(service: Arc<dyn Service>, options: RespOptions) -> Arc<Node> {
+        let common = Arc::new(Common::new(service, &options));
+        let node =
+            Arc::new_cyclic(|default| Node::of_tenant(TenantId::DEFAULT, options, common, default.clone()));
+        node.follow_table();
+        calls::listen(&node);
         node
+    }
+
+    fn of_tenant(tenant: TenantId, options: RespOptions, common: Arc<Common>, default: Weak<Node>) -> Node {
+        let service = &common.service;
+        let directory = options.script_directory.clone();
+        Node {
+            tenant,
+            quota: Arc::new(Quota::new(tenant, service.clone())),
+            workload: Arc::new(Workload::new(common.contention.clone())),
+            scripts: Arc::new(Scripts::open(
+                tenant,
+                service.clone(),
+                common.router.clone(),
+                directory,
+            )),
+            functions: Functions::new(tenant),
+            key_counts: Arc::default(),
+            bus: Bus::new(
+                tenant,
+                service.clone(),
+                options.counters.pubsub.clone(),
+                &options.memory,
+            ),
+            trackers: Arc::default(),
+            monitors: Arc::default(),
+            denials: Denials::default(),
+            stats_at_reset: Mutex::default(),
+            tenants: Tenants::new(default),
+            options,
+            common,
+        }
+    }
+
+    /// Returns the selectable database with this `number`, or `None` if the tenant has no such database.
+    pub(crate) fn database(&self, number: u16) -> Option<Database> {
+        (number < self.options.databases).then(|| Database::new(self.tenant, number))
     }
 
     /// Adds `client` to the open connections, until the result is dropped.
@@ -312,8 +379,15 @@ impl Node {
 }
 
 /// Creates the router for the requests and the programs of all connections.
-fn start_router(service: Arc<dyn Service>, options: &RespOptions, trackers: Arc<Trackers>) -> Arc<Router> {
-    let noloop_client = move |id| Some(trackers.client_with_noloop(id)? as Arc<dyn Caller>);
+fn start_router(service: Arc<dyn Service>, options: &RespOptions, directory: Arc<Directory>) -> Arc<Router> {
+    let noloop_client = move |id| {
+        let client = directory
+            .clients()
+            .get(&id)
+            .filter(|client| client.skips_own_writes())
+            .cloned();
+        Some(client? as Arc<dyn Caller>)
+    };
     let options = RouterOptions {
         exactly_once: options.exactly_once,
         memory: options.memory.clone(),
@@ -321,63 +395,6 @@ fn start_router(service: Arc<dyn Service>, options: &RespOptions, trackers: Arc<
         noloop_clients: Box::new(noloop_client),
     };
     Router::new(service, options)
-}
-
-/// Passes each message of another node to the part of `node` that it is meant for.
-fn listen(node: &Node) {
-    let waiters = node.waiters.clone();
-    let directory = node.directory.clone();
-    // These parts own the service, which owns the listener.
-    let sentinel = Arc::downgrade(&node.sentinel);
-    let bus = Arc::downgrade(&node.bus);
-    let scripts = Arc::downgrade(&node.scripts);
-    let notifier = Arc::downgrade(&node.notifier);
-    let runtime = tokio::runtime::Handle::try_current().ok();
-    node.service.listen(Box::new(move |message, respond| {
-        let Some(kind) = PeerCallKind::of(&message) else {
-            return respond(None);
-        };
-        match kind {
-            PeerCallKind::Publish
-            | PeerCallKind::ListSubscriptions
-            | PeerCallKind::CountSubscribers
-            | PeerCallKind::CountReceivers => match bus.upgrade() {
-                Some(bus) => bus.on_call(message, respond),
-                None => respond(None),
-            },
-            PeerCallKind::KeyChanged => {
-                let Some(key) = changed_key(&message) else {
-                    return respond(None);
-                };
-                waiters.wake(key, None);
-                respond(Some(Bytes::new()));
-            }
-            PeerCallKind::FindScript | PeerCallKind::LoadScript | PeerCallKind::FlushScripts => {
-                match scripts.upgrade().zip(scripts::wire::Request::decode(&message)) {
-                    Some((scripts, request)) => scripts.serve(request, respond),
-                    None => respond(None),
-                }
-            }
-            PeerCallKind::PollReadiness => match sentinel.upgrade() {
-                Some(sentinel) => respond(sentinel.respond(&message)),
-                None => respond(None),
-            },
-            PeerCallKind::ClientRequest => {
-                let Some((request, runtime)) = ClientRequest::decode(&message).zip(runtime.as_ref()) else {
-                    return respond(None);
-                };
-                let directory = directory.clone();
-                runtime.spawn(async move { respond(Some(directory.execute(&request).encode())) });
-            }
-            PeerCallKind::PollJournal => match (Poll::decode(&message), notifier.upgrade(), &runtime) {
-                (Some(poll), Some(notifier), Some(runtime)) => {
-                    runtime
-                        .spawn(async move { respond(notifier.serve(poll).await.map(|page| page.encode())) });
-                }
-                _ => respond(None),
-            },
-        }
-    }));
 }
 
 /// A client's entry among the open connections. Dropping it removes the entry, even if its task is aborted.
@@ -395,7 +412,9 @@ impl Drop for Registration<'_> {
             .fetch_sub(1, Ordering::Relaxed);
         if let Some(client) = self.node.clients().remove(&self.id) {
             client.is_closed.store(true, Ordering::Relaxed);
+            if let Some(node) = self.node.open_tenant(client.tenant()) {
+                node.trackers.remove(self.id);
+            }
         }
-        self.node.notifier.trackers.remove(self.id);
     }
 }

@@ -2,6 +2,7 @@
 //! call several nodes from a thread that may block.
 
 use bytes::Bytes;
+use flotilla_kv::database::TenantId;
 use flotilla_router::service::Service;
 use multiraft::NodeId;
 use std::sync::mpsc;
@@ -35,10 +36,14 @@ pub(crate) enum PeerCallKind {
     ClientRequest = 0x51,
     /// A poll for the next notices of the node's journal.
     PollJournal = 0x52,
+    /// Another call, which concerns a tenant other than the default one (see [`for_tenant`]).
+    ForTenant = 0x53,
+    /// A request for the times since some keys of a cache were used.
+    KeyAges = 0x54,
 }
 
 impl PeerCallKind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 13] = [
         Self::Publish,
         Self::ListSubscriptions,
         Self::CountSubscribers,
@@ -50,6 +55,8 @@ impl PeerCallKind {
         Self::PollReadiness,
         Self::ClientRequest,
         Self::PollJournal,
+        Self::ForTenant,
+        Self::KeyAges,
     ];
 
     /// Returns the kind of `call`, or `None` if the call is empty or its kind is unknown.
@@ -62,6 +69,29 @@ impl PeerCallKind {
     pub(crate) const fn tag(self) -> u8 {
         self as u8
     }
+}
+
+/// Addresses `call` to the channels, scripts or clients of `tenant`. A call for the default tenant stays as it is, and
+/// any other follows the tag of `PeerCallKind::ForTenant` and the four bytes of the ID.
+pub(crate) fn for_tenant(tenant: TenantId, call: Bytes) -> Bytes {
+    if tenant.is_default() {
+        return call;
+    }
+    [
+        &[PeerCallKind::ForTenant.tag()][..],
+        &tenant.0.to_le_bytes(),
+        &call,
+    ]
+    .concat()
+    .into()
+}
+
+/// Returns the tenant and the call from which [`for_tenant`] has built `message`, or `None` if it has no such address.
+pub(crate) fn addressee(message: &Bytes) -> Option<(TenantId, Bytes)> {
+    let (id, call) = message
+        .strip_prefix(&[PeerCallKind::ForTenant.tag()])?
+        .split_first_chunk()?;
+    Some((TenantId(u32::from_le_bytes(*id)), message.slice_ref(call)))
 }
 
 /// Gives a message between gateways the methods `encode` and `decode`. Its encoding is the tag of its

@@ -10,11 +10,12 @@ pub(crate) mod wire;
 
 use crate::fairness::log_limit::LogLimit;
 use crate::limits::{PEER_TIMEOUT, SCRIPT_KILL_AGE_MIN, SCRIPT_LOG_RATE_MAX};
-use crate::peer_call::call_all;
+use crate::peer_call::{call_all, for_tenant};
 use crate::protocol::refusal::OVERLOADED;
 use bytes::Bytes;
 use cache::Cache;
 use files::Files;
+use flotilla_kv::database::TenantId;
 use flotilla_router::Router;
 use flotilla_router::programs::{Job, ScriptBudget, TimeReplies};
 use flotilla_router::service::{Respond, Service};
@@ -36,8 +37,9 @@ thread_local! {
 /// The client ID of the work that other nodes request. No connection has it.
 const PEERS: u64 = u64::MAX;
 
-/// The script cache of one node. Methods that may block must run on a program's thread.
+/// The script cache of one tenant on one node. Methods that may block must run on a program's thread.
 pub(crate) struct Scripts {
+    tenant: TenantId,
     service: Arc<dyn Service>,
     router: Arc<Router>,
     cache: Mutex<Cache>,
@@ -76,6 +78,7 @@ fn normal_sha(sha: &[u8]) -> Option<String> {
 impl Scripts {
     /// Returns the cache with the scripts that are stored in `directory`. Without one, nothing is stored.
     pub(crate) fn open(
+        tenant: TenantId,
         service: Arc<dyn Service>,
         router: Arc<Router>,
         directory: Option<PathBuf>,
@@ -89,6 +92,7 @@ impl Scripts {
                 .for_each(|sha| files.remove(sha));
         }
         Scripts {
+            tenant,
             service,
             router,
             cache: Mutex::new(cache),
@@ -181,7 +185,8 @@ impl Scripts {
     /// Sends `request` to all other nodes, and yields the responses that arrive within `timeout`.
     fn ask_peers(&self, request: &Request, timeout: Duration) -> impl Iterator<Item = Bytes> + use<> {
         let service = &*self.service;
-        call_all(service, service.peers(), &request.encode(), timeout).map(|(_, response)| response)
+        let call = for_tenant(self.tenant, request.encode());
+        call_all(service, service.peers(), &call, timeout).map(|(_, response)| response)
     }
 
     /// Handles the request of another node. It does not block.

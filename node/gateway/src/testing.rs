@@ -10,6 +10,7 @@ pub use replies::read_reply;
 
 use crate::{RespOptions, serve};
 use bytes::Bytes;
+use flotilla_access::{Actor, Applied, Edit, EditError, Guard, TenantChange};
 use flotilla_kv::answer::is_failed;
 use flotilla_kv::description::PayloadForm;
 use flotilla_kv::feature_level::BASE_LEVEL;
@@ -311,7 +312,7 @@ impl MemoryService {
                 home: Slice(start),
                 start: Slice(start),
                 end: end.map(Slice),
-                database: request.database,
+                scope: request.scope,
                 as_home: None,
                 waits: false,
             });
@@ -680,4 +681,31 @@ impl Drop for Gateway {
             let _ = thread.join();
         }
     }
+}
+
+/// Applies `edit` to a standalone `guard`, as the command line would.
+///
+/// # Errors
+///
+/// Fails if the edit is invalid.
+pub fn edit_as_admin(guard: &Arc<Guard>, edit: Edit) -> Result<Applied, EditError> {
+    let actor = Actor {
+        port: flotilla_access::Port::Native,
+        address: ([127, 0, 0, 1], 1).into(),
+        user: "admin".into(),
+        certificate: None,
+    };
+    let (sender, result) = std::sync::mpsc::channel();
+    guard.edit(actor, edit, Box::new(move |applied| drop(sender.send(applied))));
+    result.recv().expect("every edit has a result")
+}
+
+/// Adds a tenant whose password is its `name` to a standalone `guard`.
+pub fn add_tenant(guard: &Arc<Guard>, name: &str) {
+    let change = TenantChange {
+        name: name.to_owned(),
+        rules: vec![format!(">{name}")],
+        ..TenantChange::default()
+    };
+    edit_as_admin(guard, Edit::SetTenants(vec![change])).expect("the tenant is valid");
 }

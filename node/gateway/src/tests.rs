@@ -62,6 +62,7 @@ mod staging;
 mod statistics;
 mod stream;
 mod strict;
+mod tenants;
 mod tracking;
 mod transactions;
 mod watching;
@@ -95,7 +96,7 @@ impl Rig {
 
     /// Returns a session on a new gateway node that uses `service`.
     fn over(service: Arc<MemoryService>, options: RespOptions) -> Rig {
-        let node = Arc::new(Node::new(service.clone(), options));
+        let node = Node::new(service.clone(), options);
         Rig::connect(service, node, Ipv4Addr::LOCALHOST, None)
     }
 

@@ -473,7 +473,7 @@ fn census_seeds() -> [Bytes; 4] {
         let census = Census {
             start: Slice(b""),
             end: None,
-            database: 0,
+            database: 0.into(),
             is_isolated: true,
             task,
         };

@@ -271,7 +271,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
 
     fn lock_range(&mut self, lock: &RangeLock<'_>) {
         self.state.get(&floor_row(lock.attempt));
-        for span in flushed_spans(lock.database, self.span) {
+        for span in flushed_spans(lock.scope, self.span) {
             heads(self.state, span.as_span(), 1, |_, _| {});
         }
         self.flushes.push(Intent::of_range(0, lock));
@@ -289,7 +289,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             end: flush.end.as_deref(),
             ..self.span
         };
-        let flushed = flushed_spans(flush.database, locked);
+        let flushed = flushed_spans(flush.scope, locked);
         if few_keys(self.state, &flushed, self.counters.clock).is_some() {
             return;
         }

@@ -28,8 +28,9 @@ pub const TEXT_BYTES_MAX: usize = 1024;
 pub const MAINTENANCE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// The maximum number of repositories whose last backup is recorded.
 pub const REPOSITORIES_MAX: usize = 32;
-/// The maximum size of the encoded table of users, in bytes. A typical user takes about 250.
-pub const ACCESS_BYTES_MAX: usize = 256 << 10;
+/// The maximum size of the encoded table of users, in bytes. A typical user takes about 250, and a tenant 350.
+/// Replicas of 0.1.4 have a lower limit, which the proposer observes until all nodes are upgraded.
+pub const ACCESS_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of operations in flight.
 pub const OPERATIONS_MAX: u64 = 256;
 /// The number of finished operations that are kept.

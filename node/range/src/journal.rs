@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 64 << 20;
 const PAGE_BYTES_SOFT: usize = 512 << 10;
 
 /// The letters of the classes of keyspace events.
-const CLASSES: &str = "g$lshzxtna";
+const CLASSES: &str = "g$lshzxtnae";
 
 /// A set of kinds of notices: the changes of keys, and each class of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub enum Notice {
     Gap,
     /// This key has changed.
     Change(Vec<u8>),
-    /// The keyspace event with this name has happened to this key.
+    /// A `ClassedEvent` without its class, for nodes below `ATOMIC_LEVEL`.
     Event(Cow<'static, str>, Vec<u8>),
     /// Any key of one range may have changed without a notice.
     RangeGap {
@@ -78,6 +78,9 @@ pub enum Notice {
         /// The write's number on that node (`Caller::note_write`).
         number: u64,
     },
+    /// The keyspace event with this class and this name has happened to this key. The class lets a gateway give each
+    /// tenant only the events that it has selected.
+    ClassedEvent(char, Cow<'static, str>, Vec<u8>),
 }
 
 impl Notice {
@@ -85,7 +88,10 @@ impl Notice {
         size_of::<Entry>()
             + match self {
                 Notice::Gap => 0,
-                Notice::Change(key) | Notice::ChangeBy { key, .. } | Notice::Event(_, key) => key.len(),
+                Notice::Change(key)
+                | Notice::ChangeBy { key, .. }
+                | Notice::Event(_, key)
+                | Notice::ClassedEvent(_, _, key) => key.len(),
                 Notice::RangeGap { start, end } => start.len() + end.as_ref().map_or(0, Vec::len),
             }
     }
@@ -165,7 +171,7 @@ impl Journal {
             return;
         }
         let event = |class, name: &'static str, key| {
-            let notice = Notice::Event(name.into(), Vec::from(key));
+            let notice = Notice::ClassedEvent(class, name.into(), Vec::from(key));
             Some((Topics::of_class(class), notice))
         };
         let change = |notice| Some((Topics::CHANGES, notice));

@@ -3,7 +3,7 @@
 //! Each entry records the time that the request spent in each stage. `flotilla slow` and SLOWLOG read the
 //! entries. At most one entry per second is also written to the node's log, without its key.
 
-use flotilla_kv::database;
+use flotilla_kv::database::{self, DatabaseId, TenantId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -66,12 +66,12 @@ pub fn shortened(stored: &[u8]) -> String {
     }
 }
 
-/// Returns a stored key as escaped text. The prefix of a database `N` above 0 is shown as `\dbN:`. This is
-/// unambiguous, because [`escape`] doubles every backslash of a key.
+/// Returns a stored key as escaped text. The prefix of a database `N` above 0 is shown as `\dbN:`, and that of
+/// tenant `T` as `\dbT.N:`. This is unambiguous, because [`escape`] doubles every backslash of a key.
 pub fn escape_key(stored: &[u8]) -> String {
     match database::split(stored) {
-        (0, _) => escape(stored),
-        (number, key) => format!("\\db{number}:{}", escape(key)),
+        (DatabaseId::ZERO, _) => escape(stored),
+        (database, key) => format!("\\db{database}:{}", escape(key)),
     }
 }
 
@@ -82,11 +82,19 @@ pub fn known_start(text: &str) -> (Vec<u8>, bool) {
         let (number, name) = rest.split_once(':')?;
         Some((number.parse().ok()?, name))
     });
-    let (number, name) = numbered.unwrap_or((0, text));
+    let (number, name) = numbered.unwrap_or((DatabaseId::ZERO, text));
     let uncut = name.strip_suffix("...").unwrap_or(name);
     let literal = uncut.split_once('\\').map_or(uncut, |(literal, _)| literal);
     let stored = database::key(number, literal.as_bytes()).into_owned();
     (stored, literal == name)
+}
+
+/// Returns the tenant of the key of an entry. An entry without a key belongs to the default tenant.
+fn tenant_of(slow: &Slow) -> TenantId {
+    slow.key
+        .as_ref()
+        .map(|key| TenantId::of(&known_start(key).0))
+        .unwrap_or_default()
 }
 
 /// The slow log of one node. In `SlowLog::default()`, no request counts as slow.
@@ -138,6 +146,26 @@ impl SlowLog {
     /// Returns the retained entries, newest first.
     pub fn requests(&self) -> Vec<Slow> {
         self.kept.lock().requests.iter().cloned().collect()
+    }
+
+    /// Returns the entries of `tenant`, newest first. Their keys have the text that they would have in the default tenant.
+    pub fn requests_of(&self, tenant: TenantId) -> Vec<Slow> {
+        let mut requests = self.requests();
+        requests.retain(|slow| tenant_of(slow) == tenant);
+        let prefix = format!("\\db{tenant}.");
+        for key in requests.iter_mut().filter_map(|slow| slow.key.as_mut()) {
+            if let Some(rest) = key.strip_prefix(&prefix) {
+                *key = rest
+                    .strip_prefix("0:")
+                    .map_or_else(|| format!("\\db{rest}"), str::to_owned);
+            }
+        }
+        requests
+    }
+
+    /// Removes the entries of `tenant`.
+    pub fn clear(&self, tenant: TenantId) {
+        self.kept.lock().requests.retain(|slow| tenant_of(slow) != tenant);
     }
 
     /// Removes and returns all entries, newest first.

@@ -7,6 +7,7 @@ use crate::merge::ChangeSet;
 use crate::span_set::SpanSet;
 use flotilla_client::Cursor;
 use flotilla_client::internal::protocol::spans::{Changes, Cut, FlushPoint, KeyEvent, KeySpan, Position};
+use flotilla_kv::database::{FlushScope, TenantId};
 use std::mem::{replace, take};
 
 /// The changes between the last sealed cut and a cursor.
@@ -41,10 +42,15 @@ impl Interval {
 
 /// Returns the keys of `spans` that belong to the database that `point` has flushed.
 fn flushed_within(point: &FlushPoint, spans: &[KeySpan]) -> SpanSet {
-    let flushed = match point.database {
-        Some(database) => KeySpan::of_prefix(database, b""),
-        None => Scope::visible_spans(),
+    let scope = FlushScope {
+        tenant: TenantId(point.tenant),
+        number: point.database,
     };
+    let flushed: Vec<KeySpan> = scope
+        .spans()
+        .into_iter()
+        .map(|(start, end)| KeySpan { start, end })
+        .collect();
     let both = flushed
         .iter()
         .flat_map(|flushed| spans.iter().filter_map(|span| span.overlap(flushed)));

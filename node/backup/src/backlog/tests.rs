@@ -266,6 +266,7 @@ async fn keys_stop_at_a_flush_until_its_backup_is_written() {
     state.stops_at_flushes = true;
     let point = FlushPoint {
         span: KeySpan::ALL.before(b"m").unwrap(),
+        tenant: 0,
         database: Some(0),
         version: 11,
         time_ms: 1000,
@@ -292,6 +293,7 @@ fn only_the_points_of_one_flush_in_all_ranges_are_a_cut() {
     let cut = cut_of(&["m"], &[15, 25]);
     let point = |range: usize, flush: u64| FlushPoint {
         span: cut.ranges[range].position.span.clone(),
+        tenant: 0,
         database: None,
         version: 11,
         time_ms: 1000 + flush,

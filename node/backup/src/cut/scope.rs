@@ -36,7 +36,7 @@ impl Scope {
 
     /// Returns the stored keys that FLUSHALL deletes, which are all but the libraries of functions.
     pub fn visible_spans() -> Vec<KeySpan> {
-        let spans = database::visible_spans().into_iter();
+        let spans = database::FlushScope::default().spans().into_iter();
         spans.map(|(start, end)| KeySpan { start, end }).collect()
     }
 

@@ -225,6 +225,7 @@ impl Plan {
 /// Returns the change that makes a user equal to `user`.
 fn change(name: &str, user: &User, exists: bool) -> UserChange {
     UserChange {
+        tenant: None,
         name: name.to_owned(),
         existence: if exists {
             Existence::Present

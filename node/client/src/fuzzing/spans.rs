@@ -264,6 +264,7 @@ pub fn span_response_seeds() -> Vec<Vec<u8>> {
         SpanRefusal::CutLost("why".to_owned()),
         SpanRefusal::PiecesMissing,
         SpanRefusal::Flushed(Box::new(crate::internal::protocol::spans::FlushPoint {
+            tenant: 0,
             span: span(),
             database: Some(1),
             version: 8,

@@ -3,13 +3,14 @@
 use crate::clients::invalidations::Mailbox;
 use crate::clients::lobby::Task;
 use crate::clients::waiters::Waiter;
+use flotilla_kv::database::TenantId;
 use flotilla_router::service::Caller;
 use multiraft::NodeId;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Instant;
 use tokio::sync::Notify;
 
@@ -33,6 +34,8 @@ pub(crate) struct Client {
     pub(crate) local: SocketAddr,
     pub(crate) since: Instant,
     pub(crate) facts: Mutex<ClientFacts>,
+    /// The ID of the tenant of the connection's user.
+    tenant: AtomicU32,
     /// Wakes the connection's task, for example if an answer has arrived or the users have changed.
     pub(crate) wake: Arc<Notify>,
     pub(crate) task: Task,
@@ -54,7 +57,7 @@ pub(crate) struct Client {
 /// The settings that a client has made with AUTH, SELECT, CLIENT SETNAME and CLIENT SETINFO.
 #[derive(Default)]
 pub(crate) struct ClientFacts {
-    /// The name of the connection's user, or an empty string if it has none.
+    /// The short name of the connection's user, or an empty string if it has none.
     pub(crate) user: String,
     pub(crate) database: u16,
     pub(crate) name: String,
@@ -123,6 +126,7 @@ impl Client {
             local,
             since: Instant::now(),
             facts: Mutex::default(),
+            tenant: AtomicU32::new(TenantId::DEFAULT.0),
             wake: Arc::default(),
             task: Task::default(),
             is_tls: false,
@@ -135,6 +139,15 @@ impl Client {
             skips_own_writes: AtomicBool::new(false),
             own_writes: Mutex::default(),
         }
+    }
+
+    /// Returns the tenant of the connection's user. A connection without a user belongs to the default tenant.
+    pub(crate) fn tenant(&self) -> TenantId {
+        TenantId(self.tenant.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_tenant(&self, tenant: TenantId) {
+        self.tenant.store(tenant.0, Ordering::Relaxed);
     }
 
     /// Returns `true` if the client has sent the write with this `number`, and wants no invalidations for it.

@@ -3,7 +3,8 @@
 use crate::clients::client::Client;
 use crate::clients::waiters::Interruption;
 use crate::limits::{MESSAGE_BYTES_MAX, PEER_TIMEOUT};
-use crate::peer_call::peer_message;
+use crate::peer_call::{for_tenant, peer_message};
+use flotilla_kv::database::TenantId;
 use flotilla_router::service::{Service, ask_peer};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -77,7 +78,7 @@ pub(crate) struct Findings {
 
 peer_message!(Findings);
 
-/// The open connections of one node.
+/// The open connections of all tenants on one node.
 #[derive(Default)]
 pub(crate) struct Directory(Mutex<BTreeMap<u64, Arc<Client>>>);
 
@@ -87,10 +88,21 @@ impl Directory {
         self.0.lock()
     }
 
-    /// Executes `request` on this node.
-    pub(crate) fn execute(&self, request: &ClientRequest) -> Findings {
+    /// Returns the number of open connections of `tenant` that meet `condition`.
+    pub(crate) fn count(&self, tenant: TenantId, condition: impl Fn(&Client) -> bool) -> usize {
+        let clients = self.clients();
+        clients
+            .values()
+            .filter(|client| client.tenant() == tenant && condition(client))
+            .count()
+    }
+
+    /// Executes `request` for the clients of `tenant` on this node.
+    pub(crate) fn execute(&self, tenant: TenantId, request: &ClientRequest) -> Findings {
         let mut findings = Findings::default();
-        let is_selected = |client: &&Arc<Client>| !client.is_dismissed() && request.selects(client);
+        let is_selected = |client: &&Arc<Client>| {
+            client.tenant() == tenant && !client.is_dismissed() && request.selects(client)
+        };
         for client in self.clients().values().filter(is_selected) {
             match (request.action, client.blocked()) {
                 (Action::List, _) if findings.lines.len() > MESSAGE_BYTES_MAX => break,
@@ -114,10 +126,11 @@ impl Directory {
     pub(crate) async fn execute_everywhere(
         &self,
         service: &Arc<dyn Service>,
+        tenant: TenantId,
         request: &ClientRequest,
     ) -> Findings {
-        let mut all = self.execute(request);
-        let message = request.encode();
+        let mut all = self.execute(tenant, request);
+        let message = for_tenant(tenant, request.encode());
         let ask = |peer| {
             let service = service.clone();
             let message = message.clone();

@@ -17,7 +17,8 @@ use crate::clients::client::Client;
 use crate::limits::TRACKED_SHARE;
 use crate::memory::{Charge, ClientMemory};
 use bytes::Bytes;
-use flotilla_kv::{Span, database};
+use flotilla_kv::Span;
+use flotilla_kv::database::{self, DatabaseId};
 use parking_lot::Mutex;
 use prefixes::Prefixes;
 use smallvec::SmallVec;
@@ -91,7 +92,7 @@ struct Table {
     /// The sorted IDs of the clients that have read each key. Some may have gone.
     keys: BTreeMap<Bytes, SmallVec<u64, 2>>,
     /// The databases in which those keys were read.
-    databases: BTreeSet<u16>,
+    databases: BTreeSet<DatabaseId>,
     charge: Charge,
     prefixes: Prefixes,
 }
@@ -156,24 +157,24 @@ struct Names {
     end: Option<Bytes>,
 }
 
-/// Returns the names of the keys of database `number` that are stored within `span`.
-fn names_within(span: Span<'_>, number: u16) -> Vec<Names> {
+/// Returns the names of the keys of the database `id` that are stored within `span`.
+fn names_within(span: Span<'_>, id: DatabaseId) -> Vec<Names> {
     let name = |stored: &[u8]| Bytes::copy_from_slice(database::split(stored).1);
     let mut found = Vec::new();
-    for (first, after) in database::spans(number) {
+    for (first, after) in database::spans(id) {
         let start = span.start.max(&first[..]);
         let end = span.end.into_iter().chain(after.as_deref()).min();
         if end.is_none_or(|end| start < end) {
             found.push(Names {
                 start: name(start),
-                end: end.filter(|end| database::split(end).0 == number).map(name),
+                end: end.filter(|end| database::split(end).0 == id).map(name),
             });
         }
     }
     found
 }
 
-/// The clients of one node that track keys.
+/// The clients of one tenant on one node that track keys.
 #[derive(Default)]
 pub(crate) struct Trackers(Mutex<Table>);
 
@@ -216,13 +217,6 @@ impl Trackers {
         Some(self.0.lock().trackers.get(&id)?.options.clone())
     }
 
-    /// Returns the client `id` if it tracks keys with NOLOOP.
-    pub(crate) fn client_with_noloop(&self, id: u64) -> Option<Arc<Client>> {
-        let table = self.0.lock();
-        let tracker = table.trackers.get(&id)?;
-        tracker.options.knows_own_writes.then(|| tracker.client.clone())
-    }
-
     pub(crate) fn remove(&self, id: u64) {
         let mut table = self.0.lock();
         let Some(tracker) = table.trackers.remove(&id) else {
@@ -241,7 +235,7 @@ impl Trackers {
         &self,
         memory: &Arc<ClientMemory>,
         id: u64,
-        database: u16,
+        database: DatabaseId,
         mut keys: impl Iterator<Item = &'k [u8]>,
     ) {
         let table = &mut *self.0.lock();
@@ -304,8 +298,8 @@ impl Trackers {
         {
             let table = self.0.lock();
             table.invalidate_prefixes(span);
-            for number in &table.databases {
-                intervals.extend(names_within(span, *number));
+            for id in &table.databases {
+                intervals.extend(names_within(span, *id));
             }
         }
         while let Some(names) = intervals.pop() {

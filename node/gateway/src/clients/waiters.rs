@@ -5,6 +5,7 @@
 
 use crate::protocol::reply::Refused;
 use bytes::Bytes;
+use flotilla_kv::database::TenantId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -135,11 +136,16 @@ impl Waiters {
         self.keys.lock().keys().cloned().collect()
     }
 
-    /// Returns the number of keys on which a command is blocked, and the number of those whose deletion would end one.
-    pub(crate) fn blocking_keys(&self) -> (usize, usize) {
+    /// Returns the number of keys of `tenant` on which a command is blocked, and the number of those whose deletion would end one.
+    pub(crate) fn blocking_keys(&self, tenant: TenantId) -> (usize, usize) {
         let mut blocking = 0;
         let mut ended_by_deletion = 0;
-        for queues in self.keys.lock().values() {
+        for (_, queues) in self
+            .keys
+            .lock()
+            .iter()
+            .filter(|(key, _)| TenantId::of(key) == tenant)
+        {
             let has_blocked =
                 |(_, queue): &(&Demand, &Queue)| queue.values().any(|waiter| waiter.is_blocked());
             let mut demands = queues.iter().filter(has_blocked).peekable();

@@ -414,7 +414,7 @@ impl<'a> Call<'a> {
     /// Returns the database that the argument at index `at` names, or an error if it does not exist.
     pub(crate) fn database_at(&self, at: usize) -> Result<Database, Refused> {
         match i32::try_from(self.integer(at)?).map(u16::try_from) {
-            Ok(Ok(number)) if number < self.node.options.databases => Ok(Database(number)),
+            Ok(Ok(number)) if let Some(database) = self.node.database(number) => Ok(database),
             Ok(_) => Err("ERR DB index is out of range".into()),
             Err(_) => {
                 let least = i32::MIN;
@@ -460,7 +460,7 @@ impl<'a> Call<'a> {
 
     /// Notes the keys that a client with a cache is about to read or to write.
     fn track(&self, mode: Mode) {
-        let trackers = &self.node.notifier.trackers;
+        let trackers = &self.node.trackers;
         let id = self.session.client.id;
         let is_cached = match mode {
             Mode::Reads => true,
@@ -492,6 +492,12 @@ impl<'a> Call<'a> {
     /// Runs `handler`, and records one of the keys in the hot-key statistics if the sampler selects the command.
     fn run_sampled(&mut self, handler: &Handler) -> Outcome {
         let work = (handler.run)(self)?;
+        if self.node.quota.limit() > 0 {
+            let bytes = || self.arguments.iter().map(<[u8]>::len).sum();
+            self.node
+                .quota
+                .note_command(self.keys(), self.spec.flags.contains(&"write").then(bytes));
+        }
         let top = &self.node.options.top;
         let drawn = top
             .draw()
@@ -616,10 +622,10 @@ impl SessionState {
         SessionState {
             protocol: Protocol::Two,
             subscriptions: Subscriptions::new(login.node().clone(), client.clone()),
+            database: Database::new(login.node().tenant, 0),
             login,
             delayed_until: None,
             edit: None,
-            database: Database::ZERO,
             tentative: None,
             replies: Replies::On,
             closing: false,
@@ -652,6 +658,28 @@ impl SessionState {
         self.protocol == Protocol::Two && !self.subscriptions.is_empty()
     }
 
+    /// Drops everything that the connection has set up as a client of the tenant of `previous`, because its user now
+    /// belongs to another one. It keeps the number of its database, as after any other login.
+    pub(crate) fn leave_tenant(&mut self, previous: &Node) {
+        let node = self.login.node().clone();
+        self.stop_tracking(previous);
+        self.monitor = None;
+        self.forget_transaction();
+        self.select(
+            node.database(self.database.number())
+                .unwrap_or(Database::new(node.tenant, 0)),
+        );
+        self.subscriptions = Subscriptions::new(node, self.client.clone());
+    }
+
+    /// Ends CLIENT TRACKING, which the connection has begun as a client of the tenant of `node`.
+    pub(crate) fn stop_tracking(&mut self, node: &Node) {
+        if self.tracking.take().is_some() {
+            self.client.facts.lock().redirect = None;
+            node.trackers.remove(self.client.id);
+        }
+    }
+
     /// Discards the open transaction and all watched keys.
     pub(crate) fn forget_transaction(&mut self) {
         self.transaction = None;
@@ -668,7 +696,7 @@ impl SessionState {
     pub(crate) fn select(&mut self, database: Database) {
         self.database = database;
         if !self.is_script {
-            self.client.facts.lock().database = database.0;
+            self.client.facts.lock().database = database.number();
         }
     }
 
@@ -845,7 +873,7 @@ mod tests {
     #[test]
     fn a_request_of_a_new_level_is_rejected_until_all_nodes_are_upgraded() {
         let service = Arc::new(MemoryService::new(&[]));
-        let node = Arc::new(Node::new(service.clone(), RespOptions::default()));
+        let node = Node::new(service.clone(), RespOptions::default());
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let client = Arc::new(Client::new(7, address, address));
         let mut session = SessionState::new(Login::new(node.clone(), client.clone(), None), client);

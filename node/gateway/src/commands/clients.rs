@@ -67,7 +67,9 @@ fn kill_filters(call: &Call<'_>) -> Result<Vec<Filter>, Refused> {
             b"type" => kind(call, at + 1)?,
             b"addr" => Filter::Address(text(call, at + 1)),
             b"laddr" => Filter::LocalAddress(text(call, at + 1)),
-            b"user" if policy.user(&text(call, at + 1)).is_some() => Filter::User(text(call, at + 1)),
+            b"user" if policy.user_of(call.node.tenant, &text(call, at + 1)).is_some() => {
+                Filter::User(text(call, at + 1))
+            }
             b"user" => return Err(Refused::quoting("ERR No such user '", call.argument(at + 1), "'")),
             b"skipme" => {
                 skips_caller = call.one_of(at + 1, [("yes", true), ("no", false)])?;
@@ -121,7 +123,7 @@ fn run(
     write: impl Fn(&mut Reply<'_>, &Findings) + Send + 'static,
 ) -> Outcome {
     if call.node.service.peers().is_empty() {
-        let findings = call.node.directory.execute(&request);
+        let findings = call.node.directory.execute(call.node.tenant, &request);
         write(&mut call.reply(), &findings);
         return Ok(None);
     }
@@ -135,7 +137,12 @@ fn run(
         // again.
         let mut findings = None;
         let body = move |environment: &mut Environment<'_, '_>| {
-            let execute = || runtime.block_on(node.directory.execute_everywhere(&node.service, &request));
+            let execute = || {
+                runtime.block_on(
+                    node.directory
+                        .execute_everywhere(&node.service, node.tenant, &request),
+                )
+            };
             let findings = findings.get_or_insert_with(|| environment.wait_for_nodes(execute));
             Ok(protocol.encode(|reply| write(reply, findings)))
         };
@@ -147,7 +154,10 @@ fn run(
         })));
     }
     Ok(Some(Work::spawn(bytes, move |node, ticket| async move {
-        let findings = node.directory.execute_everywhere(&node.service, &request).await;
+        let findings = node
+            .directory
+            .execute_everywhere(&node.service, node.tenant, &request)
+            .await;
         task::answer(&ticket, protocol, |reply| write(reply, &findings));
     })))
 }

@@ -80,13 +80,13 @@ fn quit(call: &mut Call<'_>) -> Outcome {
 
 fn reset(call: &mut Call<'_>) -> Outcome {
     super::pubsub::reset(call);
-    tracking::stop(call);
+    call.session.stop_tracking(call.node);
     call.session.monitor = None;
     call.session.assumed_role = AssumedRole::Master;
     call.session.protocol = Protocol::Two;
     call.session.login.reset();
     call.session.replies = Replies::On;
-    call.session.select(Database::ZERO);
+    call.session.select(Database::new(call.node.tenant, 0));
     call.session.forget_transaction();
     set_name(call, b"")?;
     call.reply().simple("RESET");
@@ -101,15 +101,21 @@ fn select(call: &mut Call<'_>) -> Outcome {
 
 fn auth(call: &mut Call<'_>) -> Outcome {
     match call.arguments.len() {
-        2 if call.session.login.has_table() && call.session.login.is_default_open() => {
-            return Err(NO_PASSWORD_CONFIGURED.into());
-        }
+        2 if needs_no_password(call) => return Err(NO_PASSWORD_CONFIGURED.into()),
         2 => authenticate(call, DEFAULT_USER.as_bytes(), 1)?,
         3 => authenticate(call, call.argument(1), 2)?,
         _ => return Err(SYNTAX.into()),
     }
     call.reply().ok();
     Ok(None)
+}
+
+/// Returns `true` if `AUTH password` can mean only the user `default`, and that accepts this connection without one.
+fn needs_no_password(call: &Call<'_>) -> bool {
+    let login = &call.session.login;
+    // Some clients ignore this error, so the outdated password of a tenant must get another one.
+    let has_tenants = !call.node.options.guard.policy().table().last_tenant.is_default();
+    login.has_table() && login.is_default_open() && !has_tenants
 }
 
 const NO_PASSWORD_CONFIGURED: &str = "ERR AUTH <password> called without any password configured for the default \
@@ -119,7 +125,8 @@ fn authenticate(call: &mut Call<'_>, name: &[u8], password_at: usize) -> Result<
     // No user has an empty name.
     let name = std::str::from_utf8(name).unwrap_or_default();
     let password = call.argument(password_at);
-    if call.session.login.authenticate(name, password) {
+    // The other commands of a transaction have been prepared for the current tenant.
+    if call.session.login.authenticate(name, password, call.is_queued) {
         return Ok(());
     }
     let options = &call.node.options;

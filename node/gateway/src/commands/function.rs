@@ -12,7 +12,7 @@ use crate::protocol::reply::{Protocol, Refused, Reply};
 use bytes::Bytes;
 use flotilla_access::EventKind;
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
-use flotilla_kv::functions::{self, STORED_KEY};
+use flotilla_kv::functions;
 use flotilla_kv::{Answer, Command, Tree, glob};
 use flotilla_rdb as rdb;
 use flotilla_router::programs::{Environment, Limit};
@@ -90,7 +90,7 @@ pub(crate) fn function(call: &mut Call<'_>) -> Outcome {
         record(call, name, &subcommand);
     }
     let routine = Routine {
-        keys: Vec::from_iter((!is_read).then(|| STORED_KEY.clone())),
+        keys: Vec::from_iter((!is_read).then(|| call.node.functions.key.clone())),
         is_read,
         bytes: call.arguments.iter().map(<[u8]>::len).sum(),
         body: Box::new(FunctionCommand {
@@ -205,13 +205,18 @@ impl FunctionCommand {
                 ok()
             }
             Subcommand::Delete { name } => {
-                if write(functions::delete(name), environment)? == Answer::Tree(Tree::Integer(0)) {
+                let delete = functions::delete(&self.node.functions.key, name);
+                if write(&self.node, delete, environment)? == Answer::Tree(Tree::Integer(0)) {
                     return Err("ERR Library not found".to_owned().into());
                 }
                 ok()
             }
             Subcommand::Flush => {
-                write(functions::delete_all(), environment)?;
+                write(
+                    &self.node,
+                    functions::delete_all(&self.node.functions.key),
+                    environment,
+                )?;
                 ok()
             }
             Subcommand::List { pattern, with_code } => {
@@ -296,7 +301,11 @@ impl FunctionCommand {
     ) -> Result<(), LibraryError> {
         catalog.check_room(&added)?;
         if policy == Policy::Flush {
-            write(functions::delete_all(), environment)?;
+            write(
+                &self.node,
+                functions::delete_all(&self.node.functions.key),
+                environment,
+            )?;
         }
         let mut stored = Vec::new();
         for (name, library) in added {
@@ -304,7 +313,11 @@ impl FunctionCommand {
             self.node.functions.libraries.remember(library);
         }
         if !stored.is_empty() {
-            write(functions::store(&stored), environment)?;
+            write(
+                &self.node,
+                functions::store(&self.node.functions.key, &stored),
+                environment,
+            )?;
         }
         Ok(())
     }
@@ -330,8 +343,12 @@ fn load_new(
 }
 
 /// Runs a `command` on the key of the libraries, and returns its answer unless it has failed.
-fn write(command: Command<'_>, environment: &mut Environment<'_, '_>) -> Result<Answer, LibraryError> {
-    match crate::functions::change(command, environment)? {
+fn write(
+    node: &Node,
+    command: Command<'_>,
+    environment: &mut Environment<'_, '_>,
+) -> Result<Answer, LibraryError> {
+    match node.functions.change(command, environment)? {
         Answer::Failed(failure) => Err(format!("ERR cannot store the libraries: {failure}").into()),
         Answer::Tree(Tree::Error(text)) => Err(LibraryError::Reply(text.into())),
         answer => Ok(answer),

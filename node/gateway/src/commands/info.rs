@@ -8,8 +8,6 @@ use crate::fanout::gather::Join;
 use crate::fanout::keyspace::Info;
 use crate::node::COMPATIBLE_VERSION;
 use std::fmt::Write;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 pub(super) fn info(call: &mut Call<'_>) -> Outcome {
     let sections: [(&str, Section); 11] = [
@@ -36,13 +34,18 @@ pub(super) fn info(call: &mut Call<'_>) -> Outcome {
     let mut text = texts.collect::<Vec<_>>().join("\r\n");
     if !is_asked(&["all", "everything", "keyspace"]) {
         let timeout = call.node.options.request_timeout;
-        if wants_default && let Some(counts) = call.node.key_counts.section(&call.node.service, timeout) {
+        if wants_default
+            && let Some(counts) = call
+                .node
+                .key_counts
+                .section(call.node.tenant, &call.node.service, timeout)
+        {
             text = format!("{text}\r\n{counts}");
         }
         call.reply().verbatim(&text);
         return Ok(None);
     }
-    let (info, parts) = Info::new(text, &*call.node.service);
+    let (info, parts) = Info::new(call.node.tenant, text, &*call.node.service);
     Ok(Some(Work::many(parts, Join::Info(Box::new(info)))))
 }
 
@@ -85,13 +88,13 @@ fn server(call: &Call<'_>) -> String {
 
 fn clients(call: &Call<'_>) -> String {
     let options = &call.node.options;
-    let open = options.counters.connections_open.load(Ordering::Relaxed);
+    let count = |condition: fn(&Client) -> bool| call.node.directory.count(call.node.tenant, condition);
+    let open = count(|_| true);
     let most = options.clients_max;
-    let (trackers, _) = call.node.notifier.trackers.counts();
-    let is_blocked = |client: &&Arc<Client>| client.blocked().is_some();
-    let blocked = call.node.clients().values().filter(is_blocked).count();
-    let subscribers = options.counters.pubsub.subscribers.load(Ordering::Relaxed);
-    let (keys, ended_by_deletion) = call.node.waiters.blocking_keys();
+    let (trackers, _) = call.node.trackers.counts();
+    let blocked = count(|client| client.blocked().is_some());
+    let subscribers = count(|client| client.kind() == "pubsub");
+    let (keys, ended_by_deletion) = call.node.waiters.blocking_keys(call.node.tenant);
     format!(
         "connected_clients:{open}\r\nmaxclients:{most}\r\nblocked_clients:{blocked}\r\n\
          pubsub_clients:{subscribers}\r\ntracking_clients:{trackers}\r\n\
@@ -99,8 +102,8 @@ fn clients(call: &Call<'_>) -> String {
     )
 }
 
-/// Returns the memory section of INFO. `used_memory` is the resident size of the whole process as the
-/// operating system reports it, because no finer measure is available.
+/// Returns the memory section of INFO. `used_memory` is the stored size of the tenant, because applications divide it
+/// by `maxmemory`. For the default tenant without a limit, it is the resident size of the whole process.
 fn memory(call: &Call<'_>) -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let machine = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -109,13 +112,17 @@ fn memory(call: &Call<'_>) -> String {
         let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
         Some(kibibytes << 10)
     };
-    let resident = bytes(&status, "VmRSS:");
+    let quota = &call.node.quota;
+    let resident = quota.used().or_else(|| bytes(&status, "VmRSS:"));
     let fields = [
         ("used_memory", resident),
         ("used_memory_rss", resident),
-        ("used_memory_peak", bytes(&status, "VmHWM:")),
+        (
+            "used_memory_peak",
+            quota.used().or_else(|| bytes(&status, "VmHWM:")),
+        ),
         ("total_system_memory", bytes(&machine, "MemTotal:")),
-        ("maxmemory", Some(0)),
+        ("maxmemory", Some(quota.limit())),
     ];
     let mut text = String::new();
     for (name, bytes) in fields {
@@ -123,12 +130,13 @@ fn memory(call: &Call<'_>) -> String {
             let _ = write!(text, "{name}:{bytes}\r\n{name}_human:{}\r\n", readable(bytes));
         }
     }
+    let policy = quota.policy();
     let scripts = call.node.scripts.len();
     let catalog = call.node.functions.last_read();
     let functions = catalog.function_count();
     let libraries = catalog.libraries.len();
     format!(
-        "{text}maxmemory_policy:noeviction\r\nnumber_of_cached_scripts:{scripts}\r\n\
+        "{text}maxmemory_policy:{policy}\r\nnumber_of_cached_scripts:{scripts}\r\n\
          number_of_functions:{functions}\r\nnumber_of_libraries:{libraries}\r\n"
     )
 }

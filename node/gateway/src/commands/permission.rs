@@ -185,9 +185,7 @@ pub(crate) fn denial<'a>(
         if spec.name == "flushall" {
             return Some(Denial::AllDatabases);
         }
-        let selected = selected
-            .filter(|_| spec.is_about_data())
-            .map(|database| database.0);
+        let selected = selected.filter(|_| spec.is_about_data()).map(Database::number);
         let mut used = selected.into_iter().chain(named_databases(spec, arguments));
         if let Some(number) = used.find(|number| !rights.allows_database(*number)) {
             return Some(Denial::Database(number));
@@ -261,7 +259,7 @@ fn named_databases(spec: &Spec, arguments: Arguments<'_>) -> impl Iterator<Item 
 fn deny(call: &Call<'_>, command: CommandId, denial: Denial<'_>) -> Refused {
     let (reason, object) = denial.cause(command);
     let login = &call.session.login;
-    note(call, reason, object, login.name());
+    note(call, reason, object, login.short_name());
     let result = format!("no permission for the {reason}");
     let guard = &call.node.options.guard;
     guard.record(EventKind::Denied, login.actor(), command.name(), result);

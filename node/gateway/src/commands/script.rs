@@ -22,7 +22,6 @@ use crate::scripts::lua_budget;
 use bytes::Bytes;
 use flotilla_access::Rights;
 use flotilla_kv::Slice;
-use flotilla_kv::functions::STORED_KEY;
 use flotilla_router::programs::limits::{INLINE_BYTES_MAX, INLINE_SCRIPT_BYTES_MAX};
 use flotilla_router::programs::wire::ScriptCall;
 use flotilla_router::programs::{Environment, Job, Limit, PortableScript, ScriptBudget};
@@ -130,8 +129,10 @@ impl Body for Invocation {
         }
         if self.is_function() {
             // An inline call cannot wait for another node to report the version of the libraries.
-            let service = &self.session.login.node().service;
-            let is_local = !service.is_led_elsewhere(service.group_of(&STORED_KEY));
+            let node = self.session.login.node();
+            let is_local = !node
+                .service
+                .is_led_elsewhere(node.service.group_of(&node.functions.key));
             let script = self.likely_function().filter(|_| is_local)?;
             return (script.source().len() <= INLINE_LIBRARY_BYTES_MAX).then(|| identity_of(&script));
         }
@@ -285,6 +286,7 @@ impl Invocation {
             publications,
             limit: None,
             has_called: false,
+            has_written: false,
         };
         let run = || {
             node.scripts

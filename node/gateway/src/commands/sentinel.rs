@@ -5,7 +5,7 @@ use super::call::{Call, Handler, Outcome, Work, commands};
 use crate::clients::client::Client;
 use crate::discovery::sentinel::choices::{Choices, Endpoint};
 use crate::discovery::sentinel::wire::Address;
-use crate::discovery::sentinel::{NAME_BYTES_MAX, needs_handover};
+use crate::discovery::sentinel::{NAME_BYTES_MAX, needs_handover, service_of};
 use crate::dispatch::task;
 use crate::node::Node;
 use crate::protocol::reply::{Refused, Reply};
@@ -38,6 +38,10 @@ fn sentinel(call: &mut Call<'_>) -> Outcome {
     };
     let question = Question {
         subcommand,
+        services: names
+            .iter()
+            .map(|name| service_of(call.node.tenant, name))
+            .collect(),
         names,
         client: call.session.client.clone(),
     };
@@ -57,7 +61,8 @@ fn service_name(name: &[u8]) -> Result<String, Refused> {
 
 struct Question {
     subcommand: &'static str,
-    /// The services that the question is about.
+    /// The services that the question is about, and the names by which the client knows them.
+    services: Vec<String>,
     names: Vec<String>,
     client: Arc<Client>,
 }
@@ -65,11 +70,11 @@ struct Question {
 impl Question {
     /// Assigns nodes to the services, and waits until the nodes in the answer know that.
     async fn prepare(&self, node: &Node) {
-        node.sentinel.await_candidates(&self.names).await;
+        node.sentinel.await_candidates(&self.services).await;
         if !node.sentinel.reports.lock().is_current {
             return;
         }
-        for name in &self.names {
+        for name in &self.services {
             node.sentinel.add_service(name, &self.client);
             match self.subcommand {
                 "get-master-addr-by-name" | "master" | "masters" => {
@@ -96,7 +101,7 @@ impl Question {
             // Lettuce asks the next Sentinel only if it cannot connect, so a guess serves it better than an
             // error.
             let mut guess = reports.guess();
-            for name in &self.names {
+            for name in &self.services {
                 guess.add_service(name, self.client.is_tls, 0);
             }
             self.write(reply, &guess, own, reports.peers());
@@ -120,7 +125,7 @@ impl Question {
     fn write(&self, reply: &mut Reply<'_>, choices: &Choices, own: NodeId, peers: usize) {
         let is_tls = self.client.is_tls;
         let masters: Option<Vec<_>> = self
-            .names
+            .services
             .iter()
             .map(|name| choices.service(name, is_tls))
             .collect();

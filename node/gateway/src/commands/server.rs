@@ -4,16 +4,19 @@ use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use super::info::info;
 use super::time::time;
 use super::tracking::reply_when_settled;
+use super::users::edit_error;
 use super::{security, statistics};
-use crate::database::Database;
+use crate::dispatch::task;
 use crate::fanout::counts::count_database;
 use crate::fanout::flush::Flush;
 use crate::fanout::gather::Join;
 use crate::limits::{CONFIG_PATTERN_STEPS, PATTERN_STEPS_MAX};
 use crate::protocol::reply::Refused;
 use crate::pubsub::notifier::wire::Setting;
-use flotilla_access::EventKind;
+use flotilla_access::{Edit, EventKind};
+use flotilla_kv::database::FlushScope;
 use flotilla_kv::glob;
+use tokio::sync::oneshot;
 
 /// The server commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
@@ -23,7 +26,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "dbsize" 1 [readonly fast] (0 0 0) server "Count the keys of the database." => dbsize;
     "flushall" -1 [write] (0 0 0) server "Delete the keys of all databases." => |call| flush(call, None);
     "flushdb" -1 [write] (0 0 0) server "Delete the keys of the database."
-        => |call| flush(call, Some(call.database()));
+        => |call| flush(call, Some(call.database().number()));
     "info" -1 [loading stale] (0 0 0) server "Return information and statistics about this node." => info;
     "time" 1 [loading stale fast] (0 0 0) server "Return the time by which keys expire." => time;
 };
@@ -33,18 +36,22 @@ fn dbsize(call: &mut Call<'_>) -> Outcome {
     Ok(Some(Work::many(parts, Join::Count(tallies))))
 }
 
-fn flush(call: &Call<'_>, database: Option<Database>) -> Outcome {
+fn flush(call: &Call<'_>, number: Option<u16>) -> Outcome {
     match call.arguments.len() {
         1 => {}
         2 if call.is(1, "sync") || call.is(1, "async") => {}
         _ => return Err(SYNTAX.into()),
     }
-    let action = match database {
-        Some(database) => format!("flushdb {}", database.0),
+    let action = match number {
+        Some(number) => format!("flushdb {number}"),
         None => "flushall".to_owned(),
     };
     security::record(call, EventKind::Flush, action, "accepted");
-    let (flush, parts) = Flush::new(&*call.node.service, database, call.node.options.request_timeout);
+    let scope = FlushScope {
+        tenant: call.node.tenant,
+        number,
+    };
+    let (flush, parts) = Flush::new(&*call.node.service, scope, call.node.options.request_timeout);
     Ok(Some(Work::many(parts, Join::Flush(flush))))
 }
 
@@ -104,12 +111,52 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
         security::record(call, EventKind::Denied, "config set".to_owned(), result);
     })?;
     security::record_admin_request(call);
-    if let Some(letters) = events {
-        call.node.notifier.set(letters);
-        return Ok(reply_when_settled(call));
+    match events {
+        Some(letters) if call.node.tenant.is_default() => call.node.notifier.set(letters),
+        // Many applications repeat their setting at each start.
+        Some(letters) if letters != keyspace_events(call) => return store_keyspace_events(call, letters),
+        Some(_) => {}
+        None => {
+            call.reply().ok();
+            return Ok(None);
+        }
     }
-    call.reply().ok();
-    Ok(None)
+    Ok(reply_when_settled(call))
+}
+
+/// Returns the value of `KEYSPACE_EVENTS` for the connection's tenant.
+fn keyspace_events(call: &Call<'_>) -> String {
+    let notifier = &call.node.notifier;
+    if call.node.tenant.is_default() {
+        notifier.setting().letters
+    } else {
+        notifier.letters_of(call.node.tenant).unwrap_or_default()
+    }
+}
+
+/// Stores a tenant's value of `KEYSPACE_EVENTS` in the table of users, and replies once the nodes record those events.
+fn store_keyspace_events(call: &Call<'_>, letters: String) -> Outcome {
+    if call.is_queued {
+        return Err(format!("ERR a tenant cannot change {KEYSPACE_EVENTS} in a transaction").into());
+    }
+    let actor = call.session.login.actor();
+    let protocol = call.session.protocol;
+    Ok(Some(Work::spawn(0, move |node, ticket| async move {
+        let (sender, result) = oneshot::channel();
+        let done = Box::new(|result| drop(sender.send(result)));
+        node.options
+            .guard
+            .edit(actor, Edit::SetKeyspaceEvents(letters), done);
+        match result.await {
+            Ok(Ok(_)) => {
+                node.follow_table();
+                node.notifier.settle().await;
+                task::answer(&ticket, protocol, |reply| reply.ok());
+            }
+            Ok(Err(error)) => task::answer(&ticket, protocol, |reply| reply.error(edit_error(&error))),
+            Err(_) => ticket.answer(multiraft::Outcome::Unknown),
+        }
+    })))
 }
 
 /// Checks the arguments of CONFIG SET, and returns the new value of `KEYSPACE_EVENTS` if they set it. Every other
@@ -154,9 +201,9 @@ fn settings(call: &Call<'_>) -> [(&'static str, String); 12] {
         ("appendonly", "yes".into()),
         ("databases", options.databases.to_string()),
         ("maxclients", options.clients_max.to_string()),
-        ("maxmemory", "0".into()),
-        ("maxmemory-policy", "noeviction".into()),
-        (KEYSPACE_EVENTS, call.node.notifier.setting().letters),
+        ("maxmemory", call.node.quota.limit().to_string()),
+        ("maxmemory-policy", call.node.quota.policy().into()),
+        (KEYSPACE_EVENTS, keyspace_events(call)),
         ("port", call.session.client.local.port().to_string()),
         ("proto-max-bulk-len", options.value_bytes_max.to_string()),
         ("save", String::new()),

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const HISTOGRAM_NAMES_MAX: usize = 1024;
 
 /// Returns the fields of the section `stats` that a reset affects, with their values since the start.
-fn counters(node: &Node) -> [(&'static str, u64); 12] {
+fn counters(node: &Node) -> Vec<(&'static str, u64)> {
     let counters = &node.options.counters;
     let pubsub = &counters.pubsub;
     let now = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -23,20 +23,27 @@ fn counters(node: &Node) -> [(&'static str, u64); 12] {
         .service
         .journal()
         .map_or(0, |journal| now(&journal.expired_keys));
-    [
+    let mut fields = vec![
         ("total_connections_received", now(&counters.connections)),
         ("total_commands_processed", counters.meters.calls()),
-        ("total_net_input_bytes", now(&counters.bytes_in)),
-        ("total_net_output_bytes", now(&counters.bytes_out)),
-        ("rejected_connections", now(&counters.connections_refused)),
-        ("expired_keys", expired),
+        ("evicted_keys", now(&node.quota.evicted)),
         ("keyspace_hits", now(&counters.lookups[1])),
         ("keyspace_misses", now(&counters.lookups[0])),
-        ("pubsub_published_messages", now(&pubsub.published)),
-        ("pubsub_delivered_messages", now(&pubsub.delivered)),
-        ("pubsub_slow_disconnections", now(&pubsub.slow_disconnects)),
-        ("pubsub_gap_disconnections", now(&pubsub.gap_disconnects)),
-    ]
+    ];
+    // These counters cover the whole node, so the other tenants do not get them.
+    if node.tenant.is_default() {
+        fields.extend([
+            ("total_net_input_bytes", now(&counters.bytes_in)),
+            ("total_net_output_bytes", now(&counters.bytes_out)),
+            ("rejected_connections", now(&counters.connections_refused)),
+            ("expired_keys", expired),
+            ("pubsub_published_messages", now(&pubsub.published)),
+            ("pubsub_delivered_messages", now(&pubsub.delivered)),
+            ("pubsub_slow_disconnections", now(&pubsub.slow_disconnects)),
+            ("pubsub_gap_disconnections", now(&pubsub.gap_disconnects)),
+        ]);
+    }
+    fields
 }
 
 /// Executes CONFIG RESETSTAT.
@@ -54,17 +61,19 @@ pub(super) fn stats(call: &Call<'_>) -> String {
     let node = call.node;
     // The lock comes first, so that no reset can record later values than those that are read here.
     let at_reset = node.stats_at_reset.lock();
-    let since_reset = counters(node).map(|(name, value)| (name, value - at_reset.get(name).unwrap_or(&0)));
+    let mut since_reset = counters(node);
+    for (name, value) in &mut since_reset {
+        *value -= at_reset.get(name).unwrap_or(&0);
+    }
     drop(at_reset);
 
     let subscribed = |kind| node.bus.registry.lock().count(kind) as u64;
-    let (_, tracked_keys) = node.notifier.trackers.counts();
+    let (_, tracked_keys) = node.trackers.counts();
     let others = [
         (
             "total_error_replies",
             node.options.counters.meters.errors().values().sum(),
         ),
-        ("evicted_keys", 0),
         ("tracking_total_keys", tracked_keys as u64),
         ("pubsub_channels", subscribed(wire::Kind::Channel)),
         ("pubsub_patterns", subscribed(wire::Kind::Pattern)),

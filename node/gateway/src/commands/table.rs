@@ -286,7 +286,7 @@ fn acl_cat(call: &mut Call<'_>) -> Outcome {
 fn acl_dryrun(call: &mut Call<'_>) -> Outcome {
     let policy = call.node.options.guard.policy();
     let arguments = call.arguments.from(3);
-    let user = users::text_at(call, 2).and_then(|name| policy.user(name));
+    let user = users::text_at(call, 2).and_then(|name| policy.user_of(call.node.tenant, name));
     let user = user.ok_or_else(|| Refused::quoting("ERR User '", call.argument(2), "' not found"))?;
     let unknown = || Refused::quoting("ERR Command '", arguments.get(0), "' not found");
     let spec = &COMMANDS[find(arguments.get(0)).ok_or_else(unknown)?].spec;

@@ -45,6 +45,7 @@ fn module(call: &mut Call<'_>) -> Outcome {
 
 fn slowlog(call: &mut Call<'_>) -> Outcome {
     let log = &call.node.options.slow;
+    let tenant = call.node.tenant;
     match call.subcommand()? {
         "get" => {
             let count = match call.arguments.len() {
@@ -53,16 +54,16 @@ fn slowlog(call: &mut Call<'_>) -> Outcome {
                 _ => return Err(wrong_arity("slowlog|get")),
             };
             let count = count.ok_or("ERR count should be greater than or equal to -1")?;
-            let mut requests = log.requests();
+            let mut requests = log.requests_of(tenant);
             requests.truncate(usize::try_from(count).unwrap_or(usize::MAX));
             let mut reply = call.reply();
             reply.array(requests.len());
             requests.iter().for_each(|slow| write_slow(&mut reply, slow));
         }
         "help" => return call.help(),
-        "len" => call.reply().integer(log.requests().len() as i64),
+        "len" => call.reply().integer(log.requests_of(tenant).len() as i64),
         "reset" => {
-            log.take();
+            log.clear(tenant);
             security::record_admin_request(call);
             call.reply().ok();
         }

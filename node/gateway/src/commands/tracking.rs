@@ -18,11 +18,11 @@ const MODES: [(&str, Mode); 3] = [
 pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
     let mut options = parse(call)?;
     if !call.one_of(2, [("on", true), ("off", false)])? {
-        stop(call);
+        call.session.stop_tracking(call.node);
         call.reply().ok();
         return Ok(None);
     }
-    let notifier = &call.node.notifier;
+    let trackers = &call.node.trackers;
     let client = &call.session.client;
     if call.session.tracking.is_some_and(|mode| mode != options.mode) {
         return Err("ERR You can't switch the mode before disabling tracking for this client".into());
@@ -35,7 +35,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
     }
     options
         .prefixes
-        .extend(notifier.trackers.options(client.id).unwrap_or_default().prefixes);
+        .extend(trackers.options(client.id).unwrap_or_default().prefixes);
     check_count("prefixes", options.prefixes.len(), TRACKED_PREFIXES_MAX)?;
     // These connections may never use a key themselves, but a cache relies on them.
     let target = options.redirect.as_ref().unwrap_or(client);
@@ -48,8 +48,8 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
     call.session.tracking = Some(options.mode);
     let redirect = options.redirect.as_ref().map_or(0, |to| to.id.cast_signed());
     client.facts.lock().redirect = Some(redirect);
-    notifier.trackers.add(client, options);
-    notifier.follow_trackers();
+    trackers.add(client, options);
+    call.node.notifier.follow_trackers();
     Ok(reply_when_settled(call))
 }
 
@@ -61,6 +61,7 @@ fn parse(call: &Call<'_>) -> Result<TrackingOptions, Refused> {
         if call.is(at, "redirect") {
             let id = call.integer(places.next().ok_or(SYNTAX)?)?.cast_unsigned();
             let target = call.node.clients().get(&id).cloned();
+            let target = target.filter(|target| target.tenant() == call.node.tenant);
             let unknown = "ERR The client ID you want redirect to does not exist on this node";
             options.redirect = Some(target.ok_or(unknown)?);
         } else if call.is(at, "prefix") {
@@ -78,14 +79,6 @@ fn parse(call: &Call<'_>) -> Result<TrackingOptions, Refused> {
     Ok(options)
 }
 
-/// Ends the tracking for the connection.
-pub(super) fn stop(call: &mut Call<'_>) {
-    if call.session.tracking.take().is_some() {
-        call.session.client.facts.lock().redirect = None;
-        call.node.notifier.trackers.remove(call.session.client.id);
-    }
-}
-
 /// Replies OK once the nodes record the notices that the command has asked for. A transaction does not wait
 /// for that.
 pub(super) fn reply_when_settled(call: &mut Call<'_>) -> Option<Work> {
@@ -93,13 +86,13 @@ pub(super) fn reply_when_settled(call: &mut Call<'_>) -> Option<Work> {
     let protocol = call.session.protocol;
     // Only tests and fuzz targets run a session without a runtime.
     if call.is_queued || tokio::runtime::Handle::try_current().is_err() {
-        call.node.notifier.trackers.confirm(id);
+        call.node.trackers.confirm(id);
         call.reply().ok();
         return None;
     }
     Some(Work::spawn(0, move |node, ticket| async move {
         node.notifier.settle().await;
-        node.notifier.trackers.confirm(id);
+        node.trackers.confirm(id);
         task::answer(&ticket, protocol, |reply| reply.ok());
     }))
 }
@@ -127,7 +120,7 @@ pub(super) fn redirect_id(call: &Call<'_>) -> i64 {
 
 pub(super) fn info(call: &mut Call<'_>) {
     let redirect = redirect_id(call);
-    let options = call.node.notifier.trackers.options(call.session.client.id);
+    let options = call.node.trackers.options(call.session.client.id);
     let options = options.unwrap_or_default();
     let mode = MODES.into_iter().find(|(_, mode)| *mode == options.mode);
     let is_broken = options

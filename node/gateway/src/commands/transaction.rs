@@ -21,7 +21,7 @@ use crate::protocol::spec::Spec;
 use flotilla_kv::cost::{self, COST_MAX};
 use flotilla_kv::txn::flush::FlushRequest;
 use flotilla_kv::txn::footprint::Footprint;
-use flotilla_kv::{Command, Query, Slice, Step, Watched, database};
+use flotilla_kv::{Command, Query, Slice, Step, Watched};
 use flotilla_range::journal::Journal;
 use flotilla_router::service::{Request, Target};
 use std::sync::Arc;
@@ -280,12 +280,7 @@ fn flush_part(
     let exec = exec.encode();
     let mut request = FlushRequest::decode(&flush.payload).expect("this node encoded the request");
     let keys = Footprint::of_request(Step::Write(Slice(&exec)));
-    let is_flushed = |key: &[u8]| {
-        request
-            .database
-            .is_none_or(|flushed| database::split(key).0 == flushed)
-    };
-    if keys.has_spans() || !keys.keys().all(|key| is_flushed(key)) {
+    if keys.has_spans() || !keys.keys().all(|key| request.scope.contains(key)) {
         return Err(MISPLACED_FLUSH.into());
     }
     request.then = Some(Slice(&exec));

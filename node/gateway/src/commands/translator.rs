@@ -6,7 +6,6 @@
 use crate::clients::client::Client;
 use crate::commands::call::{QueuedCommand, SessionState, Work, wrong_arity};
 use crate::commands::table::{self, COMMANDS};
-use crate::database::Database;
 use crate::login::Login;
 use crate::node::{Node, RespOptions};
 use crate::protocol::reply::Refused;
@@ -31,7 +30,7 @@ impl Translator {
     /// `level`. The nodes must be able to read the rows that a command writes.
     pub fn new(options: RespOptions, level: u16) -> Translator {
         // A client on the loopback interface gets the user `default`, which may read all keys.
-        let node = Arc::new(Node::new(Arc::new(NoCluster { level }), options));
+        let node = Node::new(Arc::new(NoCluster { level }), options);
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
         let client = Arc::new(Client::new(0, loopback, loopback));
         let mut session = SessionState::new(Login::new(node.clone(), client.clone(), None), client);
@@ -74,10 +73,9 @@ impl Translator {
             return Err(NO_WRITE.into());
         } else if !spec.takes(arguments.len()) {
             return Err(wrong_arity(spec.name));
-        } else if database >= self.node.options.databases {
-            return Err(format!("ERR database {database} is beyond the option resp.databases").into());
         }
-        self.session.database = Database(database);
+        let beyond = || format!("ERR database {database} is beyond the option resp.databases");
+        self.session.database = self.node.database(database).ok_or_else(beyond)?;
         let mut out = BytesMut::new();
         let mut call = command.call(&self.node, &mut self.session, &mut out);
         call.keys().try_for_each(|key| call.check_key(key))?;

@@ -10,11 +10,15 @@ use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
 use flotilla_access::{
     Applied, Edit, EditError, EditErrorKind, PasswordHash, User, UserChange, hide_password, random_bytes,
+    short_name,
 };
 use std::sync::{Arc, OnceLock};
 
 /// The largest number of bits that ACL GENPASS generates.
 const PASSWORD_BITS_MAX: usize = 4096;
+
+/// The error for a change of users by a tenant. All tenants share one table, which none of them may fill.
+const OPERATOR_ONLY: &str = "NOPERM only an operator can change the users of a tenant, with `flotilla user`";
 
 const CANNOT_LOAD: &str = "ERR users are stored in the cluster, not in an ACL file: load a file with `flotilla \
     user import FILE`";
@@ -28,16 +32,25 @@ pub(crate) fn is_edit(spec: &Spec, arguments: &Arguments<'_>) -> bool {
 /// Executes a subcommand of ACL.
 pub(crate) fn run(call: &mut Call<'_>, subcommand: &str) -> Outcome {
     let policy = call.node.options.guard.policy();
+    let tenant = call.node.tenant;
+    let own_users = || {
+        let users = policy
+            .users()
+            .into_iter()
+            .filter(|(_, user)| user.tenant == tenant);
+        users.map(|(name, user)| (short_name(tenant, name), user))
+    };
     match subcommand {
+        "deluser" | "setuser" if !tenant.is_default() => return Err(OPERATOR_ONLY.into()),
         "deluser" => delete_users(call)?,
         "genpass" => generate_password(call)?,
-        "getuser" => match text_at(call, 2).and_then(|name| policy.user(name)) {
+        "getuser" => match text_at(call, 2).and_then(|name| policy.user_of(tenant, name)) {
             Some(user) => write_user(&mut call.reply(), &shown(user)),
             None => call.reply().null(),
         },
         "help" => return call.help(),
         "list" => {
-            let users = policy.users().into_iter();
+            let users = own_users();
             let lines: Vec<String> = users
                 .map(|(name, user)| format!("user {name} {}", shown(user).rules()))
                 .collect();
@@ -48,11 +61,12 @@ pub(crate) fn run(call: &mut Call<'_>, subcommand: &str) -> Outcome {
         // Every change is durable as soon as it is acknowledged.
         "save" => call.reply().ok(),
         "setuser" => set_user(call)?,
-        "users" => call
-            .reply()
-            .keys(policy.users().iter().map(|(name, _)| name.as_bytes())),
+        "users" => {
+            let names: Vec<&[u8]> = own_users().map(|(name, _)| name.as_bytes()).collect();
+            call.reply().keys(names.into_iter());
+        }
         "whoami" => {
-            let name = call.session.login.name().to_owned();
+            let name = call.session.login.short_name().to_owned();
             call.reply().bulk(name.as_bytes());
         }
         other => unreachable!("{other} is in the table"),

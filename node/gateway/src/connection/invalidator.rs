@@ -115,7 +115,7 @@ fn hide_foreign_keys(redirected: &mut Invalidations, state: &SessionState) {
 
 /// Writes or redirects all `sets` of invalidations. Returns `false` if `out` must reach the socket first.
 fn send(sets: &[&Invalidations], state: &mut SessionState, out: &mut BytesMut) -> bool {
-    let Some(options) = state.login.node().notifier.trackers.options(state.client.id) else {
+    let Some(options) = state.login.node().trackers.options(state.client.id) else {
         return true;
     };
     // The user may have lost the right to see all names since the client has asked for them.

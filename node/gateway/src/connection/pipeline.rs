@@ -180,6 +180,15 @@ impl Pipeline {
         }
     }
 
+    /// Runs the further commands for the tenant of `node`. The pipeline must be empty.
+    pub(crate) fn set_node(&mut self, node: &Arc<Node>) {
+        assert!(self.is_empty(), "a waiting task would run for the new tenant");
+        self.node = node.clone();
+        self.windows.set_share(WorkloadShare::new(node.workload.clone()));
+        self.meter.flush();
+        self.meter = ConnectionMeter::new(node.options.counters.meters.clone());
+    }
+
     /// Loads the queues that the next command or answer will use into the processor's cache.
     pub(crate) fn prefetch(&self) {
         prefetch_ends(&self.slots);

@@ -6,6 +6,7 @@
 
 pub(super) mod held_reads;
 mod lease;
+mod tenancy;
 
 use super::blocked::BlockedCommand;
 use super::invalidator::Invalidator;
@@ -47,6 +48,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tenancy::Tenancy;
 use tokio::time::Instant;
 
 /// The memory that a watched key uses in addition to its name, in bytes.
@@ -54,6 +56,7 @@ const WATCHED_KEY_BYTES: usize = 64;
 
 /// The state of one Redis connection, without its socket.
 pub(crate) struct Session {
+    /// The state of the tenant for which commands run. It follows that of the login between two commands.
     node: Arc<Node>,
     state: SessionState,
     decoder: Decoder,
@@ -96,6 +99,7 @@ pub(crate) struct Session {
     /// Whether the next command stays in the input buffer until all earlier replies are in `out`. Messages are
     /// written directly to `out`, so a change of subscriptions must be confirmed there at the moment it is made.
     awaits_replies: bool,
+    tenancy: Tenancy,
     /// The blocking command that has not been answered yet.
     blocked: Option<BlockedCommand>,
     invalidator: Invalidator,
@@ -179,6 +183,7 @@ impl Session {
             scratch: BytesMut::new(),
             edit: None,
             awaits_replies: false,
+            tenancy: Tenancy::default(),
             blocked: None,
             invalidator: Invalidator::default(),
             lease: LeaseState::default(),
@@ -326,6 +331,7 @@ impl Session {
             && !self.is_full()
             && !is_blocked
             && !self.awaits_replies
+            && self.tenancy.retry.is_none()
             && !self.lease.is_blocking()
             && self.blocked.is_none()
             && !self.held.is_closed()
@@ -402,6 +408,7 @@ impl Session {
             .into_iter()
             .chain(self.pipeline.turn_deadline())
             .chain(self.lease.deadline())
+            .chain(self.tenancy.retry)
             // While output is pending, the session is advanced as soon as the socket has taken it.
             .chain(self.invalidator.deadline().filter(|_| self.out.is_empty()))
             .chain(self.value_turn.as_ref().and_then(|value| value.turn.deadline()))
@@ -534,6 +541,7 @@ impl Session {
             self.value_turn
                 .take_if(|turn| turn.is_over(self.pipeline.is_answered()));
             self.state.closing |= !self.state.login.refresh();
+            self.follow_tenant();
             if self.lease.is_held() {
                 self.write_messages();
                 self.write_monitored();
@@ -641,6 +649,7 @@ impl Session {
     fn has_postponed(&self) -> bool {
         matches!(self.edit, Some(EditProgress::Postponed))
             || self.awaits_replies
+            || self.tenancy.retry.is_some()
             || self.lease.has_postponed()
     }
 
@@ -846,11 +855,8 @@ impl Session {
         if self.postpones(spec, input) {
             return;
         }
+        self.count_command(spec);
         let arguments = self.decoder.arguments(input);
-        self.pipeline.meter.count_received(self.state.login.name());
-        self.user_link
-            .note_command(self.state.login.name(), spec.is_about_data());
-        self.reads_left -= usize::from(self.user_link.is_node_shared() || spec.flags.contains(&"readonly"));
         self.state.replies = self.state.replies.of_next();
         let direct = self.pipeline.is_empty() && self.held.is_empty();
         let out = if direct { &mut self.out } else { &mut self.scratch };
@@ -888,17 +894,29 @@ impl Session {
         self.state.subscriptions.note_command(spec, end);
     }
 
+    /// Counts the command `spec`, which is about to start, for its user and its tenant.
+    #[inline]
+    fn count_command(&mut self, spec: &Spec) {
+        let user = self.state.login.name();
+        let is_about_data = spec.is_about_data();
+        self.pipeline.meter.count_received(user);
+        self.user_link.note_command(user, is_about_data);
+        self.tenancy.has_used_data |= is_about_data;
+        self.reads_left -= usize::from(self.user_link.is_node_shared() || spec.flags.contains(&"readonly"));
+    }
+
     /// Returns `true` if the decoded command `spec` must stay in the input buffer, and records what it waits for.
     #[inline]
     fn postpones(&mut self, spec: &Spec, input: &BytesMut) -> bool {
-        if self.lease.postpones(spec) {
+        if self.lease.postpones(spec) || self.tenancy.postpones(&self.node, spec) {
             return true;
         }
         if !self.pipeline.is_answered() && users::is_edit(spec, &self.decoder.arguments(input)) {
             self.edit = Some(EditProgress::Postponed);
             return true;
         }
-        if !self.pipeline.is_empty() && affects_messages(spec, &self.state) {
+        if !self.pipeline.is_empty() && (affects_messages(spec, &self.state) || self.may_change_tenant(spec))
+        {
             self.pipeline.drain(&mut self.out, true);
             self.awaits_replies = !self.pipeline.is_empty();
             return self.awaits_replies;
@@ -1078,7 +1096,12 @@ fn dispatch(
 fn show_to_monitors(call: &Call<'_>, id: Option<CommandId>) {
     if let Some(command) = id.and_then(|id| permission::resolve(call.spec, id, &call.arguments).ok()) {
         let monitors = &call.node.monitors;
-        monitors.show(&call.session.client, call.database().0, command, call.arguments);
+        monitors.show(
+            &call.session.client,
+            call.database().number(),
+            command,
+            call.arguments,
+        );
     }
 }
 
@@ -1151,5 +1174,6 @@ fn check(call: &mut Call<'_>, id: Option<CommandId>) -> Result<(), Refused> {
     }
     id.map_or(Ok(()), |id| check_subscribed_mode(call, id))?;
     cluster::check_read_only(call)?;
+    call.node.quota.check(spec)?;
     call.check_values()
 }

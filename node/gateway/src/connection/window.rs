@@ -7,8 +7,12 @@
 //! The next window is the work that would take a sixteenth of the timeout at the same rate. Every connection sees the
 //! delay that all of them cause, so their windows together match the speed of the cluster.
 //!
-//! While the whole node has little in flight, a connection may use a *spare* window instead, which aims at a quarter of
+//! While the tenant has little in flight, a connection may use a *spare* window instead, which aims at a quarter of
 //! the timeout. It keeps a slow disk or link busy, and lets a new pipeline start without being measured first.
+//!
+//! A request of another tenant waits for the work that is in flight before it. While tenants compete, the connections of
+//! each therefore share a small *allowance* instead, which takes the cluster only a few milliseconds. It grows with the
+//! delay of the connection's fastest round, because a slow disk or link delays the other tenants anyway.
 //!
 //! A script can take any time, so scripts have a second window, which counts them and starts at one.
 
@@ -19,7 +23,7 @@ use std::time::{Duration, Instant};
 
 /// The weight of a request in addition to its size in bytes.
 pub(super) const REQUEST_WEIGHT: usize = 512;
-/// The weight in flight on the whole node up to which connections may use their spare windows.
+/// The weight in flight for the whole tenant up to which connections may use their spare windows.
 const SPARE_WEIGHT: usize = 2 << 20;
 /// The number of busy connections up to which scripts may use their spare windows. `SPARE_WEIGHT` does not bound their
 /// work, because the weight of a script says nothing about its time.
@@ -28,6 +32,11 @@ const SPARE_SCRIPT_CONNECTIONS_MAX: usize = 4;
 const FLOOR_WEIGHT: usize = 32 << 10;
 /// The weight that the busy connections share in addition to their windows, if there are many.
 const FLOORS_WEIGHT: usize = 4 << 20;
+/// The weight that the connections of one tenant may have in flight while tenants compete, if a round can take
+/// `ALLOWANCE_ROUND`, and the largest factor by which slower rounds increase it.
+const ALLOWANCE_WEIGHT: usize = 64 << 10;
+const ALLOWANCE_ROUND: Duration = Duration::from_millis(4);
+const ALLOWANCE_FACTOR_MAX: u128 = 16;
 /// The largest factor by which a window grows in one round.
 const GROWTH_MAX: usize = 16;
 /// The number of commands to which a window may grow while a range is unavailable.
@@ -63,9 +72,24 @@ impl Windows {
         if self.commands.in_flight == 0 {
             return true;
         }
+        if self.share.is_contended() && self.commands.in_flight >= self.allowance() {
+            return false;
+        }
         let has_spare = self.share.others() + self.commands.in_flight < SPARE_WEIGHT;
         let has_spare_scripts = has_spare && self.share.connections() <= SPARE_SCRIPT_CONNECTIONS_MAX;
         self.commands.is_open(self.floor(), has_spare) && self.scripts.is_open(1, has_spare_scripts)
+    }
+
+    /// Returns the connection's part of its tenant's allowance.
+    fn allowance(&self) -> usize {
+        let fastest = self.commands.fastest.unwrap_or_default();
+        let factor = (fastest.as_micros() / ALLOWANCE_ROUND.as_micros()).clamp(1, ALLOWANCE_FACTOR_MAX);
+        ALLOWANCE_WEIGHT * factor as usize / self.share.connections().max(1)
+    }
+
+    /// Counts the connection's work for another tenant from now on. It must have none in flight.
+    pub(super) fn set_share(&mut self, share: WorkloadShare) {
+        self.share = share;
     }
 
     fn floor(&self) -> usize {
@@ -128,6 +152,8 @@ struct Window {
     round: Option<Round>,
     /// The time at which the last round ended, or `None` if the sizes have their initial values.
     measured: Option<Instant>,
+    /// The duration of the shortest round.
+    fastest: Option<Duration>,
 }
 
 /// A measurement of the time in which some work is completed.
@@ -161,6 +187,7 @@ impl Window {
             spare: first_spare,
             round: None,
             measured: None,
+            fastest: None,
         }
     }
 
@@ -200,6 +227,7 @@ impl Window {
         let now = now();
         self.measured = Some(now);
         let took = now - round.began;
+        self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
         let most = round.weight * GROWTH_MAX;
         if round.trouble == Trouble::Unavailable {
             // The commands for healthy ranges wait behind those that time out, so a small window would make them crawl.

@@ -35,8 +35,8 @@ impl Visibility {
     /// Returns `true` if a reply may reveal the `stored` key or position.
     pub(crate) fn shows(&self, stored: &[u8]) -> bool {
         self.user.as_ref().is_none_or(|user| {
-            let (number, key) = database::split(stored);
-            number == self.database.0 && user.rights.allows_key(key, KeyAccess::Read)
+            let (id, key) = database::split(stored);
+            id == self.database.0 && user.rights.allows_key(key, KeyAccess::Read)
         })
     }
 

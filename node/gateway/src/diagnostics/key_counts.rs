@@ -6,6 +6,7 @@
 
 use crate::fanout::gather::{Gather, Join};
 use crate::fanout::keyspace::Info;
+use flotilla_kv::database::TenantId;
 use flotilla_router::service::{Service, ask};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -27,7 +28,12 @@ struct State {
 
 impl KeyCounts {
     /// Returns the section if there is a recent count.
-    pub(crate) fn section(self: &Arc<Self>, service: &Arc<dyn Service>, timeout: Duration) -> Option<String> {
+    pub(crate) fn section(
+        self: &Arc<Self>,
+        tenant: TenantId,
+        service: &Arc<dyn Service>,
+        timeout: Duration,
+    ) -> Option<String> {
         let runtime = tokio::runtime::Handle::try_current().ok()?;
         let mut state = self.0.lock();
         if state.latest.as_ref().is_none_or(|(at, _)| at.elapsed() > PAUSE) && !state.is_counting {
@@ -35,7 +41,7 @@ impl KeyCounts {
             let counts = self.clone();
             let service = service.clone();
             runtime.spawn(async move {
-                let text = count(&service, timeout).await;
+                let text = count(tenant, &service, timeout).await;
                 *counts.0.lock() = State {
                     is_counting: false,
                     latest: Some((Instant::now(), text)),
@@ -47,8 +53,8 @@ impl KeyCounts {
 }
 
 /// Asks one range after the other, so that clients hardly notice the count.
-async fn count(service: &Arc<dyn Service>, timeout: Duration) -> Option<String> {
-    let (info, parts) = Info::new(String::new(), &**service);
+async fn count(tenant: TenantId, service: &Arc<dyn Service>, timeout: Duration) -> Option<String> {
+    let (info, parts) = Info::new(tenant, String::new(), &**service);
     let mut gather = Gather::new(Join::Info(Box::new(info)));
     for (at, part) in parts.into_iter().enumerate() {
         let mut next = Some(part);

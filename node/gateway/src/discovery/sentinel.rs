@@ -19,13 +19,13 @@ mod schedule;
 mod tests;
 pub(crate) mod wire;
 
-pub(crate) use announcer::SWITCH_CHANNEL;
+pub(crate) use announcer::{SWITCH_CHANNEL, service_of};
 pub(crate) use schedule::needs_handover;
 
 use crate::clients::client::Client;
 use crate::clients::directory::Directory;
 use crate::discovery::readiness::ClientReadiness;
-use crate::pubsub::bus::Bus;
+use crate::pubsub::notifier::Notifier;
 use announcer::{Announcement, Announcer};
 use assignments::{Assignments, SHARD_SERVICE};
 use bytes::Bytes;
@@ -325,7 +325,7 @@ impl Sentinel {
 
     /// Keeps the choices up to date, and announces their changes to the subscribers among this node's `clients`. The
     /// function never returns.
-    pub(crate) async fn maintain(self: &Arc<Self>, bus: &Bus, clients: &Directory) {
+    pub(crate) async fn maintain(self: &Arc<Self>, notifier: &Notifier, clients: &Directory) {
         let mut schedule = Schedule::default();
         let mut heartbeats = self.peers.subscribe();
         let mut readiness = self.readiness.clone();
@@ -337,10 +337,17 @@ impl Sentinel {
                         .get(&id)
                         .is_some_and(|client| delivery.is_for(client))
                 };
-                let Announcement { channel, text, .. } = &delivery.announcement;
-                bus.registry
-                    .lock()
-                    .announce(*channel, text.clone().into(), &is_meant);
+                let Announcement {
+                    tenant,
+                    channel,
+                    text,
+                    ..
+                } = &delivery.announcement;
+                if let Some(bus) = notifier.bus_of(*tenant) {
+                    bus.registry
+                        .lock()
+                        .announce(*channel, text.clone().into(), &is_meant);
+                }
             }
             self.begin_handover(clients);
             // A stopping node sends no heartbeats, but its subscribers must still get the announcements.

@@ -1,14 +1,72 @@
-//! Sums up the work that the connections of a node have in flight. `connection/window.rs` defines its weight.
+//! Sums up the work that the connections of a tenant have in flight, and notices when tenants compete for the node.
+//! `connection/window.rs` defines the weight of that work, and limits it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Instant;
 
-/// The work in flight on all connections of a node.
+/// The length of the periods in which active tenants are counted, in milliseconds.
+const PERIOD_MILLIS: u128 = 500;
+
+/// The record of whether several tenants use the node at the same time.
+pub(crate) struct Contention {
+    started: Instant,
+    /// The latest period in which some tenant was active, and the latest one in which a second was too.
+    last_active: AtomicU64,
+    last_contended: AtomicU64,
+}
+
+impl Default for Contention {
+    fn default() -> Contention {
+        Contention {
+            started: Instant::now(),
+            last_active: AtomicU64::new(0),
+            last_contended: AtomicU64::new(0),
+        }
+    }
+}
+
+/// The work in flight on all connections of one tenant.
 #[derive(Default)]
 pub(crate) struct Workload {
     weight: AtomicUsize,
     /// The number of connections that have work in flight.
     connections: AtomicUsize,
+    /// The latest period in which this tenant was active.
+    last_active: AtomicU64,
+    contention: Arc<Contention>,
+}
+
+impl Workload {
+    pub(crate) fn new(contention: Arc<Contention>) -> Workload {
+        Workload {
+            contention,
+            ..Workload::default()
+        }
+    }
+
+    /// Records that a client of this tenant has sent commands about data at the time `now`.
+    #[inline]
+    pub(crate) fn note_active(&self, now: Instant) {
+        // The periods begin at 2, so that the initial zeros are not recent.
+        let period = ((now - self.contention.started).as_millis() / PERIOD_MILLIS) as u64 + 2;
+        // Only a tenant's first call in a period writes, so the gateway's threads can share the cache lines.
+        if self.last_active.load(Ordering::Relaxed) < period
+            && self.last_active.fetch_max(period, Ordering::Relaxed) < period
+            && self.contention.last_active.fetch_max(period, Ordering::Relaxed) >= period
+        {
+            self.contention
+                .last_contended
+                .fetch_max(period, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns `true` if several tenants were active in the latest period or in the one before.
+    #[inline]
+    fn is_contended(&self) -> bool {
+        let contended = self.contention.last_contended.load(Ordering::Relaxed);
+        contended > 0 && contended + 1 >= self.contention.last_active.load(Ordering::Relaxed)
+    }
 }
 
 /// One connection's part of the `Workload`.
@@ -35,6 +93,11 @@ impl WorkloadShare {
         change(&self.workload.connections, before.min(1), weight.min(1));
     }
 
+    /// Returns `true` if the tenant competes with others, so that it must keep little in flight.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.workload.is_contended()
+    }
+
     /// Returns the weight that the other connections have in flight.
     pub(crate) fn others(&self) -> usize {
         self.workload.weight.load(Ordering::Relaxed) - self.weight
@@ -50,4 +113,18 @@ impl Drop for WorkloadShare {
     fn drop(&mut self) {
         self.set(0);
     }
+}
+
+#[test]
+fn tenants_compete_only_while_two_are_active() {
+    let contention = Arc::new(Contention::default());
+    let at = |millis| contention.started + std::time::Duration::from_millis(millis);
+    let [heavy, light] = [(); 2].map(|()| Workload::new(contention.clone()));
+    (0..1000).for_each(|millis| heavy.note_active(at(millis)));
+    assert!(!heavy.is_contended());
+    light.note_active(at(999));
+    heavy.note_active(at(1400));
+    assert!(heavy.is_contended());
+    heavy.note_active(at(1500));
+    assert!(!heavy.is_contended());
 }

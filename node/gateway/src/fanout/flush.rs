@@ -7,12 +7,13 @@
 //! keys and keys that were written during the flush.
 
 use super::part::keys_part;
-use crate::database::{Database, pieces_within};
+use crate::database::pieces_within;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
+use flotilla_kv::database::FlushScope;
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_kv::txn::flush::FlushRequest;
-use flotilla_kv::{Answer, Command, KeyCommand, Slice, database};
+use flotilla_kv::{Answer, Command, KeyCommand, Slice};
 use flotilla_range::view::RangeRoute;
 use flotilla_router::service::{Kind, Request, Service, Target};
 use std::time::Duration;
@@ -42,24 +43,27 @@ struct Progress {
 
 /// Returns the request for an atomic flush.
 pub(crate) fn atomic_part(service: &dyn Service, request: FlushRequest<'_>) -> Request {
-    let target = Target::Key(Bytes::new());
-    let mut part = Request::in_group(service.group_of(&[]), target, Kind::Write, request.encode());
+    // The request must not depend on a range of another tenant.
+    let (first, _) = request.scope.tenant.spans().swap_remove(0);
+    let mut part = Request::in_group(
+        service.group_of(&first),
+        Target::Key(first),
+        Kind::Write,
+        request.encode(),
+    );
     part.may_span_ranges = true;
     part
 }
 
 impl Flush {
-    /// Returns the state and the first requests of a flush of `database`, or of all databases.
+    /// Returns the state and the first requests of a flush of `scope`.
     pub(crate) fn new(
         service: &dyn Service,
-        database: Option<Database>,
+        scope: FlushScope,
         retry_time: Duration,
     ) -> (Flush, Vec<Request>) {
         if service.allows(ATOMIC_LEVEL) {
-            let request = FlushRequest {
-                database: database.map(|database| database.0),
-                then: None,
-            };
+            let request = FlushRequest { scope, then: None };
             // A second flush would delete what other clients have written since the first.
             let flush = Flush {
                 ranges: Vec::new(),
@@ -67,10 +71,7 @@ impl Flush {
             };
             return (flush, vec![atomic_part(service, request)]);
         }
-        let ranges = match database {
-            Some(database) => database.pieces(&service.ranges()),
-            None => pieces_within(&service.ranges(), &database::visible_spans()),
-        };
+        let ranges = pieces_within(&service.ranges(), &scope.spans());
         let begin = |range: RangeRoute| Progress {
             next: Some(range.start.clone()),
             after_delete: None,

@@ -14,7 +14,8 @@ use crate::limits::EXPIRING_STEPS_MAX;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
-use flotilla_kv::{Answer, Expiring, Failure, Slice, database};
+use flotilla_kv::database::{self, FlushScope, TenantId};
+use flotilla_kv::{Answer, Expiring, Failure, Slice};
 use flotilla_range::view::RangeRoute;
 use flotilla_router::service::{Kind, Request, Service, Target};
 use std::collections::BTreeMap;
@@ -42,10 +43,11 @@ struct Line {
 
 /// The progress in one range.
 struct Survey {
+    tenant: TenantId,
     range: RangeRoute,
     /// The databases that have been found in the range, and are not counted yet.
     databases: Vec<Database>,
-    /// Whether a database other than 0 has been found.
+    /// Whether the range may have keys with a prefix, so that the keys of a database must be told from others.
     has_numbered: bool,
     method: Method,
     step: Step,
@@ -63,11 +65,17 @@ enum Step {
 }
 
 impl Info {
-    /// Returns the state of a new INFO command whose other sections are `text`, and its first requests.
-    pub(crate) fn new(text: String, service: &dyn Service) -> (Info, Vec<Request>) {
+    /// Returns the state of a new INFO command of `tenant` whose other sections are `text`, and its first requests.
+    pub(crate) fn new(tenant: TenantId, text: String, service: &dyn Service) -> (Info, Vec<Request>) {
         let method = Method::new(service, false);
-        let ranges = service.ranges().into_iter();
-        let (surveys, parts) = ranges.map(|range| Survey::new(range, method)).unzip();
+        let spans = tenant.spans();
+        let is_own = |range: &RangeRoute| {
+            spans
+                .iter()
+                .any(|(start, end)| piece_of(range, start, end.as_ref()).is_some())
+        };
+        let ranges = service.ranges().into_iter().filter(is_own);
+        let (surveys, parts) = ranges.map(|range| Survey::new(tenant, range, method)).unzip();
         let info = Info {
             text,
             surveys,
@@ -136,7 +144,8 @@ impl Info {
     /// Returns the keyspace section.
     pub(crate) fn section(&self) -> String {
         let mut text = "# Keyspace\r\n".to_owned();
-        for (Database(number), line) in &self.lines {
+        for (database, line) in &self.lines {
+            let number = database.number();
             let Line { keys, expiring, left } = *line;
             let average = left.checked_div(expiring).unwrap_or(0);
             let _ = write!(
@@ -151,21 +160,22 @@ impl Info {
 /// Returns the first numbered database that can have a key from `start` onwards, which lies in their span.
 fn first_database_from(start: &[u8]) -> Database {
     // The border of a range may end within the number of a database.
-    Database(database::split(&[start, &[0, 0]].concat()).0.max(1))
+    Database(database::split(&[start, &[0, 0]].concat()).0.max(1.into()))
 }
 
 impl Survey {
     /// Returns the state of a new survey of `range`, and its first request.
-    fn new(range: RangeRoute, method: Method) -> (Survey, Request) {
+    fn new(tenant: TenantId, range: RangeRoute, method: Method) -> (Survey, Request) {
         let mut survey = Survey {
             step: Step::Find(range.clone()),
+            tenant,
+            databases: vec![Database::new(tenant, 0)],
+            has_numbered: !tenant.is_default(),
             range,
-            databases: vec![Database::ZERO],
-            has_numbered: false,
             method,
         };
         let part = survey
-            .find_from(&database::numbered().0)
+            .find_from(&Database::new(tenant, 1).start())
             .or_else(|| survey.count_next());
         // A range may lie in a reserved span that no database uses. Its count is then ignored.
         let part = part.unwrap_or_else(|| count_part(&survey.range));
@@ -185,7 +195,7 @@ impl Survey {
     /// Records a numbered `database` that may have keys. Returns the request that looks for the next one, or
     /// `None` if the range has no other.
     fn add(&mut self, database: Database) -> Option<Request> {
-        if database.0 == database::HIDDEN {
+        if database.number() == database::HIDDEN || database.0.tenant() != self.tenant {
             return None;
         }
         self.databases.push(database);
@@ -196,7 +206,12 @@ impl Survey {
     /// Returns the request for the range's first key of a numbered database from `start` onwards, or `None`
     /// if there can be none.
     fn find_from(&mut self, start: &Bytes) -> Option<Request> {
-        let rest = piece_of(&self.range, start, Some(&database::numbered().1))?;
+        let scope = FlushScope {
+            tenant: self.tenant,
+            number: None,
+        };
+        let (_, end) = scope.spans().swap_remove(0);
+        let rest = piece_of(&self.range, start, end.as_ref())?;
         let part = keys_part(&rest, &rest.start, None, SOUGHT_KEYS);
         self.step = Step::Find(rest);
         Some(part)

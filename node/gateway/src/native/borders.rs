@@ -91,7 +91,7 @@ fn hidden_borders_keep_own_keys_in_their_ranges_and_gaps_visible() {
         end: Some(end.into()),
         ..RangeRow::default()
     });
-    hide_in_ranges(&KeyNames::of(&std::sync::Arc::new(user)), &mut ranges);
+    hide_in_ranges(&KeyNames::of(&std::sync::Arc::new(user), false), &mut ranges);
     let holder = |key: &str| {
         ranges
             .iter()

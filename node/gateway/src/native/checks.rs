@@ -182,7 +182,8 @@ impl Checks<'_> {
     /// Checks a key that includes the prefix of its database, and its value if it has one.
     fn stored_pair(&self, stored_key: &[u8], value: Option<Slice<'_>>) -> CheckResult {
         // The libraries of functions are the only key of their database, and are a collection.
-        if value.is_none() && stored_key == &kv::functions::STORED_KEY[..] {
+        let (id, key) = kv::database::split(stored_key);
+        if value.is_none() && stored_key == kv::functions::stored_key(id.tenant()) {
             let why = "libraries of functions cannot be loaded until all nodes are upgraded";
             return self
                 .service
@@ -190,9 +191,8 @@ impl Checks<'_> {
                 .then_some(())
                 .ok_or_else(|| bad_request(why));
         }
-        let (number, key) = kv::database::split(stored_key);
         self.limits
-            .stored_key(self.limits.database(number.into())?, key)?;
+            .stored_key(self.limits.database(id.tenant(), id.number().into())?, key)?;
         value.map_or(Ok(()), |value| self.limits.value(value).map(drop))
     }
 

@@ -26,6 +26,7 @@ use flotilla_client::internal::protocol::{
     Action, Change, Envelope, Expect, Keyed, Mark, Operation, Rejection, Request, Response, Slice, Steps,
     UNSUPPORTED,
 };
+use flotilla_kv::database::{TENANT_DATABASES, TenantId};
 use flotilla_kv::{self as kv, Command, Condition, KeyCommand, Lifetime, Query, Step, StringCommand};
 use flotilla_router::service::{self, Kind, Target};
 use std::borrow::Cow;
@@ -53,12 +54,17 @@ impl KeyLimits {
         databases: u16::MAX,
     };
 
-    pub(super) fn database(self, number: u32) -> Checked<Database> {
+    /// Returns the database `number` of `tenant`, or an error if it has no such database.
+    pub(super) fn database(self, tenant: TenantId, number: u32) -> Checked<Database> {
+        let (count, limit) = if tenant.is_default() {
+            (self.databases, "the option resp.databases")
+        } else {
+            (TENANT_DATABASES, "the number of a tenant's databases")
+        };
         match u16::try_from(number) {
-            Ok(database) if database < self.databases => Ok(Database(database)),
+            Ok(database) if database < count => Ok(Database::new(tenant, database)),
             _ => Err(bad_request(format!(
-                "there is no database {number}: the number must be below the option resp.databases, which is {}",
-                self.databases
+                "there is no database {number}: the number must be below {limit}, which is {count}"
             ))),
         }
     }
@@ -131,7 +137,7 @@ impl<'a> KeyTranslator<'a> {
             rights: principal.limited_user("use keys")?.map(|user| &user.rights),
             limits,
             allows_pieces,
-            database: limits.database(envelope.database)?,
+            database: limits.database(principal.tenant(), envelope.database)?,
             steps: Cell::new(PATTERN_STEPS_MAX),
             payload,
             envelope,

@@ -6,7 +6,7 @@
 
 use super::session::Principal;
 use super::spans::fence_name_without_key;
-use flotilla_access::{CommandId, EventKind, Right, Rights};
+use flotilla_access::{CommandId, EventKind, Right, Rights, User};
 use flotilla_client::internal::protocol::spans::{KeySpan, SpanRequest};
 use flotilla_client::internal::protocol::{Action, Envelope, Rejection, Request};
 use flotilla_kv::database;
@@ -48,7 +48,7 @@ impl Need<'_> {
             Need::Right(right, action) => principal.require(*right, action),
             Need::Spans(right, _) if principal.has(*right) => Ok(()),
             Need::Spans(right, spans) => match principal.limited_user("watch keys")? {
-                Some(user) if !spans.iter().all(|span| may_read_all(&user.rights, span)) => Err(principal.deny(
+                Some(user) if !spans.iter().all(|span| may_read_all(user, span)) => Err(principal.deny(
                     "watch keys",
                     &format!(
                         "may not read all keys with this prefix: that needs the role {}, or +get and a rule \
@@ -60,7 +60,8 @@ impl Need<'_> {
             },
             Need::Keys | Need::Commands => {
                 let number = envelope.database;
-                let may_use = |rights: &Rights| u16::try_from(number).is_ok_and(|it| rights.allows_database(it));
+                let may_use =
+                    |rights: &Rights| u16::try_from(number).is_ok_and(|it| rights.allows_database(it));
                 match principal.limited_user("use keys")? {
                     Some(user) if !may_use(&user.rights) => {
                         Err(principal.deny("select", &format!("may not use database {number}")))
@@ -148,13 +149,31 @@ fn of_span(request: &SpanRequest) -> Need<'_> {
 
 /// Returns `true` if one rule permits reading every key of a span of stored keys. A feed is not filtered key by
 /// key, because its positions would still reveal the names of the other keys.
-fn may_read_all(rights: &Rights, span: &KeySpan) -> bool {
-    let (number, _) = database::split(&span.start);
+fn may_read_all(user: &User, span: &KeySpan) -> bool {
+    let rights = &user.rights;
+    let (id, _) = database::split(&span.start);
+    // The hidden database of the default tenant encloses all other tenants.
+    if id.tenant() != user.tenant || id.number() == database::HIDDEN {
+        return false;
+    }
+    let number = id.number();
+    let spans_of = |prefix: &[u8]| {
+        if user.tenant.is_default() {
+            KeySpan::of_prefix(number, prefix)
+        } else {
+            let start = database::key(id, prefix).into_owned();
+            let end = crate::fanout::part::end_of_prefix(&start);
+            vec![KeySpan {
+                start: start.into(),
+                end,
+            }]
+        }
+    };
     let covers = |allowed: KeySpan| allowed.overlap(span).as_ref() == Some(span);
     let prefixes = rights.readable_prefixes().into_iter();
     let mut allowed = prefixes
         .filter(|(_, is_complete)| *is_complete)
-        .flat_map(|(prefix, _)| KeySpan::of_prefix(number, &prefix));
+        .flat_map(|(prefix, _)| spans_of(&prefix));
     let may_get = CommandId::find("get").is_some_and(|get| rights.allows_command(get));
     may_get && rights.allows_database(number) && allowed.any(covers)
 }

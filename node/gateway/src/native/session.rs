@@ -8,6 +8,7 @@ use flotilla_access::{
     Rights, Role, User,
 };
 use flotilla_client::internal::protocol::{DENIED, Rejection};
+use flotilla_kv::database::TenantId;
 use flotilla_router::service::Caller;
 use multiraft::NodeId;
 use std::net::SocketAddr;
@@ -174,11 +175,19 @@ impl Principal {
         }
     }
 
+    /// Returns the tenant whose keys the client uses.
+    pub fn tenant(&self) -> TenantId {
+        match &self.session_rights {
+            SessionRights::User(user) => user.tenant,
+            SessionRights::ImplicitAdmin | SessionRights::Refused(_) => TenantId::DEFAULT,
+        }
+    }
+
     /// Returns the keys whose names a response to the client may have.
     pub fn key_names(&self) -> KeyNames {
         match &self.session_rights {
             SessionRights::ImplicitAdmin => KeyNames::All,
-            SessionRights::User(user) => KeyNames::of(user),
+            SessionRights::User(user) => KeyNames::of(user, self.guard.policy().table().uses_tenants()),
             SessionRights::Refused(_) => KeyNames::None,
         }
     }

@@ -1,5 +1,7 @@
 //! Carries published messages to the subscribers on all nodes. It writes nothing to a log.
 //!
+//! Each tenant has a bus of its own on every node, so tenants share neither channels nor queues.
+//!
 //! Each node knows only its own subscribers (`registry`), so it sends every message to all nodes, including
 //! itself. The messages of one node are numbered and travel in that order, in batches (`outbox`). A receiver
 //! skips the numbers that it has seen, so a batch can be repeated. If numbers are missing, it disconnects the
@@ -14,7 +16,9 @@ pub(crate) mod wire;
 
 use crate::limits::{BUS_TICK, PEER_TIMEOUT};
 use crate::memory::{Charge, ClientMemory};
+use crate::peer_call::for_tenant;
 use bytes::Bytes;
+use flotilla_kv::database::TenantId;
 use flotilla_router::service::{Respond, Service};
 use multiraft::NodeId;
 use outbox::{Flight, Outbox, PublishCallback};
@@ -31,6 +35,7 @@ use wire::{Batch, Message, Request, Response};
 
 /// The subscriptions of one node, and its messages on their way to all nodes.
 pub(crate) struct Bus {
+    tenant: TenantId,
     service: Arc<dyn Service>,
     /// The gateway's runtime. Tests without sockets have none.
     runtime: Option<Handle>,
@@ -44,6 +49,7 @@ pub(crate) struct Bus {
 impl Bus {
     /// Returns a bus that calls other nodes through `service`. Their calls must be passed to `on_call`.
     pub(crate) fn new(
+        tenant: TenantId,
         service: Arc<dyn Service>,
         counters: Arc<PubSubCounters>,
         memory: &Arc<ClientMemory>,
@@ -51,6 +57,7 @@ impl Bus {
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let epoch = u64::try_from(started.as_nanos()).unwrap_or_default();
         Arc::new(Bus {
+            tenant,
             runtime: Handle::try_current().ok(),
             registry: Mutex::new(Registry::new(counters.clone(), memory)),
             outbox: Mutex::new(Outbox::new(service.node(), epoch, Charge::new(memory, 0))),
@@ -150,7 +157,8 @@ impl Bus {
             return self.serve(request, |response| done(Some(response)));
         }
         let done = Box::new(|response: Option<Bytes>| done(response.and_then(Response::decode)));
-        self.service.call_peer(to, request.encode(), done);
+        self.service
+            .call_peer(to, for_tenant(self.tenant, request.encode()), done);
     }
 
     /// Serves a call from the bus of another node.
@@ -241,7 +249,12 @@ mod tests {
     #[test]
     fn the_outbox_is_unlocked_while_the_peers_are_listed() {
         let probe = Arc::new(Probe::default());
-        let bus = Bus::new(probe.clone(), Arc::default(), &ClientMemory::new(1 << 30));
+        let bus = Bus::new(
+            TenantId::DEFAULT,
+            probe.clone(),
+            Arc::default(),
+            &ClientMemory::new(1 << 30),
+        );
         probe.bus.set(Arc::downgrade(&bus)).unwrap();
         let message = Message {
             kind: wire::Kind::Channel,

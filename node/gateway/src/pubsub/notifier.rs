@@ -6,7 +6,8 @@
 //! While no client wants events or changes, nothing is recorded or sent.
 //!
 //! The polls also spread the setting `notify-keyspace-events`, so a node that restarts gets it from the
-//! others.
+//! others. That setting belongs to the default tenant. Those of the other tenants are in the table of users, and the
+//! journals record the events that any of them wants.
 
 pub(crate) mod wire;
 
@@ -14,19 +15,22 @@ use crate::clients::tracking::Trackers;
 use crate::limits::PEER_TIMEOUT;
 use crate::pubsub::bus::Bus;
 use bytes::Bytes;
+use flotilla_kv::Span;
+use flotilla_kv::database::{self, DatabaseId, TenantId};
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
-use flotilla_kv::{Span, database};
 use flotilla_range::journal::{Cursor, Notice, Topics};
 use flotilla_range::time::wall_clock;
 use flotilla_router::service::{Service, ask_peer};
 use multiraft::NodeId;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
-use wire::{Page, Poll, Setting};
+use wire::{Page, Poll, Setting, topics_of};
 
 /// The time for which a poll waits for a notice, and the time after which it has failed.
 const POLL_WAIT: Duration = Duration::from_secs(1);
@@ -45,20 +49,30 @@ const TICK: Duration = Duration::from_secs(1);
 struct Wish {
     setting: Setting,
     has_trackers: bool,
+    /// The events that the other tenants with clients on this node want.
+    of_tenants: Topics,
 }
 
 impl Wish {
     fn topics(&self) -> Topics {
         let changes = self.has_trackers.then_some(Topics::CHANGES);
-        self.setting.topics().with(changes.unwrap_or(Topics::NONE))
+        let events = topics_of(&self.setting.letters).with(self.of_tenants);
+        events.with(changes.unwrap_or(Topics::NONE))
     }
+}
+
+/// The clients of one tenant, as far as they are told about its keys.
+pub(crate) struct Audience {
+    pub(crate) bus: Arc<Bus>,
+    pub(crate) trackers: Arc<Trackers>,
+    /// The tenant's value of `notify-keyspace-events`, which the default tenant does not use.
+    pub(crate) letters: String,
 }
 
 /// The reader of all journals for one gateway.
 pub(crate) struct Notifier {
     service: Arc<dyn Service>,
-    bus: Arc<Bus>,
-    pub(crate) trackers: Arc<Trackers>,
+    audiences: RwLock<BTreeMap<TenantId, Arc<Audience>>>,
     wish: watch::Sender<Wish>,
     /// The wish of the last poll that each node has answered. A node that has been silent for
     /// `PEER_TIMEOUT` counts as if it had answered.
@@ -67,12 +81,7 @@ pub(crate) struct Notifier {
 
 impl Notifier {
     /// Returns a notifier whose setting has these `letters` until a client changes it.
-    pub(crate) fn new(
-        service: Arc<dyn Service>,
-        bus: Arc<Bus>,
-        trackers: Arc<Trackers>,
-        letters: &str,
-    ) -> Arc<Notifier> {
+    pub(crate) fn new(service: Arc<dyn Service>, letters: &str) -> Arc<Notifier> {
         let setting = Setting {
             time: 0,
             origin: 0,
@@ -80,14 +89,27 @@ impl Notifier {
         };
         Arc::new(Notifier {
             service,
-            bus,
-            trackers,
+            audiences: RwLock::default(),
             wish: watch::Sender::new(Wish {
                 setting,
-                has_trackers: false,
+                ..Wish::default()
             }),
             polled: watch::Sender::default(),
         })
+    }
+
+    /// Passes the notices about the keys of `tenant` to `audience` from now on, or drops them if that is `None`.
+    pub(crate) fn set_audience(&self, tenant: TenantId, audience: Option<Audience>) {
+        let mut audiences = self.audiences.write();
+        match audience {
+            Some(audience) => audiences.insert(tenant, Arc::new(audience)),
+            None => audiences.remove(&tenant),
+        };
+        let wanted = audiences.values().map(|audience| topics_of(&audience.letters));
+        let topics = wanted.fold(Topics::NONE, Topics::with);
+        // `follow_trackers` takes the two locks in this order too.
+        self.wish
+            .send_if_modified(|wish| std::mem::replace(&mut wish.of_tenants, topics) != topics);
     }
 
     pub(crate) fn setting(&self) -> Setting {
@@ -117,9 +139,10 @@ impl Notifier {
 
     /// Asks for the changes of keys if, and only if, some client tracks them.
     pub(crate) fn follow_trackers(&self) {
+        let audiences = self.audiences.read();
         self.wish.send_if_modified(|wish| {
             let had_trackers = wish.has_trackers;
-            wish.has_trackers = !self.trackers.is_empty();
+            wish.has_trackers = audiences.values().any(|audience| !audience.trackers.is_empty());
             wish.has_trackers != had_trackers
         });
     }
@@ -154,8 +177,10 @@ impl Notifier {
         let mut notices = journal.read(poll.from, poll.topics, &mut poll.cursor, Instant::now());
         if !self.service.allows(ATOMIC_LEVEL) {
             for notice in &mut notices {
-                if let Notice::ChangeBy { key, .. } = notice {
-                    *notice = Notice::Change(std::mem::take(key));
+                match notice {
+                    Notice::ChangeBy { key, .. } => *notice = Notice::Change(take(key)),
+                    Notice::ClassedEvent(_, name, key) => *notice = Notice::Event(take(name), take(key)),
+                    _ => {}
                 }
             }
         }
@@ -182,7 +207,7 @@ impl Notifier {
             for (node, reader) in &readers {
                 if !nodes.contains(node) {
                     reader.abort();
-                    self.trackers.invalidate_span(Span::ALL).await;
+                    self.invalidate_span(Span::ALL).await;
                 }
             }
             readers.retain(|node, _| nodes.contains(node));
@@ -228,7 +253,7 @@ impl Notifier {
                 self.adopt(page.setting);
                 self.deliver(page.notices, &wish.setting).await;
             } else if invalidated.is_none_or(|at| at.elapsed() >= SILENCE_INTERVAL) {
-                self.trackers.invalidate_span(Span::ALL).await;
+                self.invalidate_span(Span::ALL).await;
                 invalidated = Some(Instant::now());
             }
             // One failure proves little. After a link has come up, calls fail at once until a ping has
@@ -254,35 +279,92 @@ impl Notifier {
     async fn deliver(&self, notices: Vec<Notice>, setting: &Setting) {
         for notice in notices {
             match notice {
-                Notice::Gap => self.trackers.invalidate_span(Span::ALL).await,
+                Notice::Gap => self.invalidate_span(Span::ALL).await,
                 Notice::RangeGap { start, end } => {
                     let range = Span {
                         start: &start,
                         end: end.as_deref(),
                     };
-                    self.trackers.invalidate_span(range).await;
+                    self.invalidate_span(range).await;
                 }
-                // The key of the libraries of functions is no key of a client.
-                Notice::Change(key) | Notice::ChangeBy { key, .. } | Notice::Event(_, key)
-                    if database::split(&key).0 == database::HIDDEN => {}
-                Notice::Change(key) => self.trackers.invalidate(database::split(&key).1, None),
+                Notice::Change(key) => self.invalidate(&key, None),
                 Notice::ChangeBy { key, node, number } => {
-                    let write = (node == self.service.node().0).then_some(number);
-                    self.trackers.invalidate(database::split(&key).1, write);
+                    self.invalidate(&key, (node == self.service.node().0).then_some(number));
                 }
-                Notice::Event(name, key) => self.publish(name.as_bytes(), &key, setting),
+                Notice::Event(name, key) => self.publish(None, name.as_bytes(), &key, setting),
+                Notice::ClassedEvent(class, name, key) => {
+                    self.publish(Some(class), name.as_bytes(), &key, setting)
+                }
             }
             tokio::task::coop::consume_budget().await;
         }
     }
 
-    fn publish(&self, event: &[u8], stored_key: &[u8], setting: &Setting) {
-        let (database, key) = database::split(stored_key);
+    /// Returns the clients that may be told about the keys of the database `id`, if this node has any.
+    fn audience(&self, id: DatabaseId) -> Option<Arc<Audience>> {
+        // The key of the libraries of functions is no key of a client.
+        if id.number() == database::HIDDEN {
+            return None;
+        }
+        self.audiences.read().get(&id.tenant()).cloned()
+    }
+
+    /// Returns the letters in the [`Audience`] of `tenant`, if it has one.
+    pub(crate) fn letters_of(&self, tenant: TenantId) -> Option<String> {
+        Some(self.audiences.read().get(&tenant)?.letters.clone())
+    }
+
+    /// Returns the bus of `tenant`, if it has clients on this node.
+    pub(crate) fn bus_of(&self, tenant: TenantId) -> Option<Arc<Bus>> {
+        Some(self.audiences.read().get(&tenant)?.bus.clone())
+    }
+
+    /// Invalidates a changed key. `write` is the number of the write that has changed it, if this node has sent that.
+    fn invalidate(&self, stored_key: &[u8], write: Option<u64>) {
+        let (id, key) = database::split(stored_key);
+        if let Some(audience) = self.audience(id) {
+            audience.trackers.invalidate(key, write);
+        }
+    }
+
+    /// Invalidates the cached keys of all tenants that are stored within `span`.
+    async fn invalidate_span(&self, span: Span<'_>) {
+        let has_keys = |tenant: &TenantId| {
+            tenant
+                .spans()
+                .iter()
+                .any(|own| Span::from(own).overlap(span).is_some())
+        };
+        let affected: Vec<Arc<Audience>> = self
+            .audiences
+            .read()
+            .iter()
+            .filter(|(tenant, audience)| !audience.trackers.is_empty() && has_keys(tenant))
+            .map(|(_, audience)| audience.clone())
+            .collect();
+        for audience in affected {
+            audience.trackers.invalidate_span(span).await;
+        }
+    }
+
+    fn publish(&self, class: Option<char>, event: &[u8], stored_key: &[u8], setting: &Setting) {
+        let (id, key) = database::split(stored_key);
+        let Some(audience) = self.audience(id) else { return };
+        let letters = if id.tenant().is_default() {
+            &setting.letters
+        } else {
+            &audience.letters
+        };
+        // The journal also has the classes that only other tenants want.
+        if class.is_some_and(|class| !topics_of(letters).meets(Topics::of_class(class))) {
+            return;
+        }
+        let number = id.number();
         for (letter, kind, name, payload) in [('K', "keyspace", key, event), ('E', "keyevent", event, key)] {
-            if setting.letters.contains(letter) {
-                let channel = [format!("__{kind}@{database}__:").as_bytes(), name].concat();
+            if letters.contains(letter) {
+                let channel = [format!("__{kind}@{number}__:").as_bytes(), name].concat();
                 let payload = Bytes::copy_from_slice(payload);
-                self.bus.registry.lock().announce(channel, payload, &|_| true);
+                audience.bus.registry.lock().announce(channel, payload, &|_| true);
             }
         }
     }

@@ -53,7 +53,7 @@ impl Site {
             failed_login_delay,
             ..RespOptions::default()
         };
-        let node = Arc::new(Node::new(service.clone(), options));
+        let node = Node::new(service.clone(), options);
         Site {
             service,
             node,

@@ -19,7 +19,7 @@ const NO_GROUP: &str = "-NOGROUP No such key 's' or consumer group 'g' in XREADG
 /// Returns sessions of one node, whose ranges are split at `m`. No poll runs, so only notifications wake them.
 fn clients<const N: usize>() -> (Arc<Node>, [Rig; N]) {
     let service = Arc::new(MemoryService::new(&[b"m"]));
-    let node = Arc::new(Node::new(service.clone(), RespOptions::default()));
+    let node = Node::new(service.clone(), RespOptions::default());
     let rigs = std::array::from_fn(|id| {
         let address = (Ipv4Addr::LOCALHOST, 1).into();
         let client = Arc::new(Client::new(id as u64, address, address));

@@ -150,10 +150,10 @@ impl Follower {
         });
         let node = |is_follower| {
             let cluster = cluster.clone();
-            Arc::new(Node::new(
+            Node::new(
                 Arc::new(NodeService { cluster, is_follower }),
                 RespOptions::default(),
-            ))
+            )
         };
         let leader = node(false);
         script::delegated::accept(&leader, table::lookup);

@@ -41,7 +41,7 @@ impl Gateways {
             let rig = Rig::over(Arc::new(network.peer(NodeId(id))), options);
             (0..KEYS).for_each(|key| rig.service.write(&format!("key{key}"), "1"));
             let node = rig.node.clone();
-            tokio::spawn(async move { node.sentinel.maintain(&node.bus, &node.directory).await });
+            tokio::spawn(async move { node.sentinel.maintain(&node.notifier, &node.directory).await });
             gateways.rigs.push(rig);
             gateways.readiness_senders.push(sender);
         }

@@ -162,7 +162,7 @@ async fn check_all(mode: Mode) {
     let node = admin.node.clone();
     tokio::spawn(async move {
         tokio::join!(
-            node.sentinel.maintain(&node.bus, &node.directory),
+            node.sentinel.maintain(&node.notifier, &node.directory),
             node.notifier.maintain()
         )
     });

@@ -118,6 +118,6 @@ fn a_write_reports_the_expiry_of_a_field_that_it_replaces() {
     rig.expect(&[("HDEL h f", ":0"), ("HSET h f 2", ":1")]);
     assert_eq!(
         read(),
-        ["hexpired", "hset"].map(|name| Notice::Event(name.into(), b"h".into()))
+        ["hexpired", "hset"].map(|name| Notice::ClassedEvent('h', name.into(), b"h".into()))
     );
 }

@@ -55,7 +55,7 @@ impl Watched {
             hook: Mutex::new(Box::new(|_, _| {})),
             writers: Mutex::default(),
         });
-        let node = Arc::new(Node::new(service.clone(), RespOptions::default()));
+        let node = Node::new(service.clone(), RespOptions::default());
         let mut rig = Rig::connect(memory, node, Ipv4Addr::LOCALHOST, None);
         // The first inline run also creates the thread's engine and compiles the script, which may take too long.
         for script in scripts.iter().chain(scripts) {

@@ -104,7 +104,7 @@ async fn pubsub_combines_the_subscriptions_of_all_nodes() {
 fn a_subscriber_that_falls_too_far_behind_is_disconnected() {
     let options = RespOptions::default();
     let service = Arc::new(MemoryService::new(&[]));
-    let node = Arc::new(Node::new(service.clone(), options.clone()));
+    let node = Node::new(service.clone(), options.clone());
     let connect = || Rig::connect(service.clone(), node.clone(), Ipv4Addr::LOCALHOST, None);
     let mut subscriber = connect();
     let mut publisher = connect();

@@ -206,7 +206,7 @@ fn staged_pieces_have_a_command_for_the_slow_log() {
         service: service.clone(),
         commands: Mutex::default(),
     });
-    let node = Arc::new(Node::new(recorder.clone(), patient()));
+    let node = Node::new(recorder.clone(), patient());
     let mut rig = Rig::connect(service, node, Ipv4Addr::LOCALHOST, None);
     let script = "local v = string.rep('v', 2^20) for i = 1, 16 do redis.call('rpush', 'a', v) end return 1";
     assert_eq!(rig.send(&format!("EVAL \"{script}\" 0\n")), ":1\r\n");

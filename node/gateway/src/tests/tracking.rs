@@ -28,7 +28,7 @@ impl Rig {
     /// Reports changes of `keys`, whose names are single letters, and returns the `words` of the output.
     fn change(&mut self, keys: &str) -> String {
         for key in keys.bytes() {
-            self.node.notifier.trackers.invalidate(&[key], None);
+            self.node.trackers.invalidate(&[key], None);
         }
         self.after_timers()
     }
@@ -36,7 +36,7 @@ impl Rig {
     /// Reports a gap for the stored keys from `start` to `end`, and returns the `words` of the output.
     fn gap(&mut self, start: &[u8], end: Option<&[u8]>) -> String {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(self.node.notifier.trackers.invalidate_span(Span { start, end }));
+        runtime.block_on(self.node.trackers.invalidate_span(Span { start, end }));
         words(&self.turn())
     }
 
@@ -81,7 +81,7 @@ fn invalidate_many(step: usize) -> (usize, String) {
     let mut output = rig.send("INCR z\n");
     for some in keys.chunks(step) {
         for key in some {
-            rig.node.notifier.trackers.invalidate(key.as_bytes(), None);
+            rig.node.trackers.invalidate(key.as_bytes(), None);
         }
         output += &rig.turn();
     }
@@ -138,7 +138,7 @@ fn a_gap_invalidates_the_keys_of_its_range_by_name() {
     let keys: String = (0..1000).map(|number| format!(" k{number}")).collect();
     rig.send(&format!("EXISTS{keys}\n"));
     assert_eq!(rig.gap(b"", None).matches(" *1 ").count(), 1000);
-    assert_eq!(rig.node.notifier.trackers.counts(), (1, 0));
+    assert_eq!(rig.node.trackers.counts(), (1, 0));
 }
 
 #[test]

@@ -138,7 +138,7 @@ fn flush_seeds() -> [Bytes; 3] {
         home: KEY,
         start: Slice(b""),
         end: None,
-        database: Some(1),
+        scope: Some(1).into(),
         as_home: None,
         waits: true,
     };
@@ -149,7 +149,7 @@ fn flush_seeds() -> [Bytes; 3] {
         has_keys: true,
     };
     let request = FlushRequest {
-        database: Some(1),
+        scope: Some(1).into(),
         then: Some(KEY),
     };
     [

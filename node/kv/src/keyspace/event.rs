@@ -44,6 +44,9 @@ impl Event {
     /// The event of a write that can only delete keys.
     pub(crate) const DELETE: Event = Event::generic("del");
 
+    /// The event of a cache's deletion of keys at its limit.
+    pub(crate) const EVICTED: Event = Event::new('e', "evicted", Style::Transfer);
+
     const fn new(class: char, name: &'static str, style: Style) -> Event {
         Event {
             events: [Some(News::Event(class, name)), None],

@@ -12,21 +12,21 @@
 //! every earlier change, even if the flush has recorded no deletion.
 
 use super::applier::{Applier, KeyLookup};
+use super::database::FlushScope;
+use super::due;
 use super::members::{self, garbage_rows, member_rows};
 use super::rows::{heads, heads_with_lengths, rows_of};
 use super::segments::{FlushPoint, KeySpan, Spans};
 use super::span::Span;
 use super::state::{DEADLINE, State, user_row_key};
-use super::{database, due};
 use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEY_BYTES_MAX, FLUSH_KEYS_MAX, FLUSH_POINTS_MAX};
 use bytes::Bytes;
 use std::iter::once;
 use std::ops::{Bound, ControlFlow};
 
-/// Returns the keys within `bounds` that a flush of `database`, or of all databases, deletes. As in Redis, no flush
-/// deletes the libraries of functions.
-pub(crate) fn flushed_spans(database: Option<u16>, bounds: Span<'_>) -> Vec<KeySpan> {
-    let spans = database.map_or_else(database::visible_spans, database::spans);
+/// Returns the keys within `bounds` that a flush of `scope` deletes.
+pub(crate) fn flushed_spans(scope: FlushScope, bounds: Span<'_>) -> Vec<KeySpan> {
+    let spans = scope.spans();
     let within = spans.iter().filter_map(|span| Span::from(span).overlap(bounds));
     within.map(KeySpan::from).collect()
 }
@@ -37,7 +37,7 @@ impl FlushPoint {
         if self.is_recorded {
             Vec::new()
         } else {
-            flushed_spans(self.database, self.span.as_span())
+            flushed_spans(self.scope, self.span.as_span())
         }
     }
 }
@@ -68,11 +68,11 @@ impl Spans {
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// Deletes the keys within `bounds` of `database`, or of all databases. `id` identifies the flush.
-    pub(crate) fn flush_database(&mut self, id: [u64; 3], database: Option<u16>, bounds: Span<'_>) {
+    /// Deletes the keys within `bounds` of `scope`. `id` identifies the flush.
+    pub(crate) fn flush_database(&mut self, id: [u64; 3], scope: FlushScope, bounds: Span<'_>) {
         self.counters.version += 1;
         let version = self.counters.version;
-        let flushed = flushed_spans(database, bounds);
+        let flushed = flushed_spans(scope, bounds);
         let few = few_keys(self.state, &flushed, self.counters.clock);
         match &few {
             Some(keys) => keys.iter().for_each(|found| self.remove(found)),
@@ -82,7 +82,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             let mut spans = spans.clone();
             spans.flushes.push(FlushPoint {
                 span: bounds.into(),
-                database,
+                scope,
                 version,
                 time_ms: self.counters.clock,
                 is_recorded: few.is_some(),

@@ -149,8 +149,8 @@ pub(crate) struct Unindexed {
 pub struct FlushPoint {
     /// The keys that were locked for the flush, including those of other databases.
     pub span: KeySpan,
-    /// The flushed database, or `None` for all.
-    pub database: Option<u16>,
+    /// The flushed databases.
+    pub scope: super::database::FlushScope,
     /// The version that lies between the earlier changes of these keys and the deletions. No change has it.
     pub version: u64,
     /// The group clock at the flush.

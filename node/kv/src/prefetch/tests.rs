@@ -316,11 +316,16 @@ fn the_entries_of_a_flush_are_prefetched() {
         home: start,
         start,
         end: None,
-        database,
+        scope: database.into(),
         as_home: None,
         waits: false,
     };
-    let effects = FlushRequest { database, then: None }.run(1).unwrap();
+    let effects = FlushRequest {
+        scope: database.into(),
+        then: None,
+    }
+    .run(1)
+    .unwrap();
     let resolve = Resolve {
         attempt,
         key: start,

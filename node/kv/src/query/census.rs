@@ -45,8 +45,8 @@ pub struct Census<'a> {
     pub start: Slice<'a>,
     /// The exclusive upper bound of the span, or `None` for the end of the key space.
     pub end: Option<Slice<'a>>,
-    /// The number of the database.
-    pub database: u16,
+    /// The database.
+    pub database: database::DatabaseId,
     /// Whether the query waits until no key of the span is locked. Otherwise it waits only for the locks that exist at
     /// its arrival, which delays no transaction, but may show a part of one.
     pub is_isolated: bool,

@@ -27,10 +27,10 @@ pub struct Expiring<'a> {
     pub key: Slice<'a>,
     /// The cursor from the previous answer, or empty to start at the beginning.
     pub from: Slice<'a>,
-    /// The only database whose keys are counted, or `None` for all. It is encoded as two more bytes at the
-    /// end.
+    /// The only database whose keys are counted, or `None` for all. Its number is encoded as two more bytes
+    /// at the end, and its tenant as four more unless that is the default one.
     #[serde(skip)]
-    pub database: Option<u16>,
+    pub database: Option<database::DatabaseId>,
 }
 
 impl<'a> Expiring<'a> {
@@ -38,7 +38,12 @@ impl<'a> Expiring<'a> {
     pub fn encode(&self) -> Bytes {
         let mut bytes = vec![FORMAT];
         postcard::to_extend(self, &mut bytes).expect("these types always encode");
-        bytes.extend(self.database.into_iter().flat_map(u16::to_be_bytes));
+        if let Some(database) = self.database {
+            bytes.extend(database.number().to_be_bytes());
+            if !database.tenant().is_default() {
+                bytes.extend(database.tenant().0.to_be_bytes());
+            }
+        }
         bytes.into()
     }
 
@@ -49,14 +54,15 @@ impl<'a> Expiring<'a> {
     /// Fails if the payload is not exactly one `Expiring` query.
     pub fn decode(payload: &'a [u8]) -> Result<Expiring<'a>, Undecodable> {
         let body = payload.strip_prefix(&[FORMAT]).ok_or(Undecodable)?;
-        match postcard::take_from_bytes(body) {
-            Ok((expiring, [])) => Ok(expiring),
-            Ok((expiring, &[high, low])) => Ok(Expiring {
-                database: Some(u16::from_be_bytes([high, low])),
-                ..expiring
-            }),
-            _ => Err(Undecodable),
-        }
+        let (expiring, rest) = postcard::take_from_bytes(body).or(Err(Undecodable))?;
+        let (number, tenant) = match *rest {
+            [] => return Ok(expiring),
+            [high, low] => ([high, low], 0),
+            [high, low, 0, a, b, c] if [a, b, c] != [0; 3] => ([high, low], u32::from_be_bytes([0, a, b, c])),
+            _ => return Err(Undecodable),
+        };
+        let database = Some(database::TenantId(tenant).database(u16::from_be_bytes(number)));
+        Ok(Expiring { database, ..expiring })
     }
 }
 

@@ -17,6 +17,7 @@ use crate::answer::{self, Failure};
 use crate::encoding::{Slice, decode, encode_as};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::change::{Change, CollectionChange, Content};
+use crate::keyspace::database::FlushScope;
 use crate::keyspace::flush::flushed_spans;
 use crate::keyspace::head::Summary;
 use crate::keyspace::members;
@@ -35,8 +36,8 @@ const FORMAT: u8 = 0xaf;
 /// A gateway's request to its own router, which never enters a log. It needs `ATOMIC_LEVEL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlushRequest<'a> {
-    /// The database to empty, or `None` for all.
-    pub database: Option<u16>,
+    /// The databases that the flush empties.
+    pub scope: FlushScope,
     /// An encoded command that takes effect with the flush, and whose answer replaces `Done`. It must name only
     /// keys that the flush deletes.
     #[serde(borrow)]
@@ -70,7 +71,7 @@ impl<'a> FlushRequest<'a> {
 
     /// Returns `true` if the flush deletes keys of a range with these `bounds`.
     pub fn affects(&self, bounds: Span<'_>) -> bool {
-        !flushed_spans(self.database, bounds).is_empty()
+        !flushed_spans(self.scope, bounds).is_empty()
     }
 
     /// Returns the effects of the flush at the home's time `clock`.

@@ -11,6 +11,7 @@
 
 use crate::answer::{self, Failure};
 use crate::info::{Access, Keys};
+use crate::keyspace::database::FlushScope;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::State;
 use crate::query::multi_get::MultiGet;
@@ -42,15 +43,16 @@ pub struct Intent {
     /// The locked keys in ascending order. There is at least one. A flush lists only the first key of the range.
     pub keys: Vec<Bytes>,
     /// The keys that the intent deletes when it commits, if it belongs to a flush. It then locks all keys.
-    pub flush: Option<FlushScope>,
+    pub flush: Option<LockedFlush>,
 }
 
 /// The keys that a flush deletes in one range, from the first key of its intent on.
 #[derive(Debug, PartialEq, Eq)]
-pub struct FlushScope {
+pub struct LockedFlush {
     /// The end that the range had when it was locked. It may absorb a neighbour that has already finished the flush.
     pub(crate) end: Option<Bytes>,
-    pub(crate) database: Option<u16>,
+    /// The databases that the flush empties.
+    pub(crate) scope: FlushScope,
 }
 
 impl Intent {
@@ -74,9 +76,9 @@ impl Intent {
             attempt: lock.attempt,
             home: Bytes::copy_from_slice(lock.home.0),
             keys: vec![Bytes::copy_from_slice(lock.start.0)],
-            flush: Some(FlushScope {
+            flush: Some(LockedFlush {
                 end: lock.end.map(|end| Bytes::copy_from_slice(end.0)),
-                database: lock.database,
+                scope: lock.scope,
             }),
         })
     }

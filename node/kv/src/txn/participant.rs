@@ -146,7 +146,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         let mut has_feed = false;
         let mut has_keys = false;
-        for flushed in flushed_spans(lock.database, self.span) {
+        for flushed in flushed_spans(lock.scope, self.span) {
             let flushed = flushed.as_span();
             if self.is_fenced(Keys::Within(flushed)) {
                 return Err(Failure::Loading);
@@ -276,7 +276,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             let end = flush.end.as_deref();
             let attempt = intent.attempt;
             let id = [attempt.node, attempt.incarnation, attempt.number];
-            self.flush_database(id, flush.database, Span { start, end });
+            self.flush_database(id, flush.scope, Span { start, end });
             changes = later;
         }
         self.install_all(changes);

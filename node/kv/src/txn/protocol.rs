@@ -5,6 +5,7 @@
 
 use crate::encoding::{Slice, decode, decode_with_flag};
 pub use crate::keyspace::change::{Change, Content};
+use crate::keyspace::database::FlushScope;
 use crate::legacy;
 use crate::operands::Mark;
 use bytes::Bytes;
@@ -72,8 +73,8 @@ pub struct RangeLock<'a> {
     pub start: Slice<'a>,
     /// The exclusive end that the range must have, or `None` for the end of the key space.
     pub end: Option<Slice<'a>>,
-    /// The database to empty, or `None` for all.
-    pub database: Option<u16>,
+    /// The databases that the flush empties.
+    pub scope: FlushScope,
     /// The additional conditions of the home. `None` in every other participant.
     pub as_home: Option<Home<'a>>,
     /// Whether the request may wait in the leader's queue. Applying the entry ignores it.

@@ -47,6 +47,17 @@ commands! {
             level: BASE_LEVEL,
             event: Event::DELETE,
         },
+        /// Deletes keys of a cache as `Delete` does, but with the event `evicted`.
+        Evict {
+            /// The keys to delete.
+            keys: Vec<Slice<'a>>,
+        } = 61 => {
+            growth: Growth::None,
+            keys: Keys::list(keys, Write),
+            answer: Short,
+            level: ATOMIC_LEVEL,
+            event: Event::EVICTED,
+        },
         /// Sets or removes a key's deadline. Answers `Integer`: 1 if the deadline was changed, and 0
         /// otherwise.
         Expire {
@@ -182,7 +193,7 @@ impl<'a> KeyCommand<'a> {
     #[rustfmt::skip]
     pub(crate) fn apply<S: State + ?Sized>(&self, applier: &mut Applier<'_, S>) -> Result<Bytes, Failure> {
         match *self {
-            Self::Delete { ref keys } => Ok(applier.delete(keys)),
+            Self::Delete { ref keys } | Self::Evict { ref keys } => Ok(applier.delete(keys)),
             Self::Expire { key, lifetime, condition } => applier.expire(key.0, lifetime, condition, false),
             Self::Renew { key, lifetime, condition } => applier.expire(key.0, lifetime, condition, true),
             Self::Flush => Ok(applier.flush_some()),

@@ -184,11 +184,11 @@ fn look_up(
         _ => (rest, None),
     };
     let name = [&pattern[..star], element, suffix].concat();
-    let (number, _) = database::split(context.key(0)?);
-    if number == 0 && database::is_reserved(&name) {
+    let (own, _) = database::split(context.key(0)?);
+    if own == database::DatabaseId::ZERO && database::is_reserved(&name) {
         return Ok(None);
     }
-    let key = database::key(number, &name);
+    let key = database::key(own, &name);
     let found = match field {
         None => context.string(&key),
         Some(field) => context.open(&key, Kind::Hash).and_then(|hash| {

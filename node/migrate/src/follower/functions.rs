@@ -5,22 +5,24 @@
 
 use crate::import::LibrarySizes;
 use bytes::Bytes;
+use flotilla_kv::database::TenantId;
 use flotilla_kv::functions::{self, StoredLibrary};
 use flotilla_rdb::functions::{name_in, read_payload};
 
 /// Returns the encoded writes for the `words` of a FUNCTION, or the reason why it cannot be applied.
 pub(super) fn translate(words: &[Bytes]) -> Result<Vec<Bytes>, String> {
+    let key = functions::stored_key(TenantId::DEFAULT);
     let subcommand = words.get(1).map(|word| word.to_ascii_lowercase());
     match (subcommand.as_deref(), words) {
-        (Some(b"load"), [_, _, .., source]) => Ok(Vec::from_iter(store(vec![source.clone()])?)),
-        (Some(b"delete"), [_, _, name]) => Ok(vec![functions::delete(name).encode()]),
-        (Some(b"flush"), _) => Ok(vec![functions::delete_all().encode()]),
+        (Some(b"load"), [_, _, .., source]) => Ok(Vec::from_iter(store(&key, vec![source.clone()])?)),
+        (Some(b"delete"), [_, _, name]) => Ok(vec![functions::delete(&key, name).encode()]),
+        (Some(b"flush"), _) => Ok(vec![functions::delete_all(&key).encode()]),
         (Some(b"restore"), [_, _, payload, policy @ ..]) => {
             let sources =
                 read_payload(payload).map_err(|error| format!("cannot read the payload: {error}"))?;
             let flushes = policy.iter().any(|word| word.eq_ignore_ascii_case(b"flush"));
-            let flush = flushes.then(|| functions::delete_all().encode());
-            Ok(flush.into_iter().chain(store(sources)?).collect())
+            let flush = flushes.then(|| functions::delete_all(&key).encode());
+            Ok(flush.into_iter().chain(store(&key, sources)?).collect())
         }
         _ => Err("ERR unknown subcommand".to_owned()),
     }
@@ -28,7 +30,7 @@ pub(super) fn translate(words: &[Bytes]) -> Result<Vec<Bytes>, String> {
 
 /// Returns the write that stores the libraries with these `sources`, or `None` if there are none. Fails if they are
 /// too large.
-fn store(sources: Vec<Bytes>) -> Result<Option<Bytes>, String> {
+fn store(key: &[u8], sources: Vec<Bytes>) -> Result<Option<Bytes>, String> {
     let mut sizes = LibrarySizes::default();
     sources.iter().for_each(|source| sizes.add(source));
     if let Some(kind) = sizes.obstacle() {
@@ -36,5 +38,5 @@ fn store(sources: Vec<Bytes>) -> Result<Option<Bytes>, String> {
     }
     let named = sources.into_iter().map(|source| (name_in(&source), source));
     let libraries: Vec<StoredLibrary> = named.collect();
-    Ok((!libraries.is_empty()).then(|| functions::store(&libraries).encode()))
+    Ok((!libraries.is_empty()).then(|| functions::store(key, &libraries).encode()))
 }

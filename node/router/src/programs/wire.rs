@@ -35,7 +35,7 @@ pub struct ScriptCall<'a> {
     /// The client's address.
     pub client: SocketAddr,
     /// The database that the client has selected.
-    pub database: u16,
+    pub database: flotilla_kv::database::DatabaseId,
     /// Whether the reply must be encoded in RESP3.
     pub is_resp3: bool,
     /// The number of declared keys.

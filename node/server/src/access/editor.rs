@@ -7,6 +7,7 @@ use flotilla_access::{
     Actor, Applied, CommandId, Edit, EditDone, EditError, EditErrorKind, Editor, Judgement, LEASE, Policy,
     Port, Right, Table, User,
 };
+use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_meta::limits::ACCESS_BYTES_MAX;
 use flotilla_meta::{Failed, Refused};
 use std::sync::{Arc, Weak};
@@ -22,8 +23,8 @@ const SPREAD_TIME: Duration = Duration::from_millis(200);
 /// The time for which an edit waits for the other nodes to store the new table.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The size up to which `ACL SETUSER` may fill the table. The rest is reserved for admins.
-const REDIS_BYTES_MAX: usize = ACCESS_BYTES_MAX / 8 * 7;
+/// The size above which a replica of 0.1.4 rejects the table.
+const BASE_LEVEL_BYTES_MAX: usize = 256 << 10;
 
 /// The guard's handle to the synchronizer. It is weak because the synchronizer holds the guard.
 struct EditorHandle {
@@ -110,7 +111,7 @@ impl Synchronizer {
             if count == 0 {
                 return Ok((version, 0));
             }
-            check_size(policy.table(), &table, actor)?;
+            check_size(policy.table(), &table, actor, self.meta.allows(ATOMIC_LEVEL))?;
             self.check_level(&table)?;
             let by = format!("{} at {}", actor.user, actor.address.ip());
             let was_unknown = std::mem::replace(may_be_written, true);
@@ -130,6 +131,11 @@ impl Synchronizer {
     /// Fails if a rule in `table` names a command or a category that some node does not know. That node could not decode the table,
     /// so it would lose its lease, and would stop serving keys.
     fn check_level(&self, table: &Table) -> Result<(), EditError> {
+        // A node of 0.1.4 would take the users of tenants for users of the default tenant.
+        if table.uses_tenants() && !self.meta.allows(ATOMIC_LEVEL) {
+            let message = "tenants are not available until all nodes are upgraded: nothing was changed";
+            return Err(EditError::new(EditErrorKind::Invalid, message));
+        }
         let named = table.users.values().flat_map(|user| user.rights.rule_names());
         match named.max_by_key(|name| level_of(name)) {
             Some(name) if !self.meta.allows(level_of(name)) => Err(EditError::new(
@@ -149,6 +155,7 @@ fn check_sender(policy: &Policy, actor: &Actor, edit: &Edit) -> Result<(), EditE
         .map(|certificate| policy.judge(certificate));
     let command = CommandId::find(match edit {
         Edit::RemoveUsers(_) => "acl|deluser",
+        Edit::SetKeyspaceEvents(_) => "config|set",
         _ => "acl|setuser",
     });
     let may_run = |user: &Arc<User>| user.enabled && command.is_some_and(|it| user.rights.allows_command(it));
@@ -166,14 +173,16 @@ fn check_sender(policy: &Policy, actor: &Actor, edit: &Edit) -> Result<(), EditE
     may_edit.then_some(()).ok_or_else(denied)
 }
 
-fn check_size(before: &Table, after: &Table, actor: &Actor) -> Result<(), EditError> {
+fn check_size(before: &Table, after: &Table, actor: &Actor, is_upgraded: bool) -> Result<(), EditError> {
     let bytes = after.encode().len();
     let is_limited = actor.port != Port::Native && bytes > before.encode().len();
-    let most = if is_limited {
-        REDIS_BYTES_MAX
-    } else {
+    let limit = if is_upgraded {
         ACCESS_BYTES_MAX
+    } else {
+        BASE_LEVEL_BYTES_MAX
     };
+    // The last eighth is reserved for admins, so that `ACL SETUSER` cannot keep them from revoking a key.
+    let most = if is_limited { limit / 8 * 7 } else { limit };
     let why = || {
         format!(
             "the users and revoked keys would take more than {} KiB: remove users, or shorten their rules",

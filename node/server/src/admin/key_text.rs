@@ -14,7 +14,7 @@ pub fn stored_key(text: &str, decode: impl Fn(&str) -> Result<Vec<u8>, String>) 
     };
     let parts = rest
         .split_once(':')
-        .and_then(|(number, key)| Some((number.parse().ok()?, key)));
+        .and_then(|(number, key)| Some((number.parse::<database::DatabaseId>().ok()?, key)));
     let (number, key) = parts.ok_or_else(|| format!("invalid database in `{text}`: expected \\dbN:KEY"))?;
     Ok(database::key(number, &decode(key)?).into_owned())
 }

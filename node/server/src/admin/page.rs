@@ -89,16 +89,21 @@ impl Overview {
         let listen = &self.options.listen;
         let needs_certificate = self.options.resp.tls_clients == ClientCertificates::Required;
         let can_connect = listen.resp.is_some() || (listen.resp_tls.is_some() && !needs_certificate);
+        let has_tenants = self.guard.policy().table().uses_tenants();
         match visitor {
             // The stored table may still have rights that the cluster has withdrawn.
             _ if !self.guard.is_current() => KeyNames::None,
-            Visitor::User(user) => KeyNames::of(user),
+            Visitor::User(user) => KeyNames::of(user, has_tenants),
             Visitor::Anonymous(address) => {
                 let is_trusted = can_connect && address.to_canonical().is_loopback();
                 let policy = self.guard.policy();
-                policy
-                    .without_login(is_trusted)
-                    .map_or(KeyNames::None, KeyNames::by_rules)
+                policy.without_login(is_trusted).map_or(KeyNames::None, |user| {
+                    if has_tenants {
+                        KeyNames::Limited(user.clone())
+                    } else {
+                        KeyNames::by_rules(user)
+                    }
+                })
             }
         }
     }

@@ -62,7 +62,7 @@ mod tests {
     fn names(rules: &str) -> KeyNames {
         let mut user = User::default();
         rules.split(' ').for_each(|rule| user.apply(rule).unwrap());
-        KeyNames::of(&Arc::new(user))
+        KeyNames::of(&Arc::new(user), false)
     }
 
     #[test]

@@ -341,7 +341,9 @@ pub enum SpanRefusal {
 pub struct FlushPoint {
     /// The keys whose position has reached the flush. They may belong to other databases.
     pub span: KeySpan,
-    /// The flushed database, or `None` for all.
+    /// The ID of the tenant whose keys were flushed, or 0 for the default tenant.
+    pub tenant: u32,
+    /// The flushed database of that tenant, or `None` for all.
     pub database: Option<u16>,
     /// The version that follows that position. No change has it, so a reader continues there.
     pub version: u64,

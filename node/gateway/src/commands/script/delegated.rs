@@ -31,6 +31,7 @@ pub(crate) fn accept(node: &Arc<Node>, lookup: Lookup) {
 fn jobs(node: &Arc<Node>, lookup: Lookup, batch: &ScriptBatch<'_>, deadline: Instant) -> Option<Vec<Job>> {
     let users = batch.users.iter().map(user).collect::<Option<Vec<_>>>()?;
     let job = |call: &ScriptCall<'_>| {
+        let node = &node.tenant(call.database.tenant())?;
         let client = Arc::new(Client::new(OTHER_NODES_CLIENT, call.client, call.client));
         let login = Login::of_other_node(
             node.clone(),

@@ -67,6 +67,8 @@ pub(super) struct ScriptHost<'h, 'e, 's> {
     pub(super) limit: Option<Limit>,
     /// Whether the script has called a command since the last poll.
     pub(super) has_called: bool,
+    /// Whether a command that writes has passed its checks in this run.
+    pub(super) has_written: bool,
 }
 
 /// Returns `true` if scripts may not call the command. Redis sets `noscript` on the subcommands of the first five. A
@@ -80,7 +82,7 @@ fn is_forbidden(spec: &Spec) -> bool {
 }
 
 /// Returns an error unless a script may run the command of `call`.
-fn check(call: &Call<'_>, id: CommandId, is_read_only: bool) -> Result<(), Refused> {
+fn check(call: &Call<'_>, id: CommandId, is_read_only: bool, has_written: bool) -> Result<(), Refused> {
     let spec = call.spec;
     if !spec.takes(call.arguments.len()) {
         return Err("ERR Wrong number of args calling Redis command from script".into());
@@ -91,6 +93,11 @@ fn check(call: &Call<'_>, id: CommandId, is_read_only: bool) -> Result<(), Refus
     permission::check(call, id)?;
     if is_read_only && (spec.flags.contains(&"write") || spec.name.ends_with("publish")) {
         return Err("ERR Write commands are not allowed from read-only scripts.".into());
+    }
+    // As in Redis, a script that has begun to write may finish. The script that takes a job from a full queue first
+    // removes it there, and then records that.
+    if !has_written {
+        call.node.quota.check(spec)?;
     }
     call.check_values()
 }
@@ -166,7 +173,8 @@ impl ScriptHost<'_, '_, '_> {
             executor.environment.borrow().require_own_thread()?;
         }
         let expanding = may_expand.then(|| EXPANSION.lock());
-        let checked = id.map_or(Ok(()), |id| check(&call, id, self.is_read_only));
+        let checked = id.map_or(Ok(()), |id| check(&call, id, self.is_read_only, self.has_written));
+        self.has_written = self.has_written || (checked.is_ok() && spec.flags.contains(&"write"));
         let work = checked.and_then(|()| call.run(handler));
         if let Some(result) = executor.result.into_inner() {
             return result;

@@ -23,6 +23,7 @@ use flotilla_router::service::Source;
 use multiraft::{Outcome, Ticket};
 use std::cell::RefCell;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -44,11 +45,15 @@ pub(in crate::connection) struct HeldReply {
     pub(in crate::connection) sent: usize,
     /// The misses and the hits, until they have been counted.
     lookups: [u64; 2],
+    /// The counters of the connection's tenant while the replies are lent, unless that is the default tenant.
+    tenant_counters: Option<Arc<RespCounters>>,
 }
 
 impl HeldReply {
     /// Counts the misses and the hits of the confirmed reads, unless they have been counted.
     pub(in crate::connection) fn count_lookups(&mut self, counters: &RespCounters) {
+        let tenant_counters = self.tenant_counters.take();
+        let counters = tenant_counters.as_deref().unwrap_or(counters);
         for (counter, keys) in counters.lookups.iter().zip(std::mem::take(&mut self.lookups)) {
             if keys > 0 {
                 counter.fetch_add(keys, Ordering::Relaxed);
@@ -229,6 +234,7 @@ impl Session {
         };
         self.node.service.finish_reads(source, reads, bytes.len(), ticket);
         let reply = HeldReply {
+            tenant_counters: None,
             bytes,
             sent: 0,
             lookups,
@@ -258,7 +264,10 @@ impl Session {
         let may_lend = std::mem::take(&mut awaited.may_lend);
         // A reply that is sent beside pending output, such as an invalidation, could split it.
         let is_idle = self.input.is_empty() && self.out.is_empty() && !self.has_ended && !self.state.closing;
-        (may_lend && is_idle).then(|| std::mem::take(&mut awaited.reply))
+        (may_lend && is_idle).then(|| HeldReply {
+            tenant_counters: (!self.node.tenant.is_default()).then(|| self.node.options.counters.clone()),
+            ..std::mem::take(&mut awaited.reply)
+        })
     }
 
     /// Takes back the replies that `lend_reply` has returned.

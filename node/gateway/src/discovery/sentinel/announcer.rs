@@ -1,10 +1,12 @@
 //! Finds the changes that a Sentinel announces to its subscribers, and words them as Redis Sentinel does.
 //!
-//! A subscriber does not say which service it uses, so the changes of all known services are announced.
+//! A subscriber does not say which service it uses, so the changes of all known services of its tenant are
+//! announced.
 
 use super::choices::Choices;
 use super::wire::Address;
 use crate::clients::client::Client;
+use flotilla_kv::database::TenantId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
@@ -17,9 +19,28 @@ const DOWN_CHANNEL: &str = "+sdown";
 /// The channel on which the return of a replica is announced.
 const UP_CHANNEL: &str = "-sdown";
 
-/// A message for the subscribers of one kind of port.
+/// Returns the service that the clients of `tenant` mean by `name`. Each tenant has its own services, so tenants that all
+/// use the name `mymaster` still spread over the nodes. A client's name has no space.
+pub(crate) fn service_of(tenant: TenantId, name: &str) -> String {
+    if tenant.is_default() {
+        name.to_owned()
+    } else {
+        format!("{tenant} {name}")
+    }
+}
+
+/// Returns the arguments from which [`service_of`] has built `service`.
+fn owner_of(service: &str) -> (TenantId, &str) {
+    let parts = service
+        .split_once(' ')
+        .and_then(|(id, name)| Some((TenantId(id.parse().ok()?), name)));
+    parts.unwrap_or((TenantId::DEFAULT, service))
+}
+
+/// A message for one tenant's subscribers on one kind of port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Announcement {
+    pub(super) tenant: TenantId,
     pub(super) is_tls: bool,
     pub(super) channel: &'static str,
     pub(super) text: String,
@@ -73,8 +94,9 @@ impl Announcer {
         let mut announcements = Vec::new();
         self.left.clear();
         for is_tls in [false, true] {
-            let mut announce = |channel, text| {
+            let mut announce = |tenant, channel, text| {
                 announcements.push(Announcement {
+                    tenant,
                     is_tls,
                     channel,
                     text,
@@ -83,20 +105,22 @@ impl Announcer {
             let replica_changes = replica_changes(&mut self.ready[usize::from(is_tls)], choices, is_tls);
             let masters = &mut self.masters[usize::from(is_tls)];
             masters.retain(|name, _| names.contains(name));
-            for &name in &names {
-                let Some((_, master)) = choices.service(name, is_tls) else {
+            for &service in &names {
+                let (tenant, name) = owner_of(service);
+                let Some((_, master)) = choices.service(service, is_tls) else {
                     continue;
                 };
-                if masters.get(name) != Some(master)
-                    && let Some(old) = masters.insert(name.clone(), master.clone())
+                if masters.get(service) != Some(master)
+                    && let Some(old) = masters.insert(service.clone(), master.clone())
                 {
-                    announce(DOWN_CHANNEL, format!("master {name} {old}"));
-                    announce(SWITCH_CHANNEL, format!("{name} {old} {master}"));
+                    announce(tenant, DOWN_CHANNEL, format!("master {name} {old}"));
+                    announce(tenant, SWITCH_CHANNEL, format!("{name} {old} {master}"));
                     self.left.push(old);
                 }
                 for (channel, replica) in &replica_changes {
                     let Address { host, port } = replica;
                     announce(
+                        tenant,
                         *channel,
                         format!("slave {host}:{port} {replica} @ {name} {master}"),
                     );

@@ -4,7 +4,6 @@
 //! connection writes the message, so it uses the connection's current rights.
 
 use flotilla_access::KeyNames;
-use flotilla_kv::database;
 
 /// Returns `true` unless the message names a key that `names` does not show.
 pub(crate) fn is_visible(names: &KeyNames, channel: &[u8], payload: &[u8]) -> bool {
@@ -19,7 +18,7 @@ pub(crate) fn is_channel_visible(names: &KeyNames, channel: &[u8]) -> bool {
 
 /// Returns `true` if `find` returns no key, or a database and a key that `names` shows.
 fn shows<'a>(names: &KeyNames, find: impl FnOnce() -> Option<(u16, &'a [u8])>) -> bool {
-    names.shows_all() || find().is_none_or(|(number, key)| names.shows(&database::key(number, key)))
+    names.shows_all() || find().is_none_or(|(number, key)| names.shows_own(number, key))
 }
 
 /// Returns the database and the rest of a channel that has the form `<start><database>__:<rest>`.

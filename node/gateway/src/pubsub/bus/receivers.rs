@@ -8,7 +8,7 @@ use super::Bus;
 use super::registry::matches;
 use super::wire::{Kind, Message, Request, Response};
 use crate::limits::PEER_TIMEOUT;
-use crate::peer_call::call_all;
+use crate::peer_call::{call_all, for_tenant};
 use bytes::Bytes;
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use multiraft::NodeId;
@@ -97,7 +97,8 @@ impl ReceiverCounts {
         let nodes = self.nodes.get_or_insert_with(|| nodes_to_ask(bus));
         let asked = std::mem::take(nodes);
         let mut responses = Vec::new();
-        for (node, response) in call_all(&*bus.service, asked, &request.encode(), PEER_TIMEOUT) {
+        let call = for_tenant(bus.tenant, request.encode());
+        for (node, response) in call_all(&*bus.service, asked, &call, PEER_TIMEOUT) {
             if let Some(response) = Response::decode(response) {
                 nodes.push(node);
                 responses.push(response);

@@ -28,15 +28,16 @@ impl Setting {
             .all(|letter| known.contains(letter))
             .then(|| ordered.replace(ALL_CLASSES, "A"))
     }
+}
 
-    pub(super) fn topics(&self) -> Topics {
-        if !self.letters.contains(['K', 'E']) {
-            return Topics::NONE;
-        }
-        let letters = self.letters.replace('A', ALL_CLASSES);
-        let classes = letters.chars().map(Topics::of_class);
-        classes.fold(Topics::NONE, Topics::with)
+/// Returns the classes of events that a value of `notify-keyspace-events` selects.
+pub(super) fn topics_of(letters: &str) -> Topics {
+    if !letters.contains(['K', 'E']) {
+        return Topics::NONE;
     }
+    let of_alias = ALL_CLASSES.chars().filter(|_| letters.contains('A'));
+    let classes = letters.chars().chain(of_alias).map(Topics::of_class);
+    classes.fold(Topics::NONE, Topics::with)
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -54,7 +54,7 @@ impl Range {
             home: Slice(b""),
             start: Slice(&bounds.start),
             end: bounds.end.as_deref().map(Slice),
-            database,
+            scope: database.into(),
             as_home: None,
             waits: false,
         };
@@ -64,7 +64,7 @@ impl Range {
     /// Commits the participant in the range that had these `bounds`.
     fn resolve(&mut self, bounds: &KeySpan, then: Option<&[u8]>) {
         let request = FlushRequest {
-            database: None,
+            scope: None.into(),
             then: then.map(Slice),
         };
         let effects = request.run(self.time).unwrap();

@@ -162,7 +162,7 @@ impl LockPlan for FlushPlan<'_> {
                 home: Slice(&self.ranges[0].start),
                 start: Slice(&self.ranges[at].start),
                 end: self.ranges[at].end.as_deref().map(Slice),
-                database: self.request.database,
+                scope: self.request.scope,
                 as_home: (at == 0).then_some(self.home),
                 waits,
             };

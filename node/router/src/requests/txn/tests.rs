@@ -549,7 +549,7 @@ fn an_isolated_count_waits_for_the_later_locks_of_a_transaction_too() {
     let census = flotilla_kv::Census {
         start: slice(""),
         end: None,
-        database: 0,
+        database: 0.into(),
         is_isolated: true,
         task: flotilla_kv::CensusTask::Estimate,
     };

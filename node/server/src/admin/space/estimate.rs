@@ -14,7 +14,8 @@
 
 use super::report::{KeySize, Size, Sums};
 use flotilla_client::internal::protocol::spans::prefix_end;
-use flotilla_kv::{Span, database};
+use flotilla_kv::Span;
+use flotilla_kv::database::{self, DatabaseId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use store_redb::internal::Aborted;
@@ -83,7 +84,7 @@ impl Gap {
 /// The last keys of a page that have the same database and prefix.
 #[derive(Default)]
 struct Tail {
-    database: u16,
+    database: DatabaseId,
     prefix: Option<Vec<u8>>,
     /// The number of these keys, and the size of their own rows.
     rows: Size,

@@ -2,7 +2,8 @@
 //!
 //! Sizes are those by which ranges split: one replica's keys and values, before compression.
 
-use flotilla_kv::{Span, database};
+use flotilla_kv::Span;
+use flotilla_kv::database::{self, DatabaseId};
 use flotilla_router::slow::escape_key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -77,7 +78,7 @@ pub struct Space {
     /// Whether `prefixes` and `largest` were withheld from the client.
     pub hides_keys: bool,
     /// The size of each database that has keys.
-    pub databases: BTreeMap<u16, Size>,
+    pub databases: BTreeMap<DatabaseId, Size>,
     /// The largest prefixes in their stored form, in descending order.
     pub prefixes: Vec<(Vec<u8>, Size)>,
     /// The largest of the keys that were read, in descending order.
@@ -131,7 +132,7 @@ impl Space {
     /// Returns the document that `flotilla space -o json` prints and the status page shows.
     pub fn document(&self) -> Value {
         let sized = |name: &str, value: Value, size: &Size| json!({ name: value, "keys": size.keys, "bytes": size.bytes });
-        let database = |(number, size): (&u16, &Size)| sized("database", json!(number), size);
+        let database = |(number, size): (&DatabaseId, &Size)| sized("database", json!(number), size);
         let prefix = |(prefix, size): &(Vec<u8>, Size)| sized("prefix", json!(escape_key(prefix)), size);
         let key = |key: &LargeKey| json!({ "key": key.key, "type": key.kind, "bytes": key.bytes, "elements": key.elements });
         json!({
@@ -253,14 +254,14 @@ impl Sums {
     }
 
     /// Adds the estimated `size` of keys that were not read. `prefix` is `None` unless they all have the same one.
-    pub(super) fn add_estimate(&mut self, database: u16, prefix: Option<&[u8]>, size: Size) {
+    pub(super) fn add_estimate(&mut self, database: DatabaseId, prefix: Option<&[u8]>, size: Size) {
         self.space.is_estimate = true;
         if size.keys > 0 {
             self.add(database, prefix, size);
         }
     }
 
-    fn add(&mut self, database: u16, prefix: Option<&[u8]>, size: Size) {
+    fn add(&mut self, database: DatabaseId, prefix: Option<&[u8]>, size: Size) {
         *self.space.databases.entry(database).or_default() += size;
         let Some(prefix) = prefix else { return };
         if let Some(sum) = self.prefixes.get_mut(prefix) {

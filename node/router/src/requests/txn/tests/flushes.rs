@@ -25,7 +25,11 @@ fn flush(cluster: &Cluster, database: Option<u16>) -> Receiver<Outcome> {
 }
 
 fn flush_at(cluster: &Cluster, node: usize, database: Option<u16>) -> Receiver<Outcome> {
-    let payload = FlushRequest { database, then: None }.encode();
+    let payload = FlushRequest {
+        scope: database.into(),
+        then: None,
+    }
+    .encode();
     cluster.submit_to(node, Target::Key(Bytes::new()), Write, &payload)
 }
 

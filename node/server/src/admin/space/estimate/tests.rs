@@ -193,7 +193,7 @@ fn a_large_range_is_estimated_from_a_part_of_its_keys() {
         1000,
         1,
     );
-    assert_near(space.databases[&3], 7, 40, 0);
+    assert_near(space.databases[&3.into()], 7, 40, 0);
     let largest = &space.largest[0];
     assert_eq!(
         (&largest.key[..], largest.elements),
