@@ -3,7 +3,9 @@
 
 use clap::Parser;
 use flotilla_history::{Limits, judge};
-use flotilla_tests::kill_test::{Kind, Plan, kill_children_at_abort, read_history, run, run_directed};
+use flotilla_tests::kill_test::{
+    Kind, Plan, kill_children_at_abort, read_history, run, run_directed, run_tenants,
+};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -19,7 +21,7 @@ struct Arguments {
     /// Inject only this kind of fault, named as in the report, and skip the directed steps.
     #[arg(long, value_name = "NAME", value_parser = Kind::named)]
     only: Option<Kind>,
-    /// Run only the directed steps, without the random faults.
+    /// Run only the directed steps and the run with tenants, without the random faults.
     #[arg(long, conflicts_with = "only")]
     directed: bool,
     /// Check this history instead of running a test (JSON lines, as saved by a failed run).
@@ -50,7 +52,7 @@ fn main() -> ExitCode {
         has_failed = report.failure().is_some();
     }
     if arguments.only.is_none() && !has_failed {
-        let failures = run_directed(seed);
+        let failures = [run_directed(seed), run_tenants(seed)].concat();
         failures.iter().for_each(|why| println!("FAILED: {why}"));
         has_failed = !failures.is_empty();
     }

@@ -7,6 +7,7 @@ mod links;
 mod node;
 mod ports;
 mod preload;
+pub mod tenants;
 pub mod threads;
 
 pub use http::get;

@@ -5,7 +5,7 @@
 //! acknowledged write must be readable through every node. Service must have resumed soon after each fault
 //! was healed, and all replicas must be correctly placed and equal. Backups are taken throughout, and each must
 //! hold one moment. A run in which too little happened is INVALID and fails.
-//! `directed` adds steps for situations that random faults rarely bring about.
+//! `directed` adds steps for situations that random faults rarely bring about, and `tenants` a run with several tenants.
 //!
 //! ```text
 //! target/debug/kill-test --seconds 3600 --seed 7
@@ -32,6 +32,7 @@ mod report;
 mod serving;
 mod settled;
 mod store_work;
+mod tenants;
 mod throttle;
 mod transactions;
 mod tuning;
@@ -41,6 +42,7 @@ mod workload;
 pub use directed::run_directed;
 pub use nemesis::Kind;
 pub use report::Report;
+pub use tenants::run_tenants;
 pub use watchdog::kill_children_at_abort;
 
 use crate::cluster::{Cluster, Node, Preload};

@@ -17,7 +17,7 @@ mod cluster;
 mod sentinel;
 
 use crate::redis_differential::layouts::{self, committed, hex, ranges, start_with, succeeds};
-use flotilla_tests::cluster::{Cluster, Node, ask, run, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, run, tenants, wait_until};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -54,16 +54,7 @@ fn workers_do_each_job_once() {
         queue.start_worker(&cluster.nodes[1]);
         queue.start_producer(&cluster.nodes[2], &[&JOBS.to_string()]);
     }
-    for queue in &mut queues {
-        // The timeout starts again with each job, so that only a queue without progress fails on a busy machine.
-        while !queue.has_produced() {
-            let before = numbers(&queue.done).len();
-            wait_until(&format!("{} gets beyond {before} jobs", queue.script), || {
-                queue.has_produced() || numbers(&queue.done).len() > before
-            });
-        }
-        assert_eq!(numbers(&queue.done), Vec::from_iter(0..JOBS), "{}", queue.script);
-    }
+    queues.iter_mut().for_each(|queue| queue.await_jobs(JOBS));
     assert!(
         committed(&cluster) >= JOBS as f64,
         "few commands crossed a border"
@@ -77,6 +68,31 @@ fn workers_do_each_job_once() {
         .filter(|line| !line.contains(&format!(" user={USER} ")));
     let active = others.filter(|line| !line.contains(" cmd=NULL "));
     assert_eq!(active.count(), 1, "some worker has not logged in:\n{clients}");
+}
+
+#[test]
+fn the_workers_of_a_tenant_do_only_its_jobs() {
+    let cluster = Cluster::start(2, 1, &[]);
+    let tenants = [("live", 12), ("staging", 7)];
+    for (name, _) in tenants {
+        cluster.add_tenant(name, &[]);
+    }
+    for script in SCRIPTS {
+        // Both tenants run the same library at once, so they use the same keys and channels.
+        let mut queues = tenants.map(|(name, jobs)| {
+            let mut queue = Queue::new(script, &cluster, &[]);
+            queue.login = ("default", tenants::password_of(name));
+            queue.done.add_extension(name);
+            queue.start_worker(&cluster.nodes[0]);
+            queue.start_producer(&cluster.nodes[1], &[&jobs.to_string()]);
+            (queue, jobs)
+        });
+        queues
+            .iter_mut()
+            .for_each(|(queue, jobs)| queue.await_jobs(*jobs));
+    }
+    let mut default = tenants::connect(&cluster.nodes[0], "default").expect("a connection");
+    assert_eq!(redis::cmd("DBSIZE").query(&mut default), Ok(0));
 }
 
 #[test]
@@ -199,6 +215,8 @@ fn add_user(cluster: &Cluster) {
 struct Queue {
     script: &'static str,
     flags: &'static [&'static str],
+    /// The name and the password with which the processes log in.
+    login: (&'static str, String),
     /// The file with the numbers of the jobs that are done.
     done: PathBuf,
     /// The file with the numbers of the jobs that were acknowledged during faults.
@@ -218,6 +236,7 @@ impl Queue {
         Queue {
             script,
             flags,
+            login: (USER, PASSWORD.to_owned()),
             done: path.with_extension("done"),
             acknowledged: path.with_extension("acknowledged"),
             log: path.with_extension("log"),
@@ -254,8 +273,8 @@ impl Queue {
             .args(self.flags)
             .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients"))
             .env("PYTHONDONTWRITEBYTECODE", "1")
-            .env("JOBS_USER", USER)
-            .env("JOBS_PASSWORD", PASSWORD)
+            .env("JOBS_USER", self.login.0)
+            .env("JOBS_PASSWORD", &self.login.1)
             .env("JOBS_DONE", &self.done)
             .env("JOBS_ACKNOWLEDGED", &self.acknowledged)
             .stdin(Stdio::null())
@@ -263,6 +282,18 @@ impl Queue {
             .stderr(log)
             .spawn()
             .expect("the script starts")
+    }
+
+    /// Waits until the producer has finished, and checks that each of its `count` jobs was done once.
+    fn await_jobs(&mut self, count: usize) {
+        // The timeout starts again with each job, so that only a queue without progress fails on a busy machine.
+        while !self.has_produced() {
+            let before = numbers(&self.done).len();
+            wait_until(&format!("{} gets beyond {before} jobs", self.script), || {
+                self.has_produced() || numbers(&self.done).len() > before
+            });
+        }
+        assert_eq!(numbers(&self.done), Vec::from_iter(0..count), "{}", self.script);
     }
 
     /// Returns `true` if the producer has finished. Fails the test if it failed, or if a worker has exited.

@@ -73,6 +73,7 @@ mod slow_links;
 mod snapshots;
 mod splits;
 mod stuck;
+mod tenants;
 mod threads;
 mod tls_ports;
 mod users;

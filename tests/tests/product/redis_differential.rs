@@ -4,6 +4,8 @@
 //! The commands are drawn from `FLOTILLA_RUN_SEED`, which `tests/run` takes from the commit. `FLOTILLA_SEED=n`
 //! overrides it, and so repeats a run. `FLOTILLA_RESP=host:port` tests a cluster, and deletes its keys, instead of
 //! the in-memory service.
+//!
+//! With an odd seed, most tests run as a tenant, beside others that have the same keys and must not notice anything.
 
 mod acl;
 mod functions;
@@ -11,10 +13,12 @@ pub(crate) mod layouts;
 mod newer;
 mod races;
 mod statistics;
+mod tenants;
 mod transactions;
 
 use flotilla_gateway::RespOptions;
 use flotilla_gateway::testing::{Gateway, MemoryService, read_reply};
+use flotilla_kv::database::{self, TenantId};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufReader, ErrorKind, Read, Write};
@@ -70,11 +74,12 @@ pub(crate) fn seed() -> u64 {
 fn random_commands_get_the_replies_that_redis_gives() {
     let seed = seed();
     let redis = Redis::start();
-    let ours = TestedGateway::start();
     for protocol in ["2", "3"] {
+        let seed = seed.wrapping_add(u64::from(protocol == "3"));
+        let ours = TestedGateway::start_as(seed % 2 == 1);
         let mut pair = Pair::connect(&redis, &ours);
         pair.both(&[words(&["FLUSHALL"]), words(&["HELLO", protocol])]);
-        let mut generator = Generator::new(seed.wrapping_add(u64::from(protocol == "3")));
+        let mut generator = Generator::new(seed);
         let mut left = COMMANDS;
         while left > 0 {
             let batch: Vec<Words> = (0..generator.below(16) + 1)
@@ -181,7 +186,7 @@ fn keys_expire_as_in_redis() {
 #[test]
 fn broken_input_ends_the_connection_as_in_redis() {
     let redis = Redis::start();
-    let ours = TestedGateway::start();
+    let ours = TestedGateway::start_as(false);
     let inputs: [&[u8]; 16] = [
         b"*x\r\n",
         b"*1\r\n:1\r\n",
@@ -223,7 +228,7 @@ fn broken_input_ends_the_connection_as_in_redis() {
 #[test]
 fn redis_benchmark_runs_clean() {
     const REQUESTS: u32 = 100_000;
-    let ours = TestedGateway::start();
+    let ours = TestedGateway::start_as(false);
     let before = cpu_ticks();
     let output = Command::new("redis-benchmark")
         .args([
@@ -297,7 +302,7 @@ const QUESTIONS: &str = "
 #[test]
 fn questions_about_the_server_are_answered_as_in_redis() {
     let redis = Redis::start();
-    let ours = TestedGateway::start();
+    let ours = TestedGateway::start_as(false);
     for protocol in ["2", "3"] {
         let mut pair = Pair::connect(&redis, &ours);
         pair.both(&[words(&["FLUSHALL"]), words(&["HELLO", protocol])]);
@@ -397,7 +402,7 @@ const CONVERSATION: &str = "
 #[test]
 fn transactions_answer_as_in_redis() {
     let redis = Redis::start();
-    let ours = TestedGateway::start();
+    let ours = TestedGateway::start_as(false);
     for protocol in ["2", "3"] {
         let mut pairs = [Pair::connect(&redis, &ours), Pair::connect(&redis, &ours)];
         pairs[0].both(&[words(&["FLUSHALL"])]);
@@ -427,7 +432,7 @@ impl Redis {
         Redis::of(REFERENCE)
     }
 
-    fn of(program: &str) -> Redis {
+    pub(crate) fn of(program: &str) -> Redis {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let process = Command::new(program)
             .args(["--port", "0", "--unixsocket", SOCKET])
@@ -460,6 +465,12 @@ impl Redis {
         self.directory.path().join(SOCKET)
     }
 
+    /// Returns a connection of the `redis` crate.
+    pub(crate) fn connection(&self) -> redis::Connection {
+        let client = redis::Client::open(format!("unix://{}", self.socket().display())).expect("an address");
+        client.get_connection().expect("redis listens")
+    }
+
     fn connect(&self) -> Client {
         let stream = UnixStream::connect(self.socket()).expect("redis listens");
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
@@ -483,11 +494,19 @@ impl Drop for Redis {
 /// The gateway under test: one over five in-memory ranges, or the one that `FLOTILLA_RESP` names.
 pub(crate) struct TestedGateway {
     address: SocketAddr,
+    /// The tenants beside the tested one, unless that is the default tenant. They are checked before the gateway stops.
+    neighbours: Option<tenants::Neighbours>,
     _gateway: Option<Gateway>,
 }
 
 impl TestedGateway {
+    /// Starts a gateway whose clients belong to a tenant if the seed is odd.
     pub(crate) fn start() -> TestedGateway {
+        TestedGateway::start_as(seed() % 2 == 1)
+    }
+
+    /// Starts a gateway whose clients belong to a tenant if `is_tenant` is set, and otherwise to the default tenant.
+    pub(crate) fn start_as(is_tenant: bool) -> TestedGateway {
         if let Ok(address) = std::env::var("FLOTILLA_RESP") {
             let address = address
                 .to_socket_addrs()
@@ -496,16 +515,25 @@ impl TestedGateway {
                 .expect("an address");
             return TestedGateway {
                 address,
+                neighbours: None,
                 _gateway: None,
             };
         }
-        let service = Arc::new(MemoryService::new(&[b"b", b"k", b"{t}", b"{u"]));
+        let tenant = if is_tenant {
+            tenants::TESTED
+        } else {
+            TenantId::DEFAULT
+        };
+        let borders = [&b"b"[..], b"k", b"{t}", b"{u"].map(|name| database::key(tenant.database(0), name));
+        let service = Arc::new(MemoryService::new(&borders.each_ref().map(|border| &border[..])));
         let options = RespOptions {
             failed_login_delay: Duration::ZERO,
             ..RespOptions::default()
         };
+        let guard = options.guard.clone();
         let gateway = Gateway::start(service, options).expect("a free port");
         TestedGateway {
+            neighbours: is_tenant.then(|| tenants::Neighbours::create(&guard, gateway.address)),
             address: gateway.address,
             _gateway: Some(gateway),
         }
@@ -515,12 +543,16 @@ impl TestedGateway {
     pub(crate) fn at(port: u16) -> TestedGateway {
         TestedGateway {
             address: SocketAddr::from(([127, 0, 0, 1], port)),
+            neighbours: None,
             _gateway: None,
         }
     }
 
     fn connect(&self) -> Client {
-        let stream = TcpStream::connect(self.address).expect("the gateway listens");
+        let mut stream = TcpStream::connect(self.address).expect("the gateway listens");
+        if self.neighbours.is_some() {
+            tenants::log_in(&mut stream);
+        }
         stream.set_nodelay(true).expect("a socket");
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
         Client::on(stream)

@@ -44,7 +44,7 @@ pub(super) async fn run(mut port: Port) {
         let kept = key(&format!("{round} kept"));
         let then = put(&kept);
         let request = FlushRequest {
-            database: Some(DATABASE),
+            scope: Some(DATABASE).into(),
             then: Some(Slice(&then)),
         };
         let answer = port.submit(Bytes::new(), Kind::Write, request.encode()).await;

@@ -79,7 +79,7 @@ fn catalog() -> impl Iterator<Item = CommandId> {
 #[test]
 fn the_catalog_has_the_categories_of_redis() {
     let redis = Redis::start();
-    let ours = TestedGateway::start();
+    let ours = TestedGateway::start_as(false);
     let mut pair = Pair::connect(&redis, &ours);
     let known = words(&catalog().map(CommandId::name).collect::<Vec<_>>());
     for category in Category::all() {
@@ -153,7 +153,7 @@ fn without_command_rules(reply: &[u8]) -> Vec<String> {
 #[test]
 fn random_rules_permit_the_same_commands_as_in_redis() {
     let redis = Redis::start();
-    let ours = TestedGateway::start();
+    let ours = TestedGateway::start_as(false);
     let mut pair = Pair::connect(&redis, &ours);
     let mut generator = Generator::new(seed());
     let commands: Vec<&str> = catalog().map(CommandId::name).collect();
@@ -202,7 +202,7 @@ const CONVERSATION: &str = "
 #[test]
 fn logins_and_acl_commands_get_the_replies_that_redis_gives() {
     let redis = Redis::start();
-    let ours = TestedGateway::start();
+    let ours = TestedGateway::start_as(false);
     let mut pair = Pair::connect(&redis, &ours);
     for command in CONVERSATION.trim().split(['/', '\n']) {
         agree(&mut pair, &split(command.trim()));

@@ -81,7 +81,7 @@ fn the_commands_of_valkey_answer_as_there() {
 #[test]
 fn every_key_of_a_newer_command_needs_its_right() {
     let redis = Redis::start();
-    let ours = TestedGateway::start();
+    let ours = TestedGateway::start_as(false);
     let mut pair = Pair::connect(&redis, &ours);
     let login = "ACL SETUSER writer on nopass +@all %W~a* %R~z* / AUTH writer any";
     commands(login).for_each(|command| pair.both(&[command]));
