@@ -314,9 +314,9 @@ async function dataComesFirst(page) {
 // A real cluster logs a forwarded write only by chance, so the table is given one.
 async function forwardedWritesAreInWords(page) {
   const cells = await page.evaluate(async () => {
-    const [{ showRequests }, requests] = await Promise.all([import('./requests.js'), fetch('requests.json').then((answer) => answer.json())])
-    const write = { id: 0, at: 0, micros: 9000, command: 'WRITE', key: 'k', outcome: 'ok', range: 2, node: 1, client: null, stages: [['durable', 8000]] }
-    showRequests({ ...requests, slow: [write] }, 'minutes', 0)
+    const { showSlowRequests } = await import('./requests.js')
+    const write = { id: 0, at: 0, micros: 9000, command: 'WRITE', key: 'k', outcome: 'ok', range: 2, node: 1, client: null, stages: [{ stage: 'durable', micros: 8000 }] }
+    showSlowRequests({ items: [write] }, 0)
     return [...document.querySelector('#slow tbody tr').cells].map((cell) => cell.textContent)
   })
   assert.deepEqual([cells[2], cells[6], cells[8]], ['forwarded write', 'writing to disk 8 ms', '–'])
@@ -379,8 +379,8 @@ async function largestKeysAreExact(page) {
   redis.disconnect()
   // An estimate needs half a GiB, so the page is given one.
   await page.route('**/space.json*', async (route) => {
-    const { space } = await (await route.fetch()).json()
-    await route.fulfill({ json: { space: space && { ...space, estimated: true } } })
+    const json = await (await route.fetch()).json()
+    await route.fulfill({ json: { ...json, items: json.items.map((space) => ({ ...space, estimated: true })) } })
   })
   await until('every figure of an estimate is marked', async () => {
     assert.match(await page.textContent('#largest th'), /larger ones may exist/)

@@ -1,15 +1,15 @@
 //! `flotilla access`: shows and sets how the cluster treats client certificates that no user names.
 
-use super::access_client::{self, edit, report, warn_if_stale};
+use super::access_client::{self, edit, report, unchanged, warn_if_stale};
 use super::admin_request::RequestArguments;
 use super::connect::{ConnectArguments, unhealthy, with_client};
 use super::inquire;
 use super::layout::Part::{Each, Line, TableOr};
-use super::layout::{Column, Layout, Style, left, right};
+use super::layout::{Column, Layout, left, right};
 use super::output::Format;
 use clap::Subcommand;
+use flotilla_access::Edit;
 use flotilla_access::protocol::{Identity, NodeAccess, TableCopy};
-use flotilla_access::{Applied, Edit};
 use flotilla_client::Client;
 use flotilla_config::exit::Failure;
 use flotilla_placement::words::named;
@@ -19,16 +19,10 @@ use std::collections::BTreeMap;
 use transport_quic::internal::CLIENT_PREFIX;
 
 const STRICT: Layout = &[
+    Line("access [{dryRun?}would be|is now] strict: only the certificates of users and nodes work"),
+    Line("your certificate [{dryRun?}would be|is now] the admin {newAdmin}"),
     Line(
-        "{dryRun?}access would be strict: only the certificates of users and nodes work|\
-         access is now strict: only the certificates of users and nodes work",
-    ),
-    Line(
-        "{dryRun?}your certificate would be the admin {newAdmin}|your certificate is now the admin {newAdmin}",
-    ),
-    Line(
-        "{unnamed?}{dryRun?}these certificates have connected since the nodes started, and would be refused:|\
-         {unnamed?}these certificates have connected since the nodes started, and are now refused:",
+        "{unnamed?}these certificates have connected since the nodes started, and [{dryRun?}would be|are now] refused:",
     ),
     TableOr("unnamed", UNNAMED, &[Line(NONE_UNNAMED)]),
     Line("{unnamed?}to admit one, run `flotilla user add NAME --cert-name NAME --role ROLE --no-password`"),
@@ -51,12 +45,7 @@ const STATUS: Layout = &[
     Line("access    {strict:access}"),
     Line("version   {version}, with {users:count user}"),
     Each("nodes", &[Line(NODE_VERSION)]),
-    Each(
-        "revoked",
-        &[Line(
-            "{note?}revoked   {fingerprint} {note}|revoked   {fingerprint}",
-        )],
-    ),
+    Each("revoked", &[Line("revoked   {fingerprint}[{note?} {note}]")]),
     Each(
         "retiredCertificates",
         &[Line("refused   the certificate {}, which no longer has a user")],
@@ -64,7 +53,10 @@ const STATUS: Layout = &[
 ];
 
 const NODE_VERSION: &str =
-    "node      {node} has version {version}|node      {node} does not respond, or is too old for users";
+    "node      {node} [has version {version}|does not respond, or is too old for users]";
+
+const OPEN: &str = "{changed?}access is open: every client certificate that no user names is an admin|\
+    access is already open: nothing was changed";
 
 type Nodes = BTreeMap<u64, Option<NodeAccess>>;
 
@@ -93,11 +85,7 @@ pub(super) fn run(command: &AccessCommand, format: Format) -> Result<(), Failure
         }),
         AccessCommand::Open(connection) => {
             let applied = with_client(connection, async |client| edit(client, Edit::Open).await)?;
-            let text = match applied.count {
-                0 => "access is already open: nothing was changed",
-                _ => "access is open: every client certificate that no user names is an admin",
-            };
-            report(&applied, text, json!({ "strict": false }), format);
+            report(&applied, json!({ "strict": false }), &[Line(OPEN)], format);
             Ok(())
         }
         AccessCommand::Status(connection) => {
@@ -136,19 +124,16 @@ async fn strict(client: &Client, is_dry: bool, format: Format) -> Result<(), Fai
     )?;
     let plan = strict_plan(&identity, &nodes, is_dry);
     let applied = if is_dry {
-        Applied {
-            version: copy.table.version,
-            ..Applied::default()
-        }
+        unchanged(copy.table.version)
     } else {
         edit(client, Edit::Strict).await?
     };
-    let text = if copy.table.strict && applied.count == 0 {
-        "access is already strict: nothing was changed".to_owned()
+    let layout = if copy.table.strict && applied.count == 0 {
+        &[Line("access is already strict: nothing was changed")]
     } else {
-        Style::from(Format::Table).render(&plan, STRICT)
+        STRICT
     };
-    report(&applied, &text, plan, format);
+    report(&applied, plan, layout, format);
     Ok(())
 }
 
@@ -196,6 +181,7 @@ fn status_document(copy: &TableCopy, nodes: &Nodes) -> Document {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::layout::Style;
     use crate::tests::{golden, rendered};
     use flotilla_access::Table;
 

@@ -4,13 +4,15 @@
 
 use super::bulk::interruption;
 use super::connect::{denied, failure, unhealthy};
-use super::output::{self, Format, json_list};
+use super::layout::Layout;
+use super::output::{self, Format};
 use flotilla_access::protocol::{Identity, NodeAccess, Request, Response, TableCopy};
 use flotilla_access::{Applied, Edit, EditError, EditErrorKind, Right, random_bytes};
 use flotilla_client::internal::protocol::DENIED;
 use flotilla_client::{Client, Error, Reason};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::named;
+use flotilla_server::admin::documents::not_understood;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,11 +60,8 @@ pub(super) async fn table_with_hashes(
             return Ok(copy);
         }
     }
-    Err(Failure::new(
-        Code::NotHealthy,
-        "the connected node cannot confirm that its users are up to date",
-    )
-    .hint("try again, or run `flotilla status` to see what is wrong"))
+    let failure = unhealthy("the connected node cannot confirm that its users are up to date");
+    Err(failure.hint("try again, or run `flotilla status` to see what is wrong"))
 }
 
 /// Returns the state of each node, or `None` for a node that does not respond.
@@ -104,11 +103,6 @@ async fn ask(client: &Client, request: &Request) -> Result<Response, Failure> {
         }
         response => Ok(response),
     }
-}
-
-fn not_understood() -> Failure {
-    Failure::new(Code::Failed, "cannot decode the response of the node")
-        .hint("use the version of flotilla that runs on the nodes")
 }
 
 /// Applies `edit`, and returns when the reachable nodes use the new table. If the outcome is unknown, it repeats
@@ -172,17 +166,27 @@ fn edit_failure(EditError { kind, message }: EditError) -> Failure {
     Failure::new(code, message).hint("nothing was changed")
 }
 
-/// Prints `text`, or the JSON of the edit with the additional fields of the object `details`. Then warns about the
-/// nodes that have not confirmed the edit.
-pub(super) fn report(applied: &Applied, text: &str, mut details: Value, format: Format) {
-    if format == Format::Json {
-        details["changed"] = json!(applied.count > 0);
-        details["version"] = json!(applied.version);
-        details["unconfirmed"] = json!(applied.unconfirmed);
-        output::print(&json_list("AccessChangeList", vec![details]));
-    } else {
-        output::print(text);
+/// Returns the result of an edit, with the additional fields of the object `details`.
+pub(super) fn change_item(applied: &Applied, mut details: Value) -> Value {
+    details["changed"] = json!(applied.count > 0);
+    details["version"] = json!(applied.version);
+    details["unconfirmed"] = json!(applied.unconfirmed);
+    details
+}
+
+/// Prints the [`change_item`] of an edit. Then warns about the nodes that have not confirmed it.
+pub(super) fn report(applied: &Applied, details: Value, layout: Layout, format: Format) {
+    format.print("AccessChangeList", change_item(applied, details), layout);
+    if format != Format::Json {
         warn_of_unconfirmed(applied);
+    }
+}
+
+/// Returns the result of an edit that was not sent, so that the table still has its `version`.
+pub(super) fn unchanged(version: u64) -> Applied {
+    Applied {
+        version,
+        ..Applied::default()
     }
 }
 

@@ -6,9 +6,9 @@
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::inquire::source;
-use super::layout::Part::{Each, Line};
-use super::layout::{Layout, Style};
-use super::output::{self, Format};
+use super::layout::Layout;
+use super::layout::Part::Line;
+use super::output::Format;
 use clap::Args;
 use flotilla_client::internal::protocol::RangeRow;
 use flotilla_client::{Client, Error};
@@ -20,7 +20,7 @@ use flotilla_placement::ClusterState;
 use flotilla_placement::admin::{
     AdminRequest, Change, Channel, SubmittedRequest, operation_of, submit, weigh,
 };
-use flotilla_server::admin::documents::{Document, GLANCE, not_understood};
+use flotilla_server::admin::documents::{GLANCE, not_understood};
 use serde::Serialize;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -275,18 +275,14 @@ impl AcceptedRequest {
     /// it instead.
     pub(super) fn show(&self, will_wait: bool, output: Format) {
         if output != Format::Json || !will_wait {
-            output::print(&self.render(&[Each("items", ACCEPTED)], output));
+            output.print("OrderList", json!(self), ACCEPTED);
         }
     }
 
     /// Prints the outcome after `--wait` has completed.
     pub(super) fn show_end(mut self, outcome: String, output: Format) {
         self.outcome = Some(outcome);
-        output::print(&self.render(&[Line("{items.0.outcome}")], output));
-    }
-
-    fn render(&self, layout: Layout, output: Format) -> String {
-        Style::from(output).render(&Document::new("OrderList", [json!(self)]).json, layout)
+        output.print("OrderList", json!(self), &[Line("{outcome}")]);
     }
 }
 
@@ -350,15 +346,15 @@ mod tests {
         let text = [Format::Table, Format::Json].map(|output| {
             let shown = all
                 .iter()
-                .map(|given| given.render(&[Each("items", ACCEPTED)], output));
+                .map(|given| output.render("OrderList", [json!(given)], ACCEPTED));
             shown.collect::<Vec<_>>().join("\n\n")
         });
         let outcome = Some("operation 12 is done: added as a voter".to_owned());
         let ended = AcceptedRequest {
             outcome,
             ..given(false, true, Some(12))
-        }
-        .render(&[], Format::Json);
+        };
+        let ended = Format::Json.render("OrderList", [json!(ended)], &[]);
         golden(
             "admin_request.txt",
             &[&text[0], &text[1], &ended].map(String::as_str).join("\n\n"),

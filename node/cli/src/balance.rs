@@ -2,7 +2,6 @@
 //! moves.
 
 use super::admin_request::{self, RequestArguments};
-use super::inquire;
 use super::layout::Part::{Each, Line, Stack, TableOr};
 use super::layout::{Column, Layout, left, right};
 use super::node::labels;
@@ -17,9 +16,9 @@ use std::collections::BTreeMap;
 
 const RULES: Layout = &[
     Line("replicas   {replicas}"),
-    Line("{spread?}spread     {spread}|spread     -"),
-    Line("{require?}require    {require}|require    -"),
-    Line("{paused?}balancing  paused; lost replicas are still replaced|balancing  on"),
+    Line("spread     [{spread?}{spread}|-]"),
+    Line("require    [{require?}{require}|-]"),
+    Line("balancing  [{paused?}paused; lost replicas are still replaced|on]"),
     Line("merging    only while the cluster has more than {ranges:count range}, and more than 8 per node"),
 ];
 
@@ -175,12 +174,10 @@ fn rules(arguments: &RulesArguments, output: Format) -> Result<(), Failure> {
     if rules != Rules::default() {
         return admin_request::run(&AdminRequest::Rules(rules), &arguments.request, output);
     }
-    inquire::show(
-        &arguments.request.connection,
-        &Query::BalanceRules,
-        &[Each("items", RULES)],
-        output,
-    )
+    arguments
+        .request
+        .connection
+        .show(&Query::BalanceRules, &[Each("items", RULES)], output)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The arguments and the connections that `backup`, `restore`, `export` and `import` share.
 
 use super::connect::{ConnectArguments, connect_with};
-use super::inquire;
+use super::inquire::source;
 use super::output::KeyFormat;
 use super::upgrade::usable_level;
 use bytes::Bytes;
@@ -135,7 +135,9 @@ pub(super) async fn interruptible<T>(
 
 /// Returns for each node the bytes that it can write before it refuses writes, or `u64::MAX` if it does not report them.
 pub(super) async fn free_bytes(cluster: &Cluster) -> Result<Vec<u64>, Failure> {
-    let responses = inquire::through::<Stats>(&cluster.client(), &Question::Stats).await?;
+    let responses = source(&cluster.client())
+        .inquire::<Stats>(&Question::Stats)
+        .await?;
     let rooms = responses.into_values().map(|stats| stats.ok()?.room_bytes);
     Ok(rooms.map(|room| room.unwrap_or(u64::MAX)).collect())
 }
@@ -162,7 +164,9 @@ pub(super) async fn split_bytes(cluster: &Cluster) -> Result<u64, Failure> {
 
 /// Returns a function that gives the smallest value of a numeric option among the nodes that respond.
 async fn least_options(cluster: &Cluster) -> Result<impl Fn(&str) -> Result<u64, Failure>, Failure> {
-    let responses = inquire::through::<Vec<Setting>>(&cluster.client(), &Question::Options).await?;
+    let responses = source(&cluster.client())
+        .inquire::<Vec<Setting>>(&Question::Options)
+        .await?;
     Ok(move |key: &str| {
         let settings = responses
             .values()

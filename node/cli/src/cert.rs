@@ -1,5 +1,6 @@
 //! `flotilla cert`: creates the certificates of a cluster's CA, nodes and clients.
 
+use super::layout::Part::Line;
 use super::output::{self, Format};
 use super::revoke::{self, RevokeArguments};
 use clap::{Args, Subcommand};
@@ -171,11 +172,13 @@ fn create_client(
 }
 
 fn render(whom: &str, files: &Files, output: Format) -> String {
-    let certificate = files.certificate.display().to_string();
-    let key = files.key.display().to_string();
-    let text = format!("created {certificate} and {key} for {whom}");
+    let [certificate, key] = [&files.certificate, &files.key].map(|path| path.to_string_lossy());
     let item = json!({ "for": whom, "certificate": certificate, "key": key });
-    output.render(&text, "CertificateList", item)
+    output.render(
+        "CertificateList",
+        [item],
+        &[Line("created {certificate} and {key} for {for}")],
+    )
 }
 
 fn failure(error: TlsError) -> Failure {

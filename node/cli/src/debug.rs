@@ -1,12 +1,13 @@
 //! Implements `flotilla debug`, which inspects the files of stopped nodes. Only `recover apply` and `isolate`
 //! modify them.
 
-use super::output::{self, Align, Column, Format, KeyFormat, json_bytes, json_list};
+use super::output::{self, Align, Format, KeyFormat, json_bytes};
 use clap::{Args, Subcommand, ValueEnum};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_recovery::store::{DAMAGED, failure, open};
+use flotilla_server::admin::documents::Document;
 use multiraft::GroupId;
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use store_redb::internal::{Cell, Cells, Files, Section};
@@ -33,22 +34,25 @@ pub(super) enum StoreCommand {
     /// Show the size of each part of the store.
     Stats(FileArguments),
     /// Print the rows of one table of the store.
-    Dump {
-        #[command(flatten)]
-        file: FileArguments,
-        /// The table to print.
-        #[arg(long, value_enum)]
-        table: TableName,
-        /// Print only the rows of this Raft group.
-        #[arg(long, value_name = "ID")]
-        group: Option<u64>,
-        /// The maximum number of rows to print.
-        #[arg(long, default_value_t = 1000, value_name = "N")]
-        limit: usize,
-        /// The format in which keys are printed.
-        #[arg(long, value_enum, default_value_t)]
-        key_format: KeyFormat,
-    },
+    Dump(DumpArguments),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DumpArguments {
+    #[command(flatten)]
+    file: FileArguments,
+    /// The table to print.
+    #[arg(long, value_enum)]
+    table: TableName,
+    /// Print only the rows of this Raft group.
+    #[arg(long, value_name = "ID")]
+    group: Option<u64>,
+    /// The maximum number of rows to print.
+    #[arg(long, default_value_t = 1000, value_name = "N")]
+    limit: usize,
+    /// The format in which keys are printed.
+    #[arg(long, value_enum, default_value_t)]
+    key_format: KeyFormat,
 }
 
 #[derive(Debug, Args)]
@@ -97,71 +101,49 @@ pub(super) enum TableName {
     Data,
 }
 
-impl TableName {
-    fn section(self) -> Section {
-        match self {
-            TableName::Log => Section::Log,
-            TableName::Groups => Section::Groups,
-            TableName::Cold => Section::Cold,
-            TableName::Tombstones => Section::Tombstones,
-            TableName::Data => Section::Data,
-        }
-    }
-}
-
 pub(super) fn run(command: &DebugCommand, output: Format) -> Result<(), Failure> {
     match command {
-        DebugCommand::Store(command) => inspect_store(command, output),
+        DebugCommand::Store(StoreCommand::Check(file)) => check(&file.log.files(&file.path), output),
+        DebugCommand::Store(StoreCommand::Stats(file)) => {
+            let found = open(&file.log.files(&file.path))?.stats().map_err(failure)?;
+            output::print(&render_facts("StoreStats", &found, output));
+            Ok(())
+        }
+        DebugCommand::Store(StoreCommand::Dump(arguments)) => dump(arguments, output),
         DebugCommand::Recover(command) => recover::run(command, output),
         DebugCommand::Isolate(arguments) => isolate::run(arguments, output),
     }
 }
 
-fn inspect_store(command: &StoreCommand, output: Format) -> Result<(), Failure> {
-    match command {
-        StoreCommand::Check(file) => check(&file.log.files(&file.path), output),
-        StoreCommand::Stats(file) => {
-            let found = open(&file.log.files(&file.path))?.stats().map_err(failure)?;
-            output::print(&render_facts("StoreStats", &found, output));
-            Ok(())
+fn dump(arguments: &DumpArguments, output: Format) -> Result<(), Failure> {
+    let DumpArguments { file, limit, .. } = arguments;
+    let section = match arguments.table {
+        TableName::Log => Section::Log,
+        TableName::Groups => Section::Groups,
+        TableName::Cold => Section::Cold,
+        TableName::Tombstones => Section::Tombstones,
+        TableName::Data => Section::Data,
+    };
+    let mut rows = Vec::new();
+    let mut is_cut = false;
+    let mut take = |cells: Cells| {
+        if rows.len() == *limit {
+            is_cut = true;
+            return ControlFlow::Break(());
         }
-        StoreCommand::Dump {
-            file,
-            table,
-            group,
-            limit,
-            key_format,
-        } => {
-            let mut rows = Vec::new();
-            let mut take = |cells: Cells| {
-                rows.push(cells);
-                if rows.len() <= *limit {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                }
-            };
-            let offline = open(&file.log.files(&file.path))?;
-            offline
-                .dump(table.section(), group.map(GroupId), &mut take)
-                .map_err(failure)?;
-            let is_cut = rows.len() > *limit;
-            rows.truncate(*limit);
-            let text = render_rows(&rows, *key_format, output);
-            match (is_cut, text.strip_suffix('}')) {
-                (true, Some(list)) if output == Format::Json => {
-                    output::print(&format!("{list},\"cut\":true}}"))
-                }
-                _ => output::print(&text),
-            }
-            if is_cut && output != Format::Json {
-                output::remark(&format!(
-                    "the output was cut at --limit {limit}: use a higher limit to see more"
-                ));
-            }
-            Ok(())
-        }
+        rows.push(cells);
+        ControlFlow::Continue(())
+    };
+    let offline = open(&file.log.files(&file.path))?;
+    let group = arguments.group.map(GroupId);
+    offline.dump(section, group, &mut take).map_err(failure)?;
+    output::print(&render_rows(&rows, is_cut, arguments.key_format, output));
+    if is_cut {
+        output.remark(&format!(
+            "the output was cut at --limit {limit}: use a higher limit to see more"
+        ));
     }
+    Ok(())
 }
 
 /// Verifies the store and prints the findings. If there is corruption, the findings are still printed before
@@ -173,8 +155,8 @@ fn check(files: &Files, output: Format) -> Result<(), Failure> {
     if !problems.is_empty() {
         return Err(Failure::new(Code::Corruption, problems.join("; ")).hint(DAMAGED));
     }
-    if !offline.was_closed() && output != Format::Json {
-        output::remark(
+    if !offline.was_closed() {
+        output.remark(
             "these files were not closed: their node crashed, or they were copied while it was running. \
              Such a copy lacks the node's later writes, and is not a valid backup",
         );
@@ -183,37 +165,37 @@ fn check(files: &Files, output: Format) -> Result<(), Failure> {
 }
 
 fn render_facts(kind: &str, found: &Cells, format: Format) -> String {
-    match format {
-        Format::Json => json_list(kind, vec![json(found)]),
-        Format::Table | Format::Wide => {
-            let rows = found
-                .iter()
-                .map(|(name, cell)| vec![(*name).to_string(), text(cell, KeyFormat::Escaped)]);
-            output::table(&[("WHAT", Align::Left), ("VALUE", Align::Right)], rows.collect())
-        }
+    if format == Format::Json {
+        return format.render(kind, [json(found)], &[]);
     }
+    // The store chooses the facts and their order, so they have no layout.
+    let row = |(name, cell): &(&str, Cell)| vec![(*name).to_string(), text(cell, KeyFormat::Escaped)];
+    output::table(
+        &[("WHAT", Align::Left), ("VALUE", Align::Right)],
+        found.iter().map(row).collect(),
+    )
 }
 
-fn render_rows(rows: &[Cells], keys: KeyFormat, format: Format) -> String {
+fn render_rows(rows: &[Cells], is_cut: bool, keys: KeyFormat, format: Format) -> String {
     if format == Format::Json {
-        return json_list("StoreDump", rows.iter().map(json).collect());
+        let cut = if is_cut { json!({ "cut": true }) } else { json!({}) };
+        return Document::new("StoreDump", rows.iter().map(json))
+            .with(cut)
+            .json
+            .to_string();
     }
     let Some(first) = rows.first() else {
         return "no rows found".to_string();
     };
-    let columns: Vec<Column> = first
-        .iter()
-        .map(|(name, cell)| (*name, alignment(cell)))
-        .collect();
+    let column = |(name, cell): &(&'static str, Cell)| match cell {
+        Cell::Number(_) => (*name, Align::Right),
+        Cell::Text(_) | Cell::Bytes(_) => (*name, Align::Left),
+    };
     let cells = |row: &Cells| row.iter().map(|(_, cell)| text(cell, keys)).collect();
-    output::table(&columns, rows.iter().map(cells).collect())
-}
-
-fn alignment(cell: &Cell) -> Align {
-    match cell {
-        Cell::Number(_) => Align::Right,
-        Cell::Text(_) | Cell::Bytes(_) => Align::Left,
-    }
+    output::table(
+        &Vec::from_iter(first.iter().map(column)),
+        rows.iter().map(cells).collect(),
+    )
 }
 
 fn text(cell: &Cell, keys: KeyFormat) -> String {
@@ -230,10 +212,7 @@ fn json(cells: &Cells) -> Value {
         Cell::Text(text) => Value::from(text.as_str()),
         Cell::Bytes(bytes) => json_bytes(bytes),
     };
-    let fields = cells
-        .iter()
-        .map(|(name, cell)| ((*name).to_string(), value(cell)));
-    Value::Object(fields.collect::<Map<String, Value>>())
+    cells.iter().map(|(name, cell)| (*name, value(cell))).collect()
 }
 
 #[cfg(test)]
@@ -257,14 +236,14 @@ mod tests {
     fn rows_match_the_golden_file() {
         golden(
             "debug-dump.txt",
-            &render_rows(&rows(), KeyFormat::Escaped, Format::Table),
+            &render_rows(&rows(), false, KeyFormat::Escaped, Format::Table),
         );
         golden(
             "debug-dump.json",
-            &render_rows(&rows(), KeyFormat::Escaped, Format::Json),
+            &render_rows(&rows(), false, KeyFormat::Escaped, Format::Json),
         );
         assert_eq!(
-            render_rows(&[], KeyFormat::Escaped, Format::Table),
+            render_rows(&[], false, KeyFormat::Escaped, Format::Table),
             "no rows found"
         );
     }

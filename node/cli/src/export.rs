@@ -3,6 +3,7 @@
 use super::backup::{IdentityArguments, S3Arguments, backup_failure, show_progress};
 use super::bulk::{ChoiceArguments, KeyArguments, block_on, connect_cluster, interruptible};
 use super::connect::ConnectArguments;
+use super::layout::Part::Line;
 use super::output::{self, Format};
 use clap::{ArgGroup, Args, ValueEnum};
 use flotilla_backup::cut::{PinnedCut, Scope};
@@ -11,10 +12,11 @@ use flotilla_backup::format::format_time;
 use flotilla_backup::merge::Selection;
 use flotilla_backup::{Error, Progress};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_placement::words::{counted, size};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
+
+const EXPORTED: &str = "exported {keys:count key} ({bytes:size}) as of {time}";
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("of_backup").args(["at", "id", "identity"]).multiple(true).requires("from")))]
@@ -88,7 +90,9 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
     let is_file = sink.is_file();
     sink.finish().map_err(backup_failure)?;
     if is_file {
-        output::print(&render(&progress, time_ms, format));
+        let item =
+            json!({ "keys": progress.keys(), "bytes": progress.bytes(), "time": format_time(time_ms) });
+        format.print("Export", item, &[Line(EXPORTED)]);
     }
     Ok(())
 }
@@ -175,14 +179,4 @@ async fn supervise(
     } else {
         work.await
     }
-}
-
-fn render(progress: &Progress, time_ms: u64, format: Format) -> String {
-    let keys = progress.keys();
-    let bytes = progress.bytes();
-    let time = format_time(time_ms);
-    let item = json!({ "keys": keys, "bytes": bytes, "time": time });
-    let keys = counted(keys as usize, "key");
-    let text = format!("exported {keys} ({}) as of {time}", size(bytes));
-    format.render(&text, "Export", item)
 }

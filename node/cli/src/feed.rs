@@ -2,9 +2,9 @@
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::inquire;
-use super::layout::Part::Table;
+use super::layout::Part::{Line, Table};
 use super::layout::{Column, left, right};
-use super::output::{self, Format, KeyFormat, json_bytes};
+use super::output::{Format, KeyFormat, json_bytes};
 use clap::{Args, Subcommand};
 use flotilla_client::internal::protocol::spans::SpanRefusal;
 use flotilla_client::{FeedError, FeedOptions, FeedStatus, SpanError};
@@ -114,11 +114,7 @@ fn add(arguments: &AddArguments, output: Format) -> Result<(), Failure> {
         let added = client.add_feed(&name, &prefix, &options).await;
         added.map_err(|error| not_added(error, arguments.key_format))
     })?;
-    output::print(&render_change(
-        &name,
-        if is_new { "added" } else { "updated" },
-        output,
-    ));
+    print_change(&name, if is_new { "added" } else { "updated" }, output);
     Ok(())
 }
 
@@ -191,13 +187,13 @@ fn remove(name: &str, connection: &ConnectArguments, output: Format) -> Result<(
         let failure = Failure::new(Code::NotFound, format!("no such feed: {name}"));
         return Err(failure.hint("`flotilla feed ls` lists the feeds"));
     }
-    output::print(&render_change(name, "removed", output));
+    print_change(name, "removed", output);
     Ok(())
 }
 
-fn render_change(name: &str, change: &str, output: Format) -> String {
+fn print_change(name: &str, change: &str, output: Format) {
     let item = json!({ "name": name, "change": change });
-    output.render(&format!("{change} feed {name}"), "FeedChangeList", item)
+    output.print("FeedChangeList", item, &[Line("{change} feed {name}")]);
 }
 
 fn feed_json(status: &FeedStatus) -> Value {

@@ -8,7 +8,9 @@ pub(super) use arguments::ImportArguments;
 
 use super::backup::{backup_failure, show_progress, with_progress};
 use super::bulk::{block_on, connect_cluster, interruptible};
-use super::output::{self, Format, KeyFormat, json_list};
+use super::layout::Layout;
+use super::layout::Part::{Each, Line};
+use super::output::{self, Format, KeyFormat};
 use arguments::{Action, ImportCommand, ImportOptions};
 use flotilla_backup::Progress;
 use flotilla_client::internal::protocol::spans::KeySpan;
@@ -19,14 +21,28 @@ use flotilla_migrate::follower::{Phase, Spool};
 use flotilla_migrate::import::fence::ImportFence;
 use flotilla_migrate::import::{Import, LIBRARIES_LEFT_OUT, Settings};
 use flotilla_migrate::source::{Source, SourceSurvey};
-use flotilla_placement::words::{counted, size};
-use serde_json::json;
-use std::collections::BTreeMap;
+use flotilla_placement::words::counted;
+use serde_json::{Value, json};
 
 const PARTLY_WRITTEN: &str = "some keys may have been written, and it is safe to repeat the command";
 const PARTLY_WRITTEN_PIECES: &str = "some keys may have been written, and a large collection may stay fenced until you repeat the command or add --abort to it";
 
 const PARTLY_REPLACED: &str = "the keys may stay fenced until you repeat the command or add --abort to it";
+
+const SKIPPED: Layout = &[Line("left out {summary}, because {kind} are not supported")];
+const LEFT_BEHIND: Layout = &[Line(
+    "left out database {database} with {keys:count key}, because the URL or --source-database selects another",
+)];
+const IMPORTED: Layout = &[
+    Each("skipped", SKIPPED),
+    Each("leftBehind", LEFT_BEHIND),
+    Line(
+        "[{dryRun?}would import|imported] {keys:count key} ({bytes:size})\
+         [{expired?}, without {expired:count expired key}][{skipped?}, without {skipped:count unsupported key}]",
+    ),
+];
+const ABORTED: &str = "[{dryRun?}would abort|aborted] the {fence}, and [{dryRun?}{deleted?}delete|{dryRun?}keep|{deleted?}deleted|kept] \
+    the [{deleted?}incomplete ][{singleKey?}key|keys]";
 
 pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Failure> {
     let options = &arguments.options;
@@ -84,7 +100,11 @@ async fn copy(arguments: &ImportOptions, source: Option<Source>, format: Format)
         import = with_progress("comparing", &progress, check).await?;
     }
     let summary = import.summary;
-    let report = render(&import, &survey, arguments.dry_run, format);
+    let report = format.render(
+        "Import",
+        [report_item(&import, &survey, arguments.dry_run)],
+        IMPORTED,
+    );
     if !arguments.dry_run {
         let hint = if settings.replaces {
             PARTLY_REPLACED
@@ -165,21 +185,8 @@ async fn abort(arguments: &ImportOptions, format: Format) -> Result<String, Fail
     // A fence around whole databases has several parts.
     fences.sort_by_key(|fence| (fence.name.clone(), !fence.is_incomplete));
     fences.dedup_by(|one, other| one.name == other.name);
-    if format == Format::Json {
-        let item = |fence: &ImportFence| json!({ "fence": fence.name, "deleted": fence.is_incomplete, "dryRun": is_dry });
-        return Ok(json_list("ImportAbort", fences.iter().map(item).collect()));
-    }
-    let line = |fence: &ImportFence| {
-        let name = &fence.name;
-        let keys = if fence.is_of_key() { "key" } else { "keys" };
-        match (is_dry, fence.is_incomplete) {
-            (true, true) => format!("would abort the {name}, and delete the incomplete {keys}"),
-            (true, false) => format!("would abort the {name}, and keep the {keys}"),
-            (false, true) => format!("aborted the {name}, and deleted the incomplete {keys}"),
-            (false, false) => format!("aborted the {name}, and kept the {keys}"),
-        }
-    };
-    Ok(fences.iter().map(line).collect::<Vec<_>>().join("\n"))
+    let item = |fence: &ImportFence| json!({ "fence": fence.name, "singleKey": fence.is_of_key(), "deleted": fence.is_incomplete, "dryRun": is_dry });
+    Ok(format.render("ImportAbort", fences.iter().map(item), &[Line(ABORTED)]))
 }
 
 fn partly_written(failure: Failure, hint: &str) -> Failure {
@@ -191,63 +198,30 @@ fn partly_written(failure: Failure, hint: &str) -> Failure {
     failure.hint(cause + hint)
 }
 
-/// Returns a line for each key that `import` leaves out.
-fn skipped_lines(import: &Import) -> impl Iterator<Item = String> {
-    import
-        .skipped
-        .iter()
-        .map(|(kind, key)| format!("left out {key}, because {kind} are not supported"))
+/// Returns the keys that `import` leaves out.
+fn skipped(import: &Import) -> Value {
+    let keys = import.skipped.iter().map(|(kind, key)| {
+        json!({ "database": key.database, "key": KeyFormat::Escaped.show(&key.name), "kind": kind, "summary": key.to_string() })
+    });
+    keys.collect()
 }
 
-/// Returns a line for each database with keys that is not imported.
-fn left_behind_lines(databases: &BTreeMap<u16, u64>) -> impl Iterator<Item = String> {
-    databases.iter().map(|(database, keys)| {
-        let keys = counted(*keys as usize, "key");
-        format!(
-            "left out database {database} with {keys}, because the URL or --source-database selects another"
-        )
+/// Returns the databases with keys that are not imported.
+fn left_behind(survey: &SourceSurvey) -> Value {
+    let item = |(database, keys)| json!({ "database": database, "keys": keys });
+    survey.left_behind.iter().map(item).collect()
+}
+
+fn report_item(import: &Import, survey: &SourceSurvey, is_dry: bool) -> Value {
+    let command = |(name, calls)| json!({ "command": name, "calls": calls });
+    json!({
+        "keys": import.summary.entries,
+        "bytes": import.summary.bytes,
+        "expired": import.summary.expired,
+        "dryRun": is_dry,
+        "skipped": skipped(import),
+        "leftBehind": left_behind(survey),
+        "unsupportedCommands": Value::from_iter(survey.commands.iter().map(command)),
+        "warnings": survey.warnings,
     })
-}
-
-fn render(import: &Import, survey: &SourceSurvey, is_dry: bool, format: Format) -> String {
-    let summary = import.summary;
-    if format == Format::Json {
-        let skipped = import.skipped.iter().map(|(kind, key)| json!({ "database": key.database, "key": KeyFormat::Escaped.show(&key.name), "kind": kind }));
-        let commands = survey
-            .commands
-            .iter()
-            .map(|(name, calls)| json!({ "command": name, "calls": calls }));
-        let left_behind = survey
-            .left_behind
-            .iter()
-            .map(|(database, keys)| json!({ "database": database, "keys": keys }));
-        let item = json!({
-            "keys": summary.entries,
-            "bytes": summary.bytes,
-            "expired": summary.expired,
-            "dryRun": is_dry,
-            "skipped": skipped.collect::<Vec<_>>(),
-            "leftBehind": left_behind.collect::<Vec<_>>(),
-            "unsupportedCommands": commands.collect::<Vec<_>>(),
-            "warnings": survey.warnings,
-        });
-        return json_list("Import", vec![item]);
-    }
-    let verb = if is_dry { "would import" } else { "imported" };
-    let mut total = format!(
-        "{verb} {} ({})",
-        counted(summary.entries as usize, "key"),
-        size(summary.bytes)
-    );
-    for (count, kind) in [
-        (summary.expired as usize, "expired key"),
-        (import.skipped.iter().count(), "unsupported key"),
-    ] {
-        total.extend((count > 0).then(|| format!(", without {}", counted(count, kind))));
-    }
-    skipped_lines(import)
-        .chain(left_behind_lines(&survey.left_behind))
-        .chain([total])
-        .collect::<Vec<_>>()
-        .join("\n")
 }

@@ -3,7 +3,8 @@
 mod if_new;
 
 use super::connect::{ConnectArguments, connect_with, failure, runtime};
-use super::output::{self, Format, json_list};
+use super::layout::Part::Line;
+use super::output::Format;
 use clap::Args;
 use flotilla_client::{Client, ClientOptions, Error};
 use flotilla_config::exit::{Code, Failure};
@@ -20,6 +21,9 @@ const GLANCE: Duration = Duration::from_millis(300);
 /// The time to wait for the node to join a cluster that another node has just bootstrapped. A node tries to
 /// join once a second.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+const RESULT: &str = "{isNew?}initialized the cluster; add more nodes with `flotilla start --join HOST:PORT`, using \
+    this node's address|the node already belongs to a cluster: nothing was changed";
 
 #[derive(Debug, Args)]
 pub(super) struct InitArguments {
@@ -39,7 +43,7 @@ pub(super) fn run(arguments: &InitArguments, output: Format) -> Result<(), Failu
     } else {
         runtime()?.block_on(init(&arguments.connection))?
     };
-    output::print(&render(is_new, output));
+    output.print("ClusterInitList", json!({ "isNew": is_new }), &[Line(RESULT)]);
     Ok(())
 }
 
@@ -154,14 +158,5 @@ async fn reach(connection: &ConnectArguments, deadline: Instant) -> Result<Clien
         }
         // pace: The node may still be starting, so wait before connecting again.
         tokio::time::sleep(RETRY).await;
-    }
-}
-
-fn render(is_new: bool, output: Format) -> String {
-    let founded = "initialized the cluster; add more nodes with `flotilla start --join HOST:PORT`, using this node's address";
-    match (output, is_new) {
-        (Format::Json, _) => json_list("ClusterInitList", vec![json!({ "isNew": is_new })]),
-        (_, true) => founded.to_owned(),
-        (_, false) => "the node already belongs to a cluster: nothing was changed".to_owned(),
     }
 }

@@ -9,8 +9,6 @@ use flotilla_config::exit::Failure;
 use flotilla_server::admin::documents::{
     Document, DocumentRequest, Query, RemoteSource, Source, not_understood,
 };
-use flotilla_server::admin::inquiry::{Question, Responses};
-use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// The time that a node may need for a document beyond two requests in a row, for example in order to confirm a
@@ -24,14 +22,6 @@ pub(super) fn source(client: &Client) -> Source {
         failure,
         tls: None,
     })
-}
-
-/// Sends `question` to all nodes through the connected one, and returns their responses.
-pub(super) async fn through<T: DeserializeOwned>(
-    client: &Client,
-    question: &Question,
-) -> Result<Responses<T>, Failure> {
-    source(client).inquire(question).await
 }
 
 /// Returns the connected node's answer to `query`.
@@ -67,15 +57,12 @@ pub(super) async fn fetch(
     }
 }
 
-/// Connects, and prints the answer to `query`.
-pub(super) fn show(
-    connection: &ConnectArguments,
-    query: &Query,
-    layout: Layout,
-    style: impl Into<Style>,
-) -> Result<(), Failure> {
-    let document = with_client(connection, async |client| fetch(client, connection, query).await)?;
-    print(document, layout, style)
+impl ConnectArguments {
+    /// Connects, and prints the answer to `query`.
+    pub(super) fn show(&self, query: &Query, layout: Layout, style: impl Into<Style>) -> Result<(), Failure> {
+        let document = with_client(self, async |client| fetch(client, self, query).await)?;
+        print(document, layout, style)
+    }
 }
 
 /// Prints `document` with its remarks, and returns its failure if it has one.

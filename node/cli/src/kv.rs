@@ -7,7 +7,9 @@ mod watch;
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::inquire;
-use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::layout::Part::{Line, Table};
+use super::layout::{Column, Layout, Style, left};
+use super::output::{self, Format, KeyFormat, json_bytes};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use collections::{ListedPage, Omitted};
@@ -15,6 +17,7 @@ use flotilla_client::internal::protocol::spans::prefix_end;
 use flotilla_client::{Client, Condition, Error, Found, Swapped};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::counted;
+use flotilla_server::admin::documents::Document;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, Read, stdin};
 
@@ -58,38 +61,11 @@ pub(super) enum KvCommand {
     ///
     /// If --limit cuts the list short, the command reports the next key. Hashes and other collections are listed
     /// only with --keys-only. Without it, the command counts them on standard error, and names the first ones.
-    Scan {
-        #[command(flatten)]
-        span: Span,
-        /// List at most N keys.
-        #[arg(long, default_value_t = 1000, value_name = "N")]
-        limit: usize,
-        /// List all keys, without a limit. Fails if a key holds a collection, unless the values are omitted.
-        #[arg(long, conflicts_with = "limit")]
-        all: bool,
-        /// Omit the values.
-        #[arg(long)]
-        keys_only: bool,
-        #[command(flatten)]
-        shared: Shared,
-    },
+    Scan(ScanArguments),
     /// Write or delete a key only if a condition holds (compare-and-swap).
     ///
     /// Exits with code 4 if the condition does not hold.
-    Cas {
-        /// The key to write or delete.
-        key: String,
-        /// The new value, or `-` to read it from standard input.
-        #[arg(required_unless_present = "delete", conflicts_with = "delete")]
-        value: Option<String>,
-        /// Delete the key instead of writing it.
-        #[arg(long)]
-        delete: bool,
-        #[command(flatten)]
-        expected: CasCondition,
-        #[command(flatten)]
-        shared: Shared,
-    },
+    Cas(CasArguments),
     /// Check, read and write any keys in one transaction.
     ///
     /// The writes are applied only if all conditions hold. The conditions and reads see the keys as they were
@@ -135,9 +111,8 @@ pub(super) struct Shared {
     connection: ConnectArguments,
 }
 
-/// The interval of keys that a scan covers.
 #[derive(Debug, Args)]
-pub(super) struct Span {
+pub(super) struct ScanArguments {
     /// Start at this key, inclusive [default: the first there is].
     start: Option<String>,
     /// Stop before this key [default: to the end].
@@ -145,6 +120,33 @@ pub(super) struct Span {
     /// List only the keys that start with this prefix.
     #[arg(long, conflicts_with_all = ["start", "end"])]
     prefix: Option<String>,
+    /// List at most N keys.
+    #[arg(long, default_value_t = 1000, value_name = "N")]
+    limit: usize,
+    /// List all keys, without a limit. Fails if a key holds a collection, unless the values are omitted.
+    #[arg(long, conflicts_with = "limit")]
+    all: bool,
+    /// Omit the values.
+    #[arg(long)]
+    keys_only: bool,
+    #[command(flatten)]
+    shared: Shared,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CasArguments {
+    /// The key to write or delete.
+    key: String,
+    /// The new value, or `-` to read it from standard input.
+    #[arg(required_unless_present = "delete", conflicts_with = "delete")]
+    value: Option<String>,
+    /// Delete the key instead of writing it.
+    #[arg(long)]
+    delete: bool,
+    #[command(flatten)]
+    expected: CasCondition,
+    #[command(flatten)]
+    shared: Shared,
 }
 
 /// The condition of `kv cas`.
@@ -171,37 +173,9 @@ pub(super) fn run(command: &KvCommand, output: Format) -> Result<(), Failure> {
         KvCommand::Put { key, value, shared } => {
             put(&shared.key(key)?, &shared.value(value)?, shared, output)
         }
-        KvCommand::Del { keys, shared } => {
-            let keys = keys
-                .iter()
-                .map(|key| shared.key(key))
-                .collect::<Result<Vec<_>, _>>()?;
-            del(&keys, shared, output)
-        }
-        KvCommand::Scan {
-            span,
-            limit,
-            all,
-            keys_only,
-            shared,
-        } => {
-            let what = ScanParameters {
-                bounds: span.bounds(shared)?,
-                limit: if *all { usize::MAX } else { *limit },
-                values: !keys_only,
-            };
-            list_keys(&what, *all, shared, output)
-        }
-        KvCommand::Cas {
-            key,
-            value,
-            expected,
-            shared,
-            ..
-        } => {
-            let value = value.as_ref().map(|value| shared.value(value)).transpose()?;
-            cas(&shared.key(key)?, value.as_deref(), expected, shared, output)
-        }
+        KvCommand::Del { keys, shared } => del(keys, shared, output),
+        KvCommand::Scan(arguments) => list_keys(arguments, output),
+        KvCommand::Cas(arguments) => cas(arguments, output),
         KvCommand::Txn { steps, shared } => transact(steps, shared, output),
         KvCommand::Watch(arguments) => watch::run(arguments, output),
     }
@@ -235,8 +209,9 @@ fn read_stdin(mut input: impl Read) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-impl Span {
-    fn bounds(&self, shared: &Shared) -> Result<(Vec<u8>, Option<Vec<u8>>), Failure> {
+impl ScanArguments {
+    fn bounds(&self) -> Result<Bounds, Failure> {
+        let shared = &self.shared;
         if let Some(prefix) = &self.prefix {
             let prefix = shared.key(prefix)?;
             let end = prefix_end(&prefix);
@@ -267,46 +242,39 @@ fn get(key: &[u8], raw: bool, shared: &Shared, output: Format) -> Result<(), Fai
         Format::Json => output::print(&render_found(key, &found)),
         // Encode the value for a terminal, because arbitrary bytes could contain control sequences. Files and
         // pipes get the raw bytes unless hex was requested.
-        Format::Table | Format::Wide if std::io::stdout().is_terminal() => {
+        _ if std::io::stdout().is_terminal() || shared.key_format == KeyFormat::Hex => {
             output::print(&shared.key_format.show(&found.value))
         }
-        Format::Table | Format::Wide if shared.key_format == KeyFormat::Hex => {
-            output::print(&KeyFormat::Hex.show(&found.value))
-        }
-        Format::Table | Format::Wide => output::write(&found.value),
+        _ => output::write(&found.value),
     }
     Ok(())
 }
 
 fn render_found(key: &[u8], found: &Found) -> String {
-    let key = json_bytes(key);
-    let value = json_bytes(&found.value);
-    json_list(
-        "KeyValueList",
-        vec![json!({ "key": key, "value": value, "version": found.version })],
-    )
+    let item = json!({ "key": json_bytes(key), "value": json_bytes(&found.value), "version": found.version });
+    Format::Json.render("KeyValueList", [item], &[])
 }
 
 fn put(key: &[u8], value: &[u8], shared: &Shared, output: Format) -> Result<(), Failure> {
     shared.with_client(async |client| client.put(key, value).await.map_err(failure))?;
-    output::print(&match output {
-        Format::Table | Format::Wide => "written".to_owned(),
-        Format::Json => render_changes("written", &[(key.to_vec(), true)], output),
-    });
+    let item = json!({ "key": json_bytes(key), "written": true });
+    output.print("ChangeList", item, &[Line("written")]);
     Ok(())
 }
 
-fn del(keys: &[Vec<u8>], shared: &Shared, output: Format) -> Result<(), Failure> {
+fn del(texts: &[String], shared: &Shared, output: Format) -> Result<(), Failure> {
+    let keys = texts.iter().map(|text| shared.key(text));
+    let keys = keys.collect::<Result<Vec<_>, _>>()?;
     let deleted = shared.with_client(async |client| {
         let mut deleted = Vec::new();
-        for key in keys {
+        for key in &keys {
             let failed = |error| after_some(failure(error), deleted.len(), keys.len());
             let existed = client.delete(key).await.map_err(failed)?;
             deleted.push((key.clone(), existed));
         }
         Ok(deleted)
     })?;
-    output::print(&render_changes("deleted", &deleted, output));
+    output::print(&render_deleted(&deleted, output));
     Ok(())
 }
 
@@ -321,40 +289,34 @@ fn after_some(failure: Failure, done: usize, keys: usize) -> Failure {
     ))
 }
 
-/// Renders the result of a write: a count in a table, or whether each key was changed in JSON.
-fn render_changes(verb: &str, changes: &[(Vec<u8>, bool)], output: Format) -> String {
-    match output {
-        Format::Table | Format::Wide => {
-            let count = changes.iter().filter(|(_, changed)| *changed).count();
-            format!("{verb} {count} of {}", changes.len())
-        }
-        Format::Json => {
-            let item = |(key, changed): &(Vec<u8>, bool)| json!({ "key": json_bytes(key), verb: changed });
-            json_list("ChangeList", changes.iter().map(item).collect())
-        }
-    }
+/// Renders whether each key was deleted, or in a table only how many were.
+fn render_deleted(changes: &[(Vec<u8>, bool)], output: Format) -> String {
+    let item = |(key, existed): &(Vec<u8>, bool)| json!({ "key": json_bytes(key), "deleted": existed });
+    let count = changes.iter().filter(|(_, existed)| *existed).count();
+    let document = Document::new("ChangeList", changes.iter().map(item)).with(json!({ "deleted": count }));
+    Style::from(output).render(&document.json, &[Line("deleted {deleted} of {items:count}")])
 }
 
-/// The parameters of a scan.
-struct ScanParameters {
-    bounds: (Vec<u8>, Option<Vec<u8>>),
-    limit: usize,
-    values: bool,
-}
+/// The first key of a scan, and the key before which it ends.
+type Bounds = (Vec<u8>, Option<Vec<u8>>);
 
 type Row = (Bytes, Option<Bytes>);
 
-/// Runs `kv scan`. `is_all` says whether the output must be complete.
-fn list_keys(what: &ScanParameters, is_all: bool, shared: &Shared, output: Format) -> Result<(), Failure> {
-    let mut list = List::new(what.values, shared.key_format, output);
+fn list_keys(what: &ScanArguments, output: Format) -> Result<(), Failure> {
+    let shared = &what.shared;
+    let bounds = what.bounds()?;
+    let mut list = List::new(!what.keys_only, shared.key_format, output);
     let scanned = shared.with_client(async |client| {
-        scan(&client, what, |rows| output::write(list.page(rows).as_bytes())).await
+        scan(&client, what, &bounds, |rows| {
+            output::write(list.page(rows).as_bytes())
+        })
+        .await
     });
     output::write(list.flush().as_bytes());
     let (next, omitted) = scanned?;
     match omitted.failure(shared.key_format) {
         // Fail before the end of a JSON document, so that a program does not take it for complete.
-        Some(failure) if is_all => return Err(failure),
+        Some(failure) if what.all => return Err(failure),
         lack => {
             output::write(list.end(next.as_deref()).as_bytes());
             if let Some(lack) = lack {
@@ -362,12 +324,15 @@ fn list_keys(what: &ScanParameters, is_all: bool, shared: &Shared, output: Forma
             }
         }
     }
-    if let Some(next) = next.filter(|_| output != Format::Json) {
+    if let Some(next) = next {
         let mut shown = shared.key_format.show(&next);
         if shared.key_format == KeyFormat::Auto && shown.as_bytes() != next {
             shown += " with --key-format escaped";
         }
-        output::remark(&more(what.limit, &shown));
+        let listed = counted(what.limit, "key");
+        output.remark(&format!(
+            "listed only {listed}; the next key is {shown}. Use --all to list all keys, or raise --limit"
+        ));
     }
     Ok(())
 }
@@ -376,12 +341,12 @@ fn list_keys(what: &ScanParameters, is_all: bool, shared: &Shared, output: Forma
 /// one, and the collections that were omitted.
 async fn scan(
     client: &Client,
-    what: &ScanParameters,
+    what: &ScanArguments,
+    (start, end): &Bounds,
     mut take: impl FnMut(&[Row]),
 ) -> Result<(Option<Bytes>, Omitted), Failure> {
     const PAGE: usize = 1000;
-    let (start, end) = &what.bounds;
-    let mut left = what.limit;
+    let mut left = if what.all { usize::MAX } else { what.limit };
     let mut next = Some(Bytes::copy_from_slice(start));
     let mut omitted = Omitted::default();
     while let Some(from) = next.take()
@@ -390,7 +355,7 @@ async fn scan(
         // Request one extra row to find out whether the limit excludes any keys.
         let limit = left.saturating_add(1).min(PAGE) as u32;
         let page = client
-            .scan_counted(&from, end.as_deref(), limit, what.values)
+            .scan_counted(&from, end.as_deref(), limit, !what.keys_only)
             .await;
         let (page, collections) = page.map_err(failure)?;
         let rows = &page.rows[..left.min(page.rows.len())];
@@ -413,106 +378,74 @@ async fn scan(
     Ok((None, omitted))
 }
 
-/// Returns the note for stderr that says that the limit cut the list short.
-fn more(limit: usize, next: &str) -> String {
-    let listed = counted(limit, "key");
-    format!("listed only {listed}; the next key is {next}. Use --all to list all keys, or raise --limit")
-}
-
-/// The number of rows at which a part of the table is printed. A scan with the default limit has one part.
+/// The number of rows at which a part of the list is printed. A scan with the default limit has one part.
 const TABLE_ROWS: usize = 1000;
-/// The size of the keys and values, in bytes, at which a part of the table is printed.
+/// The size of the keys and values, in bytes, at which a part of the list is printed.
 const TABLE_BYTES: usize = 16 << 20;
+
+const KEYS: Column = left("KEY", "{key:data}");
+const WITH_VALUES: Layout = &[Table("", &[KEYS, left("VALUE", "{value:data}")])];
+const KEYS_ONLY: Layout = &[Table("", &[KEYS])];
 
 /// A renderer for the output of a scan. It works in parts because a cluster's keys may not fit in memory.
 struct List {
-    values: bool,
-    key_format: KeyFormat,
-    output: Format,
-    pages: usize,
-    /// The number of rows that have been rendered as JSON.
-    rows: usize,
-    /// The rows of the table that are not printed yet. A page ends with its range and is often empty, so the
-    /// columns are aligned over several pages.
-    pending: Vec<Row>,
-    has_header: bool,
+    layout: Layout,
+    style: Style,
+    /// The rows that are not printed yet, or `None` before the first page. A page ends with its range and is often
+    /// empty, so the columns are aligned over several pages.
+    pending: Option<Vec<Row>>,
+    /// Whether the header of the table or the start of the JSON document has been printed.
+    has_begun: bool,
 }
 
 impl List {
     fn new(values: bool, key_format: KeyFormat, output: Format) -> List {
         List {
-            values,
-            key_format,
-            output,
-            pages: 0,
-            rows: 0,
-            pending: Vec::new(),
-            has_header: false,
+            layout: if values { WITH_VALUES } else { KEYS_ONLY },
+            style: output.with_keys(key_format),
+            pending: None,
+            has_begun: false,
         }
     }
 
     /// Adds a page, and returns the text that can be printed now.
     fn page(&mut self, rows: &[Row]) -> String {
-        self.pages += 1;
-        if self.output == Format::Json {
-            return self.json(rows);
-        }
-        self.pending.extend_from_slice(rows);
+        let pending = self.pending.get_or_insert_default();
+        pending.extend_from_slice(rows);
         let size = |(key, value): &Row| key.len() + value.as_ref().map_or(0, Bytes::len);
-        if self.pending.len() >= TABLE_ROWS || self.pending.iter().map(size).sum::<usize>() >= TABLE_BYTES {
+        if pending.len() >= TABLE_ROWS || pending.iter().map(size).sum::<usize>() >= TABLE_BYTES {
             self.flush()
         } else {
             String::new()
         }
     }
 
-    /// Returns the rows of the table that are not printed yet.
+    /// Returns the rows that are not printed yet.
     fn flush(&mut self) -> String {
-        if self.output == Format::Json || self.pages == 0 {
+        let Some(rows) = self
+            .pending
+            .take()
+            .filter(|rows| !(rows.is_empty() && self.has_begun))
+        else {
             return String::new();
+        };
+        let text = self
+            .style
+            .render(&rows.iter().map(row_json).collect(), self.layout);
+        let had_begun = std::mem::replace(&mut self.has_begun, true);
+        // A part of the JSON is a list without its brackets, and a later part of the table has no header.
+        match (self.style.format, had_begun) {
+            (Format::Json, false) => format!(r#"{{"apiVersion":"v1","items":[{}"#, &text[1..text.len() - 1]),
+            (Format::Json, true) => format!(",{}", &text[1..text.len() - 1]),
+            (_, false) => text + "\n",
+            (_, true) => text.split_once('\n').unwrap_or_default().1.to_owned() + "\n",
         }
-        let text = self.table(&self.pending) + "\n";
-        self.pending.clear();
-        let had_header = std::mem::replace(&mut self.has_header, true);
-        match text.split_once('\n') {
-            Some((_, without_header)) if had_header => without_header.to_owned(),
-            _ => text,
-        }
-    }
-
-    /// Renders one page as a part of the JSON document.
-    fn json(&mut self, rows: &[Row]) -> String {
-        let head = if self.pages == 1 {
-            r#"{"apiVersion":"v1","items":["#
-        } else {
-            ""
-        };
-        let items: Vec<String> = rows.iter().map(|row| row_json(row).to_string()).collect();
-        let comma = if self.rows > 0 && !items.is_empty() {
-            ","
-        } else {
-            ""
-        };
-        self.rows += rows.len();
-        format!("{head}{comma}{}", items.join(","))
-    }
-
-    /// Renders `rows` as a table. The column widths depend only on those rows.
-    fn table(&self, rows: &[Row]) -> String {
-        let columns = [("KEY", Align::Left), ("VALUE", Align::Left)];
-        let shown = if self.values { 2 } else { 1 };
-        let cells = |(key, value): &Row| {
-            let value = value.as_deref().unwrap_or_default();
-            let cells = [key, value].into_iter().take(shown);
-            cells.map(|bytes| self.key_format.show(bytes)).collect()
-        };
-        table(&columns[..shown], rows.iter().map(cells).collect())
     }
 
     /// Returns the text that follows the last page, which closes the document if the output is JSON.
     fn end(&self, next: Option<&[u8]>) -> String {
         let next = next.map(|key| format!(r#","next":{}"#, json_bytes(key)));
-        match self.output {
+        match self.style.format {
             Format::Json => format!("],\"kind\":\"KeyValueList\"{}}}\n", next.unwrap_or_default()),
             Format::Table | Format::Wide => String::new(),
         }
@@ -526,38 +459,35 @@ fn row_json((key, value): &Row) -> Value {
     }
 }
 
-fn cas(
-    key: &[u8],
-    value: Option<&[u8]>,
-    expected: &CasCondition,
-    shared: &Shared,
-    output: Format,
-) -> Result<(), Failure> {
-    let value_is = expected
-        .value_is
-        .as_ref()
-        .map(|value| shared.key(value))
-        .transpose()?;
+fn cas(arguments: &CasArguments, output: Format) -> Result<(), Failure> {
+    let CasArguments { expected, shared, .. } = arguments;
+    let key = &shared.key(&arguments.key)?;
+    let value = arguments.value.as_ref().map(|value| shared.value(value));
+    let value = value.transpose()?;
+    let value_is = expected.value_is.as_ref().map(|value| shared.key(value));
+    let value_is = value_is.transpose()?;
     let condition = match (expected.version, &value_is) {
         (Some(version), _) => Condition::Version(version),
         (None, Some(value)) => Condition::Value(value),
         (None, None) if expected.absent => Condition::Absent,
         (None, None) => Condition::Present,
     };
-    let swapped =
-        shared.with_client(async |client| client.cas(key, condition, value).await.map_err(failure))?;
-    match swapped {
-        Swapped::Yes(version) => {
-            output::print(&render_swapped(key, version, output));
-            Ok(())
-        }
-        Swapped::No(found) => Err(mismatch(found)),
+    let swap = async |client: Client| {
+        client
+            .cas(key, condition, value.as_deref())
+            .await
+            .map_err(failure)
+    };
+    match shared.with_client(swap)? {
+        Swapped::Yes(version) => output::print(&render_swapped(key, version, output)),
+        Swapped::No(found) => return Err(mismatch(found)),
     }
+    Ok(())
 }
 
 fn render_swapped(key: &[u8], version: u64, output: Format) -> String {
     let item = json!({ "key": json_bytes(key), "written": true, "version": version });
-    output.render(&format!("written, version {version}"), "ChangeList", item)
+    output.render("ChangeList", [item], &[Line("written, version {version}")])
 }
 
 fn mismatch(found: Option<u64>) -> Failure {
@@ -647,7 +577,7 @@ mod tests {
                 None,
             ));
             texts.push(listed(&[&keys], List::new(false, KeyFormat::Hex, output), None));
-            texts.push(render_changes("deleted", &changes, output));
+            texts.push(render_deleted(&changes, output));
             texts.push(render_swapped(b"k", 8, output));
         }
         golden("kv.txt", &texts.join("\n\n"));

@@ -9,6 +9,7 @@
 //! | `{lost?}` | Nothing, but requires a value other than `false`, 0 and an empty text or list. |
 //! | `{state=live?}` | Nothing, but requires this text. |
 //! | `node {leader}\|none` | The first alternative whose requirements hold, and none of whose values is null. |
+//! | `role [{role}\|-]` | A template of its own between the brackets, or nothing if it does not fit. |
 //!
 //! If no alternative fits, a line is left out and a cell is empty. The values are never parsed as templates.
 
@@ -16,6 +17,7 @@ use super::output::{self, Align, Format, KeyFormat, escape_direction_marks};
 use flotilla_placement::words::{counted, size};
 use flotilla_range::time::{age, wall_clock};
 use flotilla_server::admin::backups::interval;
+use flotilla_server::admin::documents::Document;
 use indicatif::HumanBytes;
 use serde_json::Value;
 
@@ -23,7 +25,7 @@ use serde_json::Value;
 pub(crate) type Layout = &'static [Part];
 
 /// A part of a layout. A path selects the elements of a list, or a single value unless that is null. It may end in
-/// a requirement, as in `items where kind=tag`.
+/// a requirement, as in `items where kind=tag`, or in `.*` for the values of a map.
 pub(crate) enum Part {
     /// The line with this template.
     Line(&'static str),
@@ -94,6 +96,16 @@ pub(crate) struct Style {
 }
 
 impl Format {
+    /// Returns the document of `kind` with these `items` as JSON, or else the text of `layout` for each item.
+    pub(crate) fn render(self, kind: &str, items: impl IntoIterator<Item = Value>, layout: Layout) -> String {
+        Style::from(self).render(&Document::new(kind, items).json, &[Part::Each("items", layout)])
+    }
+
+    /// Prints the document of `kind` that has only `item`, as [`Format::render`] returns it.
+    pub(crate) fn print(self, kind: &str, item: Value, layout: Layout) {
+        output::print(&self.render(kind, [item], layout));
+    }
+
     /// Returns the style with this format and the given encoding of keys.
     pub(crate) fn with_keys(self, keys: KeyFormat) -> Style {
         Style {
@@ -112,14 +124,14 @@ impl From<Format> for Style {
 
 impl Style {
     /// Returns `document` as JSON or as the text of `layout`, without a final newline.
-    pub(crate) fn render(self, document: &Value, layout: Layout) -> String {
+    pub(crate) fn render(self, document: &Value, layout: &[Part]) -> String {
         match self.format {
             Format::Json => document.to_string(),
             Format::Table | Format::Wide => self.lines(document, layout).join("\n"),
         }
     }
 
-    fn lines(self, scope: &Value, layout: Layout) -> Vec<String> {
+    fn lines(self, scope: &Value, layout: &[Part]) -> Vec<String> {
         let mut lines = Vec::new();
         for part in layout {
             match *part {
@@ -161,15 +173,23 @@ impl Style {
 
     /// Returns the text of the first alternative of `template` that fits `scope`.
     fn fill(self, scope: &Value, template: &str) -> Option<String> {
-        template.split('|').find_map(|mut rest| {
+        let mut is_in_brackets = false;
+        let mut alternatives = template.split(|c| {
+            is_in_brackets ^= c == '[' || c == ']';
+            c == '|' && !is_in_brackets
+        });
+        alternatives.find_map(|mut rest| {
             let mut text = String::new();
-            while let Some((literal, tail)) = rest.split_once('{') {
-                let (field, tail) = tail.split_once('}').expect("a template closes its braces");
-                text += literal;
-                if let Some(requirement) = field.strip_suffix('?') {
+            while let Some(at) = rest.find(['{', '[']) {
+                let end = if rest[at..].starts_with('[') { ']' } else { '}' };
+                let (inner, tail) = rest[at + 1..].split_once(end).expect("a template is balanced");
+                text += &rest[..at];
+                if end == ']' {
+                    text.extend(self.fill(scope, inner));
+                } else if let Some(requirement) = inner.strip_suffix('?') {
                     holds(scope, requirement).then_some(())?;
                 } else {
-                    let (path, style) = field.split_once(':').unwrap_or((field, ""));
+                    let (path, style) = inner.split_once(':').unwrap_or((inner, ""));
                     text += &escape_direction_marks(&self.format(find(scope, path)?, style));
                 }
                 rest = tail;
@@ -188,14 +208,13 @@ impl Style {
         match style.split_once(' ').unwrap_or((style, "")) {
             ("", _) => plain(value, ","),
             ("list", _) => plain(value, ", "),
+            ("clauses", _) => plain(value, "; "),
             ("count", "") => whole.to_string(),
             ("count", noun) => counted(whole as usize, noun),
             ("fixed", digits) => format!("{real:.*}", digits.parse().unwrap_or(0)),
             ("percent", digits) => format!("{:.*}%", digits.parse().unwrap_or(0), real * 100.0),
-            ("access", _) if *value == true => {
-                "strict: certificates that no user names are denied".to_owned()
-            }
-            ("access", _) => "open: certificates that no user names are admins".to_owned(),
+            ("access", _) if *value == true => "strict: certificates that no user names are denied".into(),
+            ("access", _) => "open: certificates that no user names are admins".into(),
             ("bytes", _) => HumanBytes(whole).to_string(),
             ("size", _) => size(whole),
             ("mebibytes", _) if whole >> 30 >= 10 => format!("{}GiB", whole >> 30),
@@ -251,15 +270,13 @@ fn find<'a>(scope: &'a Value, path: &str) -> Option<&'a Value> {
 
 fn select<'a>(scope: &'a Value, path: &'a str) -> impl Iterator<Item = &'a Value> {
     let (path, requirement) = path.split_once(" where ").unwrap_or((path, ""));
-    let elements = find(scope, path).map(|value| {
-        value
-            .as_array()
-            .map_or(std::slice::from_ref(value), Vec::as_slice)
-    });
-    elements
-        .into_iter()
-        .flatten()
-        .filter(move |it| requirement.is_empty() || holds(it, requirement))
+    let elements = match find(scope, path.trim_end_matches(".*")) {
+        Some(Value::Array(list)) => list.iter().collect(),
+        Some(Value::Object(map)) if path.ends_with(".*") => map.values().collect(),
+        single => Vec::from_iter(single),
+    };
+    let elements = elements.into_iter();
+    elements.filter(move |it| requirement.is_empty() || holds(it, requirement))
 }
 
 fn holds(scope: &Value, requirement: &str) -> bool {
@@ -293,6 +310,19 @@ mod tests {
             { "state": "down", "lost": false, "id": 4, "leader": null },
         ] });
         assert_eq!(text(LAYOUT, &items), "up\nlost 2\nnode 3");
+    }
+
+    #[test]
+    fn brackets_limit_the_alternatives_and_requirements_inside_them() {
+        const LAYOUT: Layout = &[Each(
+            "all.*",
+            &[Line("[{dry?}would add|added] {n}[, without {old}]|nothing")],
+        )];
+        let document = json!({ "all": { "a": { "dry": true, "n": 1 }, "b": { "n": 2, "old": 3 }, "c": {} } });
+        assert_eq!(
+            text(LAYOUT, &document),
+            "would add 1\nadded 2, without 3\nnothing"
+        );
     }
 
     #[test]

@@ -38,7 +38,6 @@ mod ops;
 mod output;
 mod profile;
 mod range;
-mod range_table;
 mod repair_clock;
 mod restore;
 mod revoke;

@@ -10,7 +10,7 @@ use flotilla_config::exit::Failure;
 use flotilla_server::admin::documents::Query;
 
 const STATUS: Layout = &[
-    Line("{leader?}leader    node {leader} in term {term}|leader    not reported yet"),
+    Line("leader    [node {leader} in term {term}|not reported yet]"),
     Line("nodes     {joined} of {nodes:count} joined"),
     Line("ranges    {ranges}"),
     Line("ops       {operations} running"),
@@ -24,7 +24,7 @@ const DECISIONS: &[Column] = &[
     left("ABOUT", "{about}"),
     right("TIMES", "{times}"),
     left("GIVEN", "{summary.given}"),
-    left("DECISION", "{granted?}{summary.reason}|refused: {summary.reason}"),
+    left("DECISION", "[{granted=no?}refused: ]{summary.reason}"),
 ];
 
 const MEMBERS: &[Column] = &[

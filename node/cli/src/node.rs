@@ -116,11 +116,7 @@ pub(super) fn run(command: &NodeAdminCommand, output: Format) -> Result<(), Fail
         NodeAdminCommand::Label { arguments, labels } => {
             let request = AdminRequest::Label {
                 node: arguments.id()?,
-                labels: labels
-                    .iter()
-                    .flatten()
-                    .map(|(name, value)| (name.clone(), value.clone()))
-                    .collect(),
+                labels: labels.iter().flat_map(Labels::clone).collect(),
             };
             return admin_request::run(&request, &arguments.request, output);
         }
@@ -246,22 +242,18 @@ fn unfinished_hint(node: u64, action: NodeAction) -> String {
 /// Describes the leaderships and replicas that the node must still give up for `action`. Returns `None` if
 /// the action is complete, and an error if the node is no longer in the state that the action set.
 fn left(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<Option<String>, Failure> {
-    let ranges = cluster_state.ranges.iter();
     // Count leadership transfers to the node that are in flight, because the current leader may not know
     // about the drain yet.
     let is_coming = |range: u64| {
         let mut planned = cluster_state.running.iter().map(|operation| &operation.planned);
         planned.any(|it| (it.kind, it.group.0, it.node.0) == (OperationKind::TransferLeader, range, id))
     };
-    let led: Vec<u64> = ranges
-        .clone()
-        .filter(|(number, range)| range.leader == Some(id) || is_coming(**number))
-        .map(|(range, _)| *range)
-        .collect();
-    let held: Vec<u64> = ranges
-        .filter(|(_, range)| range.homes.contains(&id))
-        .map(|(range, _)| *range)
-        .collect();
+    let mut led = Vec::new();
+    let mut held = Vec::new();
+    for (&number, range) in &cluster_state.ranges {
+        led.extend((range.leader == Some(id) || is_coming(number)).then_some(number));
+        held.extend(range.homes.contains(&id).then_some(number));
+    }
     match (action, cluster_state.nodes.get(&id).map(|node| node.state)) {
         (NodeAction::Drain, Some(NodeState::Draining)) if led.is_empty() => Ok(None),
         (NodeAction::Drain, Some(NodeState::Draining)) => {

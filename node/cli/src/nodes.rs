@@ -7,8 +7,8 @@ use super::node::{self, NodeAdminCommand};
 use super::node_name::NodeName;
 use super::output::Format;
 use super::range::RANGES;
+use super::safe_to_stop;
 use super::watch::{ListArguments, WatchArguments};
-use super::{inquire, safe_to_stop};
 use clap::Subcommand;
 use flotilla_config::exit::Failure;
 use flotilla_server::admin::documents::Query;
@@ -76,23 +76,20 @@ pub(super) fn run(command: NodeCommand, output: Format) -> Result<(), Failure> {
         NodeCommand::Explain { node, connection } => {
             let id = node.resolve(&connection)?;
             let query = Query::NodeExplanation { id };
-            inquire::show(&connection, &query, &[Each("items", EXPLANATION)], output)
+            connection.show(&query, &[Each("items", EXPLANATION)], output)
         }
         NodeCommand::SafeToStop(arguments) => safe_to_stop::run(&arguments, output),
         NodeCommand::Stats(watch) => watch.show(&Query::NodeStats, &[Table("items", STATS)], output),
-        NodeCommand::Options { all, connection } => inquire::show(
-            &connection,
-            &Query::Options { all },
-            &[Table("items", OPTIONS)],
-            output,
-        ),
+        NodeCommand::Options { all, connection } => {
+            connection.show(&Query::Options { all }, &[Table("items", OPTIONS)], output)
+        }
         NodeCommand::LogLevel {
             filter,
             node,
             connection,
         } => {
             let node = node.map(|node| node.resolve(&connection)).transpose()?;
-            inquire::show(&connection, &Query::LogLevel { filter, node }, LEVELS, output)
+            connection.show(&Query::LogLevel { filter, node }, LEVELS, output)
         }
         NodeCommand::Admin(command) => node::run(&command, output),
     }
@@ -114,10 +111,7 @@ const NODE: Layout = &[
     Line("node      {id}"),
     Line("address   {address}"),
     Line("state     {state}"),
-    Line(
-        "{ready?}process   version {version}, up {uptimeSeconds} s, ready|\
-         process   version {version}, up {uptimeSeconds} s, not ready",
-    ),
+    Line("process   version {version}, up {uptimeSeconds} s, [{ready?}ready|not ready]"),
     Line("replicas  {ranges:count}, {leads} as leader"),
     Line(""),
     Table("ranges", RANGES),
@@ -138,10 +132,7 @@ const STATS: &[Column] = &[
     right("WRITE", "{writeP99Seconds:latency}|-"),
     right("FSYNC", "{logWriteP99Seconds:latency}|-"),
     right("CPU", "{cpuCores:fixed 2}|-"),
-    right(
-        "MEMORY",
-        "{memoryBytes:mebibytes} {memoryShare:percent}|{memoryBytes:mebibytes} -|-",
-    ),
+    right("MEMORY", "{memoryBytes:mebibytes} [{memoryShare:percent}|-]|-"),
     right("DISK", "{diskShare:percent}|-"),
     right("ROOM", "{roomBytes:mebibytes}|-"),
     right("LOG", "{logShare:percent}|-"),

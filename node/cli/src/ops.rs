@@ -36,10 +36,7 @@ const DETAILS: Layout = &[Each("items", OPERATION)];
 
 const OPERATION: Layout = &[
     Line("operation  {id}"),
-    Line(
-        "what       {kind} of range {range} from node {from} to node {node}|\
-         what       {kind} of range {range} on node {node}",
-    ),
+    Line("what       {kind} of range {range} [from node {from} to|on] node {node}"),
     Line("state      {state}: {step}"),
     Line("since      started {begun:ago} ago, last changed {changed:ago} ago"),
     Line("given      generation {generation}, {given}"),
@@ -86,7 +83,7 @@ pub(super) fn run(command: &OpsCommand, output: Format) -> Result<(), Failure> {
     match command {
         OpsCommand::Ls(watch) => watch.show(&Query::Operations, &[Table("items", COLUMNS)], output),
         OpsCommand::Show(ShowArguments { id, connection }) => {
-            inquire::show(connection, &Query::Operation { id: *id }, DETAILS, output)
+            connection.show(&Query::Operation { id: *id }, DETAILS, output)
         }
         OpsCommand::Wait(arguments) => {
             let operation = with_client(&arguments.connection, async |client| {

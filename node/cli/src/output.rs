@@ -6,10 +6,9 @@ use clap::ValueEnum;
 use comfy_table::{CellAlignment, Table, presets};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_router::slow::{escape, escape_key};
-use flotilla_server::admin::documents::Document;
 pub(crate) use flotilla_server::admin::documents::json_bytes;
 use flotilla_server::admin::key_text::{stored_key, unescape};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 
@@ -26,14 +25,6 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Returns `text`, or for JSON the document of `kind` that has only `item`.
-    pub(crate) fn render(self, text: &str, kind: &str, item: Value) -> String {
-        match self {
-            Format::Table | Format::Wide => text.to_owned(),
-            Format::Json => json_list(kind, vec![item]),
-        }
-    }
-
     /// Prints a note on stderr unless the format is JSON, with which programs expect only an error document there.
     pub(crate) fn remark(self, text: &str) {
         if self != Format::Json {
@@ -130,11 +121,6 @@ pub(crate) fn escape_direction_marks(text: &str) -> String {
     escaped
 }
 
-/// Returns the JSON document for a result, which is a list of `items` of the given `kind`.
-pub(crate) fn json_list(kind: &str, items: Vec<Value>) -> String {
-    Document::new(kind, items).json.to_string()
-}
-
 /// The header and the alignment of a table column.
 pub(crate) type Column = (&'static str, Align);
 
@@ -198,12 +184,7 @@ pub(crate) fn ended() -> Option<Result<(), Failure>> {
 
 /// Prints `text` and a newline on stdout. Use [`ended`] to find out whether the write failed.
 pub(crate) fn print(text: &str) {
-    print_bytes(text.as_bytes());
-}
-
-/// Prints `bytes` unchanged on stdout, followed by a newline.
-pub(crate) fn print_bytes(bytes: &[u8]) {
-    write(&[bytes, b"\n"].concat());
+    write(format!("{text}\n").as_bytes());
 }
 
 /// Writes exactly `bytes` to stdout, and flushes it.
@@ -231,6 +212,7 @@ pub(crate) fn remark(text: &str) {
 mod tests {
     use super::*;
     use flotilla_kv::database;
+    use serde_json::Value;
 
     #[test]
     fn escapes_survive_a_round_trip() {

@@ -6,7 +6,7 @@ use super::layout::{Column, Layout, left, right};
 use super::moves::{self, MoveCommand};
 use super::output::{Format, KeyFormat};
 use super::watch::ListArguments;
-use super::{inquire, repair_clock, split};
+use super::{repair_clock, split};
 use clap::{Subcommand, ValueEnum};
 use flotilla_config::exit::Failure;
 use flotilla_config::options::values;
@@ -105,7 +105,7 @@ pub(super) fn run(command: RangeCommand, output: Format) -> Result<(), Failure> 
                 keys: key_format.stored_arguments(&keys)?,
             };
             let style = output.with_keys(key_format);
-            inquire::show(&connection, &query, &[Table("items", LOCATIONS)], style)
+            connection.show(&query, &[Table("items", LOCATIONS)], style)
         }
         RangeCommand::Split(arguments) => split::run(&arguments, output),
         RangeCommand::Hot { limit, by, list } => {
@@ -120,15 +120,10 @@ pub(super) fn run(command: RangeCommand, output: Format) -> Result<(), Failure> 
         RangeCommand::Check {
             key_format,
             connection,
-        } => inquire::show(
-            &connection,
-            &Query::RangeCheck,
-            CHECK,
-            output.with_keys(key_format),
-        ),
+        } => connection.show(&Query::RangeCheck, CHECK, output.with_keys(key_format)),
         RangeCommand::Explain { id, connection } => {
             let query = Query::RangeExplanation { id };
-            inquire::show(&connection, &query, &[Each("items", EXPLANATION)], output)
+            connection.show(&query, &[Each("items", EXPLANATION)], output)
         }
         RangeCommand::RepairClock(arguments) => repair_clock::run(&arguments, output),
         RangeCommand::Move(command) => moves::run(&command, output),
@@ -151,17 +146,12 @@ pub(super) const RANGES: &[Column] = &[
 const RANGE: Layout = &[
     Line("range       {id}"),
     Line("start       {start:bound}"),
-    Line("end         {end:bound}|end         -"),
+    Line("end         [{end:bound}|-]"),
     Line("generation  {generation}"),
+    Line("leader      [node {leader}|none][{leader?}, last contact with a quorum {quorumSilentMs} ms ago]"),
     Line(
-        "leader      node {leader}, last contact with a quorum {quorumSilentMs} ms ago|\
-         leader      node {leader}|\
-         leader      none",
-    ),
-    Line(
-        "{audit.verdict=same?}audit       {audit.atMs:ago} ago: a majority of the replicas has the same state|\
-         audit       {audit.atMs:ago} ago: the replicas differ, and no majority has the same state|\
-         audit       none since the nodes started",
+        "audit       {audit.atMs:ago} ago: [{audit.verdict=same?}a majority of the replicas has the same state|\
+         the replicas differ, and no majority has the same state]|audit       none since the nodes started",
     ),
     Line(
         "frozen      for a merge into range {frozen.into}, which began {frozen.sinceMs:ago} ago; the range \
@@ -225,16 +215,13 @@ const FINDINGS: &[Column] = &[
     left("GRADE", "{grade}"),
     right("NODE", "{node}|-"),
     right("RANGE", "{range}|-"),
-    left(
-        "WHAT",
-        "{fault} from {from:key} to {to:key}|{fault} from {from:key} to the end|{what}",
-    ),
+    left("WHAT", "{fault} from {from:key} to [{to:key}|the end]|{what}"),
 ];
 
 const NO_FINDINGS: &str = "checked {checkedRanges:count range} on {checkedNodes:count node}: every key is covered once, and the nodes agree";
 
 const EXPLANATION: Layout = &[
-    Line("range     {range}, led by node {leader}|range     {range}, led by no node"),
+    Line("range     {range}, led by [node {leader}|no node]"),
     Line("replicas  {live} of {wanted} available"),
     Line("next      {next.state}: {next.why}"),
     Line(""),

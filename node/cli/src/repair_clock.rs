@@ -3,6 +3,7 @@
 
 use super::connect::{ConnectArguments, failure, no_such, with_client};
 use super::inquire;
+use super::inquire::source;
 use super::layout::Part::{Line, TableOr};
 use super::layout::{Column, Layout, left, right};
 use super::output::Format;
@@ -107,7 +108,10 @@ async fn survey(client: &Client, id: Option<u64>, repair: Vec<u64>) -> Result<Su
     }
     let mut clocks = BTreeMap::new();
     let mut obstacles = Vec::new();
-    for (node, answer) in inquire::through::<RangeClocks>(client, &Question::RangeClocks { repair }).await? {
+    for (node, answer) in source(client)
+        .inquire::<RangeClocks>(&Question::RangeClocks { repair })
+        .await?
+    {
         match answer {
             Ok(Ok(led)) => clocks.extend(led.into_iter().map(|clock| (clock.range, clock))),
             Ok(Err(why)) => obstacles.push(format!("node {node}: {why}")),

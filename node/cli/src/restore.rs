@@ -7,7 +7,9 @@ use super::bulk::{
     split_bytes,
 };
 use super::connect::ConnectArguments;
-use super::output::{self, Format, KeyFormat, json_list};
+use super::layout::Layout;
+use super::layout::Part::{Each, Line};
+use super::output::{self, Format, KeyFormat};
 use super::user::UserImport;
 use crate::backup::backup_failure;
 use flotilla_config::exit::{Code, Failure};
@@ -19,11 +21,28 @@ use flotilla_backup::merge::{Choice, Mapping, Selection};
 use flotilla_backup::restore::{Abort, AbortEffect, Outcome, Restore, Settings};
 use flotilla_backup::share::Share;
 use flotilla_backup::{Progress, RateLimit};
-use flotilla_placement::words::{counted, size};
 use serde_json::json;
 
 const RESUME_OR_ABORT: &str =
     "the keys may still be fenced: repeat the command to resume, or add --abort to it";
+
+const RESTORED: Layout = &[
+    Line(
+        "{replaced?}[{dryRun?}would delete|deleted] all keys that the target had in the restored part of the key space",
+    ),
+    Line(
+        "[{dryRun?}would load|loaded] {keys:count key} ({bytes:size})\
+         [{expired?}, without {expired:count expired key} (see --shift-deadlines)]",
+    ),
+    Each("users", UserImport::LAYOUT),
+    Line(
+        "{dryRun?}would restore the state of {time}: {fence}|{complete?}restored the state of {time}|\
+         this share is done; the restore is complete when all other shares are",
+    ),
+];
+
+const ABORTED: &str = "{dryRun?}would abort the restore of {fence}, and [{emptied?}delete all keys of its target|keep the old keys]|\
+    aborted the restore of {fence}; [{emptied?}its target is now empty|the old keys are unchanged]";
 
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
@@ -148,13 +167,21 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
         Ok(())
     };
     let outcome = verify_and_load(&restore, import_users, arguments.dry_run).await?;
-    Ok(render(
-        &restore,
-        outcome,
-        users.as_ref(),
-        arguments.dry_run,
-        format,
-    ))
+    let item = json!({
+        "backup": restore.backup(),
+        "time": format_time(restore.backup().time_ms()),
+        "fence": restore.name(),
+        "keys": outcome.tally.keys,
+        "bytes": outcome.tally.bytes,
+        "expired": outcome.tally.expired,
+        "replaced": restore.deletes_keys(),
+        "resumed": restore.is_resumed(),
+        "users": users.map(|users| users.json(arguments.dry_run)),
+        "warnings": restore.warnings(),
+        "complete": outcome.is_complete,
+        "dryRun": arguments.dry_run,
+    });
+    Ok(format.render("Restore", [item], RESTORED))
 }
 
 /// Prints the restore's name and its warnings, so that the user sees them before the confirmation.
@@ -194,58 +221,6 @@ async fn verify_and_load(
     interruptible("the restore", RESUME_OR_ABORT, load).await
 }
 
-fn render(
-    restore: &Restore,
-    outcome: Outcome,
-    users: Option<&UserImport>,
-    is_dry: bool,
-    format: Format,
-) -> String {
-    let tally = outcome.tally;
-    let time = format_time(restore.backup().time_ms());
-    if format == Format::Json {
-        let item = json!({
-            "backup": restore.backup(),
-            "time": time,
-            "fence": restore.name(),
-            "keys": tally.keys,
-            "bytes": tally.bytes,
-            "expired": tally.expired,
-            "replaced": restore.deletes_keys(),
-            "resumed": restore.is_resumed(),
-            "users": users.map(|users| users.json(is_dry)),
-            "warnings": restore.warnings(),
-            "complete": outcome.is_complete,
-            "dryRun": is_dry,
-        });
-        return json_list("Restore", vec![item]);
-    }
-    let verb = if is_dry { "would load" } else { "loaded" };
-    let mut lines = vec![format!(
-        "{verb} {} ({})",
-        counted(tally.keys as usize, "key"),
-        size(tally.bytes)
-    )];
-    if tally.expired > 0 {
-        let expired = counted(tally.expired as usize, "expired key");
-        lines[0] += &format!(", without {expired} (see --shift-deadlines)");
-    }
-    if restore.deletes_keys() {
-        let verb = if is_dry { "would delete" } else { "deleted" };
-        let line = format!("{verb} all keys that the target had in the restored part of the key space");
-        lines.insert(0, line);
-    }
-    lines.extend(users.map(|users| users.text(is_dry)));
-    lines.push(if is_dry {
-        format!("would restore the state of {time}: {}", restore.name())
-    } else if outcome.is_complete {
-        format!("restored the state of {time}")
-    } else {
-        "this share is done; the restore is complete when all other shares are".to_owned()
-    });
-    lines.join("\n")
-}
-
 async fn abort(arguments: &RestoreArguments, mapping: Mapping, format: Format) -> Result<String, Failure> {
     // A backup of one prefix narrows the target. Without the repository, the arguments must name that prefix.
     let narrowed = async {
@@ -282,14 +257,8 @@ fn render_abort(abort: &Abort, is_dry: bool, format: Format) -> Result<String, F
         }));
     }
     let deletes = abort.effect() != AbortEffect::KeepsOldKeys;
-    let text = match (is_dry, deletes) {
-        (true, true) => format!("would abort the restore of {name}, and delete all keys of its target"),
-        (true, false) => format!("would abort the restore of {name}, and keep the old keys"),
-        (false, true) => format!("aborted the restore of {name}; its target is now empty"),
-        (false, false) => format!("aborted the restore of {name}; the old keys are unchanged"),
-    };
     let item = json!({ "fence": name, "emptied": deletes, "dryRun": is_dry });
-    Ok(format.render(&text, "RestoreAbort", item))
+    Ok(format.render("RestoreAbort", [item], &[Line(ABORTED)]))
 }
 
 /// Asks the user to type the prefix whose keys are about to be deleted. Fails if there is no terminal.

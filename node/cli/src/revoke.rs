@@ -2,8 +2,10 @@
 
 use super::access_client::{edit, report};
 use super::connect::{ConnectArguments, with_client};
+use super::inquire::source;
+use super::layout::Part::Line;
 use super::output::{self, Format};
-use super::{inquire, small_file};
+use super::small_file;
 use clap::Args;
 use flotilla_access::{Edit, Fingerprint};
 use flotilla_client::Client;
@@ -22,6 +24,9 @@ const REPLACE_THE_CA: &str =
     "nothing was changed; if its key was stolen, replace the CA as docs/operating/certificates.md describes";
 const RENEW_FIRST: &str = "nothing was changed; first give each such node a new certificate, as \
      docs/operating/certificates.md describes";
+
+const RESULT: &str = "[{revoked?}{changed?}revoked ]the key {fingerprint}[{name?} of {name}]\
+    [{revoked=no?} is no longer revoked|{changed=no?} is already revoked: nothing was changed]";
 
 /// A key that is to be revoked or accepted again.
 struct Subject {
@@ -68,21 +73,8 @@ pub(super) fn run(arguments: &RevokeArguments, format: Format) -> Result<(), Fai
         let cut_off = check_nodes(client, &subject).await?;
         Ok((edit(client, Edit::Revoke(key, note.clone())).await?, cut_off))
     })?;
-    let subject = match note.as_str() {
-        "" => format!("the key {key}"),
-        name => format!("the key {key} of {name}"),
-    };
-    let text = match (arguments.undo, applied.count) {
-        (true, _) => format!("{subject} is no longer revoked"),
-        (false, 0) => format!("{subject} is already revoked: nothing was changed"),
-        (false, _) => format!("revoked {subject}"),
-    };
-    report(
-        &applied,
-        &text,
-        json!({ "fingerprint": key, "revoked": !arguments.undo }),
-        format,
-    );
+    let details = json!({ "fingerprint": key, "name": note, "revoked": !arguments.undo });
+    report(&applied, details, &[Line(RESULT)], format);
     if let Some(node) = cut_off {
         format.warn(&format!(
             "node {node} uses this key, so it is cut off until it gets a new certificate"
@@ -97,14 +89,14 @@ async fn check_nodes(client: &Client, subject: &Subject) -> Result<Option<u64>, 
     if matches!(subject.name, Some(CertifiedName::Client(_))) {
         return Ok(None);
     }
-    let keys = inquire::through(client, &Question::NodeKeys).await?;
+    let keys = source(client).inquire(&Question::NodeKeys).await?;
     // A bare fingerprint is usually a client's, so a node that is starting does not delay its revocation.
     if subject.name.is_some() {
         check_versions(&keys)?;
     }
     let message = match holders(&keys, subject.key)[..] {
         [] => return Ok(None),
-        [node] if inquire::source(client).verdict(true).await?.may_stop(node) => return Ok(Some(node)),
+        [node] if source(client).verdict(true).await?.may_stop(node) => return Ok(Some(node)),
         [node] => format!("node {node} uses this key, and the cluster cannot do without that node"),
         ref nodes => format!("{} use this key, and would be cut off", named("node", nodes)),
     };

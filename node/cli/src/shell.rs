@@ -2,7 +2,7 @@
 //! declarations that parse the command line.
 
 use super::Arguments;
-use super::output::{self, Format, json_list};
+use super::output::{self, Format};
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use flotilla_config::exit::{Code, Failure};
@@ -32,7 +32,7 @@ pub(super) fn completions(arguments: &CompletionArguments) {
         "flotilla",
         &mut script,
     );
-    output::print_bytes(script.trim_ascii_end());
+    output::print(String::from_utf8_lossy(&script).trim_end());
 }
 
 pub(super) fn man(arguments: &ManArguments, output: Format) -> Result<(), Failure> {
@@ -43,7 +43,7 @@ pub(super) fn man(arguments: &ManArguments, output: Format) -> Result<(), Failur
     std::fs::create_dir_all(directory).map_err(|error| unwritten(&shown, &error))?;
     clap_mangen::generate_to(Arguments::command(), directory).map_err(|error| unwritten(&shown, &error))?;
     if output == Format::Json {
-        output::print(&json_list("ManualList", vec![json!({ "directory": shown })]));
+        output.print("ManualList", json!({ "directory": shown }), &[]);
     }
     Ok(())
 }

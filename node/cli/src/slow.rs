@@ -18,10 +18,7 @@ const COLUMNS: &[Column] = &[
     right("RANGE", "{range}"),
     right("NODE", "{node}"),
     right("LEADER", "{leader}|none"),
-    left(
-        "CLIENT",
-        "{client} {clientName}|{client}|(forwarded) {clientName}|(forwarded)",
-    ),
+    left("CLIENT", "[{client}|(forwarded)][ {clientName}]"),
     left("STAGES", "{summary}"),
 ];
 

@@ -13,18 +13,10 @@ const STATUS: Layout = &[
     Each("healthProblems", &[Line("problem   {}")]),
     Each("warnings", &[Line("warning   {}")]),
     Line("cluster   {clusterId}"),
-    Line("health    NOT HEALTHY: {healthProblems.0}|health    healthy"),
+    Line("health    [NOT HEALTHY: {healthProblems.0}|healthy]"),
     Line("nodes     {nodes.live} of {nodes.total} live"),
-    Each(
-        "ranges",
-        &[Line(
-            "{withLeader=1?}ranges    1 of {total} has a leader|ranges    {withLeader} of {total} have a leader",
-        )],
-    ),
-    Each(
-        "summary",
-        &[Line("replicas  {replicas}; {outlook}|replicas  {replicas}")],
-    ),
+    Line("ranges    {ranges.withLeader} of {ranges.total} [{ranges.withLeader=1?}has|have] a leader"),
+    Line("replicas  {summary.replicas}[; {summary.outlook}]"),
     Line("zones     {summary.zones}"),
     Each("summary.backups", &[Line("backup    {}")]),
     Each("restores", &[Line("restore   unfinished: {}")]),

@@ -2,8 +2,10 @@
 //! The server side is in `cluster/levels.rs`.
 
 use super::connect::{ConnectArguments, with_client};
-use super::inquire;
-use super::output::{self, Format};
+use super::inquire::source;
+use super::layout::Layout;
+use super::layout::Part::Line;
+use super::output::Format;
 use clap::Subcommand;
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
@@ -19,6 +21,11 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The least time for which the command waits. The level rises in two rounds of heartbeats, which are a second apart.
 const WAIT_MIN: Duration = Duration::from_secs(15);
+
+const LAYOUT: Layout = &[Line(
+    "{changed?}the upgrade is final, and the cluster uses feature level {featureLevel}|\
+     the cluster already uses feature level {featureLevel}: nothing was changed",
+)];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UpgradeCommand {
@@ -44,7 +51,8 @@ pub(super) fn run(command: &UpgradeCommand, output: Format) -> Result<(), Failur
         }
         loop {
             if let Some(level) = final_level(&states) {
-                output::print(&render(level, was_final, output));
+                let item = json!({ "featureLevel": level, "changed": !was_final });
+                output.print("UpgradeList", item, LAYOUT);
                 return Ok(());
             }
             if Instant::now() >= deadline {
@@ -63,7 +71,7 @@ pub(super) fn run(command: &UpgradeCommand, output: Format) -> Result<(), Failur
 }
 
 async fn ask(client: &Client, finalize: bool) -> Result<Responses<UpgradeState>, Failure> {
-    inquire::through(client, &Question::Upgrade { finalize }).await
+    source(client).inquire(&Question::Upgrade { finalize }).await
 }
 
 /// Returns a feature level that all nodes can apply. A node uses a level only once all have reported it, so the highest
@@ -103,16 +111,6 @@ fn check_releases(states: &Responses<UpgradeState>) -> Result<(), Failure> {
     );
     let hint = "upgrade and start every node, or replace those that are lost, and run the command again";
     Err(Failure::new(Code::Conflict, message).hint(hint))
-}
-
-fn render(level: u16, was_final: bool, output: Format) -> String {
-    let text = if was_final {
-        format!("the cluster already uses feature level {level}: nothing was changed")
-    } else {
-        format!("the upgrade is final, and the cluster uses feature level {level}")
-    };
-    let item = json!({ "featureLevel": level, "changed": !was_final });
-    output.render(&text, "UpgradeList", item)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! `flotilla version`: prints the version and the commit of this binary, as `--version` does.
 
-use super::output::{self, Format};
+use super::layout::Part::Line;
+use super::output::Format;
 use flotilla_config::build::commit;
 use serde_json::json;
 
@@ -13,5 +14,9 @@ pub(super) fn text() -> String {
 
 pub(super) fn print(output: Format) {
     let item = json!({ "version": VERSION, "commit": commit() });
-    output::print(&output.render(&format!("flotilla {}", text()), "VersionList", item));
+    output.print(
+        "VersionList",
+        item,
+        &[Line("flotilla {version} (commit {commit})")],
+    );
 }

@@ -1,7 +1,6 @@
 //! The `--watch` flag, which repeats a command until it is interrupted or its stdout is closed.
 
 use super::connect::ConnectArguments;
-use super::inquire;
 use super::layout::{Layout, Style};
 use super::output::{self, Format, KeyFormat};
 use clap::Args;
@@ -55,7 +54,7 @@ impl WatchArguments {
     /// and the loop continues, because the failure may be transient. Only a denial ends the loop.
     pub(super) fn show(&self, query: &Query, layout: Layout, style: impl Into<Style>) -> Result<(), Failure> {
         let style = style.into();
-        let once = || inquire::show(&self.connection, query, layout, style);
+        let once = || self.connection.show(query, layout, style);
         let Some(pause) = self.watch else {
             return once();
         };

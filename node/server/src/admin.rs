@@ -42,17 +42,17 @@ use crate::ranges::split_journal::Reason;
 use crate::scheduler::gather::Gatherer;
 use bytes::Bytes;
 use documents::DocumentRequest;
-use flotilla_access::{Actor, EventKind, Guard, KeyNames, Right};
+use flotilla_access::{EventKind, Guard, KeyNames, Right};
 use flotilla_client::internal::protocol::spans::SpanRequest;
 use flotilla_client::internal::protocol::{
-    AuditRow, AuditVerdict, ClockRow, LoadRow, NodeRow, RangeRow, Reason as Refusal, Rejection, Response,
+    AuditRow, AuditVerdict, LoadRow, NodeRow, RangeRow, Reason as Refusal, Rejection, Request, Response,
     RouteRow, Routes, SplitBy, SplitOrder, Status, UNSUPPORTED,
 };
 use flotilla_config::options::NodeOptions;
 use flotilla_gateway::native::{Admin, Principal, ResponseCallback};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{BackupState, Member, NodeList, NodeState, Placement};
-use flotilla_range::apply::{Audits, Load, Loads};
+use flotilla_range::apply::{Audits, Loads};
 use flotilla_range::audit::Verdict;
 use flotilla_range::view::View;
 use flotilla_range::workers::transfers::TransferBoard;
@@ -61,6 +61,7 @@ use flotilla_router::requests::Requests;
 use flotilla_router::slow::SlowLog;
 use flotilla_telemetry::checks::{Health, Kind};
 use flotilla_telemetry::metrics::Metrics;
+use futures_util::future::BoxFuture;
 use history::History;
 use inquiry::Question;
 use multiraft::internal::Rafts;
@@ -73,6 +74,9 @@ use store_redb::internal::Store;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use transport_quic::internal::{LinkState, Transport};
+
+/// The response to an admin request, or the reason why it was rejected.
+type Served = Result<Response<'static>, Rejection>;
 
 /// The handles to all parts of this node that administration needs. Implements `Admin` for the native
 /// gateway.
@@ -186,33 +190,21 @@ impl Overview {
     }
 
     /// Answers a client's `request`, which is the JSON of a `DocumentRequest` or of a `Question`.
-    async fn serve_inquiry(
-        self: Arc<Self>,
-        principal: &Principal,
-        request: &[u8],
-    ) -> Result<Vec<u8>, Rejection> {
+    async fn serve_inquiry(self: Arc<Self>, principal: Arc<Principal>, request: Vec<u8>) -> Served {
         let names = principal.key_names();
-        if let Ok(request) = serde_json::from_slice::<DocumentRequest>(request) {
-            self.admit(principal, request.document.need())?;
+        if let Ok(request) = serde_json::from_slice::<DocumentRequest>(&request) {
+            self.admit(&principal, request.document.need(&names))?;
             let document = self.document(request, names).await;
-            return Ok(serde_json::to_vec(&document).expect("plain data always has a JSON form"));
+            let json = serde_json::to_vec(&document).expect("plain data always has a JSON form");
+            return Ok(Response::Inquired(json));
         }
-        let mut question: Question =
-            serde_json::from_slice(request).map_err(|_| Rejection::BadRequest(UNSUPPORTED.to_owned()))?;
-        self.admit(principal, question.need())?;
-        if let Question::Space { query } = &mut question
-            && !names.shows_all()
-        {
-            query.with_keys = false;
-            // The size of a prefix would reveal whether its keys exist.
-            if !query.within.is_empty() {
-                principal.require(Right::Snapshot, "measure a prefix")?;
-            }
-        }
-        Ok(match question {
-            Question::Access { request } => self.serve_access(principal, request).await.encode(),
+        let question: Question =
+            serde_json::from_slice(&request).map_err(|_| Rejection::BadRequest(UNSUPPORTED.to_owned()))?;
+        self.admit(&principal, question.need(&names))?;
+        Ok(Response::Inquired(match question {
+            Question::Access { request } => self.serve_access(&principal, request).await.encode(),
             question => self.inquiry_json(&question, &names).await,
-        })
+        }))
     }
 
     /// Returns `job` with a key instead of the criterion of load. The key comes from the range's leader, because only
@@ -256,10 +248,58 @@ impl Overview {
 }
 
 impl Admin for Overview {
-    fn clock(&self) -> u64 {
-        self.clocks.time()
+    fn serve(
+        self: Arc<Self>,
+        principal: Arc<Principal>,
+        caller: Option<NodeId>,
+        request: Request<'_>,
+        timeout: Duration,
+        done: ResponseCallback,
+    ) {
+        let runtime = self.runtime.clone();
+        let response: BoxFuture<'static, Served> = match request {
+            Request::Clock => return done(Response::Clock(self.clocks.time())),
+            Request::Clocks => return done(Response::Clocks(self.clocks.rows())),
+            Request::Status => return done(Response::Status(self.status())),
+            Request::NodeLs => return done(Response::Nodes(self.nodes())),
+            Request::RangeLoads => return done(Response::Loads(self.loads())),
+            Request::Audits => return done(Response::Audits(self.audits())),
+            Request::Routes { with_ranges } => return done(Response::Routes(self.routes(with_ranges))),
+            Request::RangeLs => Box::pin(async move { Ok(Response::Ranges(self.range_rows().await)) }),
+            Request::ReplicaShow { range } => {
+                Box::pin(async move { Ok(Response::Replica(self.replica_row(GroupId(range)).await)) })
+            }
+            Request::Picture => Box::pin(self.encoded_state()),
+            Request::RangeSplit(order) => Box::pin(self.split(principal, order, timeout)),
+            Request::Join { newcomer } => Box::pin(self.receive(caller, newcomer.0.to_vec())),
+            Request::Inquire { question } => Box::pin(self.serve_inquiry(principal, question.0.to_vec())),
+            _ => return done(Response::Rejected(Rejection::BadRequest(UNSUPPORTED.to_owned()))),
+        };
+        runtime.spawn(async move { done(response.await.unwrap_or_else(Response::Rejected)) });
     }
 
+    fn span(
+        self: Arc<Self>,
+        principal: &Principal,
+        request: SpanRequest,
+        timeout: Duration,
+        done: Box<dyn FnOnce(Bytes) + Send>,
+    ) {
+        // A client without a role may ask only for spans whose keys it can read, and its placeholders must not be
+        // translated into other spans.
+        let names = if principal.has(Right::Inspect) {
+            principal.key_names()
+        } else {
+            KeyNames::All
+        };
+        self.runtime
+            .clone()
+            .spawn(async move { done(self.serve_span(request, &names, timeout).await) });
+    }
+}
+
+impl Overview {
+    /// Returns a summary of the cluster as this node sees it.
     fn status(&self) -> Status {
         let nodes = self.members();
         let routes = self.view.routes();
@@ -282,16 +322,6 @@ impl Admin for Overview {
         }
     }
 
-    fn ranges(self: Arc<Self>, done: ResponseCallback) {
-        let runtime = self.runtime.clone();
-        runtime.spawn(async move { done(Response::Ranges(self.range_rows().await)) });
-    }
-
-    fn replica(self: Arc<Self>, range: GroupId, done: ResponseCallback) {
-        let runtime = self.runtime.clone();
-        runtime.spawn(async move { done(Response::Replica(self.replica_row(range).await)) });
-    }
-
     /// Returns the routes without querying any worker, because every pooled client requests them once a
     /// second.
     fn routes(&self, with_ranges: bool) -> Routes {
@@ -310,110 +340,81 @@ impl Admin for Overview {
         }
     }
 
-    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: ResponseCallback) {
-        let meta = self.meta.clone();
-        let origin = self.origin;
-        let transport = self.transport.clone();
-        let node = self.node;
-        let cluster_file = self.cluster_file.clone();
-        self.runtime.spawn(async move {
-            let reception = join::receive(&meta, &cluster_file, (node, origin), caller, &newcomer).await;
-            if let (Reception::Welcome(welcome), Some(transport)) = (&reception, transport.upgrade()) {
-                // Add the joining node to the transport at once. The other nodes learn of it from the meta
-                // group.
-                let newcomer = welcome.nodes.iter().find(|node| Some(node.member.node) == caller);
-                newcomer.into_iter().for_each(|node| {
-                    transport.set_peer(node.member.node, node.member.addresses.quic.clone())
-                });
-            }
-            done(Response::Received(reception.encode().to_vec()));
-        });
+    /// Handles a node's request to join the cluster. `caller` is the node ID in the sender's certificate.
+    async fn receive(self: Arc<Self>, caller: Option<NodeId>, newcomer: Vec<u8>) -> Served {
+        let own = (self.node, self.origin);
+        let reception = join::receive(&self.meta, &self.cluster_file, own, caller, &newcomer).await;
+        // Add the joining node to the transport at once. The other nodes learn of it from the meta group.
+        if let (Reception::Welcome(welcome), Some(transport)) = (&reception, self.transport.upgrade())
+            && let Some(node) = welcome.nodes.iter().find(|node| Some(node.member.node) == caller)
+        {
+            transport.set_peer(node.member.node, node.member.addresses.quic.clone());
+        }
+        Ok(Response::Received(reception.encode().to_vec()))
     }
 
+    /// Returns the load of each range that this node leads.
     fn loads(&self) -> Vec<LoadRow> {
         let rates = self.loads.rates();
+        let row = |group: GroupId| {
+            let load = rates.get(&group).copied().unwrap_or_default();
+            LoadRow {
+                range: group.0,
+                reads: load.reads.round() as u64,
+                writes: load.writes.round() as u64,
+                written: load.written.round() as u64,
+                bytes: load.bytes,
+                unsplit: self.auto_split.obstacle(group),
+            }
+        };
         let led = self.view.led_here().into_iter();
-        let led = led.filter(|group| *group != GroupId::META);
-        let row = |group: GroupId| LoadRow {
-            unsplit: self.auto_split.obstacle(group),
-            ..load_row(group, rates.get(&group).copied().unwrap_or_default())
-        };
-        led.map(row).collect()
+        led.filter(|group| *group != GroupId::META).map(row).collect()
     }
 
-    fn clocks(&self) -> Vec<ClockRow> {
-        self.clocks.rows()
+    /// Returns the cluster state on which the placement of replicas and leaders is based.
+    async fn encoded_state(self: Arc<Self>) -> Served {
+        match self.gatherer.cluster_state().await {
+            Ok(state) => Ok(Response::Picture(state.encode())),
+            Err(why) => Err(Rejection::BadRequest(why.to_string())),
+        }
     }
 
-    fn cluster_state(&self, done: ResponseCallback) {
-        let gatherer = self.gatherer.clone();
-        self.runtime.spawn(async move {
-            done(match gatherer.cluster_state().await {
-                Ok(cluster_state) => Response::Picture(cluster_state.encode()),
-                Err(why) => Response::Rejected(Rejection::BadRequest(why.to_string())),
-            });
-        });
-    }
-
-    fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: ResponseCallback) {
-        self.runtime.clone().spawn(async move {
-            let response = self.serve_inquiry(&principal, &question).await;
-            done(response.map_or_else(Response::Rejected, Response::Inquired));
-        });
-    }
-
-    fn span(
-        self: Arc<Self>,
-        principal: &Principal,
-        request: SpanRequest,
-        timeout: Duration,
-        done: Box<dyn FnOnce(Bytes) + Send>,
-    ) {
-        // A client without a role may ask only for spans whose keys it can read, and its placeholders must not be
-        // translated into other spans.
-        let names = if principal.has(Right::Inspect) {
-            principal.key_names()
-        } else {
-            KeyNames::All
-        };
-        self.runtime
-            .clone()
-            .spawn(async move { done(self.serve_span(request, &names, timeout).await) });
-    }
-
+    /// Returns the result of the latest audit of each range on this node. A quarantine outlasts later audits.
     fn audits(&self) -> Vec<AuditRow> {
-        let barred = self.audits.barred();
-        let ended = self.audits.ended().into_iter();
-        let ended = ended.filter(|(group, _)| !barred.contains_key(group));
-        let ended = ended.map(|(group, audited)| {
+        let mut latest = BTreeMap::new();
+        for (group, audited) in self.audits.ended() {
             let verdict = match audited.verdict {
                 Verdict::Same => AuditVerdict::Same,
                 Verdict::Differs { .. } => AuditVerdict::Barred,
                 Verdict::Unclear => AuditVerdict::Unclear,
             };
-            audit_row(group, audited.at, verdict)
-        });
-        let barred = barred
-            .iter()
-            .map(|(group, barred)| audit_row(*group, barred.at, AuditVerdict::Barred));
-        let mut rows: Vec<AuditRow> = ended.chain(barred).collect();
-        rows.sort_by_key(|row| row.range);
-        rows
+            latest.insert(group.0, (audited.at, verdict));
+        }
+        for (group, barred) in self.audits.barred() {
+            latest.insert(group.0, (barred.at, AuditVerdict::Barred));
+        }
+        let row = |(range, (at, verdict))| AuditRow { range, at, verdict };
+        latest.into_iter().map(row).collect()
     }
 
-    fn split(self: Arc<Self>, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback) {
-        let job = split_job(order, &actor.user, self.auto_split.part_bytes(), timeout);
-        self.runtime.clone().spawn(async move {
-            let report = async {
-                self.auto_split
-                    .splitter
-                    .run(self.with_split_key(job?).await?)
-                    .await
-            };
-            done(report.await.map_or_else(Response::Rejected, Response::Split));
-        });
+    /// Splits ranges as `order` specifies, and returns the report within `timeout`.
+    async fn split(
+        self: Arc<Self>,
+        principal: Arc<Principal>,
+        order: SplitOrder,
+        timeout: Duration,
+    ) -> Served {
+        let job = split_job(
+            order,
+            &principal.actor.user,
+            self.auto_split.part_bytes(),
+            timeout,
+        )?;
+        let job = self.with_split_key(job).await?;
+        self.auto_split.splitter.run(job).await.map(Response::Split)
     }
 
+    /// Returns all nodes, sorted by ID.
     fn nodes(&self) -> Vec<NodeRow> {
         let mut replicas = BTreeMap::new();
         let mut leads = BTreeMap::new();
@@ -488,23 +489,4 @@ fn split_job(
         until: Instant::now() + timeout,
         reason: Reason::by_hand(inputs, user),
     })
-}
-
-fn audit_row(group: GroupId, at: u64, verdict: AuditVerdict) -> AuditRow {
-    AuditRow {
-        range: group.0,
-        at,
-        verdict,
-    }
-}
-
-fn load_row(group: GroupId, load: Load) -> LoadRow {
-    LoadRow {
-        range: group.0,
-        reads: load.reads.round() as u64,
-        writes: load.writes.round() as u64,
-        written: load.written.round() as u64,
-        bytes: load.bytes,
-        unsplit: String::new(),
-    }
 }

@@ -176,7 +176,9 @@ fn use_http(node: &Node, texts: &mut Texts) -> Vec<String> {
         "/ui/connection.json",
         "/ui/timeline.json",
         "/ui/ranges.json",
-        "/ui/requests.json",
+        "/ui/commands.json",
+        "/ui/slow.json",
+        "/ui/top.json",
     ];
     let requests = failures
         .into_iter()

@@ -5,7 +5,8 @@ use super::{RepositoryArguments, ls, show_progress};
 use crate::backup::backup_failure;
 use crate::bulk::{self, KeyArguments, block_on, connect_cluster, interruption};
 use crate::connect::ConnectArguments;
-use crate::output::{self, Format, json_list};
+use crate::layout::Part::Line;
+use crate::output::{self, Format};
 use crate::user;
 use clap::Args;
 use flotilla_backup::create::create;
@@ -15,8 +16,10 @@ use flotilla_backup::{Encryption, Error, ErrorKind, Job, Progress, RateLimit, St
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
-use flotilla_placement::words::{counted, size};
 use std::time::Duration;
+
+const CREATED: &str = "created backup {id}: [{kind=full?}{records:count key}|{records:count changed key}], \
+    {bytes:size}, stored as {stored_bytes:size}[; warning: it leaves out the keys that are being loaded ({leftOut:clauses})]";
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArguments {
@@ -123,7 +126,7 @@ pub(super) fn run(arguments: &CreateArguments, format: Format) -> Result<(), Fai
         let work = show_progress("copying", &job.progress, work);
         let outcome = stopping_on_signal(&job.stop, work).await;
         if let Ok(manifest) = &outcome {
-            output::print(&render(manifest, format));
+            print_backup(manifest, format);
         }
         if share.is_first() {
             reporter
@@ -134,37 +137,13 @@ pub(super) fn run(arguments: &CreateArguments, format: Format) -> Result<(), Fai
     })
 }
 
-/// Describes a complete backup in one line.
-pub(super) fn render(manifest: &Manifest, format: Format) -> String {
-    let mut fences: Vec<&str> = manifest
-        .contents
-        .left_out
-        .iter()
-        .map(|part| &part.fence[..])
-        .collect();
+/// Prints the description of a complete backup in one line.
+pub(super) fn print_backup(manifest: &Manifest, format: Format) {
+    let mut item = ls::item(&(manifest.id.clone(), Ok(manifest.clone())));
+    let mut fences = Vec::from_iter(manifest.contents.left_out.iter().map(|part| &part.fence[..]));
     fences.dedup();
-    if format == Format::Json {
-        let mut item = ls::item(&(manifest.id.clone(), Ok(manifest.clone())));
-        if !fences.is_empty() {
-            item["leftOut"] = fences.into();
-        }
-        return json_list("Backup", vec![item]);
+    if !fences.is_empty() {
+        item["leftOut"] = fences.into();
     }
-    let id = &manifest.id;
-    let counts = manifest.contents.counts;
-    let keys = counted(
-        counts.records as usize,
-        if id.is_full() { "key" } else { "changed key" },
-    );
-    let bytes = size(counts.bytes);
-    let stored = size(manifest.contents.stored_bytes());
-    let created = format!("created backup {id}: {keys}, {bytes}, stored as {stored}");
-    if fences.is_empty() {
-        created
-    } else {
-        format!(
-            "{created}; warning: it leaves out the keys that are being loaded ({})",
-            fences.join("; ")
-        )
-    }
+    format.print("Backup", item, &[Line(CREATED)]);
 }

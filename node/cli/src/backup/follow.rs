@@ -1,6 +1,6 @@
 //! `flotilla backup follow`, which adds an incremental backup at each interval until it is stopped.
 
-use super::create::{JobArguments, render, stopping_on_signal};
+use super::create::{JobArguments, print_backup, stopping_on_signal};
 use super::report::absolute_location;
 use crate::backup::backup_failure;
 use crate::bulk::block_on;
@@ -107,7 +107,7 @@ async fn print(
             FollowEvent::StartingChain(why) | FollowEvent::ChainBroken(why) => {
                 output::remark(&format!("starting a new chain with a full backup: {why}"))
             }
-            FollowEvent::Completed(manifest) => output::print(&render(&manifest, format)),
+            FollowEvent::Completed(manifest) => print_backup(&manifest, format),
             FollowEvent::Failed(error) => output::print_failure(
                 &backup_failure(error.context("a backup has failed and will be retried")),
                 format,

@@ -3,12 +3,16 @@
 use crate::backup_note;
 use crate::connect::{ConnectArguments, with_client};
 use crate::inquire::source;
-use crate::output::{self, Format};
+use crate::layout::Part::Line;
+use crate::output::Format;
 use clap::Args;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_meta::BackupState;
 use serde_json::json;
 use std::path::Path;
+
+const FORGOTTEN: &str =
+    "the cluster no longer tracks backups to {repository}; the stored backups are unchanged";
 
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArguments {
@@ -25,10 +29,8 @@ pub(super) fn run(arguments: &ForgetArguments, format: Format) -> Result<(), Fai
         backup_note::forget(client, &state).await?;
         Ok(state.last.repository)
     })?;
-    let text =
-        format!("the cluster no longer tracks backups to {repository}; the stored backups are unchanged");
     let item = json!({ "repository": repository });
-    output::print(&format.render(&text, "ForgottenRepositoryList", item));
+    format.print("ForgottenRepositoryList", item, &[Line(FORGOTTEN)]);
     Ok(())
 }
 

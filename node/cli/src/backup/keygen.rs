@@ -1,7 +1,8 @@
 //! `flotilla backup keygen`, which creates the key for encrypted backups.
 
 use super::backup_failure;
-use crate::output::{self, Format};
+use crate::layout::Part::Line;
+use crate::output::Format;
 use clap::Args;
 use flotilla_config::exit::Failure;
 use serde_json::json;
@@ -16,6 +17,7 @@ pub(crate) struct KeygenArguments {
 
 pub(super) fn run(arguments: &KeygenArguments, format: Format) -> Result<(), Failure> {
     let recipient = flotilla_backup::generate_key(&arguments.file).map_err(backup_failure)?;
-    output::print(&format.render(&recipient, "BackupKeyList", json!({ "recipient": recipient })));
+    let item = json!({ "recipient": recipient });
+    format.print("BackupKeyList", item, &[Line("{recipient}")]);
     Ok(())
 }

@@ -31,8 +31,7 @@ const LAYOUT: Layout = &[
         COLUMNS,
         &[Line("nothing to delete; backups kept: {kept}")],
     ),
-    Line("{items.0.deleted?}deleted {stored_bytes:bytes}; backups kept: {kept}"),
-    Line("{items.0.deleted=no?}would delete {stored_bytes:bytes}; backups kept: {kept}"),
+    Line("{items?}[{items.0.deleted?}deleted|would delete] {stored_bytes:bytes}; backups kept: {kept}"),
 ];
 
 const COLUMNS: &[Column] = &[
@@ -182,28 +181,21 @@ fn short_retention(keep: Duration, backups: &str) -> String {
     format!("--keep is only {seconds} s (`m` means minutes, not months), so this deletes {backups}")
 }
 
-/// Returns the name, the kind and the size of everything that `plan` deletes.
-fn entries(plan: &Plan) -> Vec<(String, &'static str, u64)> {
-    let backups = plan
-        .backups
-        .iter()
-        .map(|folder| (folder.id.to_string(), super::kind(&folder.id), folder.bytes()));
-    let leftovers = plan
-        .leftovers
-        .iter()
-        .map(|folder| (folder.id.to_string(), "incomplete", folder.bytes()));
-    let temporary = plan
-        .temporary
-        .iter()
-        .map(|object| (object.path.clone(), "temporary", object.bytes));
-    let mut entries: Vec<_> = backups.chain(leftovers).chain(temporary).collect();
-    entries.sort();
-    entries
-}
-
+/// Returns the document that lists everything that `plan` deletes.
 fn document(plan: &Plan, is_dry_run: bool) -> Document {
+    let mut entries = Vec::new();
+    for folder in &plan.backups {
+        entries.push((folder.id.to_string(), super::kind(&folder.id), folder.bytes()));
+    }
+    for folder in &plan.leftovers {
+        entries.push((folder.id.to_string(), "incomplete", folder.bytes()));
+    }
+    for object in &plan.temporary {
+        entries.push((object.path.clone(), "temporary", object.bytes));
+    }
+    entries.sort();
     let item = |(name, kind, bytes)| json!({ "name": name, "kind": kind, "stored_bytes": bytes, "deleted": !is_dry_run });
-    Document::new("PrunedBackup", entries(plan).into_iter().map(item))
+    Document::new("PrunedBackup", entries.into_iter().map(item))
         .with(json!({ "stored_bytes": plan.bytes(), "kept": plan.kept }))
 }
 

@@ -5,14 +5,27 @@ use super::report::{Observations, warn_of_future};
 use super::{IdentityArguments, RepositoryArguments, with_progress};
 use crate::backup::backup_failure;
 use crate::connect::{ConnectArguments, runtime};
-use crate::output::{self, Format, json_list};
+use crate::inquire;
+use crate::layout::Layout;
+use crate::layout::Part::{Each, Line};
+use crate::output::Format;
 use clap::Args;
 use flotilla_backup::format::BackupId;
 use flotilla_backup::verify::{Verdict, Verification, verify};
 use flotilla_backup::{Progress, Repository};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_meta::BackupFault::{Damaged, Unverified};
-use serde_json::{Value, json};
+use flotilla_server::admin::documents::Document;
+use serde_json::json;
+
+const LAYOUT: Layout = &[
+    Each("items", &[Each("faults", &[Line("{}")])]),
+    Line("sound backups: {sound} of {items:count}"),
+    Line(
+        "{only_hashed?}encrypted backups of which only the hashes were checked: {only_hashed} (pass --identity to \
+         decode them)|records decoded: {records_decoded}",
+    ),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArguments {
@@ -32,7 +45,7 @@ pub(super) fn run(arguments: &VerifyArguments, format: Format) -> Result<(), Fai
     runtime()?.block_on(async {
         let outcome = check(arguments, &repository).await;
         if let Ok(verification) = &outcome {
-            print(verification, format);
+            inquire::print(document(verification), LAYOUT, format)?;
             if format != Format::Json {
                 warn_of_future(&repository).await;
             }
@@ -77,46 +90,23 @@ fn observations(outcome: &Result<Verification, Failure>, is_whole: bool) -> Obse
     seen
 }
 
-fn print(verification: &Verification, format: Format) {
-    output::print(&match format {
-        Format::Json => {
-            let items = verification
-                .verdicts
-                .iter()
-                .map(|verdict| item(verdict, verification));
-            json_list("BackupVerdict", items.collect())
-        }
-        Format::Table | Format::Wide => report(verification),
-    });
-}
-
-fn item(verdict: &Verdict, verification: &Verification) -> Value {
-    json!({
-        "id": verdict.id,
-        "sound": verdict.is_sound(),
-        "newest_sound": verification.newest_sound.as_ref() == Some(&verdict.id),
-        "faults": verdict.faults.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "faulty_ancestor": verdict.faulty_ancestor,
-        "records_decoded": verdict.records,
-    })
-}
-
-/// Returns one line for each fault, followed by the totals.
-fn report(verification: &Verification) -> String {
-    let verdicts = &verification.verdicts;
-    let mut lines: Vec<String> = verdicts
-        .iter()
-        .flat_map(|verdict| &verdict.faults)
-        .map(ToString::to_string)
-        .collect();
-    let sound: Vec<&Verdict> = verdicts.iter().filter(|verdict| verdict.is_sound()).collect();
-    let records: u64 = sound.iter().filter_map(|verdict| verdict.records).sum();
-    lines.push(format!("sound backups: {} of {}", sound.len(), verdicts.len()));
-    lines.push(match sound.iter().filter(|verdict| verdict.records.is_none()).count() {
-        0 => format!("records decoded: {records}"),
-        count => format!("encrypted backups of which only the hashes were checked: {count} (pass --identity to decode them)"),
-    });
-    lines.join("\n")
+fn document(verification: &Verification) -> Document {
+    let item = |verdict: &Verdict| {
+        json!({
+            "id": verdict.id,
+            "sound": verdict.is_sound(),
+            "newest_sound": verification.newest_sound.as_ref() == Some(&verdict.id),
+            "faults": verdict.faults.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "faulty_ancestor": verdict.faulty_ancestor,
+            "records_decoded": verdict.records,
+        })
+    };
+    let sound = || verification.verdicts.iter().filter(|verdict| verdict.is_sound());
+    Document::new("BackupVerdict", verification.verdicts.iter().map(item)).with(json!({
+        "sound": sound().count(),
+        "only_hashed": sound().filter(|verdict| verdict.records.is_none()).count(),
+        "records_decoded": sound().filter_map(|verdict| verdict.records).sum::<u64>(),
+    }))
 }
 
 /// Returns the failure for the first fault. Damage takes precedence over a newer format.

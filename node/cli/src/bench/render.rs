@@ -1,27 +1,50 @@
 //! Formats the results of the benchmark as text or JSON.
 
-use crate::output::{Align, Format, table};
-use flotilla_bench::distribution::Distribution;
+use crate::layout::Part::{Each, Line, Table};
+use crate::layout::{Column, Layout, left, right};
+use crate::output::Format;
 use flotilla_bench::operation::Operation;
-use flotilla_bench::plan::Api;
 use flotilla_bench::report::{Latencies, LoadReport, Report, Second};
-use flotilla_placement::words::{counted, size};
 use serde_json::{Value, json};
 
-pub(super) fn load(load: &LoadReport, format: Format) -> String {
-    format.render(&load_text(load), "BenchLoadList", load_json(load))
-}
+const LOAD: Layout = &[Line(
+    "loaded {keys:count key} ({dataBytes:size}) in {seconds:fixed 2} s: {keysPerSecond:fixed} keys/s, \
+     {bytesPerSecond:size}/s; retried writes {retries}",
+)];
 
-fn load_text(load: &LoadReport) -> String {
-    format!(
-        "loaded {} ({}) in {:.2} s: {:.0} keys/s, {}/s; retried writes {}",
-        counted(load.keys as usize, "key"),
-        size(load.bytes),
-        load.seconds(),
-        load.per_second(),
-        size((load.bytes as f64 / load.seconds()) as u64),
-        load.retries
-    )
+const RESULT: Layout = &[
+    Each("load", LOAD),
+    Line(
+        "[workload {workload} ({mix}, {distribution})|{distribution=uniform?}{mix}|{mix} ({distribution})] over {api}, \
+         {clients:count client} on {connections:count connection}, [open loop at {rate}/s|closed loop], \
+         {keys:count key}, values of {valueBytes:count byte}",
+    ),
+    Line(
+        "{workload?}data: {dataBytes:size} under the prefix \"{prefix}\", including {insertedKeys} inserted keys",
+    ),
+    Line("{operations} operations in {seconds:fixed 2} s: {operationsPerSecond:fixed} ops/s"),
+    Table("latencyMicros.*", LATENCIES),
+    Line("scans read {scannedKeys} records, {keysPerScan:fixed 1} per scan"),
+    Line(
+        "errors: refused {errors.refused}, unknown {errors.unknown}, timed out {errors.timedOut}, failed {errors.failed}; \
+         [{workload?}missing records|gets of absent keys] {misses}; due but unsent {unsent}",
+    ),
+    Line("first error: {firstError}"),
+    Line("cpu of this process: {cpuSeconds:fixed 2} s, {cpuMicrosPerOperation:fixed 2} us per operation"),
+];
+
+const LATENCIES: &[Column] = &[
+    left("us", "{operation}"),
+    right("count", "{count}"),
+    right("p50", "{p50}"),
+    right("p90", "{p90}"),
+    right("p99", "{p99}"),
+    right("p99.9", "{p999}"),
+    right("max", "{max}"),
+];
+
+pub(super) fn load(load: &LoadReport, format: Format) -> String {
+    format.render("BenchLoadList", [load_json(load)], LOAD)
 }
 
 fn load_json(load: &LoadReport) -> Value {
@@ -32,106 +55,20 @@ fn load_json(load: &LoadReport) -> Value {
         "dataBytes": load.bytes,
         "seconds": rounded(load.seconds()),
         "keysPerSecond": rounded(load.per_second()),
+        "bytesPerSecond": (load.bytes as f64 / load.seconds()) as u64,
         "retries": load.retries,
-        "latencyMicros": latencies_json(&load.timeline.latencies),
+        "latencyMicros": latencies_json("put", &load.timeline.latencies),
         "eachSecond": load.timeline.seconds.iter().map(second).collect::<Vec<_>>(),
     })
 }
 
 pub(super) fn report(report: &Report, format: Format) -> String {
-    format.render(&text(report), "BenchResultList", json(report))
-}
-
-/// Returns the lines that describe the load and the data.
-fn heading(report: &Report) -> Vec<String> {
-    let plan = &report.plan;
-    let distribution = report.plan.distribution.name();
-    let operations = match (plan.workload, plan.distribution) {
-        (Some(workload), _) => format!("workload {} ({}, {distribution})", workload.name(), plan.mix),
-        (None, Distribution::Uniform) => plan.mix.to_string(),
-        (None, _) => format!("{} ({distribution})", plan.mix),
-    };
-    let mut lines = Vec::from_iter(report.load.as_ref().map(load_text));
-    lines.push(format!(
-        "{operations} over {}, {} on {}, {}, {}, values of {}",
-        api(plan.api),
-        counted(plan.clients, "client"),
-        counted(report.connections, "connection"),
-        plan.rate
-            .map_or("closed loop".to_string(), |rate| format!("open loop at {rate}/s")),
-        counted(plan.keys as usize, "key"),
-        counted(plan.value_size, "byte"),
-    ));
-    if plan.workload.is_some() {
-        let bytes = size(report.data_bytes());
-        let prefix = &plan.prefix;
-        let inserted = report.inserted;
-        lines.push(format!(
-            "data: {bytes} under the prefix {prefix:?}, including {inserted} inserted keys"
-        ));
-    }
-    lines
-}
-
-fn text(report: &Report) -> String {
-    let recorder = &report.recorder;
-    let mut lines = heading(report);
-    let seconds = report.measured.as_secs_f64();
-    let answered = report.answered();
-    let per_second = report.per_second();
-    lines.push(format!(
-        "{answered} operations in {seconds:.2} s: {per_second:.0} ops/s"
-    ));
-    lines.push(latency_table(report));
-    if let Some(scans) = recorder.latencies.get(&Operation::Scan) {
-        let records = recorder.scanned;
-        let each = recorder.scanned as f64 / scans.0.len() as f64;
-        lines.push(format!("scans read {records} records, {each:.1} per scan"));
-    }
-    let misses = report
-        .plan
-        .workload
-        .map_or("gets of absent keys", |_| "missing records");
-    lines.push(format!(
-        "errors: refused {}, unknown {}, timed out {}, failed {}; {misses} {}; due but unsent {}",
-        recorder.refused,
-        recorder.unknown,
-        recorder.timed_out,
-        recorder.failed,
-        recorder.misses,
-        report.unsent
-    ));
-    if let Some(first) = &report.first_error {
-        lines.push(format!("first error: {first}"));
-    }
-    let cpu = report.cpu.as_secs_f64();
-    let each = report.cpu_micros_per_operation();
-    lines.push(format!(
-        "cpu of this process: {cpu:.2} s, {each:.2} us per operation"
-    ));
-    lines.join("\n")
-}
-
-fn latency_table(report: &Report) -> String {
-    let names = ["us", "count", "p50", "p90", "p99", "p99.9", "max"];
-    let columns = names.map(|name| (name, if name == "us" { Align::Left } else { Align::Right }));
-    let cells = |(name, latencies): (&str, &Latencies)| {
-        let numbers = [latencies.0.len()].into_iter().chain(latencies.quantiles());
-        [name.to_string()]
-            .into_iter()
-            .chain(numbers.map(|number| number.to_string()))
-            .collect()
-    };
-    table(&columns, report.rows().map(cells).collect())
-}
-
-fn json(report: &Report) -> Value {
     let plan = &report.plan;
     let recorder = &report.recorder;
-    let latency =
-        |(name, latencies): (&'static str, &Latencies)| (name.to_string(), latencies_json(latencies));
-    json!({
-        "api": api(plan.api),
+    let latency = |(name, latencies): (&str, &Latencies)| (name.to_string(), latencies_json(name, latencies));
+    let scans = recorder.latencies.get(&Operation::Scan);
+    let item = json!({
+        "api": format!("{:?}", plan.api).to_lowercase(),
         "workload": plan.workload.map(|workload| workload.name()),
         "mix": plan.mix.to_string(),
         "distribution": plan.distribution.name(),
@@ -144,6 +81,7 @@ fn json(report: &Report) -> Value {
         "dataBytes": report.data_bytes(),
         "insertedKeys": report.inserted,
         "scannedKeys": recorder.scanned,
+        "keysPerScan": scans.map(|scans| rounded(recorder.scanned as f64 / scans.0.len() as f64)),
         "load": report.load.as_ref().map(load_json),
         "seconds": rounded(report.measured.as_secs_f64()),
         "operations": report.answered(),
@@ -160,26 +98,20 @@ fn json(report: &Report) -> Value {
         "unsent": report.unsent,
         "cpuSeconds": rounded(report.cpu.as_secs_f64()),
         "cpuMicrosPerOperation": rounded(report.cpu_micros_per_operation()),
-    })
+    });
+    format.render("BenchResultList", [item], RESULT)
 }
 
-fn latencies_json(latencies: &Latencies) -> Value {
+fn latencies_json(operation: &str, latencies: &Latencies) -> Value {
     let [p50, p90, p99, p999, max] = latencies.quantiles();
     let count = latencies.0.len();
     let mean = rounded(latencies.0.mean());
-    json!({ "count": count, "mean": mean, "p50": p50, "p90": p90, "p99": p99, "p999": p999, "max": max })
+    json!({ "operation": operation, "count": count, "mean": mean, "p50": p50, "p90": p90, "p99": p99, "p999": p999, "max": max })
 }
 
 /// Rounds `number` to three decimal places, because further digits are noise.
 fn rounded(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
-}
-
-fn api(api: Api) -> &'static str {
-    match api {
-        Api::Native => "native",
-        Api::Resp => "resp",
-    }
 }
 
 #[cfg(test)]

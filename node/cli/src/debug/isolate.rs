@@ -7,13 +7,18 @@
 //! an option, so that no later start can omit it.
 
 use super::LogDirectory;
-use crate::output::{self, Format, json_list};
+use crate::inquire;
+use crate::layout::Part::Line;
+use crate::output::Format;
 use clap::Args;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values::members;
 use flotilla_recovery::store::{open, open_cluster_file};
+use flotilla_server::admin::documents::Document;
 use serde_json::json;
 use std::path::PathBuf;
+
+const ISOLATED: &str = "This copy of node {node} will connect only to {addresses}.";
 
 #[derive(Debug, Args)]
 pub(crate) struct IsolateArguments {
@@ -51,14 +56,9 @@ pub(super) fn run(arguments: &IsolateArguments, format: Format) -> Result<(), Fa
         return Err(Failure::new(Code::Conflict, message).hint("give the copies other hosts or ports"));
     }
     notes.isolate(&copies)?;
-    output::print(&match format {
-        Format::Json => {
-            let items = copies
-                .iter()
-                .map(|(id, address)| json!({"node": id.0, "address": address}));
-            json_list("IsolatedNodes", items.collect())
-        }
-        _ => format!("This copy of node {} will connect only to {nodes}.", node.0),
-    });
-    Ok(())
+    let items = copies
+        .iter()
+        .map(|(id, address)| json!({"node": id.0, "address": address}));
+    let document = Document::new("IsolatedNodes", items).with(json!({ "node": node.0, "addresses": nodes }));
+    inquire::print(document, &[Line(ISOLATED)], format)
 }

@@ -1,10 +1,12 @@
 //! `flotilla import --follow`, `flotilla import status` and `flotilla import finish`.
 
 use super::arguments::{FinishArguments, FollowerArguments, ImportOptions};
-use super::{left_behind_lines, skipped_lines, survey};
+use super::{LEFT_BEHIND, SKIPPED, left_behind, skipped, survey};
 use crate::backup::{backup_failure, with_progress};
 use crate::bulk::{connect_cluster, interruptible, interruption};
-use crate::output::{self, Format, json_list};
+use crate::layout::Part::{Each, Line};
+use crate::layout::{Layout, Style};
+use crate::output::{self, Format};
 use flotilla_backup::Progress;
 use flotilla_backup::cut::Cluster;
 use flotilla_backup::target::Limits;
@@ -12,16 +14,37 @@ use flotilla_config::exit::{Code, Failure};
 use flotilla_gateway::{RespOptions, Translator};
 use flotilla_kv::feature_level::CURRENT_LEVEL;
 use flotilla_migrate::follower::{
-    Follower, FollowerOptions, FollowerStatus, LATE_WRITES_TIME, LateWrites, Method, Phase, Spool,
-    Translation,
+    Follower, FollowerOptions, LATE_WRITES_TIME, LateWrites, Phase, Spool, Translation,
 };
 use flotilla_migrate::import::Settings;
 use flotilla_migrate::source::Source;
 use flotilla_placement::words::{counted, size};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 const HOW_TO_RESUME: &str = "repeat the command to resume, or add --abort to give up";
+
+const STATUS: Layout = &[
+    Line(
+        "[{interrupted?}interrupted while ]{phase}: [\
+         {awaitsSnapshot?}all keys will be copied again from a new snapshot|\
+         {phase=preparing?}no key is copied yet|\
+         {phase=finished?}copied {snapshotKeys:count key} and applied {appliedWrites:count write}|\
+         {method=replication?}copied {copiedKeys} of {snapshotKeys:count key} and applied {appliedWrites:count write}, {lagBytes:size} behind|\
+         copied {copiedKeys} of {snapshotKeys:count key} and applied {appliedWrites:count write}, {waitingKeys:count key} behind]",
+    ),
+    Line("{skippedWrites?}left out {skippedWrites:count unsupported write}"),
+    Line(
+        "compared the copy with the source, including the values of {comparedKeys:count key}|\
+         {phase=finished?}the copy was not compared with the source|\
+         {method=notifications?}notifications can be lost, so `flotilla import finish` will compare all keys",
+    ),
+    Each("warnings", &[Line("warning: {}")]),
+    Line("{problem}"),
+    Line(
+        "{interrupted?}{running=no?}the follower is not running: repeat its command, which resumes or says what to do",
+    ),
+];
 
 /// Follows `source` until the import is finished, and returns the report.
 pub(super) async fn run(
@@ -69,7 +92,7 @@ async fn import(
 ) -> Result<Follower, Failure> {
     let progress = Progress::default();
     if let Some(source) = source.as_ref().filter(|_| !spool.exists()) {
-        left_behind_lines(&survey(source, &settings, format)?.left_behind).for_each(|line| warn(&line));
+        warn_of_each(&left_behind(&survey(source, &settings, format)?), LEFT_BEHIND);
     }
     let has_source = source.is_some();
     let level = crate::upgrade::usable_level(&cluster.client()).await?;
@@ -86,7 +109,7 @@ async fn import(
     let stages = async {
         let mut follower = stage("receiving", &progress, Follower::start(options)).await?;
         if let Some(import) = stage("checking", &progress, follower.check()).await? {
-            skipped_lines(import).for_each(|line| warn(&line));
+            warn_of_each(&skipped(import), SKIPPED);
             format.remark(&format!(
                 "copying {} ({})",
                 counted(import.summary.entries as usize, "key"),
@@ -115,6 +138,12 @@ async fn stage<T>(
 
 fn warn(text: &str) {
     output::remark(&format!("warning: {text}"));
+}
+
+/// Prints a warning for each element of `list`.
+fn warn_of_each(list: &Value, layout: Layout) {
+    let text = Style::from(Format::Table).render(list, &[Each("", layout)]);
+    text.lines().for_each(warn);
 }
 
 /// Returns the translation for a cluster that has had this feature `level`. If a command fails, it asks for the level
@@ -181,20 +210,21 @@ fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
     let status = spool.status().map_err(backup_failure)?;
     let checkpoint = &status.checkpoint;
     // Operators stop their applications when they see a follower without a lag, and would then wait for a whole copy.
-    let phase = if awaits_snapshot(&status) {
+    let awaits_snapshot =
+        checkpoint.needs_snapshot() && matches!(checkpoint.phase, Phase::Copying | Phase::Following);
+    let phase = if awaits_snapshot {
         Phase::Copying
     } else {
         checkpoint.phase
     };
-    let phase = format!("{phase:?}").to_lowercase();
-    if format != Format::Json {
-        return Ok(describe(&status, phase));
-    }
     let is_finished = checkpoint.phase == Phase::Finished;
     let finish = status.finish.as_ref().filter(|_| is_finished);
     let item = json!({
-        "phase": phase,
+        "phase": format!("{phase:?}").to_lowercase(),
         "running": status.is_running,
+        // The lag says nothing about writes that the follower has not received.
+        "interrupted": !is_finished && (!status.is_running || status.link.problem.is_some()),
+        "awaitsSnapshot": awaits_snapshot,
         "problem": status.link.problem.as_ref().filter(|_| !is_finished),
         "method": format!("{:?}", checkpoint.method).to_lowercase(),
         "copiedKeys": checkpoint.copied_keys,
@@ -208,73 +238,5 @@ fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
         "warnings": finish.map(|finish| finish.warnings.clone()).unwrap_or_default(),
         "spool": spool.0.display().to_string(),
     });
-    Ok(json_list("ImportStatus", vec![item]))
-}
-
-/// Returns `true` if the follower has stopped following, because it must copy all keys again.
-fn awaits_snapshot(status: &FollowerStatus) -> bool {
-    let checkpoint = &status.checkpoint;
-    checkpoint.needs_snapshot() && matches!(checkpoint.phase, Phase::Copying | Phase::Following)
-}
-
-/// Returns the text for a follower that has reached `phase`.
-fn describe(status: &FollowerStatus, phase: String) -> String {
-    let checkpoint = &status.checkpoint;
-    let is_finished = checkpoint.phase == Phase::Finished;
-    let problem = status.link.problem.as_ref().filter(|_| !is_finished);
-    let keys = counted(checkpoint.snapshot_keys as usize, "key");
-    let writes = counted(checkpoint.applied_writes as usize, "write");
-    // The lag says nothing about writes that the follower has not received.
-    let phase = if is_finished || (status.is_running && problem.is_none()) {
-        phase
-    } else {
-        format!("interrupted while {phase}")
-    };
-    let lag = match checkpoint.method {
-        Method::Replication => size(status.lag_bytes()),
-        Method::Notifications => counted(checkpoint.waiting_keys as usize, "key"),
-    };
-    let mut lines = vec![match checkpoint.phase {
-        _ if awaits_snapshot(status) => format!("{phase}: all keys will be copied again from a new snapshot"),
-        Phase::Preparing => format!("{phase}: no key is copied yet"),
-        Phase::Finished => format!("{phase}: copied {keys} and applied {writes}"),
-        _ => format!(
-            "{phase}: copied {} of {keys} and applied {writes}, {lag} behind",
-            checkpoint.copied_keys
-        ),
-    }];
-    if checkpoint.skipped_writes > 0 {
-        lines.push(format!(
-            "left out {}",
-            counted(checkpoint.skipped_writes as usize, "unsupported write")
-        ));
-    }
-    match &status.finish {
-        Some(finish) if is_finished => {
-            lines.push(format!(
-                "compared the copy with the source, including the values of {}",
-                counted(finish.compared_keys as usize, "key")
-            ));
-            lines.extend(
-                finish
-                    .warnings
-                    .iter()
-                    .map(|warning| format!("warning: {warning}")),
-            );
-        }
-        None if is_finished => lines.push("the copy was not compared with the source".to_owned()),
-        _ if checkpoint.method == Method::Notifications => {
-            lines.push(
-                "notifications can be lost, so `flotilla import finish` will compare all keys".to_owned(),
-            );
-        }
-        _ => {}
-    }
-    lines.extend(problem.cloned());
-    if !status.is_running && !is_finished {
-        lines.push(
-            "the follower is not running: repeat its command, which resumes or says what to do".to_owned(),
-        );
-    }
-    lines.join("\n")
+    Ok(format.render("ImportStatus", [item], STATUS))
 }

@@ -2,8 +2,12 @@
 
 use super::password::Password;
 use super::{rules, show};
-use crate::access_client::{self, edit, may_have_applied, report, warn_of_unconfirmed};
+use crate::access_client::{
+    self, change_item, edit, may_have_applied, report, unchanged, warn_of_unconfirmed,
+};
 use crate::connect::{ConnectArguments, with_client};
+use crate::layout::Part::Line;
+use crate::layout::{Layout, Style};
 use crate::output::{self, Format};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args};
@@ -16,6 +20,14 @@ use transport_quic::internal::CLIENT_PREFIX;
 
 /// The rules that remove all rights of a user, and keep its passwords.
 const RESET_RIGHTS: [&str; 4] = ["nocommands", "resetkeys", "resetchannels", "alldbs"];
+
+const EXISTS: &str = "the user {user} exists already: nothing was changed";
+const CHANGED: &str =
+    "{changed?}changed the user {user}|the user {user} is already as requested: nothing was changed";
+const ROTATING: &str = "{changed?}added a password to the user {user}; when all clients use it, run \
+    `flotilla user rotate {user} --finish`|this is already the newest password of the user {user}: nothing was changed";
+const ROTATED: &str =
+    "the user {user} [{changed?}now has only its newest password|has no old password: nothing was changed]";
 
 /// The flags that `add` and `set` share.
 #[derive(Debug, Args)]
@@ -146,35 +158,29 @@ pub(super) fn add(arguments: &AddArguments, format: Format) -> Result<(), Failur
     let output = Output::new(&user.name, password, format);
     with_client(connection, async |client| {
         match output.submit(client, change).await {
-            Ok(applied) => output.report(&applied, &added_text(user)),
+            Ok(applied) => output.report(&applied, added_layout(user)),
             Err(failure) if failure.code == Code::Conflict && arguments.if_not_exists => {
                 let table = access_client::table(client).await?.table;
                 if !table.users.contains_key(&user.name) {
                     return Err(failure);
                 }
-                let applied = Applied {
-                    version: table.version,
-                    ..Applied::default()
-                };
-                output.report(
-                    &applied,
-                    &format!("the user {} exists already: nothing was changed", user.name),
-                )
+                output.report(&unchanged(table.version), &[Line(EXISTS)])
             }
             Err(failure) => Err(failure),
         }
     })
 }
 
-fn added_text(user: &UserArguments) -> String {
-    let note = match (user.role, &user.cert_name) {
-        (None, _) if user.rules.is_empty() => {
-            "; it can do nothing until `flotilla user set` gives it --rules or --role"
-        }
-        (Some(_), None) => "; without --cert-name, its role applies only to the HTTP port",
-        _ => "",
-    };
-    format!("added the user {}{note}", user.name)
+fn added_layout(user: &UserArguments) -> Layout {
+    match (user.role, &user.cert_name) {
+        (None, _) if user.rules.is_empty() => &[Line(
+            "added the user {user}; it can do nothing until `flotilla user set` gives it --rules or --role",
+        )],
+        (Some(_), None) => &[Line(
+            "added the user {user}; without --cert-name, its role applies only to the HTTP port",
+        )],
+        _ => &[Line("added the user {user}")],
+    }
 }
 
 pub(super) fn set(arguments: &SetArguments, format: Format) -> Result<(), Failure> {
@@ -204,14 +210,7 @@ pub(super) fn set(arguments: &SetArguments, format: Format) -> Result<(), Failur
     let output = Output::new(&user.name, password, format);
     with_client(connection, async |client| {
         let applied = output.submit(client, change).await?;
-        let text = match applied.count {
-            0 => format!(
-                "the user {} is already as requested: nothing was changed",
-                user.name
-            ),
-            _ => format!("changed the user {}", user.name),
-        };
-        output.report(&applied, &text)?;
+        output.report(&applied, &[Line(CHANGED)])?;
         // The result of rules is not obvious, because they add to the old ones. The read fails if the caller has
         // just removed its own role.
         if format != Format::Json
@@ -238,17 +237,12 @@ pub(super) fn rotate(arguments: &RotateArguments, format: Format) -> Result<(), 
     let output = Output::new(name, password, format);
     with_client(&arguments.connection, async |client| {
         let applied = output.submit(client, change).await?;
-        let text = match (arguments.finish, applied.count) {
-            (true, 0) => format!("the user {name} has no old password: nothing was changed"),
-            (true, _) => format!("the user {name} now has only its newest password"),
-            (false, 0) => {
-                format!("this is already the newest password of the user {name}: nothing was changed")
-            }
-            (false, _) => format!(
-                "added a password to the user {name}; when all clients use it, run `flotilla user rotate {name} --finish`"
-            ),
+        let layout: Layout = if arguments.finish {
+            &[Line(ROTATED)]
+        } else {
+            &[Line(ROTATING)]
         };
-        output.report(&applied, &text)
+        output.report(&applied, layout)
     })
 }
 
@@ -260,8 +254,8 @@ pub(super) fn remove(name: &str, connection: &ConnectArguments, format: Format) 
     }
     report(
         &applied,
-        &format!("removed the user {name}"),
         json!({ "user": name }),
+        &[Line("removed the user {user}")],
         format,
     );
     Ok(())
@@ -287,17 +281,14 @@ impl<'a> Output<'a> {
     /// Applies `change`. If the outcome is unknown, it prints the generated password, which may be valid now.
     async fn submit(&self, client: &Client, change: UserChange) -> Result<Applied, Failure> {
         let outcome = edit(client, Edit::SetUsers(vec![change])).await;
-        let Err(failure) = &outcome else {
-            return outcome;
-        };
-        let Some(password) = &self.generated else {
+        let (Err(failure), Some(password)) = (&outcome, &self.generated) else {
             return outcome;
         };
         if !may_have_applied(failure) {
             return outcome;
         }
         let item = json!({ "user": self.user, "password": password, "changed": null });
-        output::print(&self.format.render(password, "AccessChangeList", item));
+        self.format.print("AccessChangeList", item, &[Line("{password}")]);
         Err(failure.clone().hint(format!(
             "keep the password on standard output; when the cluster is healthy, check with `flotilla user show {}`",
             self.user
@@ -305,17 +296,13 @@ impl<'a> Output<'a> {
     }
 
     /// Prints the result. Fails if a generated password was stored, but could not be written.
-    fn report(&self, applied: &Applied, text: &str) -> Result<(), Failure> {
+    fn report(&self, applied: &Applied, layout: Layout) -> Result<(), Failure> {
         let password = self.generated.as_ref().filter(|_| applied.count > 0);
+        let details = json!({ "user": self.user, "password": password });
         if self.format == Format::Json {
-            report(
-                applied,
-                text,
-                json!({ "user": self.user, "password": password }),
-                self.format,
-            );
+            report(applied, details, layout, self.format);
         } else {
-            self.describe(text);
+            self.describe(&Style::from(self.format).render(&change_item(applied, details), layout));
             password.into_iter().for_each(|password| output::print(password));
             warn_of_unconfirmed(applied);
         }

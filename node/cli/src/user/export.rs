@@ -3,12 +3,12 @@
 use super::acl_file;
 use crate::access_client::{table_with_hashes, warn_if_stale};
 use crate::connect::{ConnectArguments, with_client};
-use crate::output::{self, Format, json_list};
+use crate::layout::Part::Line;
+use crate::output::{self, Format};
 use clap::Args;
 use flotilla_access::Right;
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
-use flotilla_placement::words::counted;
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -32,10 +32,12 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
     let file = path.display().to_string();
     replace(path, &text)
         .map_err(|error| Failure::new(Code::Failed, format!("cannot write {file}: {error}")))?;
-    output::print(&match format {
-        Format::Json => json_list("UserExportList", vec![json!({ "users": users, "file": file })]),
-        Format::Table | Format::Wide => format!("exported {} to {file}", counted(users, "user")),
-    });
+    let item = json!({ "users": users, "file": file });
+    format.print(
+        "UserExportList",
+        item,
+        &[Line("exported {users:count user} to {file}")],
+    );
     Ok(())
 }
 

@@ -1,8 +1,10 @@
 //! `flotilla user import`, which creates the users of a file in one edit.
 
 use super::acl_file::{self, AclFile};
-use crate::access_client::{edit, report, table_with_hashes};
+use crate::access_client::{edit, report, table_with_hashes, unchanged};
 use crate::connect::{ConnectArguments, with_client};
+use crate::layout::Layout;
+use crate::layout::Part::{Each, Line};
 use crate::output::Format;
 use crate::small_file;
 use clap::Args;
@@ -11,10 +13,14 @@ use flotilla_access::{
 };
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
-use flotilla_placement::words::counted;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+const LAYOUT: Layout = &[
+    Each("", Plan::LAYOUT),
+    Line("{dryRun?}dry run: nothing was changed"),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {
@@ -39,12 +45,7 @@ pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Fai
     with_client(&arguments.connection, async |client| {
         let plan = Plan::prepare(client, file, &name, arguments.replace).await?;
         let applied = plan.apply(client, is_dry).await?;
-        let ending = if is_dry {
-            "\ndry run: nothing was changed"
-        } else {
-            ""
-        };
-        report(&applied, &(plan.text(is_dry) + ending), plan.json(is_dry), format);
+        report(&applied, plan.json(is_dry), LAYOUT, format);
         Ok(())
     })
 }
@@ -84,6 +85,16 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// The layout of [`Plan::json`].
+    pub(crate) const LAYOUT: Layout = &[
+        Line("{added?}[{dryRun?}would add|added] {added:count user}: {added:list}"),
+        Line("{replaced?}[{dryRun?}would replace|replaced] {replaced:count user}: {replaced:list}"),
+        Line("{unchanged?}[{dryRun?}would keep|kept] {unchanged:count identical user}: {unchanged:list}"),
+        Line("{added=?}{replaced=?}{unchanged=?}there is no user to import"),
+        Line("{revoked?}[{dryRun?}would revoke|revoked] the key[{revoked.1?}s] {revoked:list}"),
+        Each("notes", &[Line("note: {}")]),
+    ];
+
     /// Plans the import of the users that a backup holds as `text`.
     pub(crate) async fn of_backup(client: &Client, text: &str, may_replace: bool) -> Result<Plan, Failure> {
         let name = "the users of the backup";
@@ -112,16 +123,12 @@ impl Plan {
     /// stolen key would have its user back for a while.
     pub(crate) async fn apply(&self, client: &Client, is_dry: bool) -> Result<Applied, Failure> {
         if is_dry {
-            Ok(Applied {
-                version: self.version,
-                ..Applied::default()
-            })
-        } else {
-            for key in &self.revoked {
-                edit(client, Edit::Revoke(*key, "imported".to_owned())).await?;
-            }
-            edit(client, Edit::SetUsers(self.changes.clone())).await
+            return Ok(unchanged(self.version));
         }
+        for key in &self.revoked {
+            edit(client, Edit::Revoke(*key, "imported".to_owned())).await?;
+        }
+        edit(client, Edit::SetUsers(self.changes.clone())).await
     }
 
     /// Compares `file` with `table`. The error starts with the number of a line that conflicts with the table.
@@ -195,30 +202,6 @@ impl Plan {
             "notes": self.notes,
             "dryRun": is_dry,
         })
-    }
-
-    pub(crate) fn text(&self, is_dry: bool) -> String {
-        let [added, replaced, kept] = if is_dry {
-            ["would add", "would replace", "would keep"]
-        } else {
-            ["added", "replaced", "kept"]
-        };
-        let groups = [
-            (added, "user", self.names(Existence::Absent)),
-            (replaced, "user", self.names(Existence::Present)),
-            (kept, "identical user", self.unchanged.clone()),
-        ];
-        let groups = groups.into_iter().filter(|(.., names)| !names.is_empty());
-        let mut lines: Vec<String> = groups
-            .map(|(verb, noun, names)| format!("{verb} {}: {}", counted(names.len(), noun), names.join(", ")))
-            .collect();
-        if lines.is_empty() {
-            lines.push("there is no user to import".to_owned());
-        }
-        let verb = if is_dry { "would revoke" } else { "revoked" };
-        lines.extend(self.revoked.iter().map(|key| format!("{verb} the key {key}")));
-        lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
-        lines.join("\n")
     }
 }
 
@@ -295,7 +278,7 @@ mod tests {
                 .starts_with("line 3: the user app exists")
         );
         assert_eq!(
-            plan(text, true).unwrap().text(false),
+            Format::Table.render("", [plan(text, true).unwrap().json(false)], LAYOUT),
             "added 1 user: new\nreplaced 1 user: app\nkept 1 identical user: ops\n\
              note: line 1: the user default is skipped, because it has all rights and no password\n\
              note: line 4: the user new has `nopass`, which works only on loopback or with a client certificate"

@@ -3,7 +3,7 @@
 use crate::access_client::{self, warn_if_stale};
 use crate::connect::{ConnectArguments, with_client};
 use crate::inquire;
-use crate::layout::Part::{Each, Line, Table};
+use crate::layout::Part::{Line, Table};
 use crate::layout::{Column, Layout, Style, left, right};
 use crate::output::Format;
 use flotilla_access::{DEFAULT_USER, User};
@@ -22,17 +22,17 @@ const COLUMNS: &[Column] = &[
 
 const USER: Layout = &[
     Line("name         {name}"),
-    Line("{enabled?}state        on|state        off"),
-    Line("{nopass?}passwords    nopass|passwords    {passwords}"),
-    Line("role         {role}|role         -"),
-    Line("certificate  {certificate}|certificate  -"),
+    Line("state        [{enabled?}on|off]"),
+    Line("passwords    [{nopass?}nopass|{passwords}]"),
+    Line("role         [{role}|-]"),
+    Line("certificate  [{certificate}|-]"),
     Line("rules        {rules}"),
 ];
 
 const IDENTITY: Layout = &[
-    Line("user         {user}|user         -"),
+    Line("user         [{user}|-]"),
     Line("certificate  {certificate}"),
-    Line("role         {role}|role         -"),
+    Line("role         [{role}|-]"),
     Line("rules        {rules}"),
     Line("access       {strict:access}"),
 ];
@@ -62,11 +62,8 @@ pub(super) fn list(connection: &ConnectArguments, format: Format) -> Result<(), 
 pub(super) fn show(name: &str, connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
     let table = read(connection)?;
     let user = table.users.get(name).ok_or_else(|| no_such_user(name))?;
-    inquire::print(
-        Document::new("UserList", [item(name, user)]),
-        &[Each("items", USER)],
-        format,
-    )
+    format.print("UserList", item(name, user), USER);
+    Ok(())
 }
 
 pub(super) fn no_such_user(name: &str) -> Failure {
@@ -96,16 +93,14 @@ fn item(name: &str, user: &User) -> Value {
 
 pub(super) fn whoami(connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
     let identity = with_client(connection, access_client::identity)?;
-    inquire::print(
-        Document::new("IdentityList", [json!(identity)]),
-        &[Each("items", IDENTITY)],
-        format,
-    )
+    format.print("IdentityList", json!(identity), IDENTITY);
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::layout::Part::Each;
     use crate::tests::{golden, rendered};
     use crate::user::rules;
     use flotilla_access::Role;

@@ -20,6 +20,14 @@ macro_rules! call {
     };
 }
 
+/// Returns the meta group's answer in `response`, which borrows from `payload`.
+fn meta_answer(payload: &Bytes, response: Response<'_>) -> Result<Bytes, Error> {
+    match response {
+        Response::Meta(answer) => Ok(keep_slice(payload, answer)),
+        other => unexpected(&other),
+    }
+}
+
 #[doc(hidden)]
 impl Client {
     /// Returns a summary of the cluster, as the connected node sees it.
@@ -92,12 +100,8 @@ impl Client {
     ///
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn meta(&self, query: &[u8]) -> Result<Bytes, Error> {
-        let request = Request::Meta { query: Slice(query) };
-        self.call(request, |payload, response| match response {
-            Response::Meta(answer) => Ok(keep_slice(payload, answer)),
-            other => unexpected(&other),
-        })
-        .await
+        self.call(Request::Meta { query: Slice(query) }, meta_answer)
+            .await
     }
 
     /// Returns the cluster state that the connected node uses to place replicas and leaders, in an internal
@@ -130,14 +134,7 @@ impl Client {
     /// lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn admin_request(&self, command: &[u8]) -> Result<Bytes, Error> {
         let command = Slice(command);
-        self.call(
-            Request::MetaOrder { command },
-            |payload, response| match response {
-                Response::Meta(answer) => Ok(keep_slice(payload, answer)),
-                other => unexpected(&other),
-            },
-        )
-        .await
+        self.call(Request::MetaOrder { command }, meta_answer).await
     }
 
     /// Creates a new cluster on the connected node. Returns `false`, and changes nothing, if the node already
@@ -160,11 +157,7 @@ impl Client {
     /// lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn join(&self, newcomer: &[u8]) -> Result<Bytes, Error> {
         let newcomer = Slice(newcomer);
-        self.call(Request::Join { newcomer }, |_, response| match response {
-            Response::Received(answer) => Ok(answer.into()),
-            other => unexpected(&other),
-        })
-        .await
+        call!(self, Request::Join { newcomer }, Response::Received).map(Bytes::from)
     }
 
     /// Splits ranges as `order` specifies, and returns the ranges before and after.

@@ -9,11 +9,8 @@ use super::rejection::bad_request;
 use super::session::Principal;
 use super::usage::InFlightGuard;
 use bytes::Bytes;
-use flotilla_access::Actor;
 use flotilla_client::internal::protocol::spans::SpanRequest;
-use flotilla_client::internal::protocol::{
-    Action, AuditRow, ClockRow, LoadRow, NodeRow, Request, Response, Routes, SplitOrder, Status, UNSUPPORTED,
-};
+use flotilla_client::internal::protocol::{Action, Request, Response, UNSUPPORTED};
 use flotilla_meta as meta;
 use flotilla_router::service::{self, Kind, Target};
 use multiraft::{GroupId, NodeId};
@@ -23,34 +20,16 @@ use std::time::Duration;
 /// Handles the requests that inspect or manage the cluster. The methods are called on network threads, so
 /// they must not block.
 pub trait Admin: Send + Sync {
-    /// Returns the current time in milliseconds since 1970.
-    fn clock(&self) -> u64;
-    /// Returns a summary of the cluster's status.
-    fn status(&self) -> Status;
-    /// Lists all ranges in key order. `done` is called exactly once, from any thread.
-    fn ranges(self: Arc<Self>, done: ResponseCallback);
-    /// Returns the routing information that clients need to find leaders. It includes the ranges only if
-    /// `with_ranges` is set.
-    fn routes(&self, with_ranges: bool) -> Routes;
-    /// Returns all nodes, sorted by ID.
-    fn nodes(&self) -> Vec<NodeRow>;
-    /// Passes a description of this node's replica of `range` to `done`.
-    fn replica(self: Arc<Self>, range: GroupId, done: ResponseCallback);
-    /// Returns the load of each range that this node leads.
-    fn loads(&self) -> Vec<LoadRow>;
-    /// Returns the result of the latest audit of each range on this node.
-    fn audits(&self) -> Vec<AuditRow>;
-    /// Returns a comparison of the nodes' wall clocks.
-    fn clocks(&self) -> Vec<ClockRow>;
-    /// Passes the encoded cluster state, on which the placement of replicas and leaders is based, to `done`.
-    fn cluster_state(&self, done: ResponseCallback);
-    /// Sends the encoded `question` to all nodes if `principal` may ask it, and passes their answers to `done`.
-    fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: ResponseCallback);
-    /// Handles a node's request to join the cluster. `caller` is the node ID in the sender's certificate, if
-    /// it has one.
-    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: ResponseCallback);
-    /// Splits ranges as `order` specifies, and reports the result to `done` within `timeout`.
-    fn split(self: Arc<Self>, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback);
+    /// Serves a permitted `request`, and passes the response to `done` exactly once, from any thread. `caller` is the
+    /// node ID in the sender's certificate, if it has one. The gateway hides the borders in the response.
+    fn serve(
+        self: Arc<Self>,
+        principal: Arc<Principal>,
+        caller: Option<NodeId>,
+        request: Request<'_>,
+        timeout: Duration,
+        done: ResponseCallback,
+    );
     /// Serves a request for a span of keys, and passes the encoded response to `done`.
     fn span(
         self: Arc<Self>,
@@ -92,44 +71,21 @@ pub(super) fn serve<R: Reply>(
     timeout: Duration,
     reply: CheckedReply<R>,
 ) {
-    let payload = reply.request.clone();
     let caller = reply.session.node();
-    let in_flight = InFlightGuard::new(&reply.usage, payload.len());
+    let in_flight = InFlightGuard::new(&reply.usage, reply.request.len());
     let send = move |response: Bytes| {
         drop(in_flight);
         reply.send(response);
     };
-    let request = match action {
-        Action::Request(request) => request,
-        Action::Span(request) => return admin.span(principal, request, timeout, Box::new(send)),
-        _ => return send(Response::Rejected(bad_request(UNSUPPORTED)).encode()),
-    };
-    let names = principal.key_names();
-    let done: ResponseCallback = Box::new(move |mut response| {
-        borders::hide(&names, &mut response);
-        send(response.encode());
-    });
-    match request {
-        Request::Ping => done(Response::Done),
-        Request::Status => done(Response::Status(admin.status())),
-        Request::RangeLs => admin.ranges(done),
-        Request::NodeLs => done(Response::Nodes(admin.nodes())),
-        Request::ReplicaShow { range } => admin.replica(GroupId(range), done),
-        Request::RangeSplit(split) => admin.split(&principal.actor, split, timeout, done),
-        Request::Routes { with_ranges } => {
-            let routes = borders::visible_routes(principal, admin.routes(with_ranges));
-            done(Response::Routes(routes));
+    match action {
+        Action::Request(Request::Ping) => send(Response::Done.encode()),
+        Action::Request(Request::Init) => send(Response::Founded(false).encode()),
+        Action::Request(request) => {
+            let reader = principal.clone();
+            let done = Box::new(move |response| send(borders::hide(&reader, response).encode()));
+            admin.serve(principal.clone(), caller, request, timeout, done);
         }
-        Request::RangeLoads => done(Response::Loads(admin.loads())),
-        Request::Audits => done(Response::Audits(admin.audits())),
-        Request::Clock => done(Response::Clock(admin.clock())),
-        Request::Clocks => done(Response::Clocks(admin.clocks())),
-        Request::Init => done(Response::Founded(false)),
-        Request::Join { newcomer } => admin.receive(caller, payload.slice_ref(newcomer.0), done),
-        Request::Picture => admin.cluster_state(done),
-        Request::Inquire { question } => {
-            admin.inquire(principal.clone(), payload.slice_ref(question.0), done)
-        }
-        _ => done(Response::Rejected(bad_request(UNSUPPORTED))),
+        Action::Span(request) => admin.span(principal, request, timeout, Box::new(send)),
+        _ => send(Response::Rejected(bad_request(UNSUPPORTED)).encode()),
     }
 }

@@ -5,13 +5,17 @@
 
 use super::session::Principal;
 use flotilla_access::{HiddenBorder, KeyNames, Right};
-use flotilla_client::internal::protocol::{RangeRow, Response, RouteRow, Routes};
+use flotilla_client::internal::protocol::{RangeRow, Response, RouteRow};
 
-/// Replaces each border in `response` that `names` does not show.
-pub(super) fn hide(names: &KeyNames, response: &mut Response<'_>) {
-    match response {
+/// Returns `response` without the borders that `principal` may not see.
+pub(super) fn hide(principal: &Principal, mut response: Response<'static>) -> Response<'static> {
+    let names = &principal.key_names();
+    match &mut response {
         _ if names.shows_all() => {}
         Response::Ranges(ranges) => hide_in_ranges(names, ranges),
+        Response::Routes(routes) => {
+            routes.ranges = visible_routes(principal, std::mem::take(&mut routes.ranges))
+        }
         // `report.borders` repeats keys of the request, so it needs no change.
         Response::Split(report) => {
             for part in report.before.iter_mut().chain(&mut report.after) {
@@ -21,6 +25,7 @@ pub(super) fn hide(names: &KeyNames, response: &mut Response<'_>) {
         }
         _ => {}
     }
+    response
 }
 
 /// Hides the borders of `ranges`, which are in key order. A gap or an overlap between two ranges stays visible,
@@ -53,13 +58,10 @@ fn hide_border(names: &KeyNames, border: &mut Vec<u8>, is_later: bool) {
 ///
 /// A client divides its requests for spans at these borders, so they are positions and not placeholders. A client
 /// with a role counts ranges in that way, so it gets only real borders, and a few of its requests are forwarded.
-pub(super) fn visible_routes(principal: &Principal, routes: Routes) -> Routes {
+fn visible_routes(principal: &Principal, routes: Vec<RouteRow>) -> Vec<RouteRow> {
     let names = principal.key_names();
-    if names.shows_all() {
-        return routes;
-    }
     let mut ranges: Vec<RouteRow> = Vec::new();
-    for mut range in routes.ranges {
+    for mut range in routes {
         if !names.shows_prefix(&range.start) {
             if principal.has(Right::Inspect) {
                 continue;
@@ -70,7 +72,7 @@ pub(super) fn visible_routes(principal: &Principal, routes: Routes) -> Routes {
         }
         ranges.push(range);
     }
-    Routes { ranges, ..routes }
+    ranges
 }
 
 #[test]

@@ -13,7 +13,7 @@ use flotilla_access::{Actor, DefaultUser, Guard};
 use flotilla_client::internal::limits::{BATCH_OPERATIONS_MAX, TTL_MS_MAX};
 use flotilla_client::internal::protocol::spans::SpanRequest;
 use flotilla_client::internal::protocol::{
-    AuditRow, ClockRow, LoadRow, NodeRow, Request, Routes, SplitOrder, Status, Unreadable,
+    AuditRow, LoadRow, NodeRow, Request, Routes, SplitOrder, Status, Unreadable,
 };
 use flotilla_client::internal::protocol::{AuditVerdict, RangeRow, ReplicaRow, SplitReport};
 use flotilla_client::internal::protocol::{Call, Expect, Mark, Operation, Row, Slice, UNSUPPORTED};
@@ -132,84 +132,56 @@ impl Admin for StubAdmin {
         }
     }
 
-    fn clock(&self) -> u64 {
-        1
-    }
-
-    fn status(&self) -> Status {
-        Status {
-            node: 7,
-            ..Status::default()
-        }
-    }
-
-    fn ranges(self: Arc<Self>, done: ResponseCallback) {
-        if let Some(kept) = &mut *self.kept.lock() {
-            kept.push(Box::new(move |_: Bytes| done(Response::Done)));
-            return;
-        }
-        done(Response::Ranges(vec![RangeRow {
-            id: 2,
-            ..RangeRow::default()
-        }]));
-    }
-
-    fn routes(&self, _with_ranges: bool) -> Routes {
-        Routes::default()
-    }
-
-    fn nodes(&self) -> Vec<NodeRow> {
-        vec![NodeRow {
-            id: 7,
-            ..NodeRow::default()
-        }]
-    }
-
-    fn loads(&self) -> Vec<LoadRow> {
-        vec![LoadRow {
-            range: 2,
-            ..LoadRow::default()
-        }]
-    }
-
-    fn audits(&self) -> Vec<AuditRow> {
-        vec![AuditRow {
-            range: 2,
-            at: 5,
-            verdict: AuditVerdict::Same,
-        }]
-    }
-
-    fn clocks(&self) -> Vec<ClockRow> {
-        Vec::new()
-    }
-
-    fn cluster_state(&self, done: ResponseCallback) {
-        done(Response::Picture(vec![1]));
-    }
-
-    fn inquire(self: Arc<Self>, _: Arc<Principal>, question: Bytes, done: ResponseCallback) {
-        done(Response::Inquired(question.to_vec()));
-    }
-
-    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: ResponseCallback) {
+    fn serve(
+        self: Arc<Self>,
+        _: Arc<Principal>,
+        caller: Option<NodeId>,
+        request: Request<'_>,
+        _: Duration,
+        done: ResponseCallback,
+    ) {
         assert_eq!(caller, None);
-        done(Response::Received(newcomer.to_vec()));
-    }
-
-    fn replica(self: Arc<Self>, range: GroupId, done: ResponseCallback) {
-        let row = ReplicaRow {
-            id: 70,
-            ..ReplicaRow::default()
-        };
-        done(Response::Replica((range == GroupId(2)).then_some(row)));
-    }
-
-    fn split(self: Arc<Self>, _: &Actor, order: SplitOrder, _timeout: Duration, done: ResponseCallback) {
-        done(Response::Split(SplitReport {
-            borders: order.keys,
-            ..SplitReport::default()
-        }));
+        if let (Request::RangeLs, Some(kept)) = (&request, &mut *self.kept.lock()) {
+            return kept.push(Box::new(move |_: Bytes| done(Response::Done)));
+        }
+        done(match request {
+            Request::Clock => Response::Clock(1),
+            Request::Status => Response::Status(Status {
+                node: 7,
+                ..Status::default()
+            }),
+            Request::RangeLs => Response::Ranges(vec![RangeRow {
+                id: 2,
+                ..RangeRow::default()
+            }]),
+            Request::Routes { .. } => Response::Routes(Routes::default()),
+            Request::NodeLs => Response::Nodes(vec![NodeRow {
+                id: 7,
+                ..NodeRow::default()
+            }]),
+            Request::RangeLoads => Response::Loads(vec![LoadRow {
+                range: 2,
+                ..LoadRow::default()
+            }]),
+            Request::Audits => Response::Audits(vec![AuditRow {
+                range: 2,
+                at: 5,
+                verdict: AuditVerdict::Same,
+            }]),
+            Request::Clocks => Response::Clocks(Vec::new()),
+            Request::Picture => Response::Picture(vec![1]),
+            Request::Inquire { question } => Response::Inquired(question.0.to_vec()),
+            Request::Join { newcomer } => Response::Received(newcomer.0.to_vec()),
+            Request::ReplicaShow { range } => Response::Replica((range == 2).then(|| ReplicaRow {
+                id: 70,
+                ..ReplicaRow::default()
+            })),
+            Request::RangeSplit(order) => Response::Split(SplitReport {
+                borders: order.keys,
+                ..SplitReport::default()
+            }),
+            other => panic!("the gateway has passed on {other:?}"),
+        });
     }
 }
 

@@ -15,6 +15,7 @@ pub mod nodes;
 pub mod ranges;
 pub mod requests;
 mod source;
+pub mod space;
 pub mod status;
 mod stuck;
 
@@ -23,12 +24,11 @@ pub use source::{GLANCE, RemoteSource, Source, not_understood};
 
 use super::Overview;
 use super::inquiry::Question;
-use super::page::Visitor;
+use super::space::SpaceQuery;
 use flotilla_access::{KeyNames, Right};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::admin::AdminRequest;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use source::LocalSource;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,6 +104,10 @@ pub enum Query {
     BalancePlan {
         assumed: Vec<AdminRequest>,
     },
+    Space {
+        query: SpaceQuery,
+        prefixes: usize,
+    },
 }
 
 /// The JSON in a client's `Inquire` that asks for a document. The response is a `Result<Document, Failure>`.
@@ -115,13 +119,15 @@ pub struct DocumentRequest {
 }
 
 impl Query {
-    /// Returns the right that a client needs for this query, and the action that a denial names.
-    pub(crate) fn need(&self) -> (Right, &'static str) {
+    /// Returns the right that a client needs for this query if it may see `names`, and the action that a denial
+    /// names.
+    pub(crate) fn need(&self, names: &KeyNames) -> (Right, &'static str) {
         match self.clone() {
             // These documents have only what every client may learn in order to find its keys.
             Query::Ranges | Query::Locate { .. } | Query::Node { .. } => (Right::Connect, "connect"),
-            Query::LogLevel { filter, node } => Question::LogLevel { filter, node }.need(),
-            Query::Slow { reset, .. } => Question::Slow { reset }.need(),
+            Query::LogLevel { filter, node } => Question::LogLevel { filter, node }.need(names),
+            Query::Slow { reset, .. } => Question::Slow { reset }.need(names),
+            Query::Space { query, .. } => Question::Space { query }.need(names),
             _ => (Right::Inspect, "inspect the cluster"),
         }
     }
@@ -170,6 +176,10 @@ impl Query {
             Query::MetaMembers => meta::members(source).await,
             Query::Operations => Ok(meta::operation_list(&source.operations(None).await?)),
             Query::Operation { id } => Ok(meta::operation_list(&[source.operation(id).await?])),
+            Query::Space { query, prefixes } => Ok(space::document(
+                &source.inquire(&Question::Space { query }).await?,
+                prefixes,
+            )),
             Query::BalanceStatus => Ok(balance::status(&source.cluster_state().await?)),
             Query::BalanceRules => Ok(balance::rules(&source.cluster_state().await?)),
             Query::BalancePlan { assumed } => {
@@ -209,18 +219,18 @@ impl Overview {
         request.document.answer(&source).await
     }
 
-    /// Answers a query of the status page, which must change nothing. Returns the JSON that `-o json` prints.
+    /// Answers a query of the status page, which must change nothing, for a visitor who may see `names`.
     pub(crate) async fn page_document(
         self: Arc<Self>,
         query: Query,
-        visitor: Visitor,
-    ) -> Result<Value, Failure> {
+        names: KeyNames,
+    ) -> Result<Document, Failure> {
         let source = Source::Local(LocalSource {
-            names: self.key_names(&visitor),
+            names,
             overview: self,
             timeout: PAGE_TIMEOUT,
             is_fresh: false,
         });
-        Ok(query.answer(&source).await?.json)
+        query.answer(&source).await
     }
 }

@@ -1,9 +1,10 @@
-//! The heat map of the status page, which records the recent load on each part of the key space in bounded
-//! memory. Performs no I/O.
+//! The heat map of the status page, which records the recent load on each part of the key space, and the
+//! cluster's traffic, in bounded memory. Performs no I/O.
 //!
 //! Samples are stored by key span instead of by range, because ranges split and merge. They are mapped to the
 //! current ranges for display.
 
+use super::traffic::Traffic;
 use bytes::Bytes;
 use flotilla_access::{HIDDEN, KeyNames};
 use flotilla_meta::descriptor::RangeDescriptor;
@@ -26,41 +27,38 @@ pub(super) struct Span {
     pub(super) rates: [f32; 3],
 }
 
-/// A heat map that holds the most recent columns, each of which covers `seconds`.
-pub(super) struct Heat {
-    seconds: u64,
+/// A heat map that holds the most recent columns, each of which covers `SECONDS`.
+#[derive(Default)]
+pub(super) struct Heat<const SECONDS: u64> {
     columns: VecDeque<Column>,
 }
 
+#[derive(Default)]
 struct Column {
     /// The start of the column's period, in milliseconds since 1970.
     at: u64,
-    /// The number of samples that were summed into the rates of `spans`.
+    /// The number of samples that were summed into the rates of `spans` and `traffic`.
     samples: u16,
     spans: Vec<Span>,
+    traffic: Traffic,
 }
 
-impl Heat {
-    pub(super) fn new(seconds: u64) -> Heat {
-        let columns = VecDeque::new();
-        Heat { seconds, columns }
-    }
-
+impl<const SECONDS: u64> Heat<SECONDS> {
     /// Adds a sample taken at `now`, in milliseconds since 1970. Keys outside `spans` count as idle.
-    pub(super) fn add(&mut self, now: u64, spans: &[Span]) {
-        let width = self.seconds * 1000;
+    pub(super) fn add(&mut self, now: u64, spans: &[Span], traffic: Traffic) {
+        let width = SECONDS * 1000;
         let at = now - now % width;
         // Drop the columns that are too old, and those that lie in the future because the clock was set back.
         self.columns
             .retain(|column| column.at <= at && at - column.at < COLUMNS * width);
-        let is_current = self.columns.back().is_some_and(|column| column.at == at);
-        let current = is_current.then(|| self.columns.pop_back()).flatten();
-        let (samples, mut all) = current.map_or((0, Vec::new()), |column| (column.samples, column.spans));
-        all.extend_from_slice(spans);
+        let current = self.columns.pop_back_if(|column| column.at == at);
+        let mut before = current.unwrap_or_default();
+        before.spans.extend_from_slice(spans);
         self.columns.push_back(Column {
             at,
-            samples: samples.saturating_add(1),
-            spans: fewer(all),
+            samples: before.samples.saturating_add(1),
+            spans: fewer(before.spans),
+            traffic: before.traffic.combine(traffic),
         });
     }
 
@@ -75,10 +73,12 @@ impl Heat {
         };
         let column = |column: &Column| {
             let [reads, writes, written] = column.in_rows(&starts);
-            json!({ "at": column.at, "reads": reads, "writes": writes, "written": written })
+            let mut traffic = column.traffic;
+            traffic.requests_per_second /= f64::from(column.samples);
+            json!({ "at": column.at, "traffic": traffic, "reads": reads, "writes": writes, "written": written })
         };
         json!({
-            "columnSeconds": self.seconds,
+            "columnSeconds": SECONDS,
             "rows": rows.iter().map(row).collect::<Vec<_>>(),
             "columns": self.columns.iter().map(column).collect::<Vec<_>>(),
         })
@@ -177,10 +177,10 @@ mod tests {
 
     #[test]
     fn a_column_is_the_average_and_is_shared_out_among_the_parts_of_a_split() {
-        let mut heat = Heat::new(10);
+        let mut heat = Heat::<10>::default();
         let two = ranges(2);
-        heat.add(10_000, &[written(&two[1], 100.0)]);
-        heat.add(15_000, &[]);
+        heat.add(10_000, &[written(&two[1], 100.0)], Traffic::default());
+        heat.add(15_000, &[], Traffic::default());
         assert_eq!(
             heat.json(&two, &KeyNames::All)["columns"][0]["writes"],
             json!([0.0, 50.0])
@@ -197,12 +197,28 @@ mod tests {
     }
 
     #[test]
+    fn a_column_has_the_mean_rate_and_the_highest_latency_of_its_period() {
+        let traffic = |requests_per_second, write_p99_seconds| Traffic {
+            requests_per_second,
+            read_p99_seconds: None,
+            write_p99_seconds,
+        };
+        let mut heat = Heat::<10>::default();
+        heat.add(21_000, &[], traffic(100.0, Some(0.5)));
+        heat.add(26_000, &[], traffic(300.0, None));
+        heat.add(31_000, &[], traffic(0.0, None));
+        let columns = &heat.json(&[], &KeyNames::All)["columns"];
+        assert_eq!(columns[0]["traffic"], json!(traffic(200.0, Some(0.5))));
+        assert_eq!(columns[1]["traffic"], json!(traffic(0.0, None)));
+    }
+
+    #[test]
     fn one_hot_range_among_thousands_stays_in_its_row_and_the_past_is_bounded() {
-        let mut heat = Heat::new(10);
+        let mut heat = Heat::<10>::default();
         let ranges = ranges(5000);
         let mut spans: Vec<Span> = ranges.iter().map(|range| written(range, 1.0)).collect();
         spans[2000].rates[1] = 9000.0;
-        (0..200).for_each(|look| heat.add(look * 5000, &spans));
+        (0..200).for_each(|look| heat.add(look * 5000, &spans, Traffic::default()));
         assert_eq!(heat.columns.len() as u64, COLUMNS);
         assert!(heat.columns.iter().all(|column| column.spans.len() <= ROWS));
         let writes: Vec<f64> =
@@ -211,7 +227,7 @@ mod tests {
         let hot: Vec<usize> = (0..writes.len()).filter(|row| writes[*row] > 200.0).collect();
         assert_eq!(hot, [2000 / 40]);
         assert!((writes.iter().sum::<f64>() - 13_999.0).abs() < 2.0);
-        heat.add(0, &[]);
+        heat.add(0, &[], Traffic::default());
         assert_eq!(heat.columns.len(), 1, "the clock was set back");
     }
 }

@@ -8,7 +8,7 @@ use super::heat::{Heat, Span};
 use super::inquiry::{IDLE, Question, RangeLoad};
 use super::stats::{Mark, room_bytes};
 use super::timeline::MemberWatch;
-use super::traffic::{Curve, TrafficMeter};
+use super::traffic::Traffic;
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_range::leaders::Leaders;
@@ -29,6 +29,7 @@ const ASKED_MAX: usize = 512;
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The statistics that this node samples periodically.
+#[derive(Default)]
 pub(crate) struct History {
     /// The counter snapshots of the last minute, oldest first.
     pub(super) marks: VecDeque<Mark>,
@@ -41,32 +42,19 @@ pub(crate) struct History {
     /// The time at which the warnings of `/readyz` were last logged, or `None` if there are none.
     warned: Option<Instant>,
     /// The heat map of the last 15 minutes. `hours` covers the last six hours.
-    pub(super) minutes: Heat,
-    pub(super) hours: Heat,
-    /// The cluster's traffic in the last 15 minutes. `hours_curve` covers the last six hours.
-    pub(super) minutes_curve: Curve,
-    pub(super) hours_curve: Curve,
-    /// The meter for this node's own traffic.
-    pub(super) meter: TrafficMeter,
+    pub(super) minutes: Heat<10>,
+    pub(super) hours: Heat<240>,
     pub(super) commands: RecentCommands,
     pub(super) disk_growth: DiskGrowth,
 }
 
-impl Default for History {
-    fn default() -> History {
-        History {
-            marks: VecDeque::new(),
-            behind: BTreeMap::new(),
-            disk_bytes: 0,
-            failed_checks: Vec::new(),
-            warned: None,
-            minutes: Heat::new(10),
-            hours: Heat::new(240),
-            minutes_curve: Curve::new(10),
-            hours_curve: Curve::new(240),
-            meter: TrafficMeter::default(),
-            commands: RecentCommands::default(),
-            disk_growth: DiskGrowth::default(),
+impl History {
+    /// Returns this node's traffic in the last complete interval.
+    pub(super) fn traffic(&self) -> Traffic {
+        let mut marks = self.marks.iter().rev();
+        match (marks.next(), marks.next()) {
+            (Some(last), Some(before)) => Traffic::between(before, last),
+            _ => Traffic::default(),
         }
     }
 }
@@ -78,7 +66,6 @@ impl Overview {
             self.each_second(),
             self.each_look(),
             self.check_files(),
-            self.sample_traffic(),
             self.share_timeline()
         );
     }
@@ -102,37 +89,35 @@ impl Overview {
         let mut lagging = BTreeSet::new();
         loop {
             interval.tick().await;
-            let mark = self.mark();
-            let (behind, used) = tokio::join!(self.behind(&mut lagging), self.all_used(false));
+            self.sample_counters();
+            let (behind, used, traffic) = tokio::join!(
+                self.behind(&mut lagging),
+                self.all_used(false),
+                self.ask_all::<Traffic>(&Question::Traffic)
+            );
+            let traffic = traffic.into_values().flatten();
+            let traffic = traffic.fold(Traffic::default(), Traffic::combine);
             let this = self.clone();
             // The result is ignored, because the blocking task fails only if the node is stopping.
-            let _ = tokio::task::spawn_blocking(move || this.remember(mark, behind, &used)).await;
+            let _ = tokio::task::spawn_blocking(move || this.remember(traffic, behind, &used)).await;
         }
     }
 
-    async fn sample_traffic(self: &Arc<Self>) {
-        let mut interval = every(LOOK);
-        loop {
-            interval.tick().await;
-            self.history
-                .lock()
-                .meter
-                .sample(Instant::now(), self.metrics.tally());
-            let counts = self.meters.take_interval();
-            self.history
-                .lock()
-                .commands
-                .add(self.started, Instant::now(), counts);
-            let traffic = self.cluster_traffic().await;
-            let mut history = self.history.lock();
-            history.minutes_curve.add(wall_clock(), traffic);
-            history.hours_curve.add(wall_clock(), traffic);
+    /// Ends the current interval of this node's own counters.
+    fn sample_counters(&self) {
+        let mark = self.mark();
+        let counts = self.meters.take_interval();
+        let mut history = self.history.lock();
+        history.commands.add(self.started, mark.at, counts);
+        if history.marks.len() == MARKS {
+            history.marks.pop_front();
         }
+        history.marks.push_back(mark);
     }
 
     /// Adds one sample to the history. Every node stores the load of all ranges, so that its history does not
     /// change when another node is lost.
-    fn remember(&self, mark: Mark, behind: BTreeMap<u64, u64>, used: &BTreeMap<u64, RangeLoad>) {
+    fn remember(&self, traffic: Traffic, behind: BTreeMap<u64, u64>, used: &BTreeMap<u64, RangeLoad>) {
         let hottest = self.top.hottest(Instant::now());
         let hottest = [hottest.keys, hottest.tags, hottest.clients];
         for (gauge, hottest) in self.metrics.own.hottest.iter().zip(hottest) {
@@ -152,13 +137,9 @@ impl Overview {
             let used = history.disk_bytes.saturating_sub(room);
             history.disk_growth.sample(Instant::now(), used);
         }
-        if history.marks.len() == MARKS {
-            history.marks.pop_front();
-        }
-        history.marks.push_back(mark);
         history.behind = behind;
-        history.minutes.add(wall_clock(), &spans);
-        history.hours.add(wall_clock(), &spans);
+        history.minutes.add(wall_clock(), &spans, traffic);
+        history.hours.add(wall_clock(), &spans, traffic);
     }
 
     /// Periodically checks the disk size, the data files and the certificate. A file system may hang, so only one

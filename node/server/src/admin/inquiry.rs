@@ -7,7 +7,7 @@
 use super::Overview;
 use super::node_view::ViewQuery;
 use super::redaction::{hide_hot_keys, hide_locked_keys, hide_slow_keys};
-use super::space::SpaceQuery;
+use super::space::{Space, SpaceQuery};
 use super::transactions::TransactionList;
 use crate::access::node_keys;
 use crate::cluster::ANSWER_TIMEOUT;
@@ -95,8 +95,9 @@ pub enum Question {
 }
 
 impl Question {
-    /// Returns the right that a client needs for this query, and the action that a denial names.
-    pub(super) fn need(&self) -> (Right, &'static str) {
+    /// Returns the right that a client needs for this query if it may see `names`, and the action that a denial
+    /// names.
+    pub(super) fn need(&self, names: &KeyNames) -> (Right, &'static str) {
         match self {
             Question::Access {
                 request: request @ protocol::Request::Edit { .. },
@@ -104,6 +105,10 @@ impl Question {
             Question::Access { request } => (request.right(), "list the users"),
             // Only nodes send these, so the keys in the responses are not hidden.
             Question::View { .. } | Question::SplitKey { .. } => (Right::Administer, "send this query"),
+            // The size of a prefix would reveal whether its keys exist.
+            Question::Space { query } if !query.within.is_empty() && !names.shows_all() => {
+                (Right::Snapshot, "measure a prefix")
+            }
             Question::Slow { reset: true } => (Right::Operate, "clear the slow log"),
             Question::Upgrade { finalize: true } => (Right::Operate, "finalize the upgrade"),
             Question::LogLevel { filter: Some(_), .. } => (Right::Operate, "set the log level"),
@@ -169,8 +174,21 @@ impl Overview {
                 let verdict = self.health_verdict(*fresh).await;
                 serde_json::to_vec(&Responses::from([(self.node.0, Ok(&verdict.facts))]))
             }
-            Question::Slow { .. } => serde_json::to_vec(&self.slow_requests(question, names).await),
-            Question::Top => serde_json::to_vec(&self.hottest(names).await),
+            Question::Slow { .. } => {
+                let mut responses = self.ask_all::<Vec<Slow>>(question).await;
+                hide_slow_keys(names, responses.values_mut().flatten().flatten());
+                serde_json::to_vec(&responses)
+            }
+            Question::Top => {
+                let mut responses = self.ask_all::<Hottest>(question).await;
+                hide_hot_keys(names, responses.values_mut().flatten());
+                serde_json::to_vec(&responses)
+            }
+            Question::Space { query } => {
+                let mut query = query.clone();
+                query.with_keys &= names.shows_all();
+                serde_json::to_vec(&self.ask_all::<Option<Space>>(&Question::Space { query }).await)
+            }
             Question::Transactions { .. } => {
                 let mut responses = self.ask_all::<TransactionList>(question).await;
                 let lists = responses.values_mut().flatten();
@@ -189,25 +207,6 @@ impl Overview {
         } else {
             self.monitor.recent().await
         }
-    }
-
-    /// Returns the slow log of each node, with only the keys that `names` shows.
-    pub(super) async fn slow_requests(
-        self: &Arc<Self>,
-        question: &Question,
-        names: &KeyNames,
-    ) -> Responses<Vec<Slow>> {
-        let mut responses = self.ask_all::<Vec<Slow>>(question).await;
-        let logs = responses.values_mut().flatten();
-        logs.for_each(|requests| hide_slow_keys(names, requests));
-        responses
-    }
-
-    /// Returns the busiest keys, tags and clients of each node, with only the names that `names` shows.
-    pub(super) async fn hottest(self: &Arc<Self>, names: &KeyNames) -> Responses<Hottest> {
-        let mut responses = self.ask_all::<Hottest>(&Question::Top).await;
-        hide_hot_keys(names, responses.values_mut().flatten());
-        responses
     }
 
     /// Sends `question` to all nodes and waits up to one second.
@@ -303,7 +302,7 @@ impl Overview {
             Question::Slow { reset: true } => encode(&self.slow.take()),
             Question::Upgrade { finalize } => encode(&self.cluster_file.upgrade_state(*finalize)),
             Question::Top => encode(&self.top.hottest(Instant::now())),
-            Question::Traffic => encode(&self.history.lock().meter.latest),
+            Question::Traffic => encode(&self.history.lock().traffic()),
             Question::RangeClocks { repair } => encode(&self.clocks.repair_ranges(repair)),
             Question::Options => encode(&self.options.settings),
             Question::Loads { idle } => encode(&self.used(*idle)),

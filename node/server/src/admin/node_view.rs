@@ -4,7 +4,6 @@ use super::{Overview, replica_row};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use flotilla_client::internal::protocol::{AuditRow, LoadRow, NodeRow, RangeRow, ReplicaRow, Status};
 use flotilla_client::{Client, ClientOptions, Error, Tls};
-use flotilla_gateway::native::Admin;
 use multiraft::GroupId;
 use serde::{Deserialize, Serialize};
 use std::time::Instant;

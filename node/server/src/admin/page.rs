@@ -7,7 +7,6 @@
 use super::Overview;
 use super::heat::{border_text, rounded};
 use super::inquiry::Question;
-use super::space::{Space, SpaceQuery};
 use flotilla_access::{KeyNames, User};
 use flotilla_config::options::ClientCertificates;
 use flotilla_meta::NodeState;
@@ -30,8 +29,7 @@ pub(crate) enum Visitor {
 
 impl Overview {
     /// Returns the table of ranges.
-    pub(crate) async fn ranges_json(self: Arc<Self>, visitor: Visitor) -> Option<String> {
-        let names = self.key_names(&visitor);
+    pub(crate) async fn ranges_json(self: Arc<Self>, names: KeyNames) -> Option<String> {
         let (used, verdict) = tokio::join!(self.all_used(true), self.monitor.recent());
         let write = move || {
             let range = |range: &RangeDescriptor| {
@@ -66,21 +64,14 @@ impl Overview {
     }
 
     /// Returns the heat map of the last hours if `of_hours` is set, or else of the last minutes.
-    pub(crate) async fn heat_json(self: Arc<Self>, of_hours: bool, visitor: Visitor) -> Option<String> {
-        let write = move || {
-            let names = self.key_names(&visitor);
-            let ranges = self.known_ranges();
-            let history = self.history.lock();
-            let heat = if of_hours {
-                &history.hours
-            } else {
-                &history.minutes
-            };
-            heat.json(&ranges, &names)
-        };
-        tokio::task::spawn_blocking(move || write().to_string())
-            .await
-            .ok()
+    pub(crate) fn heat_json(&self, of_hours: bool, names: &KeyNames) -> Value {
+        let ranges = self.known_ranges();
+        let history = self.history.lock();
+        if of_hours {
+            history.hours.json(&ranges, names)
+        } else {
+            history.minutes.json(&ranges, names)
+        }
     }
 
     /// Returns the keys whose names the page may show. A visitor without a login has the rights of a Redis
@@ -133,21 +124,6 @@ impl Overview {
             "needsPassword": self.guard.policy().without_login(is_local).is_none(),
             "needsCertificate": options.resp.tls_clients == ClientCertificates::Required,
         })
-    }
-
-    /// Returns the sizes of the keys that `query` selects. The field `space` is null while a node is still measuring.
-    pub(crate) async fn space_json(self: Arc<Self>, mut query: SpaceQuery, visitor: Visitor) -> Value {
-        query.with_keys = self.key_names(&visitor).shows_all();
-        if !query.with_keys {
-            // The size of a prefix would reveal whether its keys exist.
-            query.within.clear();
-            // A visitor without a login must not keep all nodes reading every key.
-            query.is_exact = false;
-        }
-        let responses = self.ask_all::<Option<Space>>(&Question::Space { query }).await;
-        let is_measuring = responses.values().flatten().any(Option::is_none);
-        let space = (!is_measuring).then(|| Space::sum(responses.values().flatten().flatten()).document());
-        json!({ "space": space })
     }
 
     pub(super) fn state_of(&self, node: NodeId) -> Option<NodeState> {

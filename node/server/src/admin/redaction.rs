@@ -24,8 +24,8 @@ fn shows_start(names: &KeyNames, text: &str) -> bool {
     names.shows_prefix(&stored)
 }
 
-pub(super) fn hide_slow_keys(names: &KeyNames, requests: &mut [Slow]) {
-    let keys = requests.iter_mut().filter_map(|request| request.key.as_mut());
+pub(super) fn hide_slow_keys<'a>(names: &KeyNames, requests: impl IntoIterator<Item = &'a mut Slow>) {
+    let keys = requests.into_iter().filter_map(|request| request.key.as_mut());
     for key in keys.filter(|key| !shows_key(names, key)) {
         HIDDEN.clone_into(key);
     }

@@ -13,7 +13,7 @@ mod estimate;
 mod report;
 mod stored;
 
-pub use report::{LargeKey, Size, Space};
+pub use report::{LargeKey, PREFIXES_MAX, Size, Space};
 
 use super::Overview;
 use estimate::measure;

@@ -121,9 +121,9 @@ pub(super) fn room_bytes(store: &store_redb::internal::Stats) -> Option<u64> {
 /// A snapshot of the request counters and the CPU time at one instant.
 #[derive(Clone)]
 pub(super) struct Mark {
-    at: Instant,
+    pub(super) at: Instant,
     cpu: Duration,
-    tally: Tally,
+    pub(super) tally: Tally,
 }
 
 impl Overview {

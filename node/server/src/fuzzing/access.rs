@@ -4,7 +4,7 @@ use crate::access::exchange::Message;
 use crate::admin::documents::{Document, DocumentRequest};
 use crate::admin::inquiry::Question;
 use flotilla_access::protocol::{Request, Response, TableCopy};
-use flotilla_access::{Actor, DefaultUser, Edit, Policy, Port, Role, Setting, Table, UserChange};
+use flotilla_access::{Actor, DefaultUser, Edit, KeyNames, Policy, Port, Role, Setting, Table, UserChange};
 use flotilla_config::exit::Failure;
 
 /// Decodes a message between nodes, which contains a table in the form that the meta group and `access.json` store.
@@ -39,7 +39,10 @@ fn document_message(data: &[u8]) -> bool {
     };
     let again: DocumentRequest =
         serde_json::from_value(serde_json::json!(request)).expect("it was just encoded");
-    assert_eq!(again.document.need(), request.document.need());
+    assert_eq!(
+        again.document.need(&KeyNames::None),
+        request.document.need(&KeyNames::None)
+    );
     true
 }
 

@@ -9,19 +9,20 @@ use crate::admin::Overview;
 use crate::admin::documents::Query;
 use crate::admin::key_text::{stored_key, unescape};
 use crate::admin::page::Visitor;
-use crate::admin::space::SpaceQuery;
-use axum::extract::{ConnectInfo, RawQuery, Request, State};
+use crate::admin::space::{PREFIXES_MAX, SpaceQuery};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{MethodRouter, get};
+use axum::routing::get;
 use axum::{Extension, Router};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use flotilla_access::KeyNames;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::PageAccess;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -36,42 +37,70 @@ pub struct Page {
     pub(crate) source: Option<Arc<Overview>>,
 }
 
+/// The static files, each with its path.
+const FILES: &[(&str, &str)] = &[
+    ("/ui/", include_str!("page/index.html")),
+    ("/ui/app.js", include_str!("page/app.js")),
+    ("/ui/commands.js", include_str!("page/commands.js")),
+    ("/ui/connection.js", include_str!("page/connection.js")),
+    ("/ui/elements.js", include_str!("page/elements.js")),
+    ("/ui/fetch.js", include_str!("page/fetch.js")),
+    ("/ui/format.js", include_str!("page/format.js")),
+    ("/ui/health.js", include_str!("page/health.js")),
+    ("/ui/requests.js", include_str!("page/requests.js")),
+    ("/ui/space.js", include_str!("page/space.js")),
+    ("/ui/timeline.js", include_str!("page/timeline.js")),
+    ("/ui/style.css", include_str!("page/style.css")),
+];
+
+/// The paths that [`document`] serves.
+const DOCUMENTS: &[&str] = &[
+    "/ui/commands.json",
+    "/ui/connection.json",
+    "/ui/heat.json",
+    "/ui/locate.json",
+    "/ui/nodes.json",
+    "/ui/ranges.json",
+    "/ui/slow.json",
+    "/ui/space.json",
+    "/ui/stats.json",
+    "/ui/status.json",
+    "/ui/timeline.json",
+    "/ui/top.json",
+];
+
+/// The number of hot keys, and of slow requests, that the page lists.
+const LISTED: u32 = 10;
+
+/// The status and the text of a response that has no document.
+type Refusal = (StatusCode, &'static str);
+
+const NO_CLUSTER: Refusal = (
+    StatusCode::SERVICE_UNAVAILABLE,
+    "this node belongs to no cluster yet\n",
+);
+
+/// Returns all paths of the page.
+pub(super) fn paths() -> impl Iterator<Item = &'static str> {
+    let files = FILES.iter().map(|(path, _)| *path);
+    files.chain(DOCUMENTS.iter().copied()).chain(["/ui"])
+}
+
 pub(super) fn routes(page: Page) -> Router {
-    let file =
-        |kind: &'static str, text: &'static str| get(async move || ([(header::CONTENT_TYPE, kind)], text));
-    let script = |text| file("text/javascript; charset=utf-8", text);
-    Router::new()
-        .route("/ui", get(async || Redirect::temporary("ui/")))
-        .route(
-            "/ui/",
-            file("text/html; charset=utf-8", include_str!("page/index.html")),
-        )
-        .route("/ui/app.js", script(include_str!("page/app.js")))
-        .route("/ui/commands.js", script(include_str!("page/commands.js")))
-        .route("/ui/connection.js", script(include_str!("page/connection.js")))
-        .route("/ui/elements.js", script(include_str!("page/elements.js")))
-        .route("/ui/fetch.js", script(include_str!("page/fetch.js")))
-        .route("/ui/format.js", script(include_str!("page/format.js")))
-        .route("/ui/health.js", script(include_str!("page/health.js")))
-        .route("/ui/requests.js", script(include_str!("page/requests.js")))
-        .route("/ui/space.js", script(include_str!("page/space.js")))
-        .route("/ui/timeline.js", script(include_str!("page/timeline.js")))
-        .route(
-            "/ui/style.css",
-            file("text/css; charset=utf-8", include_str!("page/style.css")),
-        )
-        .route("/ui/nodes.json", document(Query::Nodes))
-        .route("/ui/stats.json", document(Query::NodeStats))
-        .route("/ui/ranges.json", get(ranges))
-        .route("/ui/connection.json", get(connection))
-        .route("/ui/locate.json", get(locate))
-        .route("/ui/heat.json", get(heat))
-        .route("/ui/requests.json", get(requests))
-        .route("/ui/space.json", get(space))
-        .route("/ui/timeline.json", get(timeline))
-        .route("/ui/status.json", document(Query::Status))
-        .route_layer(from_fn_with_state(page.access, guard))
-        .with_state(page.source)
+    let mut router = Router::new().route("/ui", get(async || Redirect::temporary("ui/")));
+    for &(path, text) in FILES {
+        let kind = match path.rsplit('.').next() {
+            Some("js") => "text/javascript; charset=utf-8",
+            Some("css") => "text/css; charset=utf-8",
+            _ => "text/html; charset=utf-8",
+        };
+        router = router.route(path, get(async move || ([(header::CONTENT_TYPE, kind)], text)));
+    }
+    for path in DOCUMENTS {
+        router = router.route(path, get(document));
+    }
+    let guarded = router.route_layer(from_fn_with_state(page.access, guard));
+    guarded.with_state(page.source)
 }
 
 async fn guard(
@@ -118,39 +147,51 @@ fn refusal(access: PageAccess, caller: IpAddr, host: Option<&str>) -> Option<&'s
     }
 }
 
-type PageState = State<Option<Arc<Overview>>>;
-
-/// Returns a route that serves the document of `query`, as `-o json` prints it.
-fn document(query: Query) -> MethodRouter<Option<Arc<Overview>>> {
-    get(
-        async move |State(source): PageState, Extension(visitor): Extension<Visitor>| {
-            json(source, async |source| {
-                Some(answer(source, query, visitor).await?.ok()?.to_string())
-            })
-            .await
-        },
+/// Responds with the document that `uri` names.
+async fn document(
+    State(source): State<Option<Arc<Overview>>>,
+    Extension(visitor): Extension<Visitor>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Refusal> {
+    let source = source.ok_or(NO_CLUSTER)?;
+    let names = source.key_names(&visitor);
+    let parameters = uri.query().unwrap_or_default();
+    let json = match uri.path() {
+        "/ui/commands.json" => Some(source.commands_json().await.to_string()),
+        "/ui/connection.json" => Some(source.connection_json().await.to_string()),
+        "/ui/heat.json" => heat(source, parameters, names).await?,
+        "/ui/locate.json" => locate(source, parameters, names).await?,
+        "/ui/ranges.json" => source.ranges_json(names).await,
+        "/ui/timeline.json" => Some(source.timeline_json(names).await.to_string()),
+        path => {
+            let query = match path {
+                "/ui/nodes.json" => Query::Nodes,
+                "/ui/slow.json" => Query::Slow {
+                    limit: LISTED,
+                    slowest: false,
+                    reset: false,
+                },
+                "/ui/space.json" => space(parameters, &headers, &names)?,
+                "/ui/stats.json" => Query::NodeStats,
+                "/ui/top.json" => Query::Top { limit: LISTED },
+                _ => Query::Status,
+            };
+            answer(source, query, names).await.and_then(Result::ok)
+        }
+    };
+    Ok((
+        [(header::CONTENT_TYPE, "application/json")],
+        json.ok_or(NO_CLUSTER)?,
     )
+        .into_response())
 }
 
-/// Builds a document off the gateways' thread. Returns `None` if the node is stopping.
-async fn answer(source: Arc<Overview>, query: Query, visitor: Visitor) -> Option<Result<Value, Failure>> {
+/// Builds a document off the gateways' thread, as `-o json` prints it. Returns `None` if the node is stopping.
+async fn answer(source: Arc<Overview>, query: Query, names: KeyNames) -> Option<Result<String, Failure>> {
     let runtime = source.runtime.clone();
-    runtime.spawn(source.page_document(query, visitor)).await.ok()
-}
-
-async fn ranges(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
-    json(source, |source| source.ranges_json(visitor)).await
-}
-
-async fn requests(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
-    json(source, async |source| Some(source.requests_json(visitor).await)).await
-}
-
-async fn connection(State(source): PageState) -> Response {
-    json(source, async |source| {
-        Some(source.connection_json().await.to_string())
-    })
-    .await
+    let document = runtime.spawn(source.page_document(query, names)).await.ok()?;
+    Some(document.map(|document| document.json.to_string()))
 }
 
 /// Decodes a key in a query, which is its escaped text in URL-safe Base64.
@@ -158,28 +199,16 @@ fn key_text(parameter: &str) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(parameter).ok()?).ok()
 }
 
-async fn locate(
-    State(source): PageState,
-    Extension(visitor): Extension<Visitor>,
-    RawQuery(query): RawQuery,
-) -> Response {
-    let Some(text) = query.and_then(|query| key_text(query.strip_prefix("key=")?)) else {
-        let text = "invalid query: use ?key= with the key in URL-safe Base64\n";
-        return (StatusCode::BAD_REQUEST, text).into_response();
+async fn locate(source: Arc<Overview>, parameters: &str, names: KeyNames) -> Result<Option<String>, Refusal> {
+    let usage = "invalid query: use ?key= with the key in URL-safe Base64\n";
+    let text = parameters.strip_prefix("key=").and_then(key_text);
+    let located = match stored_key(&text.ok_or((StatusCode::BAD_REQUEST, usage))?, unescape) {
+        Ok(key) => answer(source, Query::Locate { keys: vec![key] }, names).await,
+        Err(reason) => Some(Err(Failure::new(Code::Usage, reason))),
     };
-    let locate = async |source| {
-        let located = match stored_key(&text, unescape) {
-            Ok(key) => answer(source, Query::Locate { keys: vec![key] }, visitor).await?,
-            Err(reason) => Err(Failure::new(Code::Usage, reason)),
-        };
-        // A search that is still being typed is often malformed, so its reason is a result and not a failed request.
-        Some(
-            located
-                .unwrap_or_else(|failure| json!({ "reason": failure.message }))
-                .to_string(),
-        )
-    };
-    json(source, locate).await
+    // A search that is still being typed is often malformed, so its reason is a result and not a failed request.
+    let reason = |failure: Failure| json!({ "reason": failure.message }).to_string();
+    Ok(located.map(|located| located.unwrap_or_else(reason)))
 }
 
 /// Parses the query of `space.json`. Returns `None` if it is malformed.
@@ -196,67 +225,38 @@ pub(crate) fn space_query(query: &str) -> Option<SpaceQuery> {
     Some(parsed)
 }
 
-async fn space(
-    State(source): PageState,
-    Extension(visitor): Extension<Visitor>,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Response {
+/// Returns the query of `space.json` for a visitor who may see `names`.
+fn space(parameters: &str, headers: &HeaderMap, names: &KeyNames) -> Result<Query, Refusal> {
     // Another site cannot read the response, but its requests would keep all nodes measuring.
     let site = headers.get("sec-fetch-site");
     if site.is_some_and(|site| site == "cross-site" || site == "same-site") {
-        return (
+        return Err((
             StatusCode::FORBIDDEN,
             "only the status page may request a measurement\n",
-        )
-            .into_response();
+        ));
     }
-    let Some(query) = space_query(&query.unwrap_or_default()) else {
-        let text = "invalid query: use prefix= with a prefix in URL-safe Base64, maxAgeMs=N and exact=true\n";
-        return (StatusCode::BAD_REQUEST, text).into_response();
-    };
-    json(source, async |source| {
-        Some(source.space_json(query, visitor).await.to_string())
-    })
-    .await
-}
-
-async fn timeline(State(source): PageState, Extension(visitor): Extension<Visitor>) -> Response {
-    json(source, async |source| {
-        let names = source.key_names(&visitor);
-        Some(source.timeline_json(names).await.to_string())
-    })
-    .await
-}
-
-async fn heat(
-    State(source): PageState,
-    Extension(visitor): Extension<Visitor>,
-    RawQuery(query): RawQuery,
-) -> Response {
-    let of_hours = match query.as_deref() {
-        None | Some("span=minutes") => false,
-        Some("span=hours") => true,
-        Some(_) => {
-            let text = "invalid query: use ?span=minutes or ?span=hours\n";
-            return (StatusCode::BAD_REQUEST, text).into_response();
-        }
-    };
-    json(source, |source| source.heat_json(of_hours, visitor)).await
-}
-
-/// Responds with the document that `write` returns, or with an error if the node cannot provide it.
-async fn json<F>(source: Option<Arc<Overview>>, write: impl FnOnce(Arc<Overview>) -> F) -> Response
-where
-    F: Future<Output = Option<String>>,
-{
-    if let Some(source) = source
-        && let Some(text) = write(source).await
-    {
-        return ([(header::CONTENT_TYPE, "application/json")], text).into_response();
+    let usage = "invalid query: use prefix= with a prefix in URL-safe Base64, maxAgeMs=N and exact=true\n";
+    let mut query = space_query(parameters).ok_or((StatusCode::BAD_REQUEST, usage))?;
+    query.with_keys = names.shows_all();
+    if !query.with_keys {
+        // The size of a prefix would reveal whether its keys exist.
+        query.within.clear();
+        // A visitor without a login must not keep all nodes reading every key.
+        query.is_exact = false;
     }
-    let text = "this node belongs to no cluster yet\n";
-    (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
+    let prefixes = PREFIXES_MAX;
+    Ok(Query::Space { query, prefixes })
+}
+
+async fn heat(source: Arc<Overview>, parameters: &str, names: KeyNames) -> Result<Option<String>, Refusal> {
+    let usage = "invalid query: use ?span=minutes or ?span=hours\n";
+    let of_hours = match parameters {
+        "" | "span=minutes" => false,
+        "span=hours" => true,
+        _ => return Err((StatusCode::BAD_REQUEST, usage)),
+    };
+    let write = move || source.heat_json(of_hours, &names).to_string();
+    Ok(tokio::task::spawn_blocking(write).await.ok())
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ fn only_a_user_who_may_see_all_keys_gets_their_names() {
         for (path, field) in [
             ("space.json", "\"databases\""),
             ("space.json?prefix=c2VjcmV0Og", "\"databases\""),
-            ("requests.json", "\"slow\""),
+            ("slow.json", "\"outcome\""),
             ("ranges.json", "\"start\""),
             ("heat.json", "\"start\""),
             ("timeline.json", "split range"),

@@ -1,57 +1,67 @@
-//! Formats a plan, and the changes on one node, as tables or as JSON.
+//! Formats a plan, and the changes on one node.
 
-use crate::output::{Align, Format, KeyFormat, json_list, table};
-use crate::range_table::bound;
-use flotilla_recovery::explain::{self, listed};
+use crate::layout::Part::{Each, Line, Table, TableOr};
+use crate::layout::{Column, Layout, Style, left, right};
+use crate::output::{Format, KeyFormat, json_bytes};
+use flotilla_recovery::explain;
 use flotilla_recovery::plan::{Item, Missing, Plan, Verdict};
 use flotilla_recovery::{Change, Effect};
+use flotilla_server::admin::documents::Document;
 use multiraft::GroupId;
-use serde_json::json;
+use serde_json::{Value, json};
+
+const PLAN: Layout = &[
+    Table("ranges", RANGES),
+    Line(""),
+    Each("consequences", &[Line("{}")]),
+];
+
+const RANGES: &[Column] = &[
+    right("RANGE", "{id}"),
+    left("START", "{isMeta?}meta group|{start:bound}|?"),
+    left("END", "{isMeta?}-|{end:bound}|{start?}-|?"),
+    left("STATE", "{state}[, from range {source}]"),
+    left("SURVIVES AT", "node {node}"),
+    right("LAST", "{last.0}@{last.1}"),
+    right("COMMITTED", "{commit}"),
+    left("MAY MISS", "{misses}"),
+];
+
+const CHANGES: Layout = &[
+    TableOr("items", REPLICAS, &[Line("No replica on this node is changed.")]),
+    Line("{items?}"),
+    Line(
+        "{lost?}Nodes that are declared lost and rejected from now on: {lost:list}|No node is declared lost.",
+    ),
+];
+
+const REPLICAS: &[Column] = &[
+    right("RANGE", "{id}"),
+    right("REPLICA", "{replica}|-"),
+    left("CHANGE", "{summary}[{done?} (done)]"),
+];
 
 /// Returns the table of ranges, followed by the lost data and the other consequences in words.
 pub(super) fn plan(plan: &Plan, keys: KeyFormat) -> String {
-    let columns = [
-        ("RANGE", Align::Right),
-        ("START", Align::Left),
-        ("END", Align::Left),
-        ("STATE", Align::Left),
-        ("SURVIVES AT", Align::Left),
-        ("LAST", Align::Right),
-        ("COMMITTED", Align::Right),
-        ("MAY MISS", Align::Left),
-    ];
-    let rows = plan.items.iter().map(|item| row(plan, item, keys)).collect();
-    let mut text = vec![table(&columns, rows), String::new()];
-    text.extend(explain::consequences(plan, &|key| keys.show(key)));
-    text.join("\n")
+    let document = json!({
+        "ranges": Value::from_iter(plan.items.iter().map(|item| row(plan, item))),
+        "consequences": explain::consequences(plan, &|key| keys.show(key)),
+    });
+    Format::Table.with_keys(keys).render(&document, PLAN)
 }
 
-fn row(plan: &Plan, item: &Item, keys: KeyFormat) -> Vec<String> {
-    let (start, end) = match &item.range {
-        _ if item.id == GroupId::META.0 => ("meta group".to_owned(), "-".to_owned()),
-        Some(range) => (
-            bound(Some(&range.span.start.0), keys),
-            bound(range.span.end.as_ref().map(|end| &end.0[..]), keys),
-        ),
-        None => ("?".to_owned(), "?".to_owned()),
-    };
+fn row(plan: &Plan, item: &Item) -> Value {
     let survivor = item.survivor.as_ref();
-    let state = match (item.verdict, item.host.and_then(|host| host.source)) {
-        (Verdict::Works, _) => "has its majority".to_owned(),
-        (Verdict::Recovered, _) if survivor.is_some_and(|survivor| survivor.has_majority) => {
-            "reset".to_owned()
-        }
-        (Verdict::Recovered, _) => "lost its majority".to_owned(),
-        (Verdict::Trimmed, _) => "trimmed".to_owned(),
-        (Verdict::Created, None) => "new".to_owned(),
-        (Verdict::Created, Some(source)) => format!("new, from range {source}"),
-        (Verdict::Gone, _) => "gone".to_owned(),
-        (Verdict::Outdated, _) => "outdated".to_owned(),
-        (Verdict::MergedAway, _) => "merged away".to_owned(),
+    let state = match item.verdict {
+        Verdict::Works => "has its majority",
+        Verdict::Recovered if survivor.is_some_and(|survivor| survivor.has_majority) => "reset",
+        Verdict::Recovered => "lost its majority",
+        Verdict::Trimmed => "trimmed",
+        Verdict::Created => "new",
+        Verdict::Gone => "gone",
+        Verdict::Outdated => "outdated",
+        Verdict::MergedAway => "merged away",
     };
-    let node = survivor
-        .map(|survivor| survivor.node)
-        .or(item.host.map(|host| host.node));
     let loss = plan.losses.iter().find(|loss| loss.range == item.id);
     let misses = match (loss.map(|loss| loss.missing), survivor) {
         (Some(Missing::Everything), _) => "everything",
@@ -60,72 +70,42 @@ fn row(plan: &Plan, item: &Item, keys: KeyFormat) -> Vec<String> {
         (_, Some(_)) => "nothing",
         (_, None) => "",
     };
-    vec![
-        item.id.to_string(),
-        start,
-        end,
-        state,
-        node.map(|node| format!("node {node}")).unwrap_or_default(),
-        survivor
-            .map(|survivor| format!("{}@{}", survivor.last.index, survivor.last.term))
-            .unwrap_or_default(),
-        survivor
-            .map(|survivor| survivor.commit.to_string())
-            .unwrap_or_default(),
-        misses.to_owned(),
-    ]
+    let span = item.range.as_ref().map(|range| &range.span);
+    json!({
+        "id": item.id,
+        "isMeta": item.id == GroupId::META.0,
+        "start": span.map(|span| json_bytes(&span.start.0)),
+        "end": span.and_then(|span| span.end.as_ref()).map(|end| json_bytes(&end.0)),
+        "state": state,
+        "source": item.host.and_then(|host| host.source).filter(|_| item.verdict == Verdict::Created),
+        "node": survivor.map(|survivor| survivor.node).or(item.host.map(|host| host.node)),
+        "last": survivor.map(|survivor| (survivor.last.index, survivor.last.term)),
+        "commit": survivor.map(|survivor| survivor.commit),
+        "misses": misses,
+    })
 }
 
 /// Returns the changes on one node as a table or as JSON.
 pub(super) fn changes(changes: &[Change], plan: &Plan, format: Format) -> String {
-    if format == Format::Json {
-        let item = |change: &Change| {
-            let (becomes, survivor) = match change.effect {
-                Effect::Leads { .. } => ("onlyVoter", None),
-                Effect::Created { .. } => ("created", None),
-                Effect::Ends { survivor } => ("removed", survivor),
-                Effect::Forbidden { survivor } => ("forbidden", survivor),
-            };
-            json!({
-                "id": change.group.0,
-                "replica": change.replica.map(|replica| replica.0),
-                "becomes": becomes,
-                "survivor": survivor.map(|node| node.0),
-                "done": change.is_done,
-            })
+    let item = |change: &Change| {
+        let (becomes, survivor) = match change.effect {
+            Effect::Leads { .. } => ("onlyVoter", None),
+            Effect::Created { .. } => ("created", None),
+            Effect::Ends { survivor } => ("removed", survivor),
+            Effect::Forbidden { survivor } => ("forbidden", survivor),
         };
-        return json_list("RecoveryChanges", changes.iter().map(item).collect());
-    }
-    let refused = if plan.lost.is_empty() {
-        "No node is declared lost.".to_owned()
-    } else {
-        format!(
-            "Nodes that are declared lost and rejected from now on: {}",
-            listed(plan.lost.iter().copied())
-        )
+        json!({
+            "id": change.group.0,
+            "replica": change.replica.map(|replica| replica.0),
+            "becomes": becomes,
+            "survivor": survivor.map(|node| node.0),
+            "done": change.is_done,
+            "summary": describe_effect(change),
+        })
     };
-    if changes.is_empty() {
-        return format!("No replica on this node is changed.\n{refused}");
-    }
-    let columns = [
-        ("RANGE", Align::Right),
-        ("REPLICA", Align::Right),
-        ("CHANGE", Align::Left),
-    ];
-    let row = |change: &Change| {
-        let done = if change.is_done { " (done)" } else { "" };
-        vec![
-            change.group.0.to_string(),
-            change
-                .replica
-                .map_or("-".to_owned(), |replica| replica.0.to_string()),
-            format!("{}{done}", describe_effect(change)),
-        ]
-    };
-    format!(
-        "{}\n\n{refused}",
-        table(&columns, changes.iter().map(row).collect())
-    )
+    let document =
+        Document::new("RecoveryChanges", changes.iter().map(item)).with(json!({ "lost": plan.lost }));
+    Style::from(format).render(&document.json, CHANGES)
 }
 
 fn describe_effect(change: &Change) -> String {

@@ -1,118 +1,67 @@
 //! Renders the events of a watch as lines of text or JSON.
 
+use crate::layout::Layout;
+use crate::layout::Part::Line;
 use crate::output::{Format, KeyFormat, json_bytes};
 use flotilla_client::internal::protocol::collections::Head;
 use flotilla_client::{Effect, WatchEvent};
 use serde_json::{Value, json};
 
-/// The fields of one line.
-#[derive(Default)]
-struct Line<'a> {
-    kind: &'static str,
-    key: Option<&'a [u8]>,
-    value: Option<&'a [u8]>,
-    /// The head of the key's collection, which replaces the value.
-    head: Option<&'a [u8]>,
-    version: Option<u64>,
-    time_ms: Option<u64>,
-    deadline_ms: Option<u64>,
-}
+const NARROW: Layout = &[Line("{type}[\t{key:data}][\t{value:data}|\t{dataType} {length}]")];
+/// A wide line always has all fields, and the absent ones are empty.
+const WIDE: Layout = &[Line(
+    "{type}\t[{key:data}]\t[{value:data}|{dataType} {length}]\t[{version}]\t[{timeMs}]\t[{deadlineMs}]",
+)];
 
 /// Returns one line for each event.
 pub(super) fn render(events: &[WatchEvent], key_format: KeyFormat, format: Format) -> String {
-    let render = |line: Line<'_>| match format {
-        Format::Table => line.text(key_format, false) + "\n",
-        Format::Wide => line.text(key_format, true) + "\n",
-        Format::Json => line.json().to_string() + "\n",
-    };
-    events.iter().map(Line::of).map(render).collect()
+    let layout = if format == Format::Wide { WIDE } else { NARROW };
+    let line = |event| format.with_keys(key_format).render(&document(event), layout) + "\n";
+    events.iter().map(line).collect()
 }
 
-impl<'a> Line<'a> {
-    fn of(event: &'a WatchEvent) -> Line<'a> {
-        match event {
-            WatchEvent::Listed(record) => Line {
-                kind: if record.collection.is_some() {
-                    "collection"
-                } else {
-                    "exists"
-                },
-                key: Some(&record.key),
-                value: record.collection.is_none().then_some(&record.value),
-                head: record.collection.is_some().then_some(&record.value),
-                version: Some(record.version),
-                time_ms: None,
-                deadline_ms: record.deadline,
-            },
-            WatchEvent::Changed(change) => {
-                let (kind, value, head, deadline_ms) = match &change.effect {
-                    Effect::Put { value, deadline } => ("put", Some(&value[..]), None, *deadline),
-                    Effect::Collection { head, deadline, .. } => ("update", None, Some(&head[..]), *deadline),
-                    Effect::Deleted => ("delete", None, None, None),
-                    Effect::Expired => ("expire", None, None, None),
-                    _ => ("unknown", None, None, None),
-                };
-                Line {
-                    kind,
-                    key: Some(&change.key),
-                    value,
-                    head,
-                    version: Some(change.version),
-                    time_ms: Some(change.time_ms),
-                    deadline_ms,
-                }
-            }
-            WatchEvent::ListComplete => Line::marker("listed"),
-            _ => Line::marker("unknown"),
+/// Returns the JSON of `event`, without the fields that it lacks.
+fn document(event: &WatchEvent) -> Value {
+    let mut document = match event {
+        WatchEvent::Listed(record) => {
+            let mut fields = match record.collection {
+                Some(_) => collection("collection", &record.value, record.deadline),
+                None => string("exists", &record.value, record.deadline),
+            };
+            fields["key"] = json_bytes(&record.key);
+            fields["version"] = record.version.into();
+            fields
         }
-    }
+        WatchEvent::Changed(change) => {
+            let mut fields = match &change.effect {
+                Effect::Put { value, deadline } => string("put", value, *deadline),
+                Effect::Collection { head, deadline, .. } => collection("update", head, *deadline),
+                Effect::Deleted => json!({ "type": "delete" }),
+                Effect::Expired => json!({ "type": "expire" }),
+                _ => json!({ "type": "unknown" }),
+            };
+            fields["key"] = json_bytes(&change.key);
+            fields["version"] = change.version.into();
+            fields["timeMs"] = change.time_ms.into();
+            fields
+        }
+        WatchEvent::ListComplete => json!({ "type": "listed" }),
+        _ => json!({ "type": "unknown" }),
+    };
+    document["apiVersion"] = "v1".into();
+    document["kind"] = "WatchEvent".into();
+    let fields = document.as_object_mut().expect("an event is an object");
+    fields.retain(|_, value| !value.is_null());
+    document
+}
 
-    fn marker(kind: &'static str) -> Line<'a> {
-        Line {
-            kind,
-            ..Line::default()
-        }
-    }
+fn string(kind: &str, value: &[u8], deadline_ms: Option<u64>) -> Value {
+    json!({ "type": kind, "value": json_bytes(value), "deadlineMs": deadline_ms })
+}
 
-    /// Returns the fields separated by tabs. A wide line always has all fields, and the absent ones are empty.
-    fn text(&self, key_format: KeyFormat, is_wide: bool) -> String {
-        let [key, value] = [self.key, self.value].map(|bytes| bytes.map(|bytes| key_format.show(bytes)));
-        let collection = self.head.and_then(Head::read);
-        let bytes = [
-            key,
-            value.or(collection.map(|head| format!("{} {}", head.kind, head.length))),
-        ];
-        let mut fields = vec![self.kind.to_owned()];
-        if is_wide {
-            let numbers = [self.version, self.time_ms, self.deadline_ms];
-            let numbers = numbers.map(|number| number.map(|number| number.to_string()));
-            fields.extend(bytes.into_iter().chain(numbers).map(Option::unwrap_or_default));
-        } else {
-            fields.extend(bytes.into_iter().flatten());
-        }
-        fields.join("\t")
-    }
-
-    fn json(&self) -> Value {
-        let collection = self.head.and_then(Head::read);
-        let fields = [
-            ("key", self.key.map(json_bytes)),
-            ("value", self.value.map(json_bytes)),
-            ("dataType", collection.map(|head| head.kind.into())),
-            ("length", collection.map(|head| head.length.into())),
-            ("version", self.version.map(Value::from)),
-            ("timeMs", self.time_ms.map(Value::from)),
-            ("deadlineMs", self.deadline_ms.map(Value::from)),
-        ];
-        let mut line = json!({ "apiVersion": "v1", "kind": "WatchEvent", "type": self.kind });
-        for (name, value) in fields
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)))
-        {
-            line[name] = value;
-        }
-        line
-    }
+fn collection(kind: &str, head: &[u8], deadline_ms: Option<u64>) -> Value {
+    let (data_type, length) = Head::read(head).map(|head| (head.kind, head.length)).unzip();
+    json!({ "type": kind, "dataType": data_type, "length": length, "deadlineMs": deadline_ms })
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use flotilla_client::internal::protocol::{ClockRow, NodeRow, RangeRow, Status};
 use flotilla_client::{Client, Error, Tls};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_files::text;
+use flotilla_gateway::native::hide_in_ranges;
 use flotilla_gateway::native::spans::fence_name_without_key;
-use flotilla_gateway::native::{Admin, hide_in_ranges};
 use flotilla_meta::{Answer, BackupState, Operation, Query};
 use flotilla_placement::ClusterState;
 use flotilla_placement::health::{Verdict, judge};
@@ -102,7 +102,7 @@ impl Source {
     /// Returns the offsets between the clocks of the nodes, or none if the request fails.
     pub(super) async fn clocks(&self) -> Vec<ClockRow> {
         match self {
-            Source::Local(local) => local.overview.clocks(),
+            Source::Local(local) => local.overview.clocks.rows(),
             Source::Remote(remote) => remote.client.clocks().await.unwrap_or_default(),
         }
     }

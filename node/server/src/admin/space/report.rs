@@ -5,7 +5,6 @@
 use flotilla_kv::{Span, database};
 use flotilla_router::slow::escape_key;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::AddAssign;
@@ -15,7 +14,7 @@ const SEPARATORS: &[u8] = b":/";
 /// The maximum number of bytes that a prefix adds to the one within which it is reported.
 const PREFIX_BYTES_MAX: usize = 64;
 /// The number of prefixes in a report.
-const PREFIXES_MAX: usize = 100;
+pub const PREFIXES_MAX: usize = 100;
 /// The number of prefixes at which the sums drop all but the largest eighth, because every key may have its own.
 const SUMMED_PREFIXES_MAX: usize = 8192;
 /// The number of keys in a report.
@@ -85,8 +84,8 @@ pub struct Space {
 }
 
 impl Space {
-    /// Adds up the reports of several nodes.
-    pub fn sum<'a>(each: impl IntoIterator<Item = &'a Space>) -> Space {
+    /// Adds up the reports of several nodes, and keeps the `listed` largest prefixes.
+    pub fn sum<'a>(each: impl IntoIterator<Item = &'a Space>, listed: usize) -> Space {
         let mut all = Space::default();
         let mut prefixes = BTreeMap::<Vec<u8>, Size>::new();
         for space in each {
@@ -104,7 +103,7 @@ impl Space {
             }
             all.largest.extend_from_slice(&space.largest);
         }
-        all.prefixes = largest_prefixes(prefixes, PREFIXES_MAX);
+        all.prefixes = largest_prefixes(prefixes, listed);
         all.largest.sort_by_key(|key| Reverse(key.bytes));
         all.largest.truncate(KEYS_MAX);
         all
@@ -117,35 +116,9 @@ impl Space {
         total
     }
 
-    /// Returns the size of the keys that have none of the listed prefixes.
-    pub fn unlisted(&self) -> Size {
-        let sizes = self.prefixes.iter().map(|(_, size)| *size);
-        sizes.fold(self.total(), Size::without)
-    }
-
     /// Returns `true` if the report is known to cover each range once.
     pub fn is_complete(&self) -> bool {
         self.measured_ranges == self.ranges && self.ranges > 0 && !self.is_outdated
-    }
-
-    /// Returns the document that `flotilla space -o json` prints and the status page shows.
-    pub fn document(&self) -> Value {
-        let sized = |name: &str, value: Value, size: &Size| json!({ name: value, "keys": size.keys, "bytes": size.bytes });
-        let database = |(number, size): (&u16, &Size)| sized("database", json!(number), size);
-        let prefix = |(prefix, size): &(Vec<u8>, Size)| sized("prefix", json!(escape_key(prefix)), size);
-        let key = |key: &LargeKey| json!({ "key": key.key, "type": key.kind, "bytes": key.bytes, "elements": key.elements });
-        json!({
-            "keys": self.total().keys,
-            "bytes": self.total().bytes,
-            "ageMs": self.age_ms,
-            "complete": self.is_complete(),
-            "estimated": self.is_estimate,
-            "keysHidden": self.hides_keys,
-            "databases": self.databases.iter().map(database).collect::<Value>(),
-            "prefixes": self.prefixes.iter().map(prefix).collect::<Value>(),
-            "otherKeys": self.unlisted(),
-            "largestKeys": self.largest.iter().map(key).collect::<Value>(),
-        })
     }
 
     /// Returns the report without anything that names a key.

@@ -1,9 +1,10 @@
 //! Assigns a right to every path of the HTTP port, and checks the logins that `http.login` requires.
 //!
-//! A path that [`ROUTES`] does not list is never served, so a new route cannot be left unprotected by mistake.
+//! A path that [`routes`] does not list is never served, so a new route cannot be left unprotected by mistake.
 
 use super::connections::LoggedIn;
 use crate::admin::page::Visitor;
+use crate::gateway::page;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
@@ -20,36 +21,19 @@ const FAILURE_DELAY: Duration = Duration::from_millis(100);
 /// The right that a client needs to see why a health check fails.
 const REASONS: Right = Right::Inspect;
 
-/// All paths, each with the right that it requires. A path without a right is open to anonymous clients.
-pub(super) const ROUTES: &[(&str, Option<Right>)] = &[
+/// The paths outside the status page, each with the right that it requires. A path without a right is open to anonymous clients.
+const ROUTES: &[(&str, Option<Right>)] = &[
     ("/", None),
     ("/livez", None),
     ("/readyz", None),
     ("/metrics", Some(Right::Inspect)),
-    ("/ui", Some(Right::Inspect)),
-    ("/ui/", Some(Right::Inspect)),
-    ("/ui/app.js", Some(Right::Inspect)),
-    ("/ui/commands.js", Some(Right::Inspect)),
-    ("/ui/connection.js", Some(Right::Inspect)),
-    ("/ui/elements.js", Some(Right::Inspect)),
-    ("/ui/fetch.js", Some(Right::Inspect)),
-    ("/ui/format.js", Some(Right::Inspect)),
-    ("/ui/health.js", Some(Right::Inspect)),
-    ("/ui/requests.js", Some(Right::Inspect)),
-    ("/ui/space.js", Some(Right::Inspect)),
-    ("/ui/timeline.js", Some(Right::Inspect)),
-    ("/ui/style.css", Some(Right::Inspect)),
-    ("/ui/nodes.json", Some(Right::Inspect)),
-    ("/ui/stats.json", Some(Right::Inspect)),
-    ("/ui/ranges.json", Some(Right::Inspect)),
-    ("/ui/connection.json", Some(Right::Inspect)),
-    ("/ui/locate.json", Some(Right::Inspect)),
-    ("/ui/heat.json", Some(Right::Inspect)),
-    ("/ui/requests.json", Some(Right::Inspect)),
-    ("/ui/space.json", Some(Right::Inspect)),
-    ("/ui/timeline.json", Some(Right::Inspect)),
-    ("/ui/status.json", Some(Right::Inspect)),
 ];
+
+/// Returns all paths, each with the right that it requires.
+fn routes() -> impl Iterator<Item = (&'static str, Option<Right>)> {
+    let of_page = page::paths().map(|path| (path, Some(Right::Inspect)));
+    ROUTES.iter().copied().chain(of_page)
+}
 
 /// Whether the HTTP port requires a login, and the users who can log in.
 #[derive(Clone, Debug)]
@@ -87,7 +71,7 @@ pub(super) async fn check(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let Some(&(path, right)) = ROUTES.iter().find(|(path, _)| *path == request.uri().path()) else {
+    let Some((path, right)) = routes().find(|(path, _)| *path == request.uri().path()) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let credentials = request.headers_mut().remove(header::AUTHORIZATION);

@@ -7,7 +7,7 @@ import { $, child, fillRow, head, place, showTable, sync, write } from './elemen
 import { PAUSE, get, keyParameter, repeat } from './fetch.js'
 import { DAY, HIDDEN_KEYS, clamp, clock, duration, fineLatency, latency, percent, rate, several, size, whole } from './format.js'
 import { updateHealth } from './health.js'
-import { showRequests } from './requests.js'
+import { showCurves, showHotKeys, showSlowRequests } from './requests.js'
 import './space.js'
 import { showTimeline } from './timeline.js'
 
@@ -18,13 +18,12 @@ const TIP_KEY = 60 // characters of a border in the heat map's tip
 const TROUBLES = { no_majority: 'no majority', no_leader: 'no leader', frozen: 'frozen', wrong_clock: 'wrong clock', unknown: 'unknown',
   short: 'under-replicated', at_risk: 'at risk', lagging: 'lagging' } // worst first
 const OUTAGES = ['no_majority', 'no_leader', 'frozen', 'wrong_clock']
-const REFUSALS = { not_leader: 'no leader', no_space: 'disk full', unavailable: 'no replica available' }
 
 const radio = (name, which = ':checked') => document.querySelector(`[name=${name}]${which}`)
 const sum = (items, of) => items.reduce((total, item) => total + of(item), 0)
 
 let cluster = null // the document of `flotilla status`, with `members` from those of `node ls` and `node stats`
-let ranges = [], heat = null, requests = null // as the node told them
+let ranges = [], heat = null // as the node told them
 let showsKeys = true // if false, the borders of ranges are only placeholders
 let located = null // the node's answer to the latest search: { text, range, reason }
 let listed = [], picked = null // ranges in the table; picked: a row of the heat map
@@ -89,14 +88,6 @@ function stateOf({ live, stats, member }) {
   return member && member !== 'joined' ? [member, 'warn', up] : ['live', 'good', up]
 }
 
-function notesOf({ stats }) {
-  if (!stats) return ''
-  const refused = Object.entries(stats.refused).map(([why, count]) => (why === 'unknown' ? `${several(count, 'request')} with an unknown outcome` : `${whole(count)} refused: ${REFUSALS[why] ?? why.replaceAll('_', ' ')}`))
-  const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} quarantined`, ...refused,
-    stats.rangesNeedingIt && 'must not stop, because the cluster needs it for a majority']
-  return notes.filter(Boolean).join('; ')
-}
-
 // The time until the node refuses writes, if its disk keeps filling at the same rate.
 function forecastOf({ stats }) {
   if (stats?.roomBytes === 0) return ['full', 'bad worst']
@@ -132,8 +123,9 @@ const NODES = [
 
 function showNodes() {
   sync($('nodes').tBodies[0], 'tr', cluster.members, (node) => node.id, (row, node) => fillRow(row, NODES, node))
-  // The notes are below the table, because its last column is out of sight in a narrow window.
-  const notes = cluster.members.filter(notesOf).map((node) => `Node ${node.id}: ${notesOf(node)}`)
+  // The banner has the problems and the warnings of the nodes, but does not say which nodes must keep running.
+  const needed = cluster.members.filter(({ stats }) => stats?.rangesNeedingIt)
+  const notes = needed.map(({ id }) => `Node ${id}: must not stop, because the cluster needs it for a majority`)
   sync($('node-notes'), 'li', notes, String, write)
   const choices = [['', 'Any node'], ...cluster.members.map(({ id }) => [`on ${id}`, `On node ${id}`]),
     ...cluster.members.map(({ id }) => [`led ${id}`, `Led by node ${id}`])]
@@ -387,21 +379,22 @@ async function refresh() {
   const span = radio('span').value
   // The heat map is the largest answer and changes least.
   const kept = heat?.span === span && Math.abs(Date.now() - heat.asked) < 2 * PAUSE
-  const paths = ['status.json', 'nodes.json', 'stats.json', 'ranges.json', 'requests.json', 'timeline.json', ...(kept ? [] : [`heat.json?span=${span}`])]
+  const paths = ['status.json', 'nodes.json', 'stats.json', 'ranges.json', 'commands.json', 'top.json', 'slow.json', 'timeline.json', ...(kept ? [] : [`heat.json?span=${span}`])]
   const answers = await Promise.allSettled(paths.map(get))
-  const [ofStatus, ofNodes, ofStats, ofRanges, ofRequests, ofTimeline, ofHeat] = answers.map((answer) => answer.value)
+  const [ofStatus, ofNodes, ofStats, ofRanges, ofCommands, ofTop, ofSlow, ofTimeline, ofHeat] = answers.map((answer) => answer.value)
   const ofCluster = ofStatus && ofNodes && ofStats && clusterOf(ofStatus, ofNodes, ofStats)
   const failure = answers.find((answer) => answer.reason)?.reason
   cluster = ofCluster ?? cluster
   ranges = ofRanges?.ranges.map((range, at) => Object.assign(range, { at })) ?? ranges
   showsKeys = ofRanges?.showsKeys ?? showsKeys
-  requests = ofRequests ?? requests
   if (ofHeat) heat = { ...ofHeat, span, asked: Date.now() }
   const sections = [
     () => updateHealth(ofCluster, ofTimeline, failure),
     ...(cluster ? [showCounts, showNodes, showRoundTrips, renewRanges, showHeat] : []),
-    () => cluster && requests && showRequests(requests, span, cluster.timeMs),
-    () => requests && showCommands(requests),
+    () => heat && showCurves(heat),
+    () => ofTop && showHotKeys(ofTop, showsKeys),
+    () => cluster && ofSlow && showSlowRequests(ofSlow, cluster.timeMs),
+    () => ofCommands && showCommands(ofCommands),
     () => cluster && ofTimeline && showTimeline(ofTimeline, cluster.timeMs),
   ]
   for (const show of sections) {

@@ -1,4 +1,4 @@
-// Shows the rates, errors and latencies in `requests.json`, by command and by user.
+// Shows the rates, errors and latencies in `commands.json`, by command and by user.
 
 import { $, BAR, head, showTable, write } from './elements.js'
 import { fineLatency, percent, rate } from './format.js'

@@ -1,4 +1,4 @@
-// Shows `requests.json`: the curves of request rate and latency, the hottest keys and the latest slow requests.
+// Shows the curves of request rate and latency, and the documents of `flotilla top` and `flotilla slow`.
 
 import { $, head, place, showTable, sync, write } from './elements.js'
 import { HIDDEN_KEYS, clamp, clock, duration, latency, percent, rate } from './format.js'
@@ -62,8 +62,8 @@ function pointAt(position) {
 
 const HOT_KEYS = [
   { name: 'Share', kind: 'number', cell: (key) => [percent(key.share)] },
-  { name: 'Reads/s', kind: 'number', cell: (key) => [rate(key.reads)] },
-  { name: 'Writes/s', kind: 'number', cell: (key) => [rate(key.writes)] },
+  { name: 'Reads/s', kind: 'number', cell: (key) => [rate(key.readsPerSecond)] },
+  { name: 'Writes/s', kind: 'number', cell: (key) => [rate(key.writesPerSecond)] },
   { name: 'Key', kind: 'key', hint: (key) => key.name, cell: (key) => [key.name] },
 ]
 
@@ -87,9 +87,9 @@ const STAGES = {
 const WITHOUT_CLIENT = { READ: 'forwarded read', WRITE: 'forwarded write', PROGRAM: 'script or batch', '': 'internal request' }
 
 const commandOf = ({ command, client }) => (client ? command : WITHOUT_CLIENT[command] ?? command)
-const longestStage = ({ stages }) => stages.toSorted((a, b) => b[1] - a[1]).at(0)
-const stageText = ([name, micros]) => `${STAGES[name] ?? name} ${latency(micros / 1e6)}`
-const stagesHint = ({ stages }) => stages.map((stage) => `${stageText(stage)} (stage "${stage[0]}")`).join('\n')
+const longestStage = ({ stages }) => stages.toSorted((a, b) => b.micros - a.micros).at(0)
+const stageText = ({ stage, micros }) => `${STAGES[stage] ?? stage} ${latency(micros / 1e6)}`
+const stagesHint = ({ stages }) => stages.map((stage) => `${stageText(stage)} (stage "${stage.stage}")`).join('\n')
 const SLOW_REQUESTS = [
   { name: 'Age', kind: 'number', cell: (request) => [duration(request.age / 1000)] },
   { name: 'Duration', kind: 'number', cell: (request) => [latency(request.micros / 1e6)] },
@@ -106,17 +106,22 @@ const SLOW_REQUESTS = [
   { name: 'Client', hint: (request) => request.clientName ?? '', cell: (request) => [request.clientName ?? request.client] },
 ]
 
-// Shows the document. `span` is "minutes" or "hours", and `now` is the node's time.
-export function showRequests({ curves, showsKeys, keyedPerSecond, hotKeys, slow }, span, now) {
-  curve = curves[span]
+// Shows the traffic in the columns of the heat map.
+export function showCurves({ columns, columnSeconds }) {
+  curve = { periodMs: columnSeconds * 1000, points: columns.map(({ at, traffic }) => ({ at, ...traffic })) }
   CHARTS.forEach(showChart)
+}
 
-  const keys = hotKeys.map((key) => ({ ...key, share: (key.reads + key.writes) / keyedPerSecond }))
-  showTable('hot-keys', HOT_KEYS, keys, (key) => key.hash)
-  const hotNote = keys.length ? 'Estimated from samples of the last 10 s' : 'No hot keys'
-  write($('hot-keys-note'), showsKeys ? hotNote : HIDDEN_KEYS)
+export function showHotKeys({ items }, showsKeys) {
+  const keys = items.filter(({ kind }) => kind === 'key')
+  showTable('hot-keys', HOT_KEYS, keys, place)
+  const note = keys.length ? 'Estimated from samples of the last 10 s' : 'No hot keys'
+  write($('hot-keys-note'), showsKeys ? note : HIDDEN_KEYS)
+}
 
-  const requests = slow.map((request) => ({ ...request, age: now - request.at }))
+// `now` is the node's time.
+export function showSlowRequests({ items }, now) {
+  const requests = items.map((request) => ({ ...request, age: now - request.at }))
   showTable('slow', SLOW_REQUESTS, requests, (request) => `${request.node} ${request.id}`)
   write($('slow-note'), requests.length ? 'Recent requests that took longer than log.slow' : 'No request took longer than log.slow')
 }

@@ -1,4 +1,4 @@
-// Shows `space.json`: the keys and bytes by database and by prefix, and the largest keys.
+// Shows the document of `flotilla space`: the keys and bytes by database and by prefix, and the largest keys.
 // A click on a prefix divides that prefix at its next separator.
 
 import { $, BAR, head, place, showTable, sync, write } from './elements.js'
@@ -73,7 +73,6 @@ function showWaiting(note) {
 }
 
 function noteOf({ keys, bytes, estimated, complete, ageMs, keysHidden }) {
-  if (!complete && !keys) return 'Nothing was measured, because this node does not reach the leaders of all ranges.'
   const sentences = [
     !complete && 'Not reliable, because ranges have changed or could not be measured',
     `${estimated ? 'Estimate: about ' : ''}${several(keys, 'key')} with ${size(bytes)} in one replica, before compression`,
@@ -85,10 +84,10 @@ function noteOf({ keys, bytes, estimated, complete, ageMs, keysHidden }) {
 
 function showSpace(space) {
   const { estimated } = space
-  const withShare = (part) => ({ ...part, estimated, share: part.bytes / (space.bytes || 1) })
+  const marked = (part) => ({ ...part, estimated })
   const rest = space.otherKeys.keys && !space.keysHidden ? [space.otherKeys] : []
-  showTable('databases', DATABASES, space.databases.map(withShare), ({ database }) => database)
-  showTable('prefixes', PREFIXES, [...space.prefixes, ...rest].map(withShare), ({ prefix }) => prefix)
+  showTable('databases', DATABASES, space.databases.map(marked), ({ database }) => database)
+  showTable('prefixes', PREFIXES, [...space.prefixes, ...rest].map(marked), ({ prefix }) => prefix)
   head('largest', largestColumns(estimated))
   showTable('largest', largestColumns(estimated), space.largestKeys, place)
   $('sizes').inert = false
@@ -105,14 +104,15 @@ async function refresh() {
     query.set('exact', asked.isExact)
   }
   try {
-    const { space } = await get(`space.json?${query}`)
+    const { measuring, items: [space] } = await get(`space.json?${query}`)
     if (asked !== wanted) return
-    if (!space) {
+    if (measuring) {
       showWaiting('Measuring…')
       return MEASURING_PAUSE
     }
     wanted = null
-    showSpace(space)
+    if (space) showSpace(space)
+    else showWaiting('Nothing was measured, because this node does not reach the leaders of all ranges.')
   } catch (error) {
     if (!(error instanceof NodeError)) throw error
     showWaiting(error.message)

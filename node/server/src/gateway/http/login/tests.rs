@@ -108,8 +108,7 @@ async fn get(address: SocketAddr, path: &str, credentials: &str) -> (u16, String
 #[test]
 fn every_route_has_a_right() {
     // axum cannot list the paths of a router, so they are taken from the source.
-    let sources = [include_str!("../../http.rs"), include_str!("../../page.rs")];
-    let calls = sources.iter().flat_map(|source| source.split(".route(").skip(1));
+    let calls = include_str!("../../http.rs").split(".route(").skip(1);
     let routed: BTreeSet<&str> = calls.filter_map(|call| call.split('"').nth(1)).collect();
     assert_eq!(routed, ROUTES.iter().map(|(path, _)| *path).collect());
 }
@@ -119,7 +118,7 @@ async fn every_route_admits_exactly_the_users_with_a_role() {
     let open = start(Login::Off).await;
     let closed = start(Login::Users(guard())).await;
     let unjoined = start(Login::NoUsers).await;
-    for (path, _) in ROUTES {
+    for (path, _) in routes() {
         let (served, _) = get(open, path, "").await;
         assert!(![401, 403, 404].contains(&served), "{path}: {served}");
         for role in Role::ALL {
@@ -130,7 +129,7 @@ async fn every_route_admits_exactly_the_users_with_a_role() {
             );
         }
         let rejected = async |address, credentials, status| {
-            let expected = if OPEN.contains(path) { served } else { status };
+            let expected = if OPEN.contains(&path) { served } else { status };
             assert_eq!(
                 get(address, path, credentials).await.0,
                 expected,
