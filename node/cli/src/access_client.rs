@@ -6,6 +6,7 @@ use super::bulk::interruption;
 use super::connect::{denied, failure, unhealthy};
 use super::layout::Layout;
 use super::output::{self, Format};
+use super::wait::poll;
 use flotilla_access::protocol::{Identity, NodeAccess, Request, Response, TableCopy};
 use flotilla_access::{Applied, Edit, EditError, EditErrorKind, Right, random_bytes};
 use flotilla_client::internal::protocol::DENIED;
@@ -74,17 +75,11 @@ pub(super) async fn nodes(client: &Client) -> Result<BTreeMap<u64, Option<NodeAc
 
 /// Waits briefly until the cluster refuses the certificate of `node`, which has left. Nodes of 0.1.4 never do.
 pub(super) async fn await_refusal(client: &Client, node: u64) {
-    let refused = async {
-        while table(client)
-            .await
-            .is_ok_and(|copy| !copy.table.left.contains(&node))
-        {
-            // pace: The nodes change the table when they next poll the list of nodes.
-            tokio::time::sleep(REFUSAL_INTERVAL).await;
-        }
-    };
+    // The nodes change the table when they next poll the list of nodes.
+    let is_pending = |copy: TableCopy| !copy.table.left.contains(&node);
+    let look = async || Ok((!table(client).await.is_ok_and(is_pending)).then_some(()));
     // The node has left in any case.
-    let _ = tokio::time::timeout(REFUSAL_TIMEOUT, refused).await;
+    let _ = tokio::time::timeout(REFUSAL_TIMEOUT, poll(REFUSAL_INTERVAL, None, look)).await;
 }
 
 /// Prints a warning if the meta group has not confirmed that `copy` is the newest version.

@@ -9,6 +9,7 @@ use super::inquire::source;
 use super::layout::Layout;
 use super::layout::Part::Line;
 use super::output::Format;
+use super::wait::poll;
 use clap::Args;
 use flotilla_client::internal::protocol::RangeRow;
 use flotilla_client::{Client, Error};
@@ -24,9 +25,6 @@ use flotilla_server::admin::documents::{GLANCE, not_understood};
 use serde::Serialize;
 use serde_json::json;
 use std::time::{Duration, Instant};
-
-/// The time for which `--wait` keeps polling while it gets only retryable errors.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two reads of a cluster state that is about to change.
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
@@ -69,22 +67,8 @@ impl WaitArguments {
     pub(super) async fn until<T>(
         &self,
         pause: Duration,
-        mut look: impl AsyncFnMut() -> Result<Option<T>, Failure>,
+        look: impl AsyncFnMut() -> Result<Option<T>, Failure>,
     ) -> Result<Result<T, WaitEnd>, Failure> {
-        let looking = async {
-            let mut heard = Instant::now();
-            loop {
-                match look().await {
-                    Ok(Some(end)) => return Ok(end),
-                    Ok(None) => heard = Instant::now(),
-                    // Retry, because the connected node may be the one that is stopping.
-                    Err(failure) if failure.code.is_retryable() && heard.elapsed() < RETRY_TIMEOUT => {}
-                    Err(failure) => return Err(failure),
-                }
-                // pace: The change is not complete yet, so wait before polling again.
-                tokio::time::sleep(pause).await;
-            }
-        };
         let limit = async {
             match self.wait.flatten() {
                 // pace: This sleep implements the time limit of `--wait`.
@@ -93,7 +77,7 @@ impl WaitArguments {
             }
         };
         tokio::select! {
-            end = looking => end.map(Ok),
+            end = poll(pause, None, look) => Ok(end?.ok_or(WaitEnd::TimedOut)),
             () = limit => Ok(Err(WaitEnd::TimedOut)),
             _ = tokio::signal::ctrl_c() => Ok(Err(WaitEnd::Interrupted)),
         }

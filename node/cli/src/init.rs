@@ -5,6 +5,7 @@ mod if_new;
 use super::connect::{ConnectArguments, connect_with, failure, runtime};
 use super::layout::Part::Line;
 use super::output::Format;
+use super::wait::poll;
 use clap::Args;
 use flotilla_client::{Client, ClientOptions, Error};
 use flotilla_config::exit::{Code, Failure};
@@ -87,30 +88,20 @@ async fn wait_until_ready(
 ) -> Result<(), Failure> {
     // The node waits for its clients to disconnect before it starts as a member.
     drop(node);
-    while !is_ready(connection, deadline).await? {
-        if Instant::now() >= deadline {
-            let why = "the cluster was initialized, but the node is not ready yet";
-            return Err(
-                Failure::new(Code::NotHealthy, why).hint("run `flotilla status` to see when it is ready")
-            );
-        }
-        tokio::time::sleep(RETRY).await; // pace: The node's readiness is polled, so wait before asking again.
-    }
-    Ok(())
+    let look = async || Ok(is_ready(connection, deadline).await?.then_some(()));
+    let limit = deadline.saturating_duration_since(Instant::now());
+    poll(RETRY, Some(limit), look).await?.ok_or_else(|| {
+        let why = "the cluster was initialized, but the node is not ready yet";
+        Failure::new(Code::NotHealthy, why).hint("run `flotilla status` to see when it is ready")
+    })
 }
 
 /// Returns `true` if the node joins a cluster within `JOIN_TIMEOUT` and before `deadline`, as a node started
 /// with `--join` does.
 async fn joins_soon(node: &Client, deadline: Instant) -> bool {
-    let deadline = deadline.min(Instant::now() + JOIN_TIMEOUT);
-    while node.status().await.is_err() {
-        if Instant::now() >= deadline {
-            return false;
-        }
-        // pace: The node needs time to join, so wait before asking for its status again.
-        tokio::time::sleep(RETRY).await;
-    }
-    true
+    let limit = JOIN_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+    let look = async || Ok(node.status().await.ok());
+    matches!(poll(RETRY, Some(limit), look).await, Ok(Some(_)))
 }
 
 /// Returns the address of another node that already belongs to a cluster, if there is one. The candidates are
@@ -127,13 +118,8 @@ async fn member_elsewhere(options: ClientOptions) -> Option<String> {
         }
         let options = ClientOptions::new([&endpoint], options.tls.clone());
         let ask = async move {
-            Client::connect(options)
-                .await
-                .ok()?
-                .status()
-                .await
-                .ok()
-                .map(|_| endpoint)
+            let client = Client::connect(options).await.ok()?;
+            client.status().await.is_ok().then_some(endpoint)
         };
         asked.spawn(tokio::time::timeout(GLANCE, ask));
     }

@@ -4,7 +4,7 @@
 use super::connect::{ConnectArguments, failure, with_client};
 use super::layout::{Layout, Style};
 use super::output;
-use flotilla_client::Client;
+use flotilla_client::{Client, Tls};
 use flotilla_config::exit::Failure;
 use flotilla_server::admin::documents::{
     Document, DocumentRequest, Query, RemoteSource, Source, not_understood,
@@ -17,11 +17,12 @@ const BUILD_TIME_MAX: Duration = Duration::from_secs(7);
 
 /// Returns the source of the facts that the connected node knows.
 pub(super) fn source(client: &Client) -> Source {
-    Source::Remote(RemoteSource {
-        client: client.clone(),
-        failure,
-        tls: None,
-    })
+    remote(client, None)
+}
+
+fn remote(client: &Client, tls: Option<Tls>) -> Source {
+    let client = client.clone();
+    Source::Remote(RemoteSource { client, failure, tls })
 }
 
 /// Returns the connected node's answer to `query`.
@@ -45,12 +46,7 @@ pub(super) async fn fetch(
         Ok(response) => serde_json::from_slice(&response).map_err(|_| not_understood())?,
         // During a rolling upgrade, the node may be older than this command, and still provide all the facts.
         Err(error) if error.is_unsupported() => {
-            let tls = Some(connection.resolve()?.tls);
-            let source = Source::Remote(RemoteSource {
-                client: client.clone(),
-                failure,
-                tls,
-            });
+            let source = remote(client, Some(connection.resolve()?.tls));
             request.document.answer(&source).await
         }
         Err(error) => Err(failure(error)),

@@ -132,6 +132,7 @@ impl Style {
     }
 
     fn lines(self, scope: &Value, layout: &[Part]) -> Vec<String> {
+        let is_empty = |path| select(scope, path).next().is_none();
         let mut lines = Vec::new();
         for part in layout {
             match *part {
@@ -139,16 +140,11 @@ impl Style {
                 Part::Each(path, layout) => {
                     lines.extend(select(scope, path).flat_map(|it| self.lines(it, layout)))
                 }
-                Part::TableOr(path, _, empty) if select(scope, path).next().is_none() => {
-                    lines.extend(self.lines(scope, empty))
-                }
+                Part::TableOr(path, _, empty) if is_empty(path) => lines.extend(self.lines(scope, empty)),
                 Part::Table(path, columns) | Part::TableOr(path, columns, _) => {
                     lines.push(self.table(scope, &[(path, columns)]))
                 }
-                Part::Stack(tables)
-                    if tables
-                        .iter()
-                        .all(|(path, _)| select(scope, path).next().is_none()) => {}
+                Part::Stack(tables) if tables.iter().all(|(path, _)| is_empty(path)) => {}
                 Part::Stack(tables) => lines.push(self.table(scope, tables)),
             }
         }

@@ -54,6 +54,7 @@ mod txn;
 mod upgrade;
 mod user;
 mod version;
+mod wait;
 mod watch;
 
 use clap::error::ErrorKind;

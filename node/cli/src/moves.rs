@@ -8,6 +8,7 @@ use super::merge::{RETRIES_MAX, StepwiseMerge};
 use super::node_name::NodeName;
 use super::ops;
 use super::output::Format;
+use super::wait::show_change;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use flotilla_config::exit::Failure;
@@ -158,11 +159,7 @@ async fn begin(
             id = given.operation.unwrap_or(id);
             return Ok(None);
         }
-        let remark = operation.space_remark();
-        if let Some(remark) = remark.as_ref().filter(|_| remark != shown) {
-            output.remark(remark);
-        }
-        shown = remark;
+        show_change(&mut shown, operation.space_remark(), output);
         Ok((operation.state != OperationState::Running).then_some(operation))
     };
     let ended = arguments.wait.until(ops::LOOK, look).await?.map_err(|stop| {

@@ -7,6 +7,7 @@ use super::connect::with_client;
 use super::inquire::source;
 use super::node_name::NodeName;
 use super::output::Format;
+use super::wait::show_change;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
@@ -190,7 +191,7 @@ async fn begin(
     if !wait.is_asked() {
         return Ok(());
     }
-    let mut shown = String::new();
+    let mut shown = None;
     let look = async || {
         let cluster_state = source(client).cluster_state().await?;
         let short = cluster_state
@@ -201,11 +202,8 @@ async fn begin(
             Some(short) if action != NodeAction::Drain => format!("{left}; {short}"),
             _ => left,
         });
-        if let Some(left) = left.as_ref().filter(|left| **left != shown) {
-            output.remark(left);
-            shown.clone_from(left);
-        }
-        Ok(left.is_none().then_some(()))
+        show_change(&mut shown, left, output);
+        Ok(shown.is_none().then_some(()))
     };
     // Another node may have failed since the drain was accepted, so this one may be needed for a majority again.
     let drained = format!("leads no ranges; run `flotilla node safe-to-stop {node}` before you stop it");

@@ -7,6 +7,7 @@ use super::inquire::{self, source};
 use super::layout::Part::{Each, Line, Table};
 use super::layout::{Column, Layout, left, right};
 use super::output::{self, Format};
+use super::wait::poll;
 use super::watch::WatchArguments;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
@@ -14,7 +15,7 @@ use flotilla_config::exit::{Code, Failure};
 use flotilla_meta::{Command, Ending, Operation, OperationState};
 use flotilla_server::admin::documents::Query;
 use flotilla_server::admin::documents::meta::operation_list;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The interval at which a command polls an operation that it waits for.
 pub(super) const LOOK: Duration = Duration::from_millis(200);
@@ -139,20 +140,16 @@ async fn wait(
     client: &Client,
     ShowArguments { id, connection }: &ShowArguments,
 ) -> Result<Operation, Failure> {
-    let begun = Instant::now();
-    loop {
+    let mut step = String::new();
+    let look = async || {
         let operation = source(client).operation(*id).await?;
-        if operation.state != OperationState::Running {
-            return Ok(operation);
-        }
-        if begun.elapsed() >= connection.timeout {
-            let message = format!("operation {id} is still running: {}", operation.step_text());
-            let hint = "the operation continues; raise --timeout to wait longer";
-            return Err(Failure::new(Code::TimedOut, message).hint(hint));
-        }
-        // pace: The operation is still running, so wait before polling it again.
-        tokio::time::sleep(LOOK).await;
-    }
+        step = operation.step_text();
+        Ok((operation.state != OperationState::Running).then_some(operation))
+    };
+    poll(LOOK, Some(connection.timeout), look).await?.ok_or_else(|| {
+        let hint = "the operation continues; raise --timeout to wait longer";
+        Failure::new(Code::TimedOut, format!("operation {id} is still running: {step}")).hint(hint)
+    })
 }
 
 #[cfg(test)]

@@ -104,21 +104,16 @@ pub(super) fn run(arguments: &RestoreArguments, format: Format) -> Result<(), Fa
     if let (Mapping::Prefix { to, .. }, Some(text)) = (&mut mapping, &arguments.new_prefix) {
         *to = arguments.keys.decode(text)?;
     }
-    let report = if arguments.abort {
-        block_on(abort(arguments, mapping, format))?
-    } else {
-        block_on(async {
-            let outcome = restore(arguments, &mapping, format).await;
-            if !arguments.dry_run
-                && outcome
-                    .as_ref()
-                    .is_err_and(|failure| failure.code == Code::Corruption)
-            {
-                report_damage(&arguments.repository.open()?, &arguments.connection).await;
-            }
-            outcome
-        })?
-    };
+    let report = block_on(async {
+        if arguments.abort {
+            return abort(arguments, mapping, format).await;
+        }
+        let outcome = restore(arguments, &mapping, format).await;
+        if !arguments.dry_run && outcome.as_ref().is_err_and(|it| it.code == Code::Corruption) {
+            report_damage(&arguments.repository.open()?, &arguments.connection).await;
+        }
+        outcome
+    })?;
     output::print(&report);
     Ok(())
 }
@@ -154,9 +149,12 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
     } else {
         None
     };
-    if format != Format::Json {
-        announce(&restore, arguments.dry_run);
+    // The user must see the restore's name and its warnings before the confirmation.
+    if !arguments.dry_run {
+        let resuming = restore.is_resumed().then_some("resuming the restore of");
+        format.remark(&format!("{} {}", resuming.unwrap_or("restoring"), restore.name()));
     }
+    restore.warnings().iter().for_each(|warning| format.warn(warning));
     if restore.endangers_keys() && !arguments.yes && !arguments.dry_run {
         confirm(&target)?;
     }
@@ -182,21 +180,6 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
         "dryRun": arguments.dry_run,
     });
     Ok(format.render("Restore", [item], RESTORED))
-}
-
-/// Prints the restore's name and its warnings, so that the user sees them before the confirmation.
-fn announce(restore: &Restore, is_dry: bool) {
-    if !is_dry {
-        let verb = if restore.is_resumed() {
-            "resuming the restore of"
-        } else {
-            "restoring"
-        };
-        output::remark(&format!("{verb} {}", restore.name()));
-    }
-    for warning in restore.warnings() {
-        output::remark(&format!("warning: {warning}"));
-    }
 }
 
 /// Verifies the backup if that is needed, and then runs `before_load` and loads the keys unless this is a dry run.
@@ -242,22 +225,18 @@ async fn abort(arguments: &RestoreArguments, mapping: Mapping, format: Format) -
         })
         .await?;
     }
-    render_abort(&abort, arguments.dry_run, format)
-}
-
-fn render_abort(abort: &Abort, is_dry: bool, format: Format) -> Result<String, Failure> {
     let name = abort.name();
     if abort.effect() == AbortEffect::Completes {
         let message =
             format!("the restore of {name} cannot be aborted, because clients already use some of its keys");
-        return Err(Failure::new(Code::Conflict, message).hint(if is_dry {
+        return Err(Failure::new(Code::Conflict, message).hint(if arguments.dry_run {
             "all keys are loaded; repeat the restore to remove the rest of its fence"
         } else {
             "all keys were loaded, so the restore has been completed instead, and its fence is gone"
         }));
     }
     let deletes = abort.effect() != AbortEffect::KeepsOldKeys;
-    let item = json!({ "fence": name, "emptied": deletes, "dryRun": is_dry });
+    let item = json!({ "fence": name, "emptied": deletes, "dryRun": arguments.dry_run });
     Ok(format.render("RestoreAbort", [item], &[Line(ABORTED)]))
 }
 

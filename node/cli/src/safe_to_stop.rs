@@ -7,16 +7,15 @@ use super::layout::Layout;
 use super::layout::Part::{Each, Line};
 use super::node_name::NodeName;
 use super::output::Format;
+use super::wait::{poll, show_change};
 use clap::Args;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use flotilla_server::admin::documents::{Document, Query};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The pause between two health reports while `--wait` polls.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time for which `--wait` keeps retrying while no node responds.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const LAYOUT: Layout = &[Each("items", &[Line(SAFE)])];
 const SAFE: &str = "{safe?}node {node} is safe to stop: every range keeps a majority that has caught up";
@@ -62,33 +61,16 @@ async fn wait(
     limit: Option<Duration>,
     output: Format,
 ) -> Result<Document, Failure> {
-    let begun = Instant::now();
-    let mut answered = begun;
-    let mut shown = String::new();
-    loop {
-        let checked = check(arguments).await;
-        let is_over = limit.is_some_and(|limit| begun.elapsed() >= limit);
-        match checked {
-            Ok(document) => {
-                let Some(Failure { message, .. }) = document.failure.clone() else {
-                    return Ok(document);
-                };
-                if is_over {
-                    let timed_out = Failure::new(Code::TimedOut, message);
-                    return Ok(
-                        document.failing(Some(timed_out.hint("run `flotilla status` to see what is wrong")))
-                    );
-                }
-                if message != shown {
-                    output.remark(&message);
-                }
-                answered = Instant::now();
-                shown = message;
-            }
-            Err(failure) if failure.is_retryable() && !is_over && answered.elapsed() < RETRY_TIMEOUT => {}
-            Err(failure) => return Err(failure),
-        }
-        // pace: The node is not known to be safe to stop yet, so wait before fetching the next health report.
-        tokio::time::sleep(PAUSE).await;
-    }
+    let mut last = None;
+    let mut shown = None;
+    let look = async || {
+        let document = last.insert(check(arguments).await?);
+        let blocker = document.failure.as_ref().map(|failure| failure.message.clone());
+        show_change(&mut shown, blocker, output);
+        Ok(shown.is_none().then_some(()))
+    };
+    poll(PAUSE, limit, look).await?;
+    let hint = "run `flotilla status` to see what is wrong";
+    let timed_out = shown.map(|blocker| Failure::new(Code::TimedOut, blocker).hint(hint));
+    Ok(last.expect("a wait ends with a verdict").failing(timed_out))
 }

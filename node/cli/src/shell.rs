@@ -7,7 +7,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use flotilla_config::exit::{Code, Failure};
 use serde_json::json;
-use std::io::{self, Write};
+use std::io;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -37,7 +37,10 @@ pub(super) fn completions(arguments: &CompletionArguments) {
 
 pub(super) fn man(arguments: &ManArguments, output: Format) -> Result<(), Failure> {
     let Some(directory) = &arguments.dir else {
-        return first_page(&mut io::stdout().lock()).map_err(|error| unwritten("standard output", &error));
+        let page = clap_mangen::Man::new(Arguments::command());
+        return page
+            .render(&mut io::stdout())
+            .map_err(|error| unwritten("standard output", &error));
     };
     let shown = directory.display().to_string();
     std::fs::create_dir_all(directory).map_err(|error| unwritten(&shown, &error))?;
@@ -46,10 +49,6 @@ pub(super) fn man(arguments: &ManArguments, output: Format) -> Result<(), Failur
         output.print("ManualList", json!({ "directory": shown }), &[]);
     }
     Ok(())
-}
-
-fn first_page(out: &mut impl Write) -> io::Result<()> {
-    clap_mangen::Man::new(Arguments::command()).render(out)
 }
 
 fn unwritten(what: &str, error: &io::Error) -> Failure {

@@ -7,6 +7,11 @@ use super::watch::WatchArguments;
 use clap::Args;
 use flotilla_config::exit::Failure;
 use flotilla_server::admin::documents::Query;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+/// The interval at which the lists refresh on a terminal, unless `--watch` sets another.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 const LAYOUT: Layout = &[
     Line("commands with a key: {keyedPerSecond:fixed} per second, sampled over the last 10 s"),
@@ -52,16 +57,10 @@ pub(super) struct TopArguments {
 }
 
 pub(super) fn run(arguments: &TopArguments, output: Format) -> Result<(), Failure> {
-    let watch = if arguments.once || output == Format::Json {
-        arguments.watch.clone()
-    } else {
-        arguments.watch.on_terminal()
-    };
-    watch.show(
-        &Query::Top {
-            limit: arguments.limit,
-        },
-        LAYOUT,
-        output,
-    )
+    let mut watch = arguments.watch.clone();
+    if !arguments.once && output != Format::Json && std::io::stdout().is_terminal() {
+        watch.watch.get_or_insert(REFRESH_INTERVAL);
+    }
+    let limit = arguments.limit;
+    watch.show(&Query::Top { limit }, LAYOUT, output)
 }

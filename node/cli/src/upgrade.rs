@@ -6,6 +6,7 @@ use super::inquire::source;
 use super::layout::Layout;
 use super::layout::Part::Line;
 use super::output::Format;
+use super::wait::poll;
 use clap::Subcommand;
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
@@ -15,7 +16,7 @@ use flotilla_server::admin::inquiry::{Question, Responses};
 use flotilla_server::cluster::levels::UpgradeState;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The pause between two polls of the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -43,30 +44,26 @@ pub(super) enum UpgradeCommand {
 pub(super) fn run(command: &UpgradeCommand, output: Format) -> Result<(), Failure> {
     let UpgradeCommand::Finalize { connection } = command;
     with_client(connection, async |client| {
-        let deadline = Instant::now() + connection.timeout.max(WAIT_MIN);
-        let mut states = ask(client, false).await?;
-        let was_final = final_level(&states).is_some();
-        if !was_final {
+        let states = ask(client, false).await?;
+        let mut level = final_level(&states);
+        let has_changed = level.is_none();
+        if has_changed {
             check_releases(&states)?;
-        }
-        loop {
-            if let Some(level) = final_level(&states) {
-                let item = json!({ "featureLevel": level, "changed": !was_final });
-                output.print("UpgradeList", item, LAYOUT);
-                return Ok(());
-            }
-            if Instant::now() >= deadline {
-                let message = "the hold has ended, but the nodes do not use the new feature level yet";
-                let hint = "the level rises once a majority of the nodes is connected and can write to its disks; \
-                     check `flotilla status`, and run the command again";
-                return Err(Failure::new(Code::TimedOut, message).hint(hint));
-            }
-            // pace: The nodes raise the level in the background, so wait before polling them again.
-            tokio::time::sleep(POLL_INTERVAL).await;
             // Every poll ends the hold again, because a node that restarts meanwhile resumes it.
-            states = ask(client, true).await?;
-            forget_later_releases(&mut states);
+            let look = async || {
+                let mut states = ask(client, true).await?;
+                forget_later_releases(&mut states);
+                Ok(final_level(&states))
+            };
+            level = poll(POLL_INTERVAL, Some(connection.timeout.max(WAIT_MIN)), look).await?;
         }
+        let message = "the hold has ended, but the nodes do not use the new feature level yet";
+        let hint = "the level rises once a majority of the nodes is connected and can write to its disks; \
+             check `flotilla status`, and run the command again";
+        let level = level.ok_or_else(|| Failure::new(Code::TimedOut, message).hint(hint))?;
+        let item = json!({ "featureLevel": level, "changed": has_changed });
+        output.print("UpgradeList", item, LAYOUT);
+        Ok(())
     })
 }
 

@@ -18,7 +18,7 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 pub(super) struct WatchArguments {
     /// Repeat the command at this interval until Ctrl-C. The interval is optional [default: 2s].
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2s", value_parser = values::duration)]
-    watch: Option<Duration>,
+    pub(super) watch: Option<Duration>,
     #[command(flatten)]
     pub(super) connection: ConnectArguments,
 }
@@ -41,15 +41,6 @@ impl ListArguments {
 }
 
 impl WatchArguments {
-    /// Returns a copy that repeats every 2 seconds if stdout is a terminal and `--watch` was not given.
-    pub(super) fn on_terminal(&self) -> WatchArguments {
-        let usual = io::stdout().is_terminal().then_some(Duration::from_secs(2));
-        WatchArguments {
-            watch: self.watch.or(usual),
-            connection: self.connection.clone(),
-        }
-    }
-
     /// Prints the answer to `query` once, or repeatedly if `--watch` was given. While watching, a failure is printed
     /// and the loop continues, because the failure may be transient. Only a denial ends the loop.
     pub(super) fn show(&self, query: &Query, layout: Layout, style: impl Into<Style>) -> Result<(), Failure> {

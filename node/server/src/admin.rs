@@ -192,9 +192,9 @@ impl Overview {
     /// Answers a client's `request`, which is the JSON of a `DocumentRequest` or of a `Question`.
     async fn serve_inquiry(self: Arc<Self>, principal: Arc<Principal>, request: Vec<u8>) -> Served {
         let names = principal.key_names();
-        if let Ok(request) = serde_json::from_slice::<DocumentRequest>(&request) {
-            self.admit(&principal, request.document.need(&names))?;
-            let document = self.document(request, names).await;
+        if let Ok(DocumentRequest { document, timeout }) = serde_json::from_slice(&request) {
+            self.admit(&principal, document.need(&names))?;
+            let document = self.document(document, names, Some(timeout)).await;
             let json = serde_json::to_vec(&document).expect("plain data always has a JSON form");
             return Ok(Response::Inquired(json));
         }

@@ -204,32 +204,19 @@ fn too_many(what: &str, count: usize, limit: usize) -> Failure {
 }
 
 impl Overview {
-    /// Answers the request of a native client, who may see `names`.
-    pub(super) async fn document(
-        self: Arc<Self>,
-        request: DocumentRequest,
-        names: KeyNames,
-    ) -> Result<Document, Failure> {
-        let source = Source::Local(LocalSource {
-            overview: self,
-            names,
-            timeout: request.timeout.min(TIMEOUT_MAX),
-            is_fresh: true,
-        });
-        request.document.answer(&source).await
-    }
-
-    /// Answers a query of the status page, which must change nothing, for a visitor who may see `names`.
-    pub(crate) async fn page_document(
+    /// Answers `query` for a reader who may see `names`. `timeout` is that of a native client. The status page has
+    /// none, because it polls, and so gets only the facts that are at hand.
+    pub(crate) async fn document(
         self: Arc<Self>,
         query: Query,
         names: KeyNames,
+        timeout: Option<Duration>,
     ) -> Result<Document, Failure> {
         let source = Source::Local(LocalSource {
-            names,
             overview: self,
-            timeout: PAGE_TIMEOUT,
-            is_fresh: false,
+            names,
+            timeout: timeout.unwrap_or(PAGE_TIMEOUT).min(TIMEOUT_MAX),
+            is_fresh: timeout.is_some(),
         });
         query.answer(&source).await
     }

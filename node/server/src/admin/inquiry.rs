@@ -159,6 +159,12 @@ pub enum Silence {
 /// The response of each node to an admin query, by node ID.
 pub type Responses<T> = BTreeMap<u64, Result<T, Silence>>;
 
+/// Returns the nodes that have responded, each with its response.
+pub(super) fn responded<T>(responses: &Responses<T>) -> impl Iterator<Item = (u64, &T)> {
+    let all = responses.iter();
+    all.filter_map(|(node, response)| Some((*node, response.as_ref().ok()?)))
+}
+
 impl Overview {
     /// Answers a client's question with the JSON form of a [`Responses`], which has only the keys that `names`
     /// shows.

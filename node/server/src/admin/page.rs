@@ -11,7 +11,7 @@ use flotilla_access::{KeyNames, User};
 use flotilla_config::options::ClientCertificates;
 use flotilla_meta::NodeState;
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_placement::health::{TROUBLES, Verdict};
+use flotilla_placement::health::TROUBLES;
 use multiraft::NodeId;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -49,7 +49,7 @@ impl Overview {
                     "end": range.end.as_deref().map(|end| border_text(end, &names)),
                     "leader": leader,
                     "homes": homes,
-                    "replicas": replicas(&verdict, id),
+                    "states": verdict.range(id).map(|range| &range.states),
                     "bytes": bytes,
                     "reads": reads,
                     "writes": writes,
@@ -129,14 +129,4 @@ impl Overview {
     pub(super) fn state_of(&self, node: NodeId) -> Option<NodeState> {
         self.node_list.borrow().state_of(node)
     }
-}
-
-fn replicas(verdict: &Verdict, id: u64) -> Vec<Value> {
-    let Some(range) = verdict.range(id) else {
-        return Vec::new();
-    };
-    let states = range.states.iter();
-    states
-        .map(|(node, state)| json!({ "node": node, "votes": range.votes(*node), "state": state }))
-        .collect()
 }

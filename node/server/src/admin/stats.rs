@@ -138,23 +138,17 @@ impl Overview {
     pub(super) fn stats(&self) -> Stats {
         let now = self.mark();
         let tls = &self.metrics.tls;
-        let before = self
-            .history
-            .lock()
-            .marks
-            .front()
-            .cloned()
-            .unwrap_or_else(|| now.clone());
-        let tally = now.tally.since(&before.tally);
-        let seconds = (now.at - before.at).as_secs_f64().max(1.0);
         let store = self.store.upgrade();
         let store = store.map(|store| store.stats()).unwrap_or_default();
         let history = self.history.lock();
+        let before = history.marks.front().unwrap_or(&now).clone();
         let behind = history.behind.clone();
         let failed_checks = history.failed_checks.clone();
         let disk_bytes = history.disk_bytes;
         let disk_growth_bytes_per_day = history.disk_growth.bytes_per_day;
         drop(history);
+        let tally = now.tally.since(&before.tally);
+        let seconds = (now.at - before.at).as_secs_f64().max(1.0);
         let feeds = self.view.feeds().usage();
         let stats = Stats {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -1,7 +1,7 @@
 //! Derives warnings from the statistics of the nodes. A warning needs attention, but does not make the
 //! cluster unhealthy. `flotilla status` and the status page show warnings after the problems of the verdict.
 
-use super::inquiry::Responses;
+use super::inquiry::{Responses, responded};
 use super::stats::Stats;
 use flotilla_placement::words::{named, size};
 use std::collections::BTreeSet;
@@ -12,29 +12,27 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// Returns the warnings, a sentence each. `now` is in milliseconds since 1970.
 pub fn warnings(told: &Responses<Stats>, now: u64) -> Vec<String> {
-    let answered = || {
-        told.iter()
-            .filter_map(|(node, stats)| Some((*node, stats.as_ref().ok()?)))
-    };
     let mut warnings = Vec::new();
-    for (node, stats) in answered() {
+    for (node, stats) in responded(told) {
         let all = of_node(stats, now).into_iter();
         warnings.extend(all.map(|warning| format!("node {node}: {warning}")));
     }
     // A node with an expired certificate cannot respond once its links are down, so its peers name the cause.
-    let expired: BTreeSet<&u64> = answered().flat_map(|(_, stats)| &stats.expired_peers).collect();
+    let expired: BTreeSet<&u64> = responded(told)
+        .flat_map(|(_, stats)| &stats.expired_peers)
+        .collect();
     for node in expired {
         if !matches!(told.get(node), Some(Ok(_))) {
             warnings.push(format!("node {node}: its certificate has expired"));
         }
     }
-    if let Some(ends) = answered()
+    if let Some(ends) = responded(told)
         .filter_map(|(_, stats)| ends_soon(stats.ca_ends, now))
         .next()
     {
         warnings.push(format!("the CA's certificate {ends}"));
     }
-    let holding = answered().filter(|(_, stats)| stats.held_level.is_some());
+    let holding = responded(told).filter(|(_, stats)| stats.held_level.is_some());
     let holding: Vec<u64> = holding.map(|(node, _)| node).collect();
     if !holding.is_empty() {
         warnings.push(format!(

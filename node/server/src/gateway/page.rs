@@ -190,7 +190,7 @@ async fn document(
 /// Builds a document off the gateways' thread, as `-o json` prints it. Returns `None` if the node is stopping.
 async fn answer(source: Arc<Overview>, query: Query, names: KeyNames) -> Option<Result<String, Failure>> {
     let runtime = source.runtime.clone();
-    let document = runtime.spawn(source.page_document(query, names)).await.ok()?;
+    let document = runtime.spawn(source.document(query, names, None)).await.ok()?;
     Some(document.map(|document| document.json.to_string()))
 }
 

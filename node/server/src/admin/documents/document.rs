@@ -57,13 +57,6 @@ pub(super) fn merged(mut base: Value, more: Value) -> Value {
     base
 }
 
-/// Returns the nodes that have responded, each with its response.
-pub(super) fn responded<T>(responses: &Responses<T>) -> impl Iterator<Item = (u64, &T)> {
-    responses
-        .iter()
-        .filter_map(|(node, response)| Some((*node, response.as_ref().ok()?)))
-}
-
 /// Encodes bytes for JSON: `{"utf8":...}` if they are valid UTF-8, and `{"hex":...}` otherwise.
 pub fn json_bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {

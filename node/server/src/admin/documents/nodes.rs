@@ -1,9 +1,9 @@
 //! The documents of `flotilla node ls`, `show`, `stats`, `options`, `log-level` and `safe-to-stop`.
 
-use super::document::{Document, merged, no_such, responded};
+use super::document::{Document, merged, no_such};
 use super::ranges;
 use super::source::Source;
-use crate::admin::inquiry::{Question, Responses};
+use crate::admin::inquiry::{Question, Responses, responded};
 use crate::admin::node_view::ViewQuery;
 use crate::admin::stats::Stats;
 use crate::admin::warnings::behind;

@@ -1,8 +1,8 @@
 //! The documents of `flotilla slow`, `top` and `txn ls`, which merge the reports of all nodes about their requests.
 
-use super::document::{Document, json_bytes, merged, responded};
+use super::document::{Document, json_bytes, merged};
 use super::source::Source;
-use crate::admin::inquiry::{Question, Responses};
+use crate::admin::inquiry::{Question, Responses, responded};
 use crate::admin::transactions::TransactionList;
 use flotilla_config::exit::Failure;
 use flotilla_router::load::top::Hottest;

@@ -1,9 +1,9 @@
 //! The document of `flotilla status`: whether the cluster is healthy, with its problems, warnings and main figures.
 
-use super::document::{Document, merged, responded};
+use super::document::{Document, merged};
 use super::source::{GLANCE, Source};
 use crate::admin::feeds::FeedSummary;
-use crate::admin::inquiry::{Question, Responses};
+use crate::admin::inquiry::{Question, Responses, responded};
 use crate::admin::stats::Stats;
 use crate::admin::warnings::{has_fence, warnings};
 use crate::admin::{backups, exposures};

@@ -1,8 +1,7 @@
 //! Asks all nodes for frozen ranges and for replicas that are no longer members, for `range show` and `range check`.
 
-use super::document::responded;
 use super::source::Source;
-use crate::admin::inquiry::Question;
+use crate::admin::inquiry::{Question, responded};
 use flotilla_config::exit::Failure;
 use flotilla_range::view::{FrozenRange, Stuck};
 use std::collections::{BTreeMap, BTreeSet};

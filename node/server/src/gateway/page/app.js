@@ -162,7 +162,7 @@ const load = (range) => range.reads + range.writes
 // Whole requests are compared, so that ranges with almost no load keep their places. Among empty ranges, the newest is first.
 const busiestFirst = (a, b) => Math.round(load(b)) - Math.round(load(a)) || b.bytes - a.bytes || b.id - a.id
 const isDown = (id) => cluster.members.find((node) => node.id === id)?.live !== true
-const replicaState = (range, id) => (isDown(id) ? 'down' : range.replicas.find(({ node }) => node === id)?.state ?? 'current')
+const replicaState = (range, id) => (isDown(id) ? 'down' : range.states?.[id] ?? 'current')
 const replicaTone = (state) => ({ current: '', down: 'bad dead', barred: 'bad dead' })[state] ?? 'warn'
 const amount = (name, field, words) => ({
   name, kind: 'number', sign: -1, sort: (range) => range[field] ?? -1,
