@@ -94,13 +94,11 @@ pub(super) enum WaitEnd {
 impl WaitEnd {
     /// Returns the failure that gives this reason, followed by the `consequence` for the change.
     pub(super) fn failure(self, consequence: &str) -> Failure {
-        match self {
-            WaitEnd::TimedOut => Failure::new(Code::TimedOut, format!("the wait timed out: {consequence}")),
-            WaitEnd::Interrupted => Failure::new(
-                Code::Interrupted,
-                format!("the wait was interrupted: {consequence}"),
-            ),
-        }
+        let (code, ending) = match self {
+            WaitEnd::TimedOut => (Code::TimedOut, "timed out"),
+            WaitEnd::Interrupted => (Code::Interrupted, "was interrupted"),
+        };
+        Failure::new(code, format!("the wait {ending}: {consequence}"))
     }
 }
 

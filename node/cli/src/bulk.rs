@@ -157,13 +157,10 @@ pub(super) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
     })
 }
 
-/// Returns the smallest `split.bytes` among the nodes that respond.
-pub(super) async fn split_bytes(cluster: &Cluster) -> Result<u64, Failure> {
-    least_options(cluster).await?("split.bytes")
-}
-
 /// Returns a function that gives the smallest value of a numeric option among the nodes that respond.
-async fn least_options(cluster: &Cluster) -> Result<impl Fn(&str) -> Result<u64, Failure>, Failure> {
+pub(super) async fn least_options(
+    cluster: &Cluster,
+) -> Result<impl Fn(&str) -> Result<u64, Failure>, Failure> {
     let responses = source(&cluster.client())
         .inquire::<Vec<Setting>>(&Question::Options)
         .await?;

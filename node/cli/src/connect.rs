@@ -6,7 +6,7 @@
 use super::profile::{DEV_DIRECTORY, Profile};
 use clap::Args;
 use flotilla_backup::{TOO_OLD, TOO_OLD_HINT};
-use flotilla_client::{Client, ClientOptions, ConnectCause, ConnectError, Error, Pool, Reason, Tls};
+use flotilla_client::{Client, ClientOptions, ConnectCause, ConnectError, Error, Reason, Tls};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use flotilla_files::text;
@@ -117,7 +117,7 @@ impl ConnectArguments {
 
     /// Returns the failure of [`Self::cannot_connect`], with another hint if the first endpoint is a TCP port. QUIC uses
     /// UDP, so the Redis port of a running node fails exactly as a node that is down does.
-    async fn diagnose(&self, error: ConnectError) -> Failure {
+    pub(super) async fn diagnose(&self, error: ConnectError) -> Failure {
         let is_silent = error.cause() == ConnectCause::Other && error.denial().is_none();
         let first = error.0.first().map(|(endpoint, _)| endpoint.clone());
         let failure = self.cannot_connect(error, Path::new(DEV_DIRECTORY));
@@ -183,18 +183,6 @@ pub(super) async fn connect_with(
 ) -> Result<Client, Failure> {
     match Client::connect(options).await {
         Ok(client) => Ok(client),
-        Err(error) => Err(arguments.diagnose(error).await),
-    }
-}
-
-/// Opens `count` connections, using the endpoints in turn.
-pub(super) async fn connect_pool(
-    arguments: &ConnectArguments,
-    options: ClientOptions,
-    count: usize,
-) -> Result<Pool, Failure> {
-    match Pool::connect(options, count).await {
-        Ok(pool) => Ok(pool),
         Err(error) => Err(arguments.diagnose(error).await),
     }
 }

@@ -1,7 +1,9 @@
 //! Implements `flotilla debug`, which inspects the files of stopped nodes. Only `recover apply` and `isolate`
 //! modify them.
 
-use super::output::{self, Align, Format, KeyFormat, json_bytes};
+use super::layout::Part::{Line, Table, TableOr};
+use super::layout::{Column, Style, left, right};
+use super::output::{self, Format, KeyFormat, json_bytes};
 use clap::{Args, Subcommand, ValueEnum};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_recovery::store::{DAMAGED, failure, open};
@@ -14,6 +16,8 @@ use store_redb::internal::{Cell, Cells, Files, Section};
 
 mod isolate;
 mod recover;
+
+const FACTS: &[Column] = &[left("WHAT", "{0}"), right("VALUE", "{1:data}")];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DebugCommand {
@@ -168,51 +172,39 @@ fn render_facts(kind: &str, found: &Cells, format: Format) -> String {
     if format == Format::Json {
         return format.render(kind, [json(found)], &[]);
     }
-    // The store chooses the facts and their order, so they have no layout.
-    let row = |(name, cell): &(&str, Cell)| vec![(*name).to_string(), text(cell, KeyFormat::Escaped)];
-    output::table(
-        &[("WHAT", Align::Left), ("VALUE", Align::Right)],
-        found.iter().map(row).collect(),
-    )
+    // The rows are a list, because a JSON object would lose the order of the facts.
+    let rows = found.iter().map(|(name, cell)| json!([name, value(cell)]));
+    Style::from(format).render(&rows.collect(), &[Table("", FACTS)])
 }
 
 fn render_rows(rows: &[Cells], is_cut: bool, keys: KeyFormat, format: Format) -> String {
-    if format == Format::Json {
-        let cut = if is_cut { json!({ "cut": true }) } else { json!({}) };
-        return Document::new("StoreDump", rows.iter().map(json))
-            .with(cut)
-            .json
-            .to_string();
+    let mut document = Document::new("StoreDump", rows.iter().map(json)).json;
+    if is_cut {
+        document["cut"] = true.into();
     }
-    let Some(first) = rows.first() else {
-        return "no rows found".to_string();
-    };
-    let column = |(name, cell): &(&'static str, Cell)| match cell {
-        Cell::Number(_) => (*name, Align::Right),
-        Cell::Text(_) | Cell::Bytes(_) => (*name, Align::Left),
-    };
-    let cells = |row: &Cells| row.iter().map(|(_, cell)| text(cell, keys)).collect();
-    output::table(
-        &Vec::from_iter(first.iter().map(column)),
-        rows.iter().map(cells).collect(),
-    )
-}
-
-fn text(cell: &Cell, keys: KeyFormat) -> String {
-    match cell {
-        Cell::Number(number) => number.to_string(),
-        Cell::Text(text) => text.clone(),
-        Cell::Bytes(bytes) => keys.show(bytes),
-    }
+    // Each table of the store has other columns. They are leaked, because a layout is static and the process ends soon.
+    let columns = rows.first().into_iter().flatten().map(|(name, cell)| {
+        let aligned = if matches!(cell, Cell::Number(_)) {
+            right
+        } else {
+            left
+        };
+        aligned(name, format!("{{{name}:data}}").leak())
+    });
+    let table = TableOr("items", Vec::from_iter(columns).leak(), &[Line("no rows found")]);
+    format.with_keys(keys).render(&document, &[table])
 }
 
 fn json(cells: &Cells) -> Value {
-    let value = |cell: &Cell| match cell {
+    cells.iter().map(|(name, cell)| (*name, value(cell))).collect()
+}
+
+fn value(cell: &Cell) -> Value {
+    match cell {
         Cell::Number(number) => Value::from(*number),
         Cell::Text(text) => Value::from(text.as_str()),
         Cell::Bytes(bytes) => json_bytes(bytes),
-    };
-    cells.iter().map(|(name, cell)| (*name, value(cell))).collect()
+    }
 }
 
 #[cfg(test)]

@@ -52,14 +52,11 @@ enum FileFormat {
 
 impl ExportArguments {
     fn form(&self) -> Form {
-        let is_named_rdb = self
-            .file
-            .as_deref()
-            .and_then(Path::extension)
-            .is_some_and(|extension| extension == "rdb");
-        match (self.format, is_named_rdb) {
-            (Some(FileFormat::Rdb), _) | (None, true) => Form::Rdb,
-            (Some(FileFormat::Jsonl), _) | (None, false) => Form::Lines,
+        let extension = self.file.as_deref().and_then(Path::extension);
+        match self.format {
+            Some(FileFormat::Rdb) => Form::Rdb,
+            None if extension.is_some_and(|extension| extension == "rdb") => Form::Rdb,
+            Some(FileFormat::Jsonl) | None => Form::Lines,
         }
     }
 }

@@ -189,13 +189,10 @@ async fn abort(arguments: &ImportOptions, format: Format) -> Result<String, Fail
     Ok(format.render("ImportAbort", fences.iter().map(item), &[Line(ABORTED)]))
 }
 
+/// Adds `hint`, which says what an interrupted import leaves behind, to the hint of `failure`.
 fn partly_written(failure: Failure, hint: &str) -> Failure {
-    let cause = failure
-        .hint
-        .as_ref()
-        .map(|hint| format!("{hint}; "))
-        .unwrap_or_default();
-    failure.hint(cause + hint)
+    let hints = Vec::from_iter(failure.hint.as_deref().into_iter().chain([hint])).join("; ");
+    failure.hint(hints)
 }
 
 /// Returns the keys that `import` leaves out.

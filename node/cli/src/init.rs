@@ -88,7 +88,11 @@ async fn wait_until_ready(
 ) -> Result<(), Failure> {
     // The node waits for its clients to disconnect before it starts as a member.
     drop(node);
-    let look = async || Ok(is_ready(connection, deadline).await?.then_some(()));
+    let look = async || {
+        let hint = "the cluster was initialized: check the node's log, and run `flotilla status`";
+        let node = reach(connection, deadline).await.map_err(|why| why.hint(hint))?;
+        Ok(node.status().await.is_ok_and(|status| status.ready).then_some(()))
+    };
     let limit = deadline.saturating_duration_since(Instant::now());
     poll(RETRY, Some(limit), look).await?.ok_or_else(|| {
         let why = "the cluster was initialized, but the node is not ready yet";
@@ -125,14 +129,6 @@ async fn member_elsewhere(options: ClientOptions) -> Option<String> {
     }
     let members = asked.join_all().await;
     members.into_iter().flatten().flatten().next()
-}
-
-async fn is_ready(connection: &ConnectArguments, deadline: Instant) -> Result<bool, Failure> {
-    let hint = "the cluster was initialized: check the node's log, and run `flotilla status`";
-    let node = reach(connection, deadline)
-        .await
-        .map_err(|failure| failure.hint(hint))?;
-    Ok(node.status().await.is_ok_and(|status| status.ready))
 }
 
 /// Connects to the node. Retries until `deadline`, because the node may still be starting.

@@ -13,7 +13,8 @@
 //!
 //! If no alternative fits, a line is left out and a cell is empty. The values are never parsed as templates.
 
-use super::output::{self, Align, Format, KeyFormat, escape_direction_marks};
+use super::output::{self, Format, KeyFormat, escape_direction_marks};
+use comfy_table::{CellAlignment, Table, presets};
 use flotilla_placement::words::{counted, size};
 use flotilla_range::time::{age, wall_clock};
 use flotilla_server::admin::backups::interval;
@@ -44,7 +45,7 @@ pub(crate) enum Part {
 pub(crate) struct Column {
     header: &'static str,
     template: &'static str,
-    align: Align,
+    align: CellAlignment,
     is_wide: bool,
     is_optional: bool,
 }
@@ -54,7 +55,7 @@ pub(crate) const fn left(header: &'static str, template: &'static str) -> Column
     Column {
         header,
         template,
-        align: Align::Left,
+        align: CellAlignment::Left,
         is_wide: false,
         is_optional: false,
     }
@@ -63,7 +64,7 @@ pub(crate) const fn left(header: &'static str, template: &'static str) -> Column
 /// Creates a right-aligned column.
 pub(crate) const fn right(header: &'static str, template: &'static str) -> Column {
     Column {
-        align: Align::Right,
+        align: CellAlignment::Right,
         ..left(header, template)
     }
 }
@@ -151,6 +152,7 @@ impl Style {
         lines
     }
 
+    /// Returns one table with the rows at several paths, without borders, trailing spaces or a final newline.
     fn table(self, scope: &Value, tables: &[(&str, &[Column])]) -> String {
         let mut rows: Vec<Vec<String>> = Vec::new();
         for (path, columns) in tables {
@@ -162,9 +164,16 @@ impl Style {
         let mut shown = Vec::from_iter(tables[0].1.iter().enumerate());
         shown.retain(|(_, column)| !column.is_wide || self.format == Format::Wide);
         shown.retain(|(index, column)| !column.is_optional || rows.iter().any(|row| !row[*index].is_empty()));
-        let headers = Vec::from_iter(shown.iter().map(|(_, column)| (column.header, column.align)));
-        let cells = |row: &Vec<String>| shown.iter().map(|(index, _)| row[*index].clone()).collect();
-        output::table(&headers, rows.iter().map(cells).collect())
+        let mut table = Table::new();
+        table.load_style(presets::NOTHING);
+        table.set_header(shown.iter().map(|(_, column)| column.header));
+        for row in &rows {
+            table.add_row(shown.iter().map(|(index, _)| &row[*index]));
+        }
+        for (rendered, (_, column)) in table.column_iter_mut().zip(&shown) {
+            rendered.set_padding((0, 2)).set_cell_alignment(column.align);
+        }
+        table.trim_fmt()
     }
 
     /// Returns the text of the first alternative of `template` that fits `scope`.
@@ -229,7 +238,8 @@ impl Style {
             ("bound", _) if value["utf8"] == "" => "-".to_owned(),
             ("key" | "bound", _) if value["hidden"] == true => plain(&value["utf8"], ""),
             ("key" | "bound", _) => self.keys.show_stored(&bytes(value)),
-            ("data", _) => self.keys.show(&bytes(value)),
+            ("data", _) if value.is_object() => self.keys.show(&bytes(value)),
+            ("data", _) => plain(value, ","),
             _ => unreachable!("a template has the unknown style `{style}`"),
         }
     }
@@ -318,6 +328,16 @@ mod tests {
         assert_eq!(
             text(LAYOUT, &document),
             "would add 1\nadded 2, without 3\nnothing"
+        );
+    }
+
+    #[test]
+    fn tables_align_numbers_and_leave_no_blanks() {
+        const COLUMNS: &[Column] = &[left("KEY", "{0}"), right("BYTES", "{1}"), left("END", "{2}")];
+        let rows = json!([["a", 1], ["long key", 1024, "z"]]);
+        assert_eq!(
+            text(&[Part::Table("", COLUMNS)], &rows),
+            "KEY       BYTES  END\na             1\nlong key   1024  z"
         );
     }
 

@@ -162,19 +162,13 @@ async fn begin(
         show_change(&mut shown, operation.space_remark(), output);
         Ok((operation.state != OperationState::Running).then_some(operation))
     };
-    let ended = arguments.wait.until(ops::LOOK, look).await?.map_err(|stop| {
-        let hint = format!(
-            "run `flotilla ops wait {id}` to keep waiting, or `flotilla ops cancel {id}` to cancel it"
-        );
-        stop.failure(&format!(
-            "operation {id} has not finished yet, and continues in the background"
-        ))
-        .hint(hint)
-    })?;
+    let ended = arguments.wait.until(ops::LOOK, look).await?;
+    let continues = format!("operation {id} has not finished yet, and continues in the background");
+    let hint =
+        format!("run `flotilla ops wait {id}` to keep waiting, or `flotilla ops cancel {id}` to cancel it");
+    let ended = ended.map_err(|end| end.failure(&continues).hint(hint))?;
     ops::check(&ended)?;
-    given.show_end(
-        format!("operation {id} is {}: {}", ended.state, ended.step_text()),
-        output,
-    );
+    let outcome = format!("operation {id} is {}: {}", ended.state, ended.step_text());
+    given.show_end(outcome, output);
     Ok(())
 }

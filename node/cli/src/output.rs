@@ -1,9 +1,6 @@
-//! Renders results as tables or JSON, and prints them.
-//!
-//! The rendering functions are pure. Only the functions at the end of the file write to stdout and stderr.
+//! Declares the formats of results and of keys, and writes to stdout and stderr. `layout.rs` renders the results.
 
 use clap::ValueEnum;
-use comfy_table::{CellAlignment, Table, presets};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_router::slow::{escape, escape_key};
 pub(crate) use flotilla_server::admin::documents::json_bytes;
@@ -119,34 +116,6 @@ pub(crate) fn escape_direction_marks(text: &str) -> String {
         }
     }
     escaped
-}
-
-/// The header and the alignment of a table column.
-pub(crate) type Column = (&'static str, Align);
-
-/// The alignment of a column's cells.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Align {
-    /// Left-aligned, for text.
-    Left,
-    /// Right-aligned, for numbers.
-    Right,
-}
-
-/// Renders a table without borders, trailing spaces or a final newline.
-pub(crate) fn table(columns: &[Column], rows: Vec<Vec<String>>) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(columns.iter().map(|(name, _)| *name));
-    table.add_rows(rows);
-    for (i, (_, align)) in columns.iter().enumerate() {
-        let column = table.column_mut(i).expect("every column has a header");
-        column.set_padding((0, 2));
-        if *align == Align::Right {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table.trim_fmt()
 }
 
 /// Renders a failure as text or JSON, without a final newline.
@@ -280,21 +249,6 @@ mod tests {
     fn bytes_in_json_are_tagged_with_their_encoding() {
         assert_eq!(json_bytes(b"k").to_string(), r#"{"utf8":"k"}"#);
         assert_eq!(json_bytes(b"\xff").to_string(), r#"{"hex":"ff"}"#);
-    }
-
-    #[test]
-    fn tables_align_numbers_and_leave_no_blanks() {
-        let columns = [
-            ("KEY", Align::Left),
-            ("BYTES", Align::Right),
-            ("END", Align::Left),
-        ];
-        let row = |cells: [&str; 3]| cells.map(str::to_string).to_vec();
-        let text = table(
-            &columns,
-            vec![row(["a", "1", ""]), row(["long key", "1024", "z"])],
-        );
-        assert_eq!(text, "KEY       BYTES  END\na             1\nlong key   1024  z");
     }
 
     #[test]

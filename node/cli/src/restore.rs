@@ -3,8 +3,8 @@
 use super::access_client::warn_of_unconfirmed;
 use super::backup::{IdentityArguments, RepositoryArguments, report_damage, with_progress};
 use super::bulk::{
-    ChoiceArguments, KeyArguments, block_on, connect_cluster, free_bytes, interruptible, limits, rate,
-    split_bytes,
+    ChoiceArguments, KeyArguments, block_on, connect_cluster, free_bytes, interruptible, least_options,
+    limits, rate,
 };
 use super::connect::ConnectArguments;
 use super::layout::Layout;
@@ -135,7 +135,7 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
         share: arguments.share.unwrap_or(Share::WHOLE),
         rate: RateLimit::new(arguments.rate),
         limits: limits(&cluster).await?,
-        split_bytes: split_bytes(&cluster).await?,
+        split_bytes: least_options(&cluster).await?("split.bytes")?,
         free_bytes: free_bytes(&cluster).await?,
         has_users: arguments.users,
     };

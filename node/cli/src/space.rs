@@ -78,8 +78,8 @@ pub(super) fn run(arguments: &SpaceArguments, format: Format) -> Result<(), Fail
     let prefix = arguments.prefix.as_deref().unwrap_or_default();
     let within = arguments
         .key_format
-        .read_stored(prefix)
-        .map_err(|why| Failure::new(Code::Usage, why))?;
+        .stored_arguments(arguments.prefix.as_slice())?
+        .concat();
     if within.is_empty() && !prefix.is_empty() {
         let message = format!("cannot measure `{prefix}`: the keys of database 0 have no common prefix");
         return Err(Failure::new(Code::Usage, message).hint("omit --prefix, and read the row of database 0"));

@@ -1,7 +1,6 @@
 //! Opens the benchmark's native or Redis connections.
 
 use super::BenchArguments;
-use crate::connect::connect_pool;
 use crate::profile::{DEV_DIRECTORY, Profile};
 use flotilla_bench::plan::Api;
 use flotilla_bench::resp::{Options, RespClient};
@@ -23,7 +22,10 @@ async fn native(arguments: &BenchArguments) -> Result<Pool, Failure> {
     options.exactly_once = arguments.exactly_once;
     let default = (options.endpoints.len() as u64).min(arguments.clients);
     let count = arguments.connections.unwrap_or(default);
-    connect_pool(&arguments.connection, options, count as usize).await
+    match Pool::connect(options, count as usize).await {
+        Ok(pool) => Ok(pool),
+        Err(error) => Err(arguments.connection.diagnose(error).await),
+    }
 }
 
 async fn resp(arguments: &BenchArguments) -> Result<Vec<RespClient>, Failure> {

@@ -191,12 +191,9 @@ pub(super) fn set(arguments: &SetArguments, format: Format) -> Result<(), Failur
         .then(|| Password::new(user.password_file.as_deref()))
         .transpose()?;
     let mut rules = Vec::new();
-    rules.extend(
-        RESET_RIGHTS
-            .map(str::to_owned)
-            .into_iter()
-            .filter(|_| arguments.reset_rules),
-    );
+    if arguments.reset_rules {
+        rules.extend(RESET_RIGHTS.map(str::to_owned));
+    }
     rules.extend((needs_password || user.no_password).then(|| "resetpass".to_owned()));
     rules.extend(given.into_iter().chain(password.as_ref().map(Password::rule)));
     let change = UserChange {

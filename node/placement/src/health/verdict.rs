@@ -188,12 +188,6 @@ impl Verdict {
         self.is_serving() && !self.has_lost_files(node) && !self.needing.contains_key(&node)
     }
 
-    /// Returns the reasons why `node` must not stop. The list is empty exactly if [`Verdict::may_stop`]
-    /// holds.
-    pub fn stop_blockers(&self, node: u64) -> Vec<String> {
-        summary::stop_blockers(self, node)
-    }
-
     /// Returns the ranges with a replica on `node` that are not certain to serve without it.
     pub fn ranges_needing(&self, node: u64) -> Vec<u64> {
         self.needing.get(&node).cloned().unwrap_or_default()
@@ -281,26 +275,20 @@ impl Verdict {
 
     /// Returns the number of ranges in total and in each condition, without the meta group.
     pub fn counts(&self) -> Counts {
-        let [
-            no_leader,
-            no_majority,
-            short,
-            at_risk,
-            lagging,
-            frozen,
-            wrong_clock,
-            unknown,
-        ] = self.trouble_counts();
+        let count = |name| {
+            let at = TROUBLES.iter().position(|trouble| *trouble == name);
+            self.trouble_counts[at.expect("the name is one of `TROUBLES`")]
+        };
         Counts {
             total: (self.index.len() - usize::from(self.index.contains_key(&META))) as u64,
-            no_leader,
-            no_majority,
-            short,
-            at_risk,
-            lagging,
-            frozen,
-            wrong_clock,
-            unknown,
+            no_leader: count("no_leader"),
+            no_majority: count("no_majority"),
+            short: count("short"),
+            at_risk: count("at_risk"),
+            lagging: count("lagging"),
+            frozen: count("frozen"),
+            wrong_clock: count("wrong_clock"),
+            unknown: count("unknown"),
         }
     }
 

@@ -2,7 +2,6 @@
 //! on each part of the key space, the growth of the disk, and changes of leadership and of the members.
 
 use super::Overview;
-use super::commands::RecentCommands;
 use super::disk_growth::DiskGrowth;
 use super::heat::{Heat, Span};
 use super::inquiry::{IDLE, Question, RangeLoad};
@@ -10,6 +9,7 @@ use super::stats::{Mark, room_bytes};
 use super::timeline::MemberWatch;
 use super::traffic::Traffic;
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
+use flotilla_gateway::CommandFigures;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_range::leaders::Leaders;
 use flotilla_range::time::{every, wall_clock};
@@ -33,6 +33,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 pub(crate) struct History {
     /// The counter snapshots of the last minute, oldest first.
     pub(super) marks: VecDeque<Mark>,
+    /// The counts of the commands between each two of these marks, oldest first.
+    commands: VecDeque<CommandFigures>,
     /// For each other node, the largest number of entries that it lacks in any range that this node leads.
     pub(super) behind: BTreeMap<u64, u64>,
     /// The size of the file system that holds the state file, or 0 if it is unknown.
@@ -44,11 +46,33 @@ pub(crate) struct History {
     /// The heat map of the last 15 minutes. `hours` covers the last six hours.
     pub(super) minutes: Heat<10>,
     pub(super) hours: Heat<240>,
-    pub(super) commands: RecentCommands,
     pub(super) disk_growth: DiskGrowth,
 }
 
 impl History {
+    /// Ends an interval at `mark`. `counts` are its commands.
+    fn end_interval(&mut self, mark: Mark, counts: CommandFigures) {
+        if self.marks.len() == MARKS {
+            self.marks.pop_front();
+            self.commands.pop_front();
+        }
+        // The first mark only starts an interval.
+        self.commands.extend(self.marks.front().map(|_| counts));
+        self.marks.push_back(mark);
+    }
+
+    /// Returns the figures of this node's commands in the last minute, per second.
+    pub(super) fn command_rates(&self) -> CommandFigures {
+        let mut rates = CommandFigures::default();
+        if let (Some(first), Some(last)) = (self.marks.front(), self.marks.back()) {
+            let seconds = (last.at - first.at).as_secs_f64().max(1.0);
+            self.commands
+                .iter()
+                .for_each(|counts| rates.add(counts, 1.0 / seconds));
+        }
+        rates
+    }
+
     /// Returns this node's traffic in the last complete interval.
     pub(super) fn traffic(&self) -> Traffic {
         let mut marks = self.marks.iter().rev();
@@ -89,7 +113,9 @@ impl Overview {
         let mut lagging = BTreeSet::new();
         loop {
             interval.tick().await;
-            self.sample_counters();
+            let mark = self.mark();
+            let counts = self.meters.take_interval();
+            self.history.lock().end_interval(mark, counts);
             let (behind, used, traffic) = tokio::join!(
                 self.behind(&mut lagging),
                 self.all_used(false),
@@ -101,18 +127,6 @@ impl Overview {
             // The result is ignored, because the blocking task fails only if the node is stopping.
             let _ = tokio::task::spawn_blocking(move || this.remember(traffic, behind, &used)).await;
         }
-    }
-
-    /// Ends the current interval of this node's own counters.
-    fn sample_counters(&self) {
-        let mark = self.mark();
-        let counts = self.meters.take_interval();
-        let mut history = self.history.lock();
-        history.commands.add(self.started, mark.at, counts);
-        if history.marks.len() == MARKS {
-            history.marks.pop_front();
-        }
-        history.marks.push_back(mark);
     }
 
     /// Adds one sample to the history. Every node stores the load of all ranges, so that its history does not
@@ -246,4 +260,31 @@ fn lacking(status: &Status) -> impl Iterator<Item = (u64, u64)> {
             status.commit.0.saturating_sub(has.0),
         ))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flotilla_telemetry::metrics::tally::Tally;
+    use serde_json::json;
+
+    #[test]
+    fn the_rates_of_commands_cover_the_last_minute() {
+        let started = Instant::now();
+        let mut history = History::default();
+        assert_eq!(history.command_rates(), CommandFigures::default());
+        for number in 0..=30 {
+            let name = if number <= 10 { "set" } else { "get" };
+            let counts = serde_json::from_value(json!({ "commands": { name: { "calls": 50.0 } } })).unwrap();
+            let mark = Mark {
+                at: started + LOOK * number,
+                cpu: Duration::ZERO,
+                tally: Tally::default(),
+            };
+            history.end_interval(mark, counts);
+        }
+        let rates = history.command_rates().commands;
+        assert_eq!(rates.len(), 1, "{rates:?}");
+        assert!((rates["get"].calls - 10.0).abs() < 1e-9, "{rates:?}");
+    }
 }

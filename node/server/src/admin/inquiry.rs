@@ -299,7 +299,7 @@ impl Overview {
             Question::View { .. } | Question::SplitKey { .. } => Bytes::new(),
             Question::NodeAccess => encode(&self.node_access()),
             Question::Space { query } => encode(&self.measured_space(query)),
-            Question::Commands => encode(&self.history.lock().commands.rates()),
+            Question::Commands => encode(&self.history.lock().command_rates()),
             Question::Timeline { since_ms } => encode(&self.timeline.since(*since_ms)),
             Question::Outages { since_ms } => encode(&self.timeline.outages_since(*since_ms)),
             Question::ClientAddresses => encode(&super::connection::client_addresses(&self.options)),

@@ -35,7 +35,8 @@ const UNKNOWN_RANGE_BYTES: u64 = 16 << 20;
 const BUDGET_BYTES: usize = 64 << 20;
 /// The least budget of a range, in bytes.
 const RANGE_BUDGET_BYTES_MIN: usize = 32 << 10;
-/// The number of results that a node keeps, which is at most two for each prefix.
+/// The number of results that a node keeps. A newer one does not replace that of the same prefix, because
+/// a command may still be waiting for the older one.
 const RESULTS_MAX: usize = 8;
 /// The shortest time for which the page reuses a result.
 const REUSE_MIN: Duration = Duration::from_secs(10);
@@ -170,11 +171,6 @@ impl Overview {
         let space = self.measure_ranges(&query, &led.ranges);
         let mut state = self.measurements.0.lock();
         state.is_running = false;
-        // An estimate does not replace an exact result, for which a command may still be waiting.
-        let is_kept = |result: &Measurement| space.is_estimate && !result.space.is_estimate;
-        state
-            .results
-            .retain(|result| result.within != query.within || is_kept(result));
         if state.results.len() == RESULTS_MAX {
             state.results.pop_front();
         }

@@ -122,7 +122,7 @@ pub(super) fn room_bytes(store: &store_redb::internal::Stats) -> Option<u64> {
 #[derive(Clone)]
 pub(super) struct Mark {
     pub(super) at: Instant,
-    cpu: Duration,
+    pub(super) cpu: Duration,
     pub(super) tally: Tally,
 }
 

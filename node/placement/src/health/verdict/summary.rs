@@ -236,38 +236,38 @@ pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
     verdict.facts.members().filter_map(note).chain(paused).collect()
 }
 
-/// Returns the reasons why node `id` must not stop. Implements [`Verdict::stop_blockers`].
-pub(crate) fn stop_blockers(verdict: &Verdict, id: u64) -> Vec<String> {
-    let in_state = |service: Service, what: &str| {
-        let ranges = verdict.ids(|range| range.service == service);
-        (!ranges.is_empty()).then(|| format!("{what} {}", named("range", &ranges)))
-    };
-    let frozen: Vec<u64> = verdict.frozen.iter().copied().collect();
-    let needing = verdict.ids(|range| range.has_leader() && range.needed.contains(&id));
-    let causes = match verdict.unreliable_nodes(id) {
-        causes if causes.is_empty() => "there are too few replicas".to_owned(),
-        causes => causes.join(", "),
-    };
-    let blockers = [
-        (!verdict.has_ranges()).then(|| NO_RANGES.to_owned()),
-        verdict.has_lost_files(id).then(|| lost_files(id)),
-        in_state(Service::NoMajority, "there is no majority in"),
-        in_state(Service::NoLeader, "there is no leader in"),
-        in_state(Service::Unknown, "no leader has reported on"),
-        (!frozen.is_empty()).then(|| format!("a merge has frozen {}", named("range", &frozen))),
-        (!needing.is_empty()).then(|| {
-            format!(
-                "{} would have no majority without node {id} ({causes})",
-                named("range", &needing)
-            )
-        }),
-        in_state(Service::CatchingUp, "a majority has not caught up in"),
-        (!verdict.facts.is_confirmed).then(|| UNCONFIRMED.to_owned()),
-    ];
-    blockers.into_iter().flatten().collect()
-}
-
 impl Verdict {
+    /// Returns the reasons why node `id` must not stop. The list is empty exactly if [`Verdict::may_stop`] holds.
+    pub fn stop_blockers(&self, id: u64) -> Vec<String> {
+        let in_state = |service: Service, what: &str| {
+            let ranges = self.ids(|range| range.service == service);
+            (!ranges.is_empty()).then(|| format!("{what} {}", named("range", &ranges)))
+        };
+        let frozen: Vec<u64> = self.frozen.iter().copied().collect();
+        let needing = self.ids(|range| range.has_leader() && range.needed.contains(&id));
+        let causes = match self.unreliable_nodes(id) {
+            causes if causes.is_empty() => "there are too few replicas".to_owned(),
+            causes => causes.join(", "),
+        };
+        let blockers = [
+            (!self.has_ranges()).then(|| NO_RANGES.to_owned()),
+            self.has_lost_files(id).then(|| lost_files(id)),
+            in_state(Service::NoMajority, "there is no majority in"),
+            in_state(Service::NoLeader, "there is no leader in"),
+            in_state(Service::Unknown, "no leader has reported on"),
+            (!frozen.is_empty()).then(|| format!("a merge has frozen {}", named("range", &frozen))),
+            (!needing.is_empty()).then(|| {
+                format!(
+                    "{} would have no majority without node {id} ({causes})",
+                    named("range", &needing)
+                )
+            }),
+            in_state(Service::CatchingUp, "a majority has not caught up in"),
+            (!self.facts.is_confirmed).then(|| UNCONFIRMED.to_owned()),
+        ];
+        blockers.into_iter().flatten().collect()
+    }
+
     /// Returns the pairs of running nodes that do not reach each other. Each pair is in ascending order of
     /// IDs.
     ///

@@ -198,17 +198,14 @@ pub(super) async fn hot(source: &Source, by: Measure, limit: usize) -> Result<Do
 pub fn hottest(ranges: &[RangeRow], views: &Views, by: Measure, limit: usize) -> Document {
     let mut unlisted: BTreeMap<u64, &RangeRow> = ranges.iter().map(|range| (range.id, range)).collect();
     let mut loads = Vec::new();
-    let mut failure = None;
     for (node, view) in views {
-        match view {
-            Ok(view) => loads.extend(view.loads.iter().map(|load| (node, load))),
-            Err(why) => {
-                let why =
-                    format!("node {node} does not respond, so its ranges are missing from this list: {why}");
-                failure.get_or_insert(Failure::new(Code::NotHealthy, why));
-            }
-        }
+        loads.extend(view.iter().flat_map(|view| &view.loads).map(|load| (node, load)));
     }
+    let failure = views.iter().find_map(|(node, view)| {
+        let why = view.as_ref().err()?;
+        let why = format!("node {node} does not respond, so its ranges are missing from this list: {why}");
+        Some(Failure::new(Code::NotHealthy, why))
+    });
     let rate = |load: &LoadRow| match by {
         Measure::Requests => load.reads + load.writes,
         Measure::Reads => load.reads,

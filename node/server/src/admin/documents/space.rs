@@ -38,7 +38,6 @@ fn item(space: &Space) -> Value {
     let database = |(number, size): (&u16, &Size)| part("database", json!(number), *size);
     let prefix = |(prefix, size): &(Vec<u8>, Size)| part("prefix", json!(escape_key(prefix)), *size);
     let key = |key: &LargeKey| json!({ "key": key.key, "type": key.kind, "bytes": key.bytes, "elements": key.elements });
-    let listed = space.prefixes.iter().map(|(_, size)| *size);
     json!({
         "keys": total.keys,
         "bytes": total.bytes,
@@ -48,7 +47,7 @@ fn item(space: &Space) -> Value {
         "keysHidden": space.hides_keys,
         "databases": Value::from_iter(space.databases.iter().map(database)),
         "prefixes": Value::from_iter(space.prefixes.iter().map(prefix)),
-        "otherKeys": part("prefix", Value::Null, listed.fold(total, Size::without)),
+        "otherKeys": part("prefix", Value::Null, space.unlisted()),
         "largestKeys": Value::from_iter(space.largest.iter().map(key)),
     })
 }

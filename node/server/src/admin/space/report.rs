@@ -116,6 +116,12 @@ impl Space {
         total
     }
 
+    /// Returns the size of the keys that have none of the listed prefixes.
+    pub fn unlisted(&self) -> Size {
+        let sizes = self.prefixes.iter().map(|(_, size)| *size);
+        sizes.fold(self.total(), Size::without)
+    }
+
     /// Returns `true` if the report is known to cover each range once.
     pub fn is_complete(&self) -> bool {
         self.measured_ranges == self.ranges && self.ranges > 0 && !self.is_outdated

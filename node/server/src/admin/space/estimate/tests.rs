@@ -156,7 +156,7 @@ fn a_small_range_is_counted_exactly() {
     assert_eq!(space.unlisted(), size(2, 20));
     assert_eq!(space.largest[0].key, "files/000000");
 
-    let twice = Space::sum([&space, &space]);
+    let twice = Space::sum([&space, &space], usize::MAX);
     assert_eq!(twice.total(), size(20, 11_040));
     assert_eq!(size_of_prefix(&twice, b"cart:"), size(6, 600));
     let hidden = serde_json::to_value(twice.without_keys()).unwrap();
