@@ -434,6 +434,10 @@ fn a_lost_response_is_followed_by_a_copy_with_the_same_mark_or_by_its_substitute
         done(Err(CallFailure::Lost));
         let outcome = cluster.outcome(0);
         assert_eq!(outcome == Outcome::Unknown, second.is_none());
+        let counted = cluster.nodes[&1].shared.metrics.tally();
+        let unknown = second.is_none().then_some(("unknown", 1));
+        assert_eq!(Vec::from_iter(counted.refused()), Vec::from_iter(unknown));
+        assert_eq!(counted.requests(), 1, "the copies count as one write");
 
         let Ok(Command::Windowed { mark, .. }) = Command::decode(&cluster.log[0]) else {
             panic!("the write has no slot");

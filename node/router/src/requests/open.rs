@@ -4,10 +4,11 @@
 
 use super::limits::{INDEX_BITS, OPEN_PER_SHARD_MAX, SHARD_BITS, SHARDS};
 use super::reach::Path;
+use crate::service::marker::NextStep;
 use crate::service::{Kind, Request, RetryPlan, Source, Submission, is_wanted};
 use flotilla_kv::description::PayloadForm;
 use flotilla_telemetry::metrics::Api;
-use multiraft::{GroupId, NodeId, Outcome, Refusal, Ticket};
+use multiraft::{GroupId, NodeId, Refusal, Ticket};
 use parking_lot::{Mutex, MutexGuard};
 use std::time::Instant;
 
@@ -112,15 +113,15 @@ impl OpenRequest {
         }
     }
 
-    /// Passes the last `outcome` to the request's plan, which continues the request or answers its ticket.
-    pub(super) fn conclude(self, outcome: Outcome) {
+    /// Continues the request or answers its ticket, as its plan has decided with `step`.
+    pub(super) fn proceed(self, step: NextStep) {
         let submission = Submission {
             source: self.source,
             request: self.request,
             ticket: self.ticket,
             plan: self.plan,
         };
-        submission.conclude(outcome);
+        submission.proceed(step);
     }
 
     /// Returns `false` if the caller has withdrawn the request, so that it must get no further attempt.

@@ -13,6 +13,7 @@ use super::limits::{
 use super::open::{LockWait, OpenRequest, Place};
 use super::timing::RequestPath;
 use super::{Shared, met_lock};
+use crate::service::marker::NextStep;
 use crate::service::{Kind, Target};
 use flotilla_kv::Failure;
 use flotilla_kv::answer::{failed, failure_in, is_locked, is_wrong_range};
@@ -52,7 +53,9 @@ impl Shared {
             Retry::ByCaller(failure) => {
                 // The commands are counted when they have been sent again.
                 self.metrics.requests.inflight.dec();
-                open.conclude(Outcome::Answered(failed(failure)));
+                let outcome = Outcome::Answered(failed(failure));
+                let step = open.plan.next_step(outcome, &open.ticket);
+                open.proceed(step);
             }
             Retry::Never(outcome) => self.deliver(open, outcome),
         }
@@ -249,7 +252,7 @@ impl Shared {
     }
 
     /// Records the `outcome` of a request that gets no further attempt, and passes it to the request's plan.
-    pub(super) fn deliver(&self, open: OpenRequest, outcome: Outcome) {
+    pub(super) fn deliver(&self, mut open: OpenRequest, outcome: Outcome) {
         // Both records must precede the next write of the caller or of the plan. That write then fences this one out,
         // and settles it.
         if outcome == Outcome::Unknown && open.path().is_some() {
@@ -266,13 +269,17 @@ impl Shared {
             kind: open.request.kind,
             payload: &open.request.payload,
             group: open.group,
-            submitted: open.submitted,
+            submitted: open.plan.began(open.submitted),
             dispatched: open.dispatched,
             place: open.place,
             lock_wait: open.lock_wait,
         };
-        self.note_end(&way, &outcome);
-        open.conclude(outcome);
+        // A write that is repeated has not ended for its client, so it counts once, with its last outcome.
+        let step = open.plan.next_step(outcome, &open.ticket);
+        if let NextStep::End(outcome) = &step {
+            self.note_end(&way, outcome);
+        }
+        open.proceed(step);
     }
 }
 

@@ -244,7 +244,7 @@ impl Marking {
 }
 
 /// The step that follows the outcome of one copy of a marked write.
-pub(super) enum NextStep {
+pub(crate) enum NextStep {
     /// This copy must be sent.
     Send(Request),
     /// The write ends with this outcome.

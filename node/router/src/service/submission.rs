@@ -1,7 +1,7 @@
 //! A request together with its plan for the outcomes that do not end it.
 //!
 //! The service itself retries a request only while that is safe without any knowledge of its payload
-//! (`requests/retry.rs`). It then passes the outcome to `Submission::conclude`, which does one of three things:
+//! (`requests/retry.rs`). It then passes the outcome to the request's `RetryPlan`, which does one of three things:
 //!
 //! * It sends another copy of a marked write (`marker.rs`).
 //! * It runs the request as a program, if the range has answered `NeedsProgram`.
@@ -15,6 +15,7 @@ use flotilla_kv::Failure;
 use flotilla_kv::answer::failure_in;
 use multiraft::{Outcome, Ticket};
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The runner of the requests whose range has answered `NeedsProgram`.
 pub(crate) trait Fallback: Send + Sync {
@@ -28,9 +29,24 @@ pub(crate) trait Fallback: Send + Sync {
 pub(crate) struct RetryPlan {
     marked: Option<MarkedWrite>,
     fallback: Option<(Arc<dyn Fallback>, Connection)>,
+    /// The time at which the first copy was submitted, once a copy has ended.
+    began: Option<Instant>,
 }
 
 impl RetryPlan {
+    /// Returns the time at which the first copy was submitted, given that time for the current copy.
+    pub(crate) fn began(&mut self, submitted: Instant) -> Instant {
+        *self.began.get_or_insert(submitted)
+    }
+
+    /// Decides whether another copy follows the one that has ended with `outcome`. `ticket` is the caller's.
+    pub(crate) fn next_step(&mut self, outcome: Outcome, ticket: &Ticket) -> NextStep {
+        match &mut self.marked {
+            Some(write) => write.next_step(outcome, ticket),
+            None => NextStep::End(outcome),
+        }
+    }
+
     /// Returns `true` if the current attempt must be made even if its caller has withdrawn the request. Only the
     /// substitute's answer shows whether the withdrawn write has taken effect.
     pub(crate) fn sends_substitute(&self) -> bool {
@@ -70,17 +86,26 @@ impl Submission {
     }
 
     /// Continues the request after the service has ended it with `outcome`, or answers its caller.
-    pub(crate) fn conclude(mut self, mut outcome: Outcome) {
-        if let Some(write) = &mut self.plan.marked {
-            match write.next_step(outcome, &self.ticket) {
-                NextStep::Send(copy) => {
-                    let service = write.service();
-                    self.request = copy;
-                    return service.submit_with_retries(self);
-                }
-                NextStep::End(last) => outcome = last,
+    fn conclude(mut self, outcome: Outcome) {
+        let step = self.plan.next_step(outcome, &self.ticket);
+        self.proceed(step);
+    }
+
+    /// Takes the `step` that [`RetryPlan::next_step`] has returned.
+    pub(crate) fn proceed(mut self, step: NextStep) {
+        let outcome = match step {
+            NextStep::Send(copy) => {
+                let service = self
+                    .plan
+                    .marked
+                    .as_ref()
+                    .expect("only a marked write has copies")
+                    .service();
+                self.request = copy;
+                return service.submit_with_retries(self);
             }
-        }
+            NextStep::End(outcome) => outcome,
+        };
         // The slot is freed before the caller learns the outcome, so that its next write finds the same slot.
         let request = self.plan.marked.map_or(self.request, MarkedWrite::finish);
         match (self.plan.fallback, &outcome) {
