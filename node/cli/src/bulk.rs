@@ -67,7 +67,7 @@ impl KeyArguments {
 
     /// Decodes a prefix of the chosen database.
     pub(super) fn decode(&self, text: &str) -> Result<Bytes, Failure> {
-        let prefix = self.key_format.argument(text)?;
+        let prefix = self.key_format.key_argument(text)?;
         if self.database.unwrap_or(0) == 0 && prefix.starts_with(DATABASE_PREFIX) {
             let message = format!("the prefix `{text}` is reserved for databases other than 0");
             return Err(Failure::new(Code::Usage, message).hint("choose the database with --database"));

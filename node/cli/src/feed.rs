@@ -99,7 +99,7 @@ pub(super) fn run(command: &FeedCommand, output: Format) -> Result<(), Failure> 
 }
 
 fn add(arguments: &AddArguments, output: Format) -> Result<(), Failure> {
-    let prefix = arguments.key_format.argument(&arguments.prefix)?;
+    let prefix = arguments.key_format.key_argument(&arguments.prefix)?;
     let name = (arguments.name.clone()).unwrap_or_else(|| default_name(arguments.database, &prefix));
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
         let message =

@@ -190,12 +190,12 @@ impl Shared {
     }
 
     fn key(&self, text: &str) -> Result<Vec<u8>, Failure> {
-        self.key_format.argument(text)
+        self.key_format.key_argument(text)
     }
 
     fn value(&self, text: &str) -> Result<Vec<u8>, Failure> {
         if text != "-" {
-            return self.key(text);
+            return self.key_format.argument(text);
         }
         read_stdin(stdin())
     }
@@ -232,10 +232,14 @@ fn get(key: &[u8], raw: bool, shared: &Shared, output: Format) -> Result<(), Fai
         result => result.map_err(failure),
     })?;
     let Some(found) = found else {
-        return Err(Failure::new(
+        let mut failure = Failure::new(
             Code::NotFound,
             format!("no such key: {}", shared.key_format.show(key)),
-        ));
+        );
+        if shared.key_format == KeyFormat::Auto && key.contains(&b'\\') {
+            failure = failure.hint("if another command has printed this key, add --key-format escaped");
+        }
+        return Err(failure);
     };
     match output {
         _ if raw => output::write(&found.value),
@@ -464,7 +468,10 @@ fn cas(arguments: &CasArguments, output: Format) -> Result<(), Failure> {
     let key = &shared.key(&arguments.key)?;
     let value = arguments.value.as_ref().map(|value| shared.value(value));
     let value = value.transpose()?;
-    let value_is = expected.value_is.as_ref().map(|value| shared.key(value));
+    let value_is = expected
+        .value_is
+        .as_ref()
+        .map(|value| shared.key_format.argument(value));
     let value_is = value_is.transpose()?;
     let condition = match (expected.version, &value_is) {
         (Some(version), _) => Condition::Version(version),

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_router::slow::{escape, escape_key};
 pub(crate) use flotilla_server::admin::documents::json_bytes;
-use flotilla_server::admin::key_text::{stored_key, unescape};
+use flotilla_server::admin::key_text::{split_database, stored_key, unescape};
 use serde_json::json;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
@@ -76,6 +76,19 @@ impl KeyFormat {
         let hint = "leave out --key-format to pass the text literally";
         self.read(text)
             .map_err(|problem| Failure::new(Code::Usage, problem).hint(hint))
+    }
+
+    /// Decodes the argument for a key or a prefix within one database. Rejects the form `\dbN:KEY` in which other
+    /// commands print keys, because its literal text would name another key.
+    pub(crate) fn key_argument(self, text: &str) -> Result<Vec<u8>, Failure> {
+        if let (KeyFormat::Auto | KeyFormat::Escaped, Some((number, key))) = (self, split_database(text)) {
+            let message = format!("`{text}` names a database, but this command takes that from --database");
+            let hint = format!(
+                "pass `{key}` with --database {number}, or add --key-format utf8 if the key really starts with \\db{number}:"
+            );
+            return Err(Failure::new(Code::Usage, message).hint(hint));
+        }
+        self.argument(text)
     }
 
     /// Decodes arguments as [`KeyFormat::read_stored`] does, but returns a usage error if one is malformed.
@@ -218,6 +231,23 @@ mod tests {
             );
         }
         assert_eq!(format.show(b"\x1b\\"), r"\x1b\\");
+    }
+
+    #[test]
+    fn a_printed_key_of_a_database_is_not_taken_for_a_literal_key() {
+        for format in [KeyFormat::Auto, KeyFormat::Escaped] {
+            let failure = format.key_argument(r"\db3:cart:7").unwrap_err();
+            assert_eq!(failure.code, Code::Usage);
+            assert!(
+                failure
+                    .hint
+                    .unwrap()
+                    .starts_with("pass `cart:7` with --database 3")
+            );
+        }
+        for (format, text) in [(KeyFormat::Utf8, r"\db3:cart:7"), (KeyFormat::Auto, r"\dbus:1")] {
+            assert_eq!(format.key_argument(text).unwrap(), text.as_bytes());
+        }
     }
 
     #[test]

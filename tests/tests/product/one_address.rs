@@ -72,6 +72,21 @@ fn assert_unreachable(cluster: &Cluster, proxies: &[Proxy]) {
     assert_eq!(direct.status.code(), Some(6), "{}", errors(&direct));
 }
 
+/// Checks that a key which names a database is not mistaken for another key.
+fn assert_databases_are_checked(cluster: &Cluster) {
+    for (line, reason) in [
+        (r"range locate \db99:a", "there is no database 99"),
+        (r"kv put \db3:cart:7 v", "pass `cart:7` with --database 3"),
+        (r"kv txn put \db3:cart:7 v", "names a database"),
+    ] {
+        let output = run(cluster, line);
+        assert_eq!(output.status.code(), Some(2), "{line}");
+        assert!(errors(&output).contains(reason), "{}", errors(&output));
+    }
+    items(cluster, r"range locate \db15:a");
+    items(cluster, r"kv put value \db3:cart:7");
+}
+
 /// Checks that the HTTP port serves the document of `status`.
 fn assert_status_is_served(cluster: &Cluster) {
     let printed = &items(cluster, "status")[0];
@@ -145,6 +160,7 @@ fn every_question_is_answered_through_one_address() {
         errors(&too_many)
     );
 
+    assert_databases_are_checked(&cluster);
     assert_status_is_served(&cluster);
 
     cluster.nodes[2].kill();

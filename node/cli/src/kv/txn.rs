@@ -82,6 +82,10 @@ impl Operand {
         self.1.read(&self.0)
     }
 
+    fn key(&self) -> Result<Vec<u8>, String> {
+        self.1.key_argument(&self.0).map_err(|failure| failure.message)
+    }
+
     fn number<T: FromStr>(&self, what: &str) -> Result<T, String> {
         self.0.parse().map_err(|_| format!("`{}` is not {what}", self.0))
     }
@@ -140,7 +144,7 @@ impl Plan {
             ));
         }
         self.has_writes = is_write;
-        let key = operands[0].bytes()?;
+        let key = operands[0].key()?;
         let so_far = self.transaction;
         self.transaction = match verb {
             "if-value" => so_far.require(&key, Condition::Value(&operands[1].bytes()?)),

@@ -151,6 +151,7 @@ impl Query {
             }
             Query::Range { id } => ranges::show(source, id).await,
             Query::Locate { keys } => {
+                source.check_databases(&keys)?;
                 let rows = source.ranges().await?;
                 let names = source.names().clone();
                 in_background(move || ranges::locate(&rows, &keys, &names)).await

@@ -9,14 +9,18 @@ use flotilla_kv::database;
 ///
 /// Returns a message if the number of the database is malformed, or the error of `decode`.
 pub fn stored_key(text: &str, decode: impl Fn(&str) -> Result<Vec<u8>, String>) -> Result<Vec<u8>, String> {
-    let Some(rest) = text.strip_prefix("\\db") else {
+    if !text.starts_with("\\db") {
         return decode(text);
-    };
-    let parts = rest
-        .split_once(':')
-        .and_then(|(number, key)| Some((number.parse().ok()?, key)));
-    let (number, key) = parts.ok_or_else(|| format!("invalid database in `{text}`: expected \\dbN:KEY"))?;
+    }
+    let (number, key) =
+        split_database(text).ok_or_else(|| format!("invalid database in `{text}`: expected \\dbN:KEY"))?;
     Ok(database::key(number, &decode(key)?).into_owned())
+}
+
+/// Returns the number and the key in a `text` of the form `\dbN:KEY`, or `None` if it has another form.
+pub fn split_database(text: &str) -> Option<(u16, &str)> {
+    let (number, key) = text.strip_prefix("\\db")?.split_once(':')?;
+    Some((number.parse().ok()?, key))
 }
 
 /// Returns the bytes of `text`, in which `\xNN`, `\n`, `\r`, `\t` and `\\` each stand for one byte.

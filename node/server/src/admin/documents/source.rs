@@ -15,6 +15,7 @@ use flotilla_config::exit::{Code, Failure};
 use flotilla_files::text;
 use flotilla_gateway::native::hide_in_ranges;
 use flotilla_gateway::native::spans::fence_name_without_key;
+use flotilla_kv::database;
 use flotilla_meta::{Answer, BackupState, Operation, Query};
 use flotilla_placement::ClusterState;
 use flotilla_placement::health::{Verdict, judge};
@@ -70,6 +71,21 @@ impl Source {
         match self {
             Source::Local(local) => &local.names,
             Source::Remote(_) => &KeyNames::All,
+        }
+    }
+
+    /// Fails if the node has no database for one of the stored `keys`. A remote node's number of databases is unknown.
+    pub(super) fn check_databases(&self, keys: &[Vec<u8>]) -> Result<(), Failure> {
+        let Source::Local(local) = self else {
+            return Ok(());
+        };
+        let count = local.overview.options.resp.databases;
+        match keys.iter().map(|key| database::split(key).0).max() {
+            Some(number) if number >= count => {
+                let message = format!("there is no database {number}, because resp.databases is {count}");
+                Err(Failure::new(Code::Usage, message).hint(format!("choose a database below {count}")))
+            }
+            _ => Ok(()),
         }
     }
 
