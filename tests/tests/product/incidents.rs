@@ -241,7 +241,7 @@ fn status_and_the_log_are_quiet_until_a_node_fails_and_then_report_it_first() {
     let before = log(&cluster.nodes[0]).len();
     cluster.nodes[2].kill();
     wait_until("status says it", || {
-        let expected = "problem   too few replicas in 6 of 6 ranges\nproblem   node 3 cannot be reached\n";
+        let expected = "problem   node 3 cannot be reached\nproblem   too few replicas in 6 of 6 ranges\n";
         output_of(&cluster, 0, "status").starts_with(expected)
     });
     let stats = items(&cluster, 0, "node stats");

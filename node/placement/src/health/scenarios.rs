@@ -59,6 +59,13 @@ fn without_facts_nothing_is_healthy_and_nothing_may_stop() {
 }
 
 #[test]
+fn the_first_advice_concerns_the_node_that_is_down() {
+    let verdict = three().down(3).verdict();
+    let causes = Vec::from_iter(verdict.findings.iter().map(|problem| problem.cause));
+    assert_eq!(causes, [Cause::Down(3), Cause::FewReplicas]);
+}
+
+#[test]
 fn a_replica_that_waits_for_a_snapshot_is_not_relied_on() {
     let mut cluster = three();
     cluster.replicas(2).behind.insert(3, ReplicaState::Snapshot);

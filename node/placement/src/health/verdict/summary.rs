@@ -48,6 +48,12 @@ pub(crate) fn problems(verdict: &Verdict) -> Vec<Problem> {
             }
         }
     }
+    // A node that is down explains the missing replicas, and its advice is the one to follow first.
+    let short = problems.iter().position(|it| it.cause == Cause::FewReplicas);
+    let down = problems.iter().rposition(|it| matches!(it.cause, Cause::Down(_)));
+    if let (Some(short), Some(down)) = (short, down) {
+        problems[short..=down].rotate_left(1);
+    }
     let cuts = verdict.cut_links();
     let cut = |&(one, other): &(u64, u64)| {
         Cause::cut_link(one, other).described(format!("nodes {one} and {other} cannot reach each other"))
